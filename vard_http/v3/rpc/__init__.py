@@ -1,1 +1,5 @@
-"""This package carries v3 calls over gRPC and over the JSON gateway."""
+"""This package carries v3 RPCs over gRPC and over the JSON gateway.
+
+Both transports present an RPC to the services through the interfaces in `calls`. Nothing here
+imports `vard_http.v3.services`.
+"""

@@ -1,4 +1,10 @@
-"""An RPC as a service sees it, whether it came over gRPC or the JSON gateway."""
+"""This module defines how a service sees an RPC, whichever transport delivered it.
+
+A service publishes `Methods`, each `Unary` or `Streaming`. For every RPC the transport (gRPC or the
+JSON gateway) creates a `Call`, through which the service sends its responses. Handlers are plain
+callbacks, because a task for each request would be too slow. `task_handler` and `ServerStream`
+adapt coroutines for the RPCs where that does not matter.
+"""
 
 from __future__ import annotations
 
@@ -16,13 +22,12 @@ from vard_http.v3.rpc.streaming import LargeResponse
 
 log = structlog.get_logger("v3")
 
-
 NO_SUFFIXES: Final = (b"",)
-"""The ending of a response that is sent once, as it is."""
+"""Passing this to `Call.send` sends the response once, unchanged."""
 
 
 def status_of(error: Exception) -> StatusError:
-    """Return what a client is told of an error; one that is no refusal is logged."""
+    """Returns the status to send for an exception. Unexpected ones are logged, not disclosed."""
     if isinstance(error, StatusError):
         return error
     log.error("a call failed", exc_info=error)
@@ -30,89 +35,103 @@ def status_of(error: Exception) -> StatusError:
 
 
 class Call(Protocol):
-    """Answers are sent at once or later; what is sent after the end is lost."""
+    """A Call is one RPC in progress.
+
+    The service may respond immediately or later. Anything sent after the call has closed is lost.
+    """
 
     on_close: Callable[[], object] | None
-    """Called when nobody waits for an answer any more."""
+    """A service may set this callback, which runs when the call closes."""
 
     @property
-    def metadata(self) -> Mapping[bytes, bytes]: ...
+    def metadata(self) -> Mapping[bytes, bytes]:
+        """Returns the request's gRPC metadata."""
 
     @property
     def peer(self) -> str:
-        """The client's address."""
+        """Returns the client's address."""
 
     @property
     def certificate_names(self) -> tuple[bytes, ...]:
-        """Whose certificate was shown, if that proves who it is."""
+        """Returns the common names of the client's certificate, if certificates authenticate."""
 
     @property
     def closed(self) -> bool:
-        """Whether nobody waits for an answer any more."""
+        """Returns whether the call has ended or the client has cancelled it."""
 
     @property
     def busy(self) -> bool:
-        """Whether the client takes no more for now; `StreamHandler.resume` follows."""
+        """Returns whether to stop sending (backpressure) until `StreamHandler.resume` is called."""
 
     def pause_requests(self, paused: bool) -> None:
-        """Ask the transport to hold back the further requests of a stream, or to go on."""
+        """Makes the transport stop or resume delivering the requests of a stream."""
 
     def send(self, response: Message, suffixes: Sequence[bytes] = NO_SUFFIXES) -> None:
-        """Send a response of a stream, once for each of `suffixes`: more of its fields, encoded."""
+        """Sends a response of a stream, once for each suffix.
+
+        A suffix holds further encoded fields. Watchers on one stream use this to share an encoded
+        response that differs only in the watch id.
+        """
 
     def respond(self, response: Message) -> None:
-        """Send the only response."""
+        """Sends the response of a unary call, and ends the call."""
 
     def can_send(self, size: int) -> bool:
-        """Tell whether `size` bytes may be sent now. If not, the call is `busy`."""
+        """Returns whether `size` bytes may be sent now. If not, the call becomes `busy`."""
 
     def send_large(self, response: LargeResponse, *, last: bool = False) -> None:
-        """Send a response as it is read, and close it. The `last` one ends the call."""
+        """Streams a response from the store and closes it. With `last`, the call then ends."""
 
     def end(self, error: StatusError | None = None) -> None:
-        """End the call, with an error or well."""
+        """Ends the call with `error`, or with the status OK."""
 
 
 class StreamHandler(Protocol):
-    """A service's end of a stream of requests; what it raises ends the call."""
+    """A StreamHandler is the service's side of a streaming RPC. An exception ends the call."""
 
     @property
     def request_type(self) -> type[Message]:
-        """What it receives."""
+        """Returns the class into which requests are decoded."""
 
     def receive(self, request: Any) -> None:
-        """The next request."""
+        """Handles the next request."""
 
     def half_close(self) -> None:
-        """The client will send no more."""
+        """Is called when the client has sent its last request."""
 
     def resume(self) -> None:
-        """The client takes responses again."""
+        """Is called when the call is no longer `busy`."""
 
     def close(self) -> None:
-        """The call is over."""
+        """Releases the handler's resources when the call closes."""
 
 
 class Unary(NamedTuple):
-    """A method with one request and one response; `handle` may raise StatusError."""
+    """Describes a method with one request and one response. `handle` may raise StatusError."""
 
     request_type: type[Message]
     handle: Callable[[Call, Any], None]
 
 
 class Streaming(NamedTuple):
-    """A method with any number of requests and responses."""
+    """Describes a method with any number of requests and responses."""
 
     open: Callable[[Call], StreamHandler]
 
 
 Method = Unary | Streaming
+
 Methods = Mapping[bytes, Method]
-"""By their path, such as b"/etcdserverpb.KV/Range"."""
+"""Maps gRPC paths, such as b"/etcdserverpb.KV/Range", to methods."""
+
+
+def service_methods(service: str, methods: Mapping[str, Method]) -> Methods:
+    """Returns the methods of a service, such as "etcdserverpb.KV", keyed by their gRPC paths."""
+    return {f"/{service}/{name}".encode(): method for name, method in methods.items()}
 
 
 class LocalCall:
-    """A Call whose answer somebody here waits for."""
+    """Implements `Call` for a caller in this process, which awaits `response`."""
 
     def __init__(
         self, metadata: Mapping[bytes, bytes], peer: str, names: tuple[bytes, ...] = ()
@@ -132,7 +151,7 @@ class LocalCall:
         return self.response.done()
 
     def pause_requests(self, paused: bool) -> None:
-        """There is no stream of requests."""
+        """Does nothing, because a local call has no stream of requests."""
 
     def send(self, response: Message, _: Sequence[bytes] = NO_SUFFIXES) -> None:
         if not self.response.done():
@@ -155,39 +174,46 @@ class LocalCall:
 
 
 async def call_locally(call: Call, handle: Callable[[Call, Any], None], request: Message) -> Any:
-    """What a Unary's `handle` answers to who makes `call`. Raises StatusError."""
-    inner = LocalCall(call.metadata, call.peer, call.certificate_names)
-    handle(inner, request)
-    response = await inner.response
+    """Runs a unary handler with the credentials of `call` and returns its response.
+
+    Raises StatusError if the handler fails.
+    """
+    local_call = LocalCall(call.metadata, call.peer, call.certificate_names)
+    handle(local_call, request)
+    response = await local_call.response
     return await response.read_all() if isinstance(response, LargeResponse) else response
 
 
 def task_handler(
     work: Callable[[Call, Any], Coroutine[Any, Any, Message]],
 ) -> Callable[[Call, Any], None]:
-    """A `handle` for what takes a while; it is cancelled when nobody waits for it any more."""
+    """Returns a unary handler that runs `work` in a task, and cancels it if the call closes."""
 
-    async def answer(call: Call, request: Any) -> None:
+    async def run(call: Call, request: Any) -> None:
         try:
             call.respond(await work(call, request))
         except Exception as error:
             call.end(status_of(error))
 
     def handle(call: Call, request: Any) -> None:
-        call.on_close = asyncio.get_running_loop().create_task(answer(call, request)).cancel
+        task = asyncio.get_running_loop().create_task(run(call, request))
+        call.on_close = task.cancel
 
     return handle
 
 
 @dataclass(eq=False)
 class ServerStream:
-    """A Receiver for a stream of responses to one request, which a task makes."""
+    """Implements `StreamHandler` for an RPC with one request and many responses.
+
+    The coroutine `work` runs in a task and produces the responses with `send`.
+    """
 
     call: Call
     request_type: type[Message]
     work: Callable[[ServerStream, Any], Coroutine[Any, Any, None]]
     _task: asyncio.Task[None] | None = None
-    _readable: asyncio.Event = field(default_factory=asyncio.Event)
+    _resumed: asyncio.Event = field(default_factory=asyncio.Event)
 
     def receive(self, request: Any) -> None:
         if self._task is None:
@@ -202,23 +228,25 @@ class ServerStream:
             self.call.end()
 
     async def send(self, response: Message, timeout: float | None = None) -> None:
-        """Send a response, and wait until the client takes more. Raises TimeoutError."""
-        self._readable.clear()
+        """Sends a response and waits until the client can accept more. Raises TimeoutError."""
+        self._resumed.clear()
         self.call.send(response)
         if self.call.busy:
-            await asyncio.wait_for(self._readable.wait(), timeout)
+            await asyncio.wait_for(self._resumed.wait(), timeout)
 
     def half_close(self) -> None:
-        """It goes on."""
+        """Does nothing, because the responses continue after the only request."""
 
     def resume(self) -> None:
-        self._readable.set()
+        self._resumed.set()
 
     def close(self) -> None:
+        # When the task itself ends the call, it is about to finish and must not be cancelled.
         if self._task is not None and self._task is not asyncio.current_task():
             self._task.cancel()
 
 
+_MAX_TIMEOUT_DIGITS: Final = 8
 _TIMEOUT_UNIT_SECONDS: Final = {
     b"H": 3600.0,
     b"M": 60.0,
@@ -231,8 +259,9 @@ _TIMEOUT_UNIT_SECONDS: Final = {
 
 @functools.lru_cache(maxsize=1024)
 def parse_grpc_timeout(text: bytes) -> float:
-    """The seconds of a grpc-timeout, up to eight digits and a unit. Raises ValueError."""
-    digits, unit = text[:-1], _TIMEOUT_UNIT_SECONDS.get(text[-1:])
-    if unit is None or len(digits) > 8 or not digits.isdigit():
+    """Returns the seconds in a grpc-timeout header, such as b"500m". Raises ValueError."""
+    digits = text[:-1]
+    unit = _TIMEOUT_UNIT_SECONDS.get(text[-1:])
+    if unit is None or len(digits) > _MAX_TIMEOUT_DIGITS or not digits.isdigit():
         raise ValueError(f"invalid grpc-timeout: {text.decode('utf-8', 'surrogateescape')}")
     return int(digits) * unit

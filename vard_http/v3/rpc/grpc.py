@@ -1,194 +1,181 @@
-"""gRPC: calls over HTTP/2 (contract 1.2).
+"""This module holds the state that all gRPC connections of a member share.
 
-A request is headers that name the method, then messages, each behind five bytes: whether it is
-compressed, and its length. The answer is headers, messages, and the status as trailers; an error
-without messages is all in one block of headers.
+`GrpcServer` routes requests to methods, enforces deadlines and sends keepalive pings. Each client
+is served by a `grpc_connection.GrpcConnection`, and each of its RPCs by a `grpc_call.GrpcCall`.
 """
 
 import asyncio
 import functools
-from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
+from collections.abc import Mapping
+from typing import Final, NamedTuple, Protocol
 
-from vard_http.net.http2 import Connection
 from vard_http.net.http2_frames import Http2Head, read_head
 from vard_http.v3.mvcc.errors import DEADLINE, RESOURCE_EXHAUSTED, UNIMPLEMENTED, StatusError
 from vard_http.v3.rpc.calls import Methods
-from vard_http.v3.rpc.grpc_call import RESPONSE_HEADERS, CallRoute, FastHandler
+from vard_http.v3.rpc.fast_ranges import RANGE_PATH, RangeFastPath
+from vard_http.v3.rpc.grpc_call import CallRoute, FastHandler, HasDeadline
+from vard_http.v3.rpc.grpc_wire import RESPONSE_HEADERS, STATUS_200
 from vard_http.v3.rpc.metrics import CallCounters
 
-if TYPE_CHECKING:
-    from vard_http.v3.rpc.grpc_connection import GrpcConnection
-
 SWEEP_INTERVAL_SECONDS: Final = 0.1
-"""How often deadlines are looked at: a call may last that much longer.
+"""Deadlines are checked at this interval, so a call may exceed its deadline by this much.
 
-So long may the answer to a PING take, too. Go's client sends one with every request unless one is
-under way, and each costs both sides a write.
+A PING may wait as long for its acknowledgement. Go's client sends a PING with every request unless
+one is outstanding, and each one costs both sides a write.
 """
 
 KEEPALIVE_CHECK_INTERVAL_SECONDS: Final = 5.0
-"""How often silent clients are looked for."""
+"""The server checks for silent clients at this interval."""
 
-_RANGE_PATH: Final = b"/etcdserverpb.KV/Range"
 SLOW_PATH_METADATA: Final = frozenset((b"token", b"authorization", b"hasleader"))
+"""A request with any of this metadata needs checks that only the general path performs."""
 
 _HEAD_CACHE_ENTRIES: Final = 1000
-"""So many heads of requests are remembered for all clients together."""
-
-MIN_IDLE_PING_INTERVAL_SECONDS: Final = 7200.0
-"""Between pings that a client without open calls may send."""
-
-_MAX_PING_STRIKES: Final = 2
+"""This many parsed request header blocks are cached, for all clients together."""
 
 
 class GrpcLimits(NamedTuple):
-    """Bytes of a message, and what etcd's --grpc-keepalive-* say, in seconds.
-
-    `by_certificate`: whether certificates prove who clients are.
-    """
+    """Configures a GrpcServer. Times are in seconds and come from the --grpc-keepalive-* flags."""
 
     max_message_bytes: int = 2 << 20
     min_ping_time: float = 5.0
     ping_after: float = 7200.0
     ping_timeout: float = 20.0
     by_certificate: bool = False
+    """This is true if client certificates authenticate users."""
 
 
-class PingPolicy:
-    """Judges how often a client pings: too often three times in a row is too much."""
+class _Connection(Protocol):
+    """Lists what the server needs from a `grpc_connection.GrpcConnection`."""
 
-    def __init__(self, min_time: float) -> None:
-        self.seen = 0
-        self._min_time = min_time
-        self._last = -MIN_IDLE_PING_INTERVAL_SECONDS
-        self._answers = -1
-        self._strikes = 0
+    last_received_at: float
+    last_pinged_at: float
 
-    def is_violated(self, http2: Connection, now: float, *, idle: bool) -> bool:
-        """To be asked when some have come. Those that follow on something sent are excused."""
-        for _ in range(min(http2.pings - self.seen, _MAX_PING_STRIKES + 2)):
-            if http2.output.sent_parts != self._answers:
-                self._answers = http2.output.sent_parts
-                self._strikes = 0
-            elif now < self._last + (MIN_IDLE_PING_INTERVAL_SECONDS if idle else self._min_time):
-                self._strikes += 1
-            self._last = now
-        self.seen = http2.pings
-        return self._strikes > _MAX_PING_STRIKES
+    def ping(self) -> None: ...
 
+    def flush(self, *, pongs: bool = False) -> None: ...
 
-class RangeFastPath(Protocol):
-    """The short way of Ranges of one key (usual.py)."""
-
-    def range_response(self, body: bytes) -> bytes | None:
-        """The body of the answer to a call's, by what the store has now; None if it cannot say."""
-
-    def confirm(self, done: Callable[[StatusError | None], None]) -> None:
-        """Call `done` when the store may be read linearizably, or with the reason why not."""
-
-
-class _HasDeadline(Protocol):
-    def end(self, error: StatusError) -> None: ...
+    def abort(self) -> None: ...
 
 
 class GrpcServer:
-    """The gRPC connections of a member."""
+    """Routes gRPC requests and runs the timers of all connections."""
 
-    def __init__(self, methods: Methods, limits: GrpcLimits, ranges: RangeFastPath) -> None:
-        self.methods, self.ranges = methods, ranges
-        self.quick: Mapping[bytes, FastHandler] = {}
+    def __init__(
+        self,
+        methods: Methods,
+        limits: GrpcLimits,
+        ranges: RangeFastPath,
+        fast_handlers: Mapping[bytes, FastHandler] | None = None,
+    ) -> None:
+        """`ranges` and `fast_handlers` (keyed by gRPC path) are tried before `methods`."""
+        self.methods = methods
         self.limits = limits
+        self.ranges = ranges
+        self._fast_handlers = fast_handlers or {}
         self.read_head = functools.lru_cache(_HEAD_CACHE_ENTRIES)(read_head)
-        self.connections: set[GrpcConnection] = set()
+        self.connections: set[_Connection] = set()
         self._services = {path.rpartition(b"/")[0] for path in methods}
         self.counters = {path: CallCounters() for path in methods}
         self._unknown_method_counters = CallCounters()
-        """Of unknown methods, which nobody is told of."""
-        self.deadlines: dict[_HasDeadline, float] = {}
-        """By which time of the event loop's clock calls have to be answered."""
-        self._pinged: set[GrpcConnection] = set()
-        self._sweeping = False
+        """Calls to unknown methods are counted here. These counters are never exported."""
+        self.deadlines: dict[HasDeadline, float] = {}
+        """Maps open calls to their deadlines on the event loop's clock."""
+        self._awaiting_pong: set[_Connection] = set()
+        self._sweep_scheduled = False
         self._loop = asyncio.get_running_loop()
         self._check_keepalives()
 
+    def close(self) -> None:
+        """Aborts all connections."""
+        self._timer.cancel()
+        for connection in list(self.connections):
+            connection.abort()
+
+    # Timers.
+
     def _check_keepalives(self) -> None:
-        """Ping clients that have been silent for long, and leave those that do not answer."""
+        """Pings clients that have been silent, and disconnects those that do not respond."""
         self._timer = self._loop.call_later(
             KEEPALIVE_CHECK_INTERVAL_SECONDS, self._check_keepalives
         )
-        now, limits = self._loop.time(), self.limits
-        for connection in list(self.connections) if limits.ping_after else ():
+        now = self._loop.time()
+        limits = self.limits
+        if not limits.ping_after:
+            return  # An interval of 0 disables keepalive pings.
+        for connection in list(self.connections):
             if connection.last_pinged_at > connection.last_received_at:
                 if now - connection.last_pinged_at >= limits.ping_timeout:
                     connection.abort()
             elif now - connection.last_received_at >= limits.ping_after:
                 connection.ping()
 
-    def close(self) -> None:
-        """Close all connections at once."""
-        self._timer.cancel()
-        for connection in list(self.connections):
-            connection.abort()
-
-    def pong_soon(self, connection: "GrpcConnection") -> None:
-        """Have a client's PINGs answered."""
-        self._pinged.add(connection)
+    def pong_soon(self, connection: _Connection) -> None:
+        """Acknowledges the PINGs that `connection` has received, at the next sweep."""
+        self._awaiting_pong.add(connection)
         self._sweep_soon()
 
-    def set_deadline(self, call: _HasDeadline, deadline: float) -> None:
-        """Have a call ended at its deadline, unless it has left `deadlines` by then."""
+    def set_deadline(self, call: HasDeadline, deadline: float) -> None:
+        """Ends `call` at `deadline`, unless it has removed itself from `deadlines` by then."""
         self.deadlines[call] = deadline
         self._sweep_soon()
 
     def _sweep_soon(self) -> None:
-        if not self._sweeping:
-            self._sweeping = True
+        if not self._sweep_scheduled:
+            self._sweep_scheduled = True
             self._loop.call_later(SWEEP_INTERVAL_SECONDS, self._sweep)
 
     def _sweep(self) -> None:
-        self._sweeping = False
+        """Ends the calls whose deadline has passed, and acknowledges PINGs."""
+        self._sweep_scheduled = False
         now = self._loop.time()
-        for call in [call for call, deadline in self.deadlines.items() if deadline <= now]:
+        expired = [call for call, deadline in self.deadlines.items() if deadline <= now]
+        for call in expired:
             call.end(DEADLINE.error())
-        pinged, self._pinged = self._pinged, set()
-        for connection in pinged:
+        awaiting_pong = self._awaiting_pong
+        self._awaiting_pong = set()
+        for connection in awaiting_pong:
             connection.flush(pongs=True)
         if self.deadlines:
             self._sweep_soon()
 
+    # Routing.
+
     def resolve(self, head: Http2Head) -> CallRoute:
-        """What a head says, which is kept with it. Raises ValueError if this is no gRPC."""
+        """Returns the route for a request's headers, and caches it in `head`.
+
+        Raises ValueError if the request is not gRPC.
+        """
         metadata = dict(head.fields)
         content_type = metadata.get(b"content-type", b"")
         if not content_type.startswith(b"application/grpc"):
             raise ValueError(content_type)
         method = self.methods.get(head.path)
-        refusal = None if method is not None else self._unknown_method_error(head.path)
         encoding = metadata.get(b"grpc-encoding", b"identity")
-        if refusal is None and encoding != b"identity":
-            shown = encoding.decode("utf-8", "replace")
-            reason = f'grpc: Decompressor is not installed for grpc-encoding "{shown}"'
-            refusal = StatusError(UNIMPLEMENTED, reason)
-        counted = self.counters.get(head.path, self._unknown_method_counters)
-        headers = RESPONSE_HEADERS[0], (b"content-type", content_type)
-        head.route = meaning = CallRoute(method, metadata, headers, refusal, counted)
-        if (
-            refusal is None
-            and headers == RESPONSE_HEADERS
-            and not SLOW_PATH_METADATA & metadata.keys()
-        ):
-            meaning.fast_handler, meaning.is_fast_range = (
-                self.quick.get(head.path),
-                head.path == _RANGE_PATH,
-            )
-        return meaning
+        error = None
+        if method is None:
+            error = self._unknown_method_error(head.path)
+        elif encoding != b"identity":
+            name = encoding.decode("utf-8", "replace")
+            reason = f'grpc: Decompressor is not installed for grpc-encoding "{name}"'
+            error = StatusError(UNIMPLEMENTED, reason)
+        counters = self.counters.get(head.path, self._unknown_method_counters)
+        # The response echoes the content type, which may have a suffix such as "+proto".
+        headers = (STATUS_200, (b"content-type", content_type))
+        route = CallRoute(method, metadata, headers, error, counters)
+        needs_checks = not SLOW_PATH_METADATA.isdisjoint(metadata)
+        if error is None and headers == RESPONSE_HEADERS and not needs_checks:
+            route.fast_handler = self._fast_handlers.get(head.path)
+            route.is_fast_range = head.path == RANGE_PATH
+        head.route = route
+        return route
 
     def _unknown_method_error(self, path: bytes) -> StatusError:
-        shown = path.decode("utf-8", "replace")
-        service, slash, method = shown.removeprefix("/").rpartition("/")
+        """Returns the error that etcd's gRPC server sends for a path that it does not serve."""
+        text = path.decode("utf-8", "replace")
+        service, slash, method = text.removeprefix("/").rpartition("/")
         if not slash:
-            return StatusError(RESOURCE_EXHAUSTED, f'malformed method name: "{shown}"')
+            return StatusError(RESOURCE_EXHAUSTED, f'malformed method name: "{text}"')
         if path.rpartition(b"/")[0] in self._services:
             return StatusError(UNIMPLEMENTED, f"unknown method {method} for service {service}")
         return StatusError(UNIMPLEMENTED, f"unknown service {service}")

@@ -1,14 +1,19 @@
-"""A call over gRPC: the messages of its stream, and its status."""
+"""This module runs one gRPC call on an HTTP/2 stream.
+
+A `GrpcCall` splits the incoming bytes into messages and passes them to the method. It frames the
+responses, applies backpressure in both directions, and finally sends the status.
+"""
 
 import itertools
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Final, cast
-from urllib.parse import quote
+from typing import Final, Protocol, cast
 
 import msgspec
 
 from vard_http.net.hpack import Field
+from vard_http.net.http2 import Connection
 from vard_http.net.http2_output import Stream
+from vard_http.net.memory import MemoryBudget
 from vard_http.v3.mvcc.errors import (
     CANCELED,
     INTERNAL,
@@ -18,64 +23,102 @@ from vard_http.v3.mvcc.errors import (
 )
 from vard_http.v3.pb.protobuf import DecodeError, Message, decode, encode
 from vard_http.v3.rpc.calls import NO_SUFFIXES, Method, StreamHandler, Streaming, Unary, status_of
-from vard_http.v3.rpc.grpc_queue import MESSAGE_PREFIX_BYTES, ResponseQueue
+from vard_http.v3.rpc.grpc_queue import ResponseQueue
+from vard_http.v3.rpc.grpc_wire import (
+    MESSAGE_PREFIX_BYTES,
+    OK_CODE,
+    OK_TRAILERS,
+    RESPONSE_HEADERS,
+    error_trailers,
+)
 from vard_http.v3.rpc.metrics import CallCounters
 from vard_http.v3.rpc.streaming import LargeResponse
 
-if TYPE_CHECKING:
-    from vard_http.v3.rpc.grpc_connection import GrpcConnection
-
 MAX_MESSAGES_PER_BURST: Final = 32
-"""Messages of one stream that are seen to before the time is looked at."""
+"""After this many messages a stream yields to its connection, which checks its time budget."""
 
 LARGE_MESSAGE_BYTES: Final = 64 << 10
-"""Bytes of a message for which there has to be room among what waits for all clients."""
-
-_PRINTABLE: Final = "".join(map(chr, range(0x20, 0x7F))).replace("%", "")
-
-RESPONSE_HEADERS: Final = ((b":status", b"200"), (b"content-type", b"application/grpc"))
-OK_TRAILERS: Final = ((b"grpc-status", b"0"), (b"grpc-message", b""))
+"""A larger message is sent only if the memory budget of all clients allows it."""
 
 FastHandler = Callable[["GrpcCall", bytes], bool]
-"""Gets an encoded request before its method does, and returns whether it has seen to it."""
+"""A FastHandler sees an encoded request before its method, and returns whether it handled it."""
 
 
 class CallRoute(msgspec.Struct):
-    """What a request's head says to gRPC; `headers` are those of the answer.
-
-    There is no short way, `quick` or that of `reads`, for who shows a token or asks for a leader.
-    """
+    """Holds what follows from a request's headers. Requests with equal headers share one route."""
 
     method: Method | None
     metadata: Mapping[bytes, bytes]
     headers: tuple[Field, Field]
+    """The response starts with these headers."""
     error: StatusError | None
+    """If this is set, the call is rejected with it."""
     counters: CallCounters
     fast_handler: FastHandler | None = None
     is_fast_range: bool = False
+    """This is true for a Range that `fast_ranges.RangeFastPath` may serve."""
+
+
+class HasDeadline(Protocol):
+    """The server ends such an object when its deadline passes."""
+
+    def end(self, error: StatusError) -> None: ...
+
+
+class CallConnection(Protocol):
+    """Lists what a call needs from its connection. `GrpcConnection` documents each member."""
+
+    peer: str
+    certificate_names: tuple[bytes, ...]
+    http2: Connection
+    memory: MemoryBudget
+    max_message_bytes: int
+    held_bytes: int
+    incomplete_bytes: int
+    calls: dict[int, "GrpcCall"]
+    deadlines: dict[HasDeadline, float]
+
+    @property
+    def is_full(self) -> bool: ...
+
+    @property
+    def is_overloaded(self) -> bool: ...
+
+    def blocks(self, stream: Stream) -> bool: ...
+
+    def flush_soon(self, size: int = 0) -> None: ...
+
+    def postpone(self, call: "GrpcCall") -> None: ...
+
+    def requeue_stream(self, stream: Stream) -> None: ...
+
+    def resume_requests(self, stream: Stream) -> None: ...
 
 
 class GrpcCall(msgspec.Struct, eq=False):
-    """A call over gRPC; see calls.Call."""
+    """Implements `calls.Call` and `grpc_queue.Sink` for gRPC. A Struct is the cheapest to create."""
 
-    _connection: "GrpcConnection"
+    _connection: CallConnection
     _stream: Stream
     _route: CallRoute
     closed: bool = False
     on_close: Callable[[], object] | None = None
     _message: bytes | None = None
-    """The request of a method that takes one, until all of it is here."""
+    """The request of a unary method waits here until the client half-closes the stream."""
     _handler: StreamHandler | None = None
+    """Only streaming methods have a handler."""
     _buffer: bytearray | None = None
-    """A part of a message."""
+    """These bytes have been received but not delivered as messages yet."""
     _held_bytes: int = 0
-    _paused: bool = False
-    """Whether the receiver takes no requests for now; they stay in `_buffer`."""
-    _end_pending: bool = False
-    """Whether the client has half-closed behind the requests in `_buffer`."""
+    """This is the call's share of the connection's `held_bytes`."""
     _incomplete_bytes: int = 0
-    """Of the bytes that are kept, those of a request whose end the client has still to send."""
+    """This is the call's share of the connection's `incomplete_bytes`."""
+    _paused: bool = False
+    """While the handler has paused requests, they stay in `_buffer`."""
+    _end_pending: bool = False
+    """This is true if the client has half-closed while requests were waiting in `_buffer`."""
     _queue: ResponseQueue | None = None
+    """This is created for the first large response, and is falsy while it is empty."""
     _waits_for_memory: bool = False
 
     @property
@@ -90,12 +133,14 @@ class GrpcCall(msgspec.Struct, eq=False):
     def certificate_names(self) -> tuple[bytes, ...]:
         return self._connection.certificate_names
 
+    # Backpressure on responses.
+
     @property
     def busy(self) -> bool:
         return bool(self._queue) or self._is_blocked()
 
     def _is_blocked(self) -> bool:
-        """Tell whether nothing more may be written; `resume` is called when that ends."""
+        """Returns whether writing must wait. If so, `resume` is called when it may continue."""
         return (
             self._stream.unsent_bytes > 0
             or self._waits_for_memory
@@ -106,7 +151,7 @@ class GrpcCall(msgspec.Struct, eq=False):
         return not self._queue and self.can_write(size)
 
     def can_write(self, size: int) -> bool:
-        """See grpc_queue.Sink."""
+        """Returns whether part of a message of `size` bytes may be written now."""
         if self._is_blocked():
             return False
         memory = self._connection.memory
@@ -121,18 +166,27 @@ class GrpcCall(msgspec.Struct, eq=False):
         if not self.closed:
             self.resume()
 
-    # What the service sends.
+    def resume(self) -> None:
+        """Continues sending: first the queued responses, then new ones from the handler."""
+        if self._queue:
+            self._queue.resume()
+        elif self._handler is not None and not self.busy:
+            self._handler.resume()
+
+    # Responses.
 
     def send(self, response: Message, suffixes: Sequence[bytes] = NO_SUFFIXES) -> None:
         if self.closed:
             return
-        message = encode(response)
-        wholes = [message + ending for ending in suffixes]
-        data = b"".join([len(whole).to_bytes(MESSAGE_PREFIX_BYTES) + whole for whole in wholes])
-        self._route.counters.sent_bytes += len(data) - MESSAGE_PREFIX_BYTES * len(wholes)
-        self._route.counters.sent += len(wholes)
+        shared = encode(response)
+        messages = [shared + suffix for suffix in suffixes]
+        data = b"".join(
+            [len(message).to_bytes(MESSAGE_PREFIX_BYTES) + message for message in messages]
+        )
+        self._route.counters.sent_bytes += len(data) - MESSAGE_PREFIX_BYTES * len(messages)
+        self._route.counters.sent += len(messages)
         if self._queue:
-            self._queue.add(data)
+            self._queue.add(data)  # These must not overtake a large response.
         else:
             self.write(data)
 
@@ -141,13 +195,14 @@ class GrpcCall(msgspec.Struct, eq=False):
             response.close()
             return
         self._route.counters.sent_bytes += response.size
-        self._route.counters.sent += not last
+        if not last:  # A unary response is counted by its status instead.
+            self._route.counters.sent += 1
         if self._queue is None:
             self._queue = ResponseQueue(self, response.slices)
         self._queue.add(response, last=last)
 
     def write(self, data: bytes) -> None:
-        """See grpc_queue.Sink."""
+        """Sends bytes of the response body, after the headers if those are still due."""
         output = self._connection.http2.output
         if not self._stream.response_started:
             output.send_headers(self._stream, *self._route.headers)
@@ -155,51 +210,56 @@ class GrpcCall(msgspec.Struct, eq=False):
         self._connection.flush_soon(len(data))
 
     def hold(self, size: int) -> None:
-        """See grpc_queue.Sink."""
+        """Adds `size`, which may be negative, to the bytes held in memory for the client."""
         self._connection.held_bytes += size
 
     def respond(self, response: Message) -> None:
         self.respond_encoded(encode(response))
 
     def respond_encoded(self, message: bytes) -> None:
-        """As `answer`."""
+        """Sends the already encoded response of a unary call, and ends the call."""
         if self.closed:
             return
         size = len(message)
-        connection, meaning, stream = self._connection, self._route, self._stream
+        connection = self._connection
+        route = self._route
+        stream = self._stream
         if size > LARGE_MESSAGE_BYTES and not connection.memory.can_reserve(size):
             self.end(TOO_MANY_REQUESTS.error())
             return
-        meaning.counters.sent_bytes += size
-        message, output = size.to_bytes(MESSAGE_PREFIX_BYTES) + message, connection.http2.output
-        if meaning.headers != RESPONSE_HEADERS or not output.send_unary_response(stream, message):
-            output.send_headers(stream, *meaning.headers)
-            output.send_data(stream, message)
+        route.counters.sent_bytes += size
+        body = size.to_bytes(MESSAGE_PREFIX_BYTES) + message
+        output = connection.http2.output
+        # send_unary_response writes all three frames in one step, but only with standard headers.
+        if route.headers != RESPONSE_HEADERS or not output.send_unary_response(stream, body):
+            output.send_headers(stream, *route.headers)
+            output.send_data(stream, body)
             output.send_headers(stream, *OK_TRAILERS, last=True)
-        self.close(0)
+        self.close(OK_CODE)
         connection.flush_soon(size)
 
     def end(self, error: StatusError | None = None) -> None:
         if self.closed:
             return
-        status: tuple[Field, ...] = OK_TRAILERS if error is None else _error_trailers(error)
+        fields: tuple[Field, ...] = OK_TRAILERS if error is None else error_trailers(error)
         if not self._stream.response_started:
-            status = (*self._route.headers, *status)
-        self._connection.http2.output.send_headers(self._stream, *status, last=True)
+            fields = (*self._route.headers, *fields)  # gRPC calls this "Trailers-Only".
+        self._connection.http2.output.send_headers(self._stream, *fields, last=True)
         self._connection.flush_soon()
-        self.close(0 if error is None else error.code)
+        self.close(OK_CODE if error is None else error.code)
 
-    # What the client sends.
+    # Requests.
 
     def begin(self, body: bytes | None) -> bool:
-        """Do what can be done at once; `body` is all that the client sends, if that is here.
+        """Starts the call. `body` is the complete request body, if it arrived with the headers.
 
-        False if that has to be read as a stream.
+        Returns False if `body` was not consumed, and must be passed to `receive`.
         """
-        meaning, connection = self._route, self._connection
-        if type(meaning.method) is Streaming:
+        route = self._route
+        connection = self._connection
+        if type(route.method) is Streaming:
             try:
-                self._handler = meaning.method.open(self)
+                self._handler = route.method.open(self)
             except Exception as error:
                 self._fail(error)
             return body is None
@@ -207,13 +267,12 @@ class GrpcCall(msgspec.Struct, eq=False):
             return True
         message = body[MESSAGE_PREFIX_BYTES:]
         size = len(message)
-        if (
-            body[:MESSAGE_PREFIX_BYTES] != size.to_bytes(MESSAGE_PREFIX_BYTES)
-            or size > connection.max_message_bytes
-        ):
-            return False
-        self._message, self._held_bytes = message, size
-        meaning.counters.received_bytes += size
+        is_one_message = body[:MESSAGE_PREFIX_BYTES] == size.to_bytes(MESSAGE_PREFIX_BYTES)
+        if not is_one_message or size > connection.max_message_bytes:
+            return False  # `receive` handles every unusual body and reports the errors.
+        self._message = message
+        self._held_bytes = size
+        route.counters.received_bytes += size
         connection.held_bytes += size
         self.half_close()
         return True
@@ -228,12 +287,13 @@ class GrpcCall(msgspec.Struct, eq=False):
             self._connection.resume_requests(self._stream)
 
     def receive(self, data: bytes) -> None:
-        """Take in a part of the requests."""
+        """Buffers bytes of the request body, and delivers the messages that are complete."""
         if self._buffer is None:
             self._buffer = bytearray()
         self._buffer += data
-        if self._read_messages(self._buffer) and self._stream.throttled:
-            # Only now: an earlier window update would let requests come faster than they go.
+        if self._deliver_messages(self._buffer) and self._stream.throttled:
+            # The window reopens only once the buffer is drained. Otherwise requests could arrive
+            # faster than they are handled.
             self._connection.http2.unthrottle(self._stream)
             if self._end_pending:
                 self.half_close()
@@ -249,30 +309,32 @@ class GrpcCall(msgspec.Struct, eq=False):
         self._connection.incomplete_bytes += size - self._incomplete_bytes
         self._incomplete_bytes = size
 
-    def _read_messages(self, buffer: bytearray) -> bool:
-        """Pass on whole messages; return whether the call waits for more from the client."""
-        most = self._connection.max_message_bytes
-        for number in itertools.count():
+    def _deliver_messages(self, buffer: bytearray) -> bool:
+        """Delivers complete messages, and returns whether it stopped for lack of data."""
+        max_size = self._connection.max_message_bytes
+        for delivered in itertools.count():
             if self._paused or self.closed:
                 break
             if len(buffer) < MESSAGE_PREFIX_BYTES:
                 return True
-            if number == MAX_MESSAGES_PER_BURST:
+            if delivered == MAX_MESSAGES_PER_BURST:
                 self._connection.requeue_stream(self._stream)
                 break
+            is_compressed = buffer[0]
             size = int.from_bytes(buffer[1:MESSAGE_PREFIX_BYTES], "big")
-            if size > most:
-                text = f"grpc: received message larger than max ({size} vs. {most})"
+            if size > max_size:
+                text = f"grpc: received message larger than max ({size} vs. {max_size})"
                 self.end(StatusError(RESOURCE_EXHAUSTED, text))
                 break
-            if len(buffer) < MESSAGE_PREFIX_BYTES + size:
+            end = MESSAGE_PREFIX_BYTES + size
+            if len(buffer) < end:
                 return True
-            if buffer[0]:
+            if is_compressed:
                 text = "grpc: compressed flag set with identity or empty encoding"
                 self.end(StatusError(INTERNAL, text))
                 break
-            message = bytes(buffer[MESSAGE_PREFIX_BYTES : MESSAGE_PREFIX_BYTES + size])
-            del buffer[: MESSAGE_PREFIX_BYTES + size]
+            message = bytes(buffer[MESSAGE_PREFIX_BYTES:end])
+            del buffer[:end]
             self._route.counters.received += 1
             self._route.counters.received_bytes += size
             if self._handler is None:
@@ -285,43 +347,38 @@ class GrpcCall(msgspec.Struct, eq=False):
         return False
 
     def half_close(self) -> None:
-        """The client has sent all: now a single request is carried out, or as soon as it can be."""
+        """Handles the end of the request body. A unary request is executed now, or postponed."""
         if self.closed:
             return
         if self._stream.throttled:
-            self._end_pending = True
+            self._end_pending = True  # The buffered requests come first.
             return
         if self._incomplete_bytes:
             self._set_incomplete_bytes(0)
         if self._handler is None and self._connection.is_full:
+            # The client is not reading its responses, so no more are produced for now.
             if self._connection.is_overloaded:
                 self.end(TOO_MANY_REQUESTS.error())
             else:
                 self._connection.postpone(self)
             return
-        quick = self._route.fast_handler
-        if quick is not None and self._message is not None and quick(self, self._message):
+        message = self._message
+        fast_handler = self._route.fast_handler
+        if fast_handler is not None and message is not None and fast_handler(self, message):
             return
         try:
             if self._handler is not None:
                 self._handler.half_close()
-            elif self._message is None:
+            elif message is None:
                 raise StatusError(INTERNAL, "unexpected EOF")
             else:
                 method = cast(Unary, self._route.method)
-                method.handle(self, decode(method.request_type, self._message))
+                method.handle(self, decode(method.request_type, message))
         except Exception as error:
             self._fail(error)
 
-    def resume(self) -> None:
-        """The client may take responses again."""
-        if self._queue:
-            self._queue.resume()
-        elif self._handler is not None and not self.busy:
-            self._handler.resume()
-
     def close(self, code: int = CANCELED) -> None:
-        """The call is over, however that came; `code` is what the client was told, if it was."""
+        """Releases the call's resources, and counts it in the metrics under the status `code`."""
         if self.closed:
             return
         self.closed = True
@@ -331,7 +388,7 @@ class GrpcCall(msgspec.Struct, eq=False):
         connection.incomplete_bytes -= self._incomplete_bytes
         if self._queue is not None:
             self._queue.close()
-        connection.server.deadlines.pop(self, None)
+        connection.deadlines.pop(self, None)
         self._route.counters.handled[code] += 1
         if self._handler is not None:
             self._handler.close()
@@ -339,13 +396,7 @@ class GrpcCall(msgspec.Struct, eq=False):
             self.on_close()
 
     def _fail(self, error: Exception) -> None:
-        """End with what went wrong while a request was seen to."""
+        """Ends the call with the status for an exception from the decoder or the method."""
         if isinstance(error, DecodeError):
             error = StatusError(INTERNAL, f"grpc: error unmarshalling request: {error}")
         self.end(status_of(error))
-
-
-def _error_trailers(error: StatusError) -> tuple[Field, Field]:
-    """The trailers for an error; its text is percent-encoded but for printable ASCII."""
-    text = quote(error.text, safe=_PRINTABLE).encode()
-    return (b"grpc-status", b"%d" % error.code), (b"grpc-message", text)

@@ -1,16 +1,17 @@
-"""One client's connection of gRPC: what it sends becomes calls, and is bounded.
+"""This module serves one client's gRPC connection: it turns HTTP/2 events into calls.
 
-What is read at once is answered in one write, as far as it can be. While a client is behind with
-reading, or has closed its flow control windows, its requests and large responses wait; if it is far
-behind, it is not read from. What is kept for it counts in the memory of all (net/memory.py).
+Responses to requests that arrive in one read leave in one write where possible. While the client
+reads slowly or has closed its flow control windows, its requests and large responses wait. If it
+falls far behind, the server stops reading from it. Everything buffered for the client counts
+against the memory budget of all clients (`net.memory`).
 
-| a request | becomes | and is answered |
+| request | is represented by | is served |
 | --- | --- | --- |
-| a serializable Range of one key, come whole | nothing | at once |
-| a linearizable one | a `_PendingRange` | when those that came with it are confirmed |
-| any other; one of these that needs a closer look | a `GrpcCall` | by its method |
+| a serializable single-key Range that arrived complete | nothing | immediately |
+| a linearizable one | a `_PendingRange` | once the read is confirmed, with others of its batch |
+| any other, or one that the fast path declines | a `GrpcCall` | by its method |
 
-What must never happen: that a linearizable Range is read from the store before it is confirmed.
+Invariant: a linearizable Range is never read from the store before it has been confirmed.
 """
 
 import asyncio
@@ -38,146 +39,153 @@ from vard_http.net.limits import ConnectionLimiter, UpgradedProtocol
 from vard_http.net.tls import peer_common_names
 from vard_http.v3.mvcc.errors import DEADLINE, StatusError
 from vard_http.v3.rpc.calls import parse_grpc_timeout
-from vard_http.v3.rpc.grpc import GrpcServer, PingPolicy
-from vard_http.v3.rpc.grpc_call import LARGE_MESSAGE_BYTES, OK_TRAILERS, RESPONSE_HEADERS, GrpcCall
-from vard_http.v3.rpc.grpc_queue import MESSAGE_PREFIX_BYTES
-from vard_http.v3.services.fastpath import KEY_AT, LINEARIZABLE
+from vard_http.v3.rpc.fast_ranges import KEY_OFFSET, LINEARIZABLE_BODY_SIZES
+from vard_http.v3.rpc.grpc import GrpcServer
+from vard_http.v3.rpc.grpc_call import LARGE_MESSAGE_BYTES, GrpcCall
+from vard_http.v3.rpc.grpc_pings import PingPolicy
+from vard_http.v3.rpc.grpc_wire import MESSAGE_PREFIX_BYTES, OK_CODE, OK_TRAILERS, RESPONSE_HEADERS
 
 log = structlog.get_logger("grpc")
 
 MAX_UNSENT_BYTES: Final = 8 << 20
-"""Bytes of answers that wait for a client before its next requests wait, too.
+"""Once this many response bytes wait for a client, its further requests wait too.
 
-One stream whose client has stopped reading holds less, and so does not block the others.
+A single stream that the client has stopped reading holds less, so it does not block the others.
 """
 
 BURST_SECONDS: Final = 0.005
-"""For so long one connection is seen to before others get their turn."""
+"""A connection processes events for this long before it yields to the event loop."""
 
 _CALL_OVERHEAD_BYTES: Final = 2 << 10
-"""About what a call takes beside its request and its answer."""
+"""A call takes about this much memory besides its request and response."""
 
 _MIN_ACCOUNTED_BYTES: Final = 16 << 10
-"""What is kept for a connection counts from so many bytes on."""
+"""A connection that holds no more than this is not charged to the memory budget."""
 
-_deadline: Final = attrgetter("deadline")
+_PING_PAYLOAD: Final = bytes(8)
+
+_deadline_of: Final = attrgetter("deadline")
 
 
 class _PendingRange(msgspec.Struct, gc=False):
+    """Holds a linearizable single-key Range until its read is confirmed."""
+
     event: RequestReceived
     body: bytes
     deadline: float
 
 
 class _RangeBatch(msgspec.Struct, eq=False):
-    """Those that came together wait for their confirmation, or for the first of their deadlines."""
+    """Holds Ranges that arrived together and share one confirmation."""
 
     connection: "GrpcConnection"
-    waiting: list[_PendingRange]
+    ranges: list[_PendingRange]
 
     def end(self, error: StatusError | None = None) -> None:
-        self.connection.confirmed(self, error)
+        """Is called with the result of the confirmation, or at the earliest deadline."""
+        self.connection.finish_range_batch(self, error)
 
 
 class GrpcConnection(UpgradedProtocol):
-    """One connection; times are seconds of the event loop's clock."""
+    """Implements the asyncio protocol for one client. Times are on the event loop's clock."""
 
-    def __init__(self, server: GrpcServer, crowd: ConnectionLimiter) -> None:
-        self.peer = "unix"
-        self.certificate_names: tuple[bytes, ...] = ()
-        self.held_bytes = 0
-        """Bytes of requests, whole or not, that are not answered."""
-        self.incomplete_bytes = 0
-        """Of these, the bytes of requests whose end the client has still to send."""
-        self.memory = crowd.memory
-        self._crowd = crowd
-        self._unflushed = 0
-        self._progress_bytes = 0
-        """Bytes that were received or written since progress was last reported."""
-        self._blocked: dict[int, None] = {}
-        """The streams that wait until the connection is not full, in the order they came to."""
-        self._waits_for_memory = False
-        self._accounted = False
-        self._events: deque[Event | _PendingRange] = deque()
-        """What the client sent and is not seen to yet; nothing is read meanwhile."""
-        self._scheduled = False
-        """Whether the event loop will come back to them."""
-        self._reading = True
-        self._ranges = server.ranges
-        self._linearizable_ranges: list[_PendingRange] = []
-        """Linearizable Ranges among the events that are being seen to."""
-        self._unconfirmed: set[_RangeBatch] = set()
-        self._postponed: deque[GrpcCall] = deque()
-        """Whole requests, until the client has taken more of the answers."""
-        self.http2 = Connection((RESPONSE_HEADERS, OK_TRAILERS), b"grpc-timeout", server.read_head)
-        self.calls: dict[int, GrpcCall] = {}
-        """By the number of their stream."""
-        self.paused = False
-        """Whether the client reads too slowly for more to be written."""
-        self.server = server
-        self.max_message_bytes = server.limits.max_message_bytes
+    def __init__(self, server: GrpcServer, limiter: ConnectionLimiter) -> None:
+        self._server = server
+        self._limiter = limiter
         self._loop = asyncio.get_running_loop()
         self._transport: asyncio.Transport | None = None
-        self._flushing = False
+        self.http2 = Connection((RESPONSE_HEADERS, OK_TRAILERS), b"grpc-timeout", server.read_head)
+        self.peer = "unix"
+        self.certificate_names: tuple[bytes, ...] = ()
+        self.max_message_bytes = server.limits.max_message_bytes
+        self.deadlines = server.deadlines
+        self.calls: dict[int, GrpcCall] = {}
+        """Maps stream ids to open calls."""
+
+        # Input.
+        self._events: deque[Event | _PendingRange] = deque()
+        """These events wait to be processed. The socket is not read until they are."""
+        self._processing_scheduled = False
+        self._reading = True
+        self._postponed: deque[GrpcCall] = deque()
+        """These complete unary requests wait until the client has read more responses."""
+
+        # Single-key Ranges.
+        self._ranges = server.ranges
+        self._linearizable_ranges: list[_PendingRange] = []
+        """These were found among the events being processed, and form the next batch."""
+        self._unconfirmed: set[_RangeBatch] = set()
+
+        # Output.
+        self._writing_paused = False
+        self._flush_pending = False
+        self._unflushed_bytes = 0
+        self._blocked: dict[int, None] = {}
+        """This ordered set has the ids of streams that wait until the connection is not full."""
+
+        # Memory accounting.
+        self.memory = limiter.memory
+        self.held_bytes = 0
+        """Open calls hold this many bytes of requests and queued responses."""
+        self.incomplete_bytes = 0
+        """This part of `held_bytes` belongs to requests that the client is still sending."""
+        self._progress_bytes = 0
+        """This many bytes were received or written since progress was last reported."""
+        self._accounted = False
+        """This is true while the connection has a reservation in the memory budget."""
+        self._waits_for_memory = False
+
+        # Keepalive.
         self.last_received_at = self._loop.time()
-        """When the client last sent something."""
         self.last_pinged_at = 0.0
         self._pings = PingPolicy(server.limits.min_ping_time)
 
+    # The asyncio protocol.
+
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
-        self.server.connections.add(self)
-        peer = transport.get_extra_info("peername")
-        if peer:
-            self.peer = f"[{peer[0]}]:{peer[1]}" if ":" in peer[0] else f"{peer[0]}:{peer[1]}"
-        if self.server.limits.by_certificate:
+        self._server.connections.add(self)
+        address = transport.get_extra_info("peername")
+        if address:
+            host, port = address[:2]
+            self.peer = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+        if self._server.limits.by_certificate:
             self.certificate_names = peer_common_names(transport)
         self.flush_soon()
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._transport = None
-        self._crowd.remove(self)
+        self._limiter.remove(self)
         self.memory.release(self)
-        self.server.connections.discard(self)
+        self._server.connections.discard(self)
         self._events.clear()
-        for reads in list(self._unconfirmed):
-            reads.end()
+        for batch in list(self._unconfirmed):
+            batch.end()
         for call in list(self.calls.values()):
             call.close()
 
-    def abort(self) -> None:
-        """Close at once."""
-        if self._transport is not None:
-            self._transport.abort()
-
     def pause_writing(self) -> None:
-        self.paused = True
+        self._writing_paused = True
         self._account_memory()
         self._update_reading()
 
     def resume_writing(self) -> None:
-        self.paused = False
+        self._writing_paused = False
         self._process_events()
 
-    def ping(self) -> None:
-        """Have the client show that it is there."""
-        self.last_pinged_at = self._loop.time()
-        self.http2.output.add(PING, 0, 0, bytes(8))
-        self.flush_soon()
-
     def data_received(self, data: bytes) -> None:
-        self.last_received_at = self._loop.time()
+        now = self._loop.time()
+        self.last_received_at = now
         self._progress_bytes += len(data)
-        idle = not self.http2.output.streams
+        http2 = self.http2
+        idle = not http2.output.streams
         try:
-            self._events += self.http2.receive(data)
-            if self.http2.pings != self._pings.seen and self._pings.is_violated(
-                self.http2, self.last_received_at, idle=idle
-            ):
-                self.http2.go_away(ENHANCE_YOUR_CALM, "too_many_pings")
+            self._events += http2.receive(data)
+            if http2.pings != self._pings.seen and self._pings.is_violated(http2, now, idle=idle):
+                http2.go_away(ENHANCE_YOUR_CALM, "too_many_pings")
                 raise Http2Error("too many pings")
         except Http2Error as error:
-            log.debug("a client was sent away", peer=self.peer, reason=str(error))
+            log.debug("closing connection after HTTP/2 error", peer=self.peer, reason=str(error))
             self._events.clear()
             self.flush()
             if self._transport is not None:
@@ -185,21 +193,34 @@ class GrpcConnection(UpgradedProtocol):
         else:
             self._process_events()
 
+    def abort(self) -> None:
+        """Closes the connection immediately, discarding unsent data."""
+        if self._transport is not None:
+            self._transport.abort()
+
+    def ping(self) -> None:
+        """Sends a keepalive PING."""
+        self.last_pinged_at = self._loop.time()
+        self.http2.output.add(PING, 0, 0, _PING_PAYLOAD)
+        self.flush_soon()
+
+    # Events.
+
     def _process_events(self) -> None:
-        """See to what the client sent, and to what was postponed."""
-        self._flushing = True
+        """Processes events for up to BURST_SECONDS, then continues the calls that were waiting."""
+        self._flush_pending = True  # The flush below covers everything that is sent until then.
         events = self._events
         try:
-            until = monotonic() + BURST_SECONDS
+            burst_end = monotonic() + BURST_SECONDS
             while events:
                 event = events.popleft()
                 if type(event) is RequestReceived:
-                    self._open(event)
-                elif type(event) is _PendingRange:
+                    self._handle_request(event)
+                elif type(event) is _PendingRange:  # It enters `_events` only when confirmed.
                     self._serve_range(event.event, event.body, event.deadline)
                 else:
                     self._dispatch_to_call(cast(Event, event))
-                if events and monotonic() > until:
+                if events and monotonic() > burst_end:
                     break
             if self._linearizable_ranges:
                 self._confirm_ranges()
@@ -213,127 +234,61 @@ class GrpcConnection(UpgradedProtocol):
             log.exception("a connection failed", peer=self.peer)
             self.abort()
         self.flush()
+        # A connection that already has a reservation has just updated it in `flush`.
         if not self._accounted and (self.http2.output.streams or self.held_bytes):
             self._account_memory()
-        if events or self.paused or not self._reading:
+        if events or self._writing_paused or not self._reading:
             self._update_reading()
-        if events and not self._scheduled:
-            self._scheduled = True
+        if events and not self._processing_scheduled:
+            self._processing_scheduled = True
             self._loop.call_soon(self._process_scheduled)
 
     def _process_scheduled(self) -> None:
-        self._scheduled = False
+        self._processing_scheduled = False
         self._process_events()
 
-    def _update_reading(self) -> None:
-        # A large response keeps the transport paused; other calls must get through meanwhile.
-        reads = not self._events and self._buffered() <= MAX_UNSENT_BYTES
-        if reads != self._reading and self._transport is not None:
-            self._reading = reads
-            if reads:
-                self._transport.resume_reading()
+    def _handle_request(self, event: RequestReceived) -> None:
+        """Sends a new request down one of the three paths in the module's docstring."""
+        try:
+            route = event.head.route or self._server.resolve(event.head)
+            timeout = event.varying_value  # This is the grpc-timeout header.
+            if timeout is None:
+                deadline = inf
             else:
-                self._transport.pause_reading()
+                deadline = self.last_received_at + parse_grpc_timeout(timeout)
+        except ValueError:
+            self.http2.output.reset(event.stream, PROTOCOL_ERROR)
+            return
+        body = event.body
+        if not route.is_fast_range or body is None:
+            self._begin_call(event, deadline)
+        elif LINEARIZABLE_BODY_SIZES.get(body[:KEY_OFFSET]) == len(body):
+            self._linearizable_ranges.append(_PendingRange(event, body, deadline))
+        else:
+            # Of the remaining Ranges, the fast path accepts only serializable ones.
+            self._serve_range(event, body, deadline)
 
-    @property
-    def is_full(self) -> bool:
-        """Whether the client has to take answers before it gets more."""
-        unsent = self.http2.output.unsent_bytes
-        return self.paused or (
-            unsent > LARGE_MESSAGE_BYTES and (unsent > MAX_UNSENT_BYTES or self.memory.congested)
-        )
+    def _begin_call(self, event: RequestReceived, deadline: float) -> None:
+        call = self._new_call(event)
+        error = event.head.route.error
+        if error is not None:
+            call.end(error)
+        elif not call.begin(event.body):
+            # Replay the body as if it had arrived separately. extendleft reverses the order.
+            stream = event.stream
+            self._events.extendleft((StreamEnded(stream), DataReceived(stream, event.body or b"")))
+        if deadline < inf and not call.closed:
+            self._server.set_deadline(call, deadline)
 
-    @property
-    def is_overloaded(self) -> bool:
-        """Whether no further request of this client may be kept in memory."""
-        return self.held_bytes > LARGE_MESSAGE_BYTES and self.memory.under_pressure
-
-    def blocks(self, stream: Stream) -> bool:
-        """Tell whether the connection is full; if so, the stream's call is resumed afterwards."""
-        if full := self.is_full:
-            self._blocked[stream.id] = None
-            self._wait_for_memory()
-        return full
-
-    def _wait_for_memory(self) -> None:
-        """Go on when congestion ends: other clients can end it while this one sends nothing."""
-        if self.memory.congested and not self._waits_for_memory:
-            self._waits_for_memory = True
-            self.memory.when_uncongested(self._memory_freed)
-
-    def _memory_freed(self) -> None:
-        self._waits_for_memory = False
-        if self._transport is not None:
-            self._process_events()
-
-    def _unblock(self) -> None:
-        blocked, self._blocked = self._blocked, {}
-        for number in blocked:
-            if (call := self.calls.get(number)) is not None:
-                call.resume()
-
-    def _buffered(self) -> int:
-        """Return the bytes in the transport, if they are many."""
-        if self.paused and self._transport is not None:
-            return self._transport.get_write_buffer_size()
-        return 0
-
-    def requeue_stream(self, stream: Stream) -> None:
-        """Come back to the messages of a stream before anything else that its client sent."""
-        self._events.appendleft(DataReceived(stream, b""))
-
-    def resume_requests(self, stream: Stream) -> None:
-        """Go on with the buffered messages of a stream whose receiver had paused."""
-        self._events.append(DataReceived(stream, b""))
-        if not self._scheduled:
-            self._scheduled = True
-            self._loop.call_soon(self._process_scheduled)
-
-    def postpone(self, call: GrpcCall) -> None:
-        """Have a whole request carried out later."""
-        self._postponed.append(call)
-
-    def _account_memory(self) -> None:
-        """Report how much is kept for this client."""
-        backlog = self.incomplete_bytes + self.http2.output.unsent_bytes + self._buffered()
-        own = self.held_bytes - self.incomplete_bytes + _CALL_OVERHEAD_BYTES * len(self.calls)
-        if backlog + own > _MIN_ACCOUNTED_BYTES and self._transport is not None:
-            self._accounted = True
-            if progressed := self._progress_bytes >= LARGE_MESSAGE_BYTES:
-                self._progress_bytes = 0
-            self.memory.reserve(self, backlog + own, None, server_bytes=own, progressed=progressed)
-        elif self._accounted:
-            self._accounted = False
-            self.memory.release(self)
-
-    def flush_soon(self, size: int = 0) -> None:
-        """Write what was sent, with all else that is sent in the same turn of the event loop.
-
-        `size` is its bytes. Many are written at once: only then does backpressure show.
-        """
-        self._unflushed += size
-        if self._unflushed > LARGE_MESSAGE_BYTES:
-            self.flush()
-            self._account_memory()
-        elif not self._flushing:
-            self._flushing = True
-            self._loop.call_soon(self.flush)
-
-    def flush(self, *, pongs: bool = False) -> None:
-        """Write what was sent; with `pongs`, answers to PINGs, too."""
-        self._flushing, self._unflushed = False, 0
-        output = self.http2.output
-        if (output.frames or output.pongs) and self._transport is not None:
-            if sent := output.take(with_pongs=pongs):
-                self._progress_bytes += len(sent)
-                self._transport.write(sent)
-            if output.pongs:
-                self.server.pong_soon(self)
-        if self._accounted:
-            self._account_memory()
+    def _new_call(self, event: RequestReceived) -> GrpcCall:
+        route = event.head.route
+        route.counters.started += 1
+        call = GrpcCall(self, event.stream, route)
+        self.calls[event.stream.id] = call
+        return call
 
     def _dispatch_to_call(self, event: Event) -> None:
-        """What concerns a call that has begun."""
+        """Passes an event to the call on its stream, if that is still open."""
         call = self.calls.get(event.stream.id)
         if call is None:
             return
@@ -343,83 +298,181 @@ class GrpcConnection(UpgradedProtocol):
             call.half_close()
         elif isinstance(event, StreamReset):
             call.close()
-        else:
+        else:  # StreamDrained
             call.resume()
 
-    def _open(self, event: RequestReceived) -> None:
-        try:
-            meaning = event.head.route or self.server.resolve(event.head)
-            deadline = (
-                inf
-                if event.varying_value is None
-                else self.last_received_at + parse_grpc_timeout(event.varying_value)
-            )
-        except ValueError:
-            self.http2.output.reset(event.stream, PROTOCOL_ERROR)
-            return
-        if not meaning.is_fast_range or (body := event.body) is None:
-            self._begin(event, deadline)
-        elif LINEARIZABLE.get(body[:KEY_AT]) == len(body):
-            self._linearizable_ranges.append(_PendingRange(event, body, deadline))
-        else:
-            self._serve_range(event, body, deadline)
+    def requeue_stream(self, stream: Stream) -> None:
+        """Continues with a stream's buffered messages before any later event."""
+        self._events.appendleft(DataReceived(stream, b""))
 
-    def _begin(self, event: RequestReceived, deadline: float) -> None:
-        call = self._new_call(event)
-        if (refusal := event.head.route.error) is not None:
-            call.end(refusal)
-        elif not call.begin(event.body):
-            stream = event.stream
-            self._events.extendleft((StreamEnded(stream), DataReceived(stream, event.body or b"")))
-        if deadline < inf and not call.closed:
-            self.server.set_deadline(call, deadline)
+    def resume_requests(self, stream: Stream) -> None:
+        """Continues with the buffered messages of a stream whose handler had paused them."""
+        self._events.append(DataReceived(stream, b""))
+        if not self._processing_scheduled:
+            self._processing_scheduled = True
+            self._loop.call_soon(self._process_scheduled)
 
-    def _new_call(self, event: RequestReceived) -> GrpcCall:
-        meaning = event.head.route
-        meaning.counters.started += 1
-        call = self.calls[event.stream.id] = GrpcCall(self, event.stream, meaning)
-        return call
+    def postpone(self, call: GrpcCall) -> None:
+        """Executes a complete unary request once the connection is no longer full."""
+        self._postponed.append(call)
 
-    # Ranges of one key.
+    # Single-key Ranges.
 
     def _serve_range(self, event: RequestReceived, body: bytes, deadline: float) -> None:
-        """Answer by what the store has now, or leave it to the method."""
-        if self.is_full or (answer := self._ranges.range_response(body)) is None:
-            self._begin(event, deadline)
+        """Responds from the store's current state, or falls back to the general path."""
+        response = None if self.is_full else self._ranges.range_response(body)
+        if response is None:
+            self._begin_call(event, deadline)
             return
-        counted = event.head.route.counters
-        counted.received_bytes += len(body) - MESSAGE_PREFIX_BYTES
-        if self.http2.output.send_unary_response(event.stream, answer):
-            counted.started += 1
-            counted.sent_bytes += len(answer) - MESSAGE_PREFIX_BYTES
-            counted.handled[0] += 1
+        counters = event.head.route.counters
+        counters.received_bytes += len(body) - MESSAGE_PREFIX_BYTES
+        if self.http2.output.send_unary_response(event.stream, response):
+            counters.started += 1
+            counters.sent_bytes += len(response) - MESSAGE_PREFIX_BYTES
+            counters.handled[OK_CODE] += 1
         else:
-            self._new_call(event).respond_encoded(answer[MESSAGE_PREFIX_BYTES:])
+            # The response cannot leave in one step, so a call sends it frame by frame.
+            self._new_call(event).respond_encoded(response[MESSAGE_PREFIX_BYTES:])
 
     def _confirm_ranges(self) -> None:
-        """Have those that were gathered confirmed, all at once."""
-        reads, self._linearizable_ranges = _RangeBatch(self, self._linearizable_ranges), []
-        self._unconfirmed.add(reads)
-        self.held_bytes += _CALL_OVERHEAD_BYTES * len(reads.waiting)
-        if (deadline := min(map(_deadline, reads.waiting))) < inf:
-            self.server.set_deadline(reads, deadline)
-        self._ranges.confirm(reads.end)
+        """Requests one confirmation for all linearizable Ranges collected so far."""
+        batch = _RangeBatch(self, self._linearizable_ranges)
+        self._linearizable_ranges = []
+        self._unconfirmed.add(batch)
+        self.held_bytes += _CALL_OVERHEAD_BYTES * len(batch.ranges)
+        deadline = min(map(_deadline_of, batch.ranges))
+        if deadline < inf:
+            self._server.set_deadline(batch, deadline)
+        self._ranges.confirm(batch.end)
 
-    def confirmed(self, reads: _RangeBatch, error: StatusError | None) -> None:
-        """Go on with them. Past the deadline of one, the others wait as calls of their own."""
-        waiting, reads.waiting = reads.waiting, []
-        self.held_bytes -= _CALL_OVERHEAD_BYTES * len(waiting)
-        self._unconfirmed.discard(reads)
-        self.server.deadlines.pop(reads, None)
+    def finish_range_batch(self, batch: _RangeBatch, error: StatusError | None) -> None:
+        """Serves the Ranges of a confirmed batch, or fails them with `error`."""
+        ranges = batch.ranges
+        batch.ranges = []  # The confirmation may still arrive after a deadline has ended the batch.
+        self.held_bytes -= _CALL_OVERHEAD_BYTES * len(ranges)
+        self._unconfirmed.discard(batch)
+        self.deadlines.pop(batch, None)
         if self._transport is None:
             return
         if error is None:
-            self._events.extendleft(reversed(waiting))
+            self._events.extendleft(reversed(ranges))
         else:
-            for read in waiting:
-                if error.status == DEADLINE and read.deadline > self._loop.time():
-                    self._begin(read.event, read.deadline)
+            for pending in ranges:
+                if error.status == DEADLINE and pending.deadline > self._loop.time():
+                    # Another Range timed out. This one starts over on the general path.
+                    self._begin_call(pending.event, pending.deadline)
                 else:
-                    self._new_call(read.event).end(error)
-        if not self._scheduled:
+                    self._new_call(pending.event).end(error)
+        if not self._processing_scheduled:
             self._process_events()
+
+    # Backpressure and memory.
+
+    @property
+    def is_full(self) -> bool:
+        """Returns whether the client must read some responses before it is sent more."""
+        unsent = self.http2.output.unsent_bytes
+        return self._writing_paused or (
+            unsent > LARGE_MESSAGE_BYTES and (unsent > MAX_UNSENT_BYTES or self.memory.congested)
+        )
+
+    @property
+    def is_overloaded(self) -> bool:
+        """Returns whether further requests of this client must be rejected to save memory."""
+        return self.held_bytes > LARGE_MESSAGE_BYTES and self.memory.under_pressure
+
+    def blocks(self, stream: Stream) -> bool:
+        """Returns whether the connection is full. If so, the stream's call is resumed later."""
+        full = self.is_full
+        if full:
+            self._blocked[stream.id] = None
+            self._wait_for_memory()
+        return full
+
+    def _unblock(self) -> None:
+        blocked = self._blocked
+        self._blocked = {}
+        for stream_id in blocked:
+            call = self.calls.get(stream_id)
+            if call is not None:
+                call.resume()
+
+    def _wait_for_memory(self) -> None:
+        """Resumes when memory congestion ends, which may happen while this client is silent."""
+        if self.memory.congested and not self._waits_for_memory:
+            self._waits_for_memory = True
+            self.memory.when_uncongested(self._memory_freed)
+
+    def _memory_freed(self) -> None:
+        self._waits_for_memory = False
+        if self._transport is not None:
+            self._process_events()
+
+    def _update_reading(self) -> None:
+        """Pauses or resumes reading from the socket."""
+        # Paused writing alone does not stop reading: a large response keeps writing paused, and
+        # other calls must get through meanwhile.
+        should_read = not self._events and self._transport_backlog() <= MAX_UNSENT_BYTES
+        if should_read != self._reading and self._transport is not None:
+            self._reading = should_read
+            if should_read:
+                self._transport.resume_reading()
+            else:
+                self._transport.pause_reading()
+
+    def _transport_backlog(self) -> int:
+        """Returns the size of the transport's write buffer, or 0 if it is too small to matter."""
+        if self._writing_paused and self._transport is not None:
+            return self._transport.get_write_buffer_size()
+        return 0
+
+    def _account_memory(self) -> None:
+        """Updates this connection's reservation in the memory budget."""
+        # Some bytes wait for the client to send or read, and the others wait for the server.
+        client_bytes = (
+            self.incomplete_bytes + self.http2.output.unsent_bytes + self._transport_backlog()
+        )
+        server_bytes = (
+            self.held_bytes - self.incomplete_bytes + _CALL_OVERHEAD_BYTES * len(self.calls)
+        )
+        total = client_bytes + server_bytes
+        if total > _MIN_ACCOUNTED_BYTES and self._transport is not None:
+            self._accounted = True
+            progressed = self._progress_bytes >= LARGE_MESSAGE_BYTES
+            if progressed:
+                self._progress_bytes = 0
+            self.memory.reserve(self, total, None, server_bytes=server_bytes, progressed=progressed)
+        elif self._accounted:
+            self._accounted = False
+            self.memory.release(self)
+
+    # Output.
+
+    def flush_soon(self, size: int = 0) -> None:
+        """Schedules one write for all frames of this event loop iteration.
+
+        `size` is the number of bytes just added. Large amounts are written immediately, because
+        only a write reveals backpressure.
+        """
+        self._unflushed_bytes += size
+        if self._unflushed_bytes > LARGE_MESSAGE_BYTES:
+            self.flush()
+            self._account_memory()
+        elif not self._flush_pending:
+            self._flush_pending = True
+            self._loop.call_soon(self.flush)
+
+    def flush(self, *, pongs: bool = False) -> None:
+        """Writes the pending frames. With `pongs`, it includes delayed PING acknowledgements."""
+        self._flush_pending = False
+        self._unflushed_bytes = 0
+        output = self.http2.output
+        if (output.frames or output.pongs) and self._transport is not None:
+            data = output.take(with_pongs=pongs)
+            if data:
+                self._progress_bytes += len(data)
+                self._transport.write(data)
+            if output.pongs:
+                self._server.pong_soon(self)
+        if self._accounted:
+            self._account_memory()

@@ -1,39 +1,40 @@
-"""The responses of one gRPC call that wait behind a large one, which is read as it is sent."""
+"""This module streams large responses on a gRPC call, and queues later responses behind them.
+
+A large response is read from the store in slices, only as fast as the client receives it.
+"""
 
 from collections import deque
 from collections.abc import Iterator
-from typing import Final, Protocol
+from typing import Protocol
 
 from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.mvcc.readers import Pause
 from vard_http.v3.rpc.calls import status_of
+from vard_http.v3.rpc.grpc_wire import MESSAGE_PREFIX_BYTES
 from vard_http.v3.rpc.slices import SliceScheduler
 from vard_http.v3.rpc.streaming import LargeResponse
 
-MESSAGE_PREFIX_BYTES: Final = 5
-"""Bytes before each message: one that says whether it is compressed, and four of its length."""
-
 
 class Sink(Protocol):
-    """The call whose responses these are."""
+    """Lists what the queue needs from the call whose responses it sends."""
 
     def can_write(self, size: int) -> bool:
-        """Tell whether a part of a message of `size` bytes may be written now.
+        """Returns whether part of a message of `size` bytes may be written now.
 
-        If not, `ResponseQueue.resume` follows.
+        If not, the sink calls `ResponseQueue.resume` later.
         """
 
     def write(self, data: bytes) -> None:
-        """Send bytes of the response's body."""
+        """Sends bytes of the response body."""
 
     def hold(self, size: int) -> None:
-        """Count `size` more bytes, or fewer, that are kept for the client."""
+        """Adds `size`, which may be negative, to the bytes held in memory for the client."""
 
     def resume(self) -> None:
-        """Go on sending: the queue is empty."""
+        """Is called when the queue has become empty."""
 
     def end(self, error: StatusError | None = None) -> None:
-        """End the call at once."""
+        """Ends the call."""
 
 
 class ResponseQueue:
@@ -44,7 +45,7 @@ class ResponseQueue:
         self._slices = slices
         self._waiting: deque[bytes | LargeResponse] = deque()
         self._parts: Iterator[bytes | Pause] | None = None
-        """Those of the first response, once it has begun."""
+        """This yields the remaining parts of the first response, once sending it has begun."""
         self._ends_call = False
         self._scheduled = False
 
@@ -52,7 +53,7 @@ class ResponseQueue:
         return bool(self._waiting)
 
     def add(self, response: bytes | LargeResponse, *, last: bool = False) -> None:
-        """Queue a large response, or encoded messages; the call ends behind the `last`."""
+        """Queues a large response or framed messages. With `last`, the call ends after it."""
         self._waiting.append(response)
         self._ends_call = last
         if isinstance(response, bytes):
@@ -60,16 +61,18 @@ class ResponseQueue:
         self.resume()
 
     def resume(self, pause: Pause = Pause.SLICE) -> None:
+        """Schedules the next step, unless one is scheduled already."""
         if not self._scheduled:
             self._scheduled = True
             self._slices.schedule(self._step, pause)
 
     def close(self) -> None:
-        """Give up all that waits."""
+        """Discards all queued responses."""
         while self._waiting:
             self._remove_first()
 
     def _step(self) -> None:
+        """Sends the next part of the first response, if the client can accept it."""
         self._scheduled = False
         if not self._waiting:
             return
@@ -105,7 +108,8 @@ class ResponseQueue:
             self._sink.resume()
 
     def _remove_first(self) -> None:
-        first, self._parts = self._waiting.popleft(), None
+        first = self._waiting.popleft()
+        self._parts = None
         if isinstance(first, bytes):
             self._sink.hold(-len(first))
         else:

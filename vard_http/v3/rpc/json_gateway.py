@@ -1,12 +1,15 @@
-"""The JSON gateway: the same calls as HTTP requests below /v3/ (contract 7)."""
+"""This module serves the v3 methods as JSON over HTTP, like etcd's gRPC gateway (v3 contract 7).
+
+A unary call has one JSON object in each direction. For a streaming call, the request body is a
+sequence of JSON objects, and the response has one line for each message. `json_paths` lists the
+URL paths.
+"""
 
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from http import HTTPStatus
 from itertools import islice
-from pathlib import Path
 from typing import Final
 
 from vard_http.gocompat.gojson import GoJsonError
@@ -22,32 +25,40 @@ from vard_http.v3.pb.protobuf import Message, decode, encode
 from vard_http.v3.rpc.calls import NO_SUFFIXES, LocalCall, Method, Streaming, parse_grpc_timeout
 from vard_http.v3.rpc.streaming import LargeResponse
 
-PATHS: Final[Mapping[str, str]] = dict(
-    line.split() for line in Path(__file__).with_name("paths.txt").read_text("utf-8").splitlines()
-)
-"""Below /v3/ or /v3beta/: the method that is called."""
-
-_HTTP_STATUS: Final = {
-    2: 500, 3: 400, 4: 504, 5: 404, 7: 403, 8: 429, 9: 412, 11: 400, 12: 501, 13: 500, 14: 503,
-    15: 500, 16: 401,
-}  # fmt: skip
-"""By the code of a gRPC status."""
-
 MAX_COMMAS_PER_REQUEST: Final = 50_000
-"""Commas of a request: what is behind each costs more than its bytes."""
+"""Counting commas cheaply limits the number of JSON values, which cost more than their bytes."""
 
 _MAX_UNREAD_BYTES: Final = 256 << 10
-"""So many bytes of a stream's answers may wait before it is told to wait."""
+"""A stream is busy while this many response bytes wait for the client."""
 
 _MAX_REQUESTS_PER_BURST: Final = 64
-"""Requests of a stream that are carried out before others get their turn."""
+"""A stream yields to the event loop after this many requests."""
 
 _LARGE_RESPONSE_BYTES: Final = 64 << 10
-"""Bytes of a response for which there has to be room among what waits for all clients."""
+"""A larger response is sent only if the memory budget of all clients allows it."""
+
+_HTTP_STATUS: Final = {
+    2: 500,  # Unknown
+    3: 400,  # InvalidArgument
+    4: 504,  # DeadlineExceeded
+    5: 404,  # NotFound
+    7: 403,  # PermissionDenied
+    8: 429,  # ResourceExhausted
+    9: 412,  # FailedPrecondition
+    11: 400,  # OutOfRange
+    12: 501,  # Unimplemented
+    13: 500,  # Internal
+    14: 503,  # Unavailable
+    15: 500,  # DataLoss
+    16: 401,  # Unauthenticated
+}
+"""Maps gRPC status codes to HTTP statuses."""
 
 _JSON: Final = (b"Content-Type", b"application/json")
 SUCCESS_HEADERS: Final = header_block((_JSON, (b"Grpc-Metadata-Content-Type", b"application/grpc")))
+
 SERVER_ERROR_HEADER: Final = (b"Trailer", b"Grpc-Trailer-Content-Type")
+"""etcd sends this header with an error that comes from a method rather than from the gateway."""
 
 _METADATA_PREFIX: Final = b"grpc-metadata-"
 
@@ -61,43 +72,37 @@ async def handle_request(
     *,
     memory: MemoryBudget | None = None,
 ) -> Response:
-    """The answer to a request that names `method`; the names of `headers` are in lower case.
+    """Calls `method` with the JSON in `body`, and returns the HTTP response.
 
-    `names` prove who asks, as those of a certificate would. `memory` is that of all clients. A
-    caller without it is in this process, and gets a large response in one piece.
+    Header names must be in lower case. `names` authenticate the caller as a certificate's common
+    names would. `memory` is the budget of all clients. A caller in this process omits it, and then
+    receives even a large response in one piece.
     """
     if body.count(b",") > MAX_COMMAS_PER_REQUEST:
-        return error_response(
-            StatusError(errors.RESOURCE_EXHAUSTED, "too many values in a request")
-        )
+        too_many = StatusError(errors.RESOURCE_EXHAUSTED, "too many values in a request")
+        return error_response(too_many)
     text = body.decode("utf-8", "surrogateescape")
+    metadata = metadata_of(headers)
     try:
-        seconds = _timeout(headers)
+        timeout = _timeout_seconds(headers)
         if isinstance(method, Streaming):
-            stream = _JsonStream(
-                method, metadata_of(headers), peer, names, memory or MemoryBudget()
-            )
+            stream = _JsonStream(method, metadata, peer, names, memory or MemoryBudget())
             return await stream.begin(text)
-        call = LocalCall(metadata_of(headers), peer, names)
-        request = from_json(method.request_type, read_value(text)[0])
+        value, _ = read_value(text)
+        request = from_json(method.request_type, value)
     except GoJsonError as error:
         code = errors.UNKNOWN if isinstance(method, Streaming) else errors.INVALID_ARGUMENT
         return error_response(StatusError(code, str(error)))
+    call = LocalCall(metadata, peer, names)
     try:
         method.handle(call, request)
-        if seconds is None:
+        if timeout is None:  # Skipping asyncio.timeout saves time in the common case.
             message = await call.response
         else:
-            async with asyncio.timeout(seconds):
+            async with asyncio.timeout(timeout):
                 message = await call.response
         if isinstance(message, LargeResponse):
-            if memory is not None:
-                return Response(
-                    200, SUCCESS_HEADERS, lines=_stream_json(message, memory), finite=True
-                )
-            return Response(
-                200, SUCCESS_HEADERS, await asyncio.to_thread(to_json, await message.read_all())
-            )
+            return await _large_response(message, memory)
     except TimeoutError:
         return error_response(StatusError(errors.DEADLINE_EXCEEDED, "context deadline exceeded"))
     except StatusError as error:
@@ -108,10 +113,18 @@ async def handle_request(
     return Response(200, SUCCESS_HEADERS, to_json(message))
 
 
+async def _large_response(response: LargeResponse, memory: MemoryBudget | None) -> Response:
+    """Returns a streamed response for a client, or a complete one for a caller in this process."""
+    if memory is not None:
+        return Response(200, SUCCESS_HEADERS, lines=_stream_json(response, memory), finite=True)
+    message = await response.read_all()
+    return Response(200, SUCCESS_HEADERS, await asyncio.to_thread(to_json, message))
+
+
 async def _stream_json(
     response: LargeResponse, memory: MemoryBudget, prefix: bytes = b"", suffix: bytes = b""
 ) -> AsyncIterator[bytes]:
-    """Yield a large response in parts, each read once there is room for it. Raises StatusError."""
+    """Yields a large response in chunks, reading it as memory allows. Raises StatusError."""
     try:
         parts = _unless_congested(response.json(prefix, suffix), memory)
         while (part := await response.slices.next_part(parts)) is not None:
@@ -125,13 +138,16 @@ async def _stream_json(
 def _unless_congested(
     parts: Iterator[bytes | Pause], memory: MemoryBudget
 ) -> Iterator[bytes | Pause]:
-    """Yield an empty part instead of reading the next one whenever memory is congested."""
-    while (part := b"" if memory.congested else next(parts, None)) is not None:
+    """Yields `parts`, but an empty part instead of reading on while memory is congested."""
+    while True:
+        part = b"" if memory.congested else next(parts, None)
+        if part is None:
+            return
         yield part
 
 
 def metadata_of(headers: Mapping[bytes, bytes]) -> Mapping[bytes, bytes]:
-    """What gRPC would have as metadata."""
+    """Returns the gRPC metadata in the Grpc-Metadata-* and Authorization headers."""
     metadata = {
         name.removeprefix(_METADATA_PREFIX): value
         for name, value in headers.items()
@@ -142,7 +158,8 @@ def metadata_of(headers: Mapping[bytes, bytes]) -> Mapping[bytes, bytes]:
     return metadata
 
 
-def _timeout(headers: Mapping[bytes, bytes]) -> float | None:
+def _timeout_seconds(headers: Mapping[bytes, bytes]) -> float | None:
+    """Returns the value of the Grpc-Timeout header, if there is one. Raises GoJsonError."""
     text = headers.get(b"grpc-timeout")
     try:
         return None if text is None else parse_grpc_timeout(text)
@@ -150,43 +167,48 @@ def _timeout(headers: Mapping[bytes, bytes]) -> float | None:
         raise GoJsonError(str(error)) from None
 
 
-def error_response(error: StatusError, *more: tuple[bytes, bytes]) -> Response:
+def error_response(error: StatusError, *extra_headers: tuple[bytes, bytes]) -> Response:
+    """Returns the HTTP response for a call that failed before it sent any message."""
     text = json_string(error.text.encode("utf-8", "surrogateescape"))
     body = b'{"error":%b,"message":%b,"code":%d}' % (text, text, error.code)
-    return Response(_HTTP_STATUS.get(error.code, 500), (_JSON, *more), body)
+    return Response(_HTTP_STATUS.get(error.code, 500), (_JSON, *extra_headers), body)
 
 
-@dataclass(eq=False, repr=False)
 class _JsonStream:
-    """A call whose answers are lines of JSON; see calls.Call."""
+    """Implements `calls.Call` for a streaming method, whose responses become lines of JSON."""
 
-    method: Streaming
-    metadata: Mapping[bytes, bytes]
-    peer: str
-    certificate_names: tuple[bytes, ...]
-    memory: MemoryBudget
-
-    def __post_init__(self) -> None:
+    def __init__(
+        self,
+        method: Streaming,
+        metadata: Mapping[bytes, bytes],
+        peer: str,
+        certificate_names: tuple[bytes, ...],
+        memory: MemoryBudget,
+    ) -> None:
+        self.metadata = metadata
+        self.peer = peer
+        self.certificate_names = certificate_names
         self.on_close: Callable[[], object] | None = None
-        self._lines: deque[bytes | LargeResponse] = deque()
-        self._unread = 0
         self.closed = False
+        self._memory = memory
+        self._lines: deque[bytes | LargeResponse] = deque()
+        self._unread_bytes = 0
         self._error: StatusError | None = None
         self._changed = asyncio.Event()
         self._requests: Iterator[Message] | None = None
-        """Those that the receiver has not had yet; None once it has had their end."""
+        """The handler has not received these yet. It is None after the half-close."""
         self._paused = False
         self._waits_for_memory = False
-        self._receiver = self.method.open(self)
+        self._handler = method.open(self)
 
     @property
     def busy(self) -> bool:
-        return self._unread >= _MAX_UNREAD_BYTES or self._waits_for_memory
+        return self._unread_bytes >= _MAX_UNREAD_BYTES or self._waits_for_memory
 
     def can_send(self, size: int) -> bool:
-        if not self.busy and size > _LARGE_RESPONSE_BYTES and self.memory.congested:
+        if not self.busy and size > _LARGE_RESPONSE_BYTES and self._memory.congested:
             self._waits_for_memory = True
-            self.memory.when_uncongested(self._memory_freed)
+            self._memory.when_uncongested(self._memory_freed)
         return not self.busy
 
     def _memory_freed(self) -> None:
@@ -199,14 +221,15 @@ class _JsonStream:
         self._paused = paused
 
     def send(self, response: Message, suffixes: Sequence[bytes] = NO_SUFFIXES) -> None:
-        for ending in suffixes:
-            self._lines.append(line := _result_line(response, ending))
-            self._unread += len(line)
+        for suffix in suffixes:
+            line = _result_line(response, suffix)
+            self._lines.append(line)
+            self._unread_bytes += len(line)
         self._changed.set()
 
     def send_large(self, response: LargeResponse, *, last: bool = False) -> None:
         self._lines.append(response)
-        self._unread += _MAX_UNREAD_BYTES
+        self._unread_bytes += _MAX_UNREAD_BYTES  # The stream is busy until this has been sent.
         self.closed = self.closed or last
         self._changed.set()
 
@@ -220,8 +243,8 @@ class _JsonStream:
         self._changed.set()
 
     async def begin(self, text: str) -> Response:
-        """Pass on requests until there is a first response. Raises GoJsonError."""
-        self._requests = _parse_requests(self._receiver.request_type, text)
+        """Delivers requests until the first response decides the HTTP status. Raises GoJsonError."""
+        self._requests = _parse_requests(self._handler.request_type, text)
         try:
             while not (self._lines or self.closed):
                 await self._advance()
@@ -229,79 +252,90 @@ class _JsonStream:
             self._close()
             raise
         if self._lines:
-            return Response(200, SUCCESS_HEADERS, lines=self._read())
+            return Response(200, SUCCESS_HEADERS, lines=self._body())
         self._close()
         if self._error is None:
             return Response(200, (_JSON,))
         return Response(_HTTP_STATUS[self._error.code], (_JSON,), _error_line(self._error))
 
     async def _advance(self) -> None:
-        """Pass on some more requests, or wait for the receiver.
+        """Delivers more requests, or waits for the handler.
 
-        It is called only when the client has been sent all responses so far: that is the
-        backpressure on requests.
+        It is called only when all responses so far have been sent, which is the backpressure on
+        requests.
         """
         self._changed.clear()
         if self._requests is None or self._paused:
-            self._receiver.resume()
+            self._handler.resume()
             await self._changed.wait()
             return
         requests = list(islice(self._requests, _MAX_REQUESTS_PER_BURST))
         for request in requests:
-            self._receiver.receive(request)
+            self._handler.receive(request)
         if len(requests) == _MAX_REQUESTS_PER_BURST:
             await asyncio.sleep(0)
         else:
             self._requests = None
-            self._receiver.half_close()
+            self._handler.half_close()
 
-    async def _read(self) -> AsyncIterator[bytes]:
+    async def _body(self) -> AsyncIterator[bytes]:
+        """Yields the response body until the call ends."""
         try:
             while self._lines or not self.closed:
                 if not self._lines:
                     await self._advance()
-                elif isinstance(line := self._lines.popleft(), bytes):
+                    continue
+                line = self._lines.popleft()
+                if isinstance(line, bytes):
                     yield line
-                    self._unread -= len(line)
+                    self._unread_bytes -= len(line)
                 else:
-                    async for part in _stream_json(line, self.memory, b'{"result":', b"}\n"):
+                    async for part in _stream_json(line, self._memory, b'{"result":', b"}\n"):
                         yield part
-                    self._unread -= _MAX_UNREAD_BYTES
+                    self._unread_bytes -= _MAX_UNREAD_BYTES
             if self._error is not None:
                 yield _error_line(self._error)
         finally:
             self._close()
 
     def _close(self) -> None:
-        self._receiver.close()
+        self._handler.close()
         for line in self._lines:
             if isinstance(line, LargeResponse):
                 line.close()
 
 
-def _result_line(response: Message, ending: bytes) -> bytes:
-    whole = decode(type(response), encode(response) + ending) if ending else response
-    return b'{"result":%b}\n' % to_json(whole)
+def _result_line(response: Message, suffix: bytes) -> bytes:
+    """Returns the line for one response. `suffix` has further fields, encoded as protobuf."""
+    if suffix:
+        response = decode(type(response), encode(response) + suffix)
+    return b'{"result":%b}\n' % to_json(response)
 
 
-def _parse_requests(kind: type[Message], text: str) -> Iterator[Message]:
-    """Those of a stream. Raises GoJsonError if the first is none; a later one ends them."""
-    position = count = 0
-    while (position := skip_whitespace(text, position)) < len(text):
+def _parse_requests(request_type: type[Message], text: str) -> Iterator[Message]:
+    """Yields the requests of a stream.
+
+    As in etcd, an invalid first request raises GoJsonError, but a later one just ends the stream.
+    """
+    is_first = True
+    position = skip_whitespace(text, 0)
+    while position < len(text):
         try:
             value, position = read_value(text, position)
-            request = from_json(kind, value)
+            request = from_json(request_type, value)
         except GoJsonError:
-            if not count:
+            if is_first:
                 raise
             return
         yield request
-        count += 1
+        is_first = False
+        position = skip_whitespace(text, position)
 
 
 def _error_line(error: StatusError) -> bytes:
-    """What ends a stream that fails."""
+    """Returns the last line of a stream that has failed."""
     status = _HTTP_STATUS.get(error.code, 500)
     text = json_string(error.text.encode("utf-8", "surrogateescape"))
-    fields = error.code, status, text, json_string(HTTPStatus(status).phrase.encode())
+    phrase = json_string(HTTPStatus(status).phrase.encode())
+    fields = (error.code, status, text, phrase)
     return b'{"error":{"grpc_code":%d,"http_code":%d,"message":%b,"http_status":%b}}' % fields

@@ -1,4 +1,8 @@
-"""One queue for all reads that take several slices, so that together they stall nothing."""
+"""This module schedules long reads in short slices, so that they do not block the event loop.
+
+A long read is a generator that yields a `Pause` after each slice of work. All such reads share one
+queue and one time budget, so many of them delay other requests no more than one does.
+"""
 
 import asyncio
 from collections import deque
@@ -13,7 +17,7 @@ from vard_http.v3.mvcc.readers import Pause
 log = structlog.get_logger("v3")
 
 MAX_RUN_SECONDS: Final = 0.005
-"""After so long no further slice begins before the event loop has done its other work."""
+"""After running slices for this long, the scheduler yields to the event loop."""
 
 Step = Callable[[], object]
 T = TypeVar("T")
@@ -25,46 +29,46 @@ class SliceScheduler:
     def __init__(
         self, when_free: Callable[[Callable[[None], None]], None], clock: Callable[[], float]
     ) -> None:
-        """`when_free` calls back once the storage may be read; `clock` gives seconds."""
+        """`when_free` calls back once the storage may be read. `clock` returns seconds."""
         self._when_free = when_free
         self._clock = clock
         self._loop = asyncio.get_running_loop()
         self._ready: deque[Step] = deque()
         self._blocked: list[Step] = []
-        """Those that have found the storage busy."""
+        """These steps found the storage busy."""
         self._scheduled = False
 
     def schedule(self, step: Step, pause: Pause = Pause.SLICE) -> None:
-        """Run `step` once what has caused the pause is over."""
+        """Runs `step` after the queued steps or, for Pause.BUSY, once the storage is free."""
         if pause is Pause.BUSY:
             self._blocked.append(step)
-            if len(self._blocked) == 1:
+            if len(self._blocked) == 1:  # One callback unblocks all of them.
                 self._when_free(self._unblock)
         else:
             self._ready.append(step)
             self._run_soon()
 
     async def next_part(self, parts: Iterator[T | Pause]) -> T | None:
-        """Advance `parts` in slices until it yields something else than a pause; None at its end.
+        """Returns the next item of `parts` that is not a Pause, or None at its end.
 
-        Raises what `parts` raises.
+        It advances `parts` in slices, and raises what `parts` raises.
         """
-        found: asyncio.Future[T | None] = self._loop.create_future()
-        self.schedule(partial(self._advance, parts, found))
-        return await found
+        result: asyncio.Future[T | None] = self._loop.create_future()
+        self.schedule(partial(self._advance, parts, result))
+        return await result
 
-    def _advance(self, parts: Iterator[T | Pause], found: "asyncio.Future[T | None]") -> None:
-        if found.cancelled():
+    def _advance(self, parts: Iterator[T | Pause], result: "asyncio.Future[T | None]") -> None:
+        if result.cancelled():
             return
         try:
             part = next(parts, None)
         except Exception as error:
-            found.set_exception(error)
+            result.set_exception(error)
             return
         if isinstance(part, Pause):
-            self.schedule(partial(self._advance, parts, found), part)
+            self.schedule(partial(self._advance, parts, result), part)
         else:
-            found.set_result(part)
+            result.set_result(part)
 
     def _run_soon(self) -> None:
         if self._ready and not self._scheduled:
@@ -76,16 +80,18 @@ class SliceScheduler:
         self._run()
 
     def _unblock(self, _: None) -> None:
-        """Run at once: the next write may begin as soon as this returns."""
-        blocked, self._blocked = self._blocked, []
+        """Runs the blocked steps now, because the next write may begin as soon as this returns."""
+        blocked = self._blocked
+        self._blocked = []
         self._ready.extendleft(reversed(blocked))
         self._run()
 
     def _run(self) -> None:
         deadline = self._clock() + MAX_RUN_SECONDS
         while self._ready:
+            step = self._ready.popleft()
             try:
-                self._ready.popleft()()
+                step()
             except Exception:
                 log.exception("a read failed")
             if self._clock() >= deadline:

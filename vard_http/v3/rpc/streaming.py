@@ -1,9 +1,8 @@
-"""A large response is encoded while it is sent, as protobuf or as JSON.
+"""This module encodes a large response while it is being sent, as protobuf or as JSON.
 
-A layout is the encoded message with a gap for each field that is still in the store (see
-v3/mvcc/deferred.py). The gaps' sizes are known, so gRPC can send the length first, and only one
-batch
-of values is in memory at a time.
+It first builds a layout: the encoded message, with a gap for each field whose values are still in
+the store (`mvcc.deferred`). The sizes of the gaps are known, so gRPC can send the message length
+first. Only one batch of values is in memory at a time.
 """
 
 from collections.abc import Callable, Iterator
@@ -14,19 +13,20 @@ from vard_http.v3.mvcc.deferred import Deferred
 from vard_http.v3.mvcc.errors import RESOURCE_EXHAUSTED, StatusError
 from vard_http.v3.mvcc.pending import PendingResponse
 from vard_http.v3.mvcc.readers import Pause
+from vard_http.v3.pb import fast
 from vard_http.v3.pb.jsonpb import to_json
 from vard_http.v3.pb.protobuf import Field, Message, decode, encode, fields, is_message, varint
 from vard_http.v3.rpc.slices import SliceScheduler
 
 MAX_MESSAGE_BYTES: Final = (1 << 31) - 1
-"""The largest message that gRPC can send."""
+"""gRPC cannot send a larger message."""
 
 PART_BYTES: Final = 64 << 10
-"""Smaller pieces of a response are joined before they are sent."""
+"""Small pieces of a response are joined into parts of at least this size."""
 
 
 class _Gap(NamedTuple):
-    """`render` encodes a batch of values; `separator` stands between two batches."""
+    """Stands for deferred values. `render` encodes a batch, and `separator` joins batches."""
 
     deferred: Deferred
     render: Callable[[list[bytes]], bytes]
@@ -37,7 +37,7 @@ _Layout = list[bytes | _Gap]
 
 
 class LargeResponse:
-    """An open PendingResponse whose keys are selected. Whoever gets one has to close it."""
+    """Streams an open PendingResponse whose keys have been selected. Its owner must close it."""
 
     def __init__(self, pending: PendingResponse, slices: SliceScheduler) -> None:
         """Raises StatusError, and closes `pending`, if the message is too large for gRPC."""
@@ -45,7 +45,7 @@ class LargeResponse:
         self._pending = pending
         self._layout: _Layout = []
         self.size = _lay_out_protobuf(pending.message, self._layout)
-        """The bytes of the message as protobuf."""
+        """The message has this many bytes as protobuf."""
         if self.size > MAX_MESSAGE_BYTES:
             pending.close()
             sizes = f"{self.size} vs. {MAX_MESSAGE_BYTES}"
@@ -53,17 +53,17 @@ class LargeResponse:
             raise StatusError(RESOURCE_EXHAUSTED, reason)
 
     def protobuf(self, prefix: bytes) -> Iterator[bytes | Pause]:
-        """Yield `prefix` and the message in parts. Raises StatusError."""
+        """Yields `prefix` and the encoded message in parts. Raises StatusError."""
         return self._parts([prefix, *self._layout])
 
     def json(self, prefix: bytes = b"", suffix: bytes = b"") -> Iterator[bytes | Pause]:
-        """Yield the message between `prefix` and `suffix` in parts. Raises StatusError."""
+        """Yields the message as JSON, between `prefix` and `suffix`. Raises StatusError."""
         layout: _Layout = [prefix]
         _lay_out_json(self._pending.message, layout)
         return self._parts([*layout, suffix])
 
     async def read_all(self) -> Any:
-        """Read all into memory, for a caller in this process, and close. Raises StatusError."""
+        """Returns the complete message and closes the response. Raises StatusError."""
         try:
             await self.slices.next_part(self._pending.read())
             return self._pending.message
@@ -71,9 +71,11 @@ class LargeResponse:
             self.close()
 
     def close(self) -> None:
+        """Releases the reader, which lets compaction continue."""
         self._pending.close()
 
     def _parts(self, layout: _Layout) -> Iterator[bytes | Pause]:
+        """Yields the pieces of `layout`, joined into parts of about PART_BYTES."""
         joined: list[bytes] = []
         size = 0
         for piece in self._pieces(layout):
@@ -83,12 +85,15 @@ class LargeResponse:
             joined.append(piece)
             size += len(piece)
             if size >= PART_BYTES:
-                part, joined, size = b"".join(joined), [], 0
+                part = b"".join(joined)
+                joined = []  # The pieces are freed before the generator pauses.
+                size = 0
                 yield part
         if size:
             yield b"".join(joined)
 
     def _pieces(self, layout: _Layout) -> Iterator[bytes | Pause]:
+        """Yields the bytes of `layout`, filling each gap from the store."""
         for item in layout:
             if isinstance(item, bytes):
                 yield item
@@ -104,7 +109,7 @@ class LargeResponse:
 
 
 def _present_fields(message: Message) -> Iterator[tuple[Field, Any]]:
-    """Yield the fields that do not have their default, with their values."""
+    """Yields the fields that differ from their default, with their values."""
     for field in fields(type(message)):
         value = getattr(message, field.name)
         if value or (field.optional and value is not None):
@@ -112,28 +117,30 @@ def _present_fields(message: Message) -> Iterator[tuple[Field, Any]]:
 
 
 def _with_single_field(message: Message, field: Field, value: object) -> Message:
-    """Make a message of the same type with one field."""
+    """Returns a message of the same type in which only `field` is set."""
     return type(message)(**{field.name: value})
 
 
 def _lay_out_protobuf(message: Message, layout: _Layout) -> int:
-    """Append `message` to `layout`; return its size."""
+    """Appends `message` to `layout`, and returns its encoded size."""
     size = 0
     for field, value in _present_fields(message):
-        tag = varint(field.number << 3 | field.wire_type)
+        tag = fast.tag(field.number, field.wire_type)
         if isinstance(value, Deferred):
             layout.append(_Gap(value, partial(_render_protobuf, tag)))
             size += value.size + value.count * len(tag)
         elif is_message(field.kind):
             for inner in value if field.repeated else (value,):
-                # The length comes first, and is known last.
-                place = len(layout)
+                # The length precedes the message but is known only afterwards, so it gets a slot.
+                position = len(layout)
                 layout.append(b"")
                 inner_size = _lay_out_protobuf(inner, layout)
-                layout[place] = head = tag + varint(inner_size)
+                head = tag + varint(inner_size)
+                layout[position] = head
                 size += len(head) + inner_size
         else:
-            layout.append(encoded := encode(_with_single_field(message, field, value)))
+            encoded = encode(_with_single_field(message, field, value))
+            layout.append(encoded)
             size += len(encoded)
     return size
 
@@ -143,23 +150,22 @@ def _render_protobuf(tag: bytes, values: list[bytes]) -> bytes:
 
 
 def _lay_out_json(message: Message, layout: _Layout) -> None:
-    """Append `message` to `layout`, as jsonpb.to_json would write it."""
+    """Appends `message` to `layout`, exactly as `jsonpb.to_json` would write it."""
     layout.append(b"{")
     for number, (field, value) in enumerate(_present_fields(message)):
         if number:
             layout.append(b",")
         if not (isinstance(value, Deferred) or is_message(field.kind)):
-            layout.append(
-                to_json(_with_single_field(message, field, value))[1:-1]
-            )  # without its braces
+            as_object = to_json(_with_single_field(message, field, value))
+            layout.append(as_object[1:-1])  # The slice removes the braces.
             continue
         opening, closing = (b"[", b"]") if field.repeated else (b"", b"")
         layout.append(b'"%b":%b' % (field.name.encode(), opening))
         if isinstance(value, Deferred):
             layout.append(_Gap(value, partial(_render_json, field.kind.kind), b","))
         else:
-            for place, inner in enumerate(value if field.repeated else (value,)):
-                if place:
+            for position, inner in enumerate(value if field.repeated else (value,)):
+                if position:
                     layout.append(b",")
                 _lay_out_json(inner, layout)
         layout.append(closing)

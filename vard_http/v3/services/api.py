@@ -1,5 +1,10 @@
-"""The v3 API of a member, over gRPC and as JSON below /v3/."""
+"""This module assembles a member's v3 API from its services.
 
+The server mounts a `V3Api`. It accepts HTTP/2 connections for gRPC, serves the JSON gateway under
+/v3/ and /v3beta/, and handles lease queries from other members.
+"""
+
+import math
 import sys
 from collections.abc import Callable, Iterable
 from ssl import SSLContext
@@ -26,14 +31,19 @@ from vard_http.v3.mvcc.retention import (
     RevisionRetention,
 )
 from vard_http.v3.rpc import json_gateway
+from vard_http.v3.rpc.calls import Methods
 from vard_http.v3.rpc.grpc import GrpcLimits, GrpcServer
 from vard_http.v3.rpc.grpc_connection import GrpcConnection
+from vard_http.v3.rpc.json_paths import PATHS
 from vard_http.v3.rpc.metrics import call_metrics, store_metrics
 from vard_http.v3.services.auth import AuthService
 from vard_http.v3.services.authorizer import Authorizer
 from vard_http.v3.services.cluster import ClusterService
+from vard_http.v3.services.executor import RequestExecutor
+from vard_http.v3.services.fastpath import JSON_PATHS, FastPath
+from vard_http.v3.services.health import health_methods
 from vard_http.v3.services.interceptors import intercept
-from vard_http.v3.services.kv import GRPC_OVERHEAD_BYTES, ServiceLimits, Services
+from vard_http.v3.services.kv import KvService
 from vard_http.v3.services.lease import LeaseService
 from vard_http.v3.services.lease_forwarding import (
     LeaseForwarder,
@@ -42,18 +52,23 @@ from vard_http.v3.services.lease_forwarding import (
     encode_results,
 )
 from vard_http.v3.services.lessor import Lessor
+from vard_http.v3.services.limits import GRPC_OVERHEAD_BYTES, ServiceLimits
 from vard_http.v3.services.locks import LockService
 from vard_http.v3.services.maintenance import MaintenanceService
 from vard_http.v3.services.member import MemberHost
 from vard_http.v3.services.tokens import JwtTokens, SimpleTokens
+from vard_http.v3.services.watch import WatchService
 
 NANOSECONDS_PER_SECOND: Final = 1e9
-"""Nanoseconds, in which settings have durations."""
+"""The configuration stores most durations in nanoseconds, as Go does."""
 
 PREFIXES: Final = (b"/v3", b"/v3beta")
 
 DEFAULT_QUOTA_BYTES: Final = 2 << 30
-"""etcd's default."""
+"""As in etcd, a --quota-backend-bytes of 0 means this size."""
+
+_MIN_TTL_ELECTION_TIMEOUTS: Final = 1.5
+"""As in etcd, a lease lasts at least this many election timeouts."""
 
 _COMMON_NAME_ERROR: Final = (
     b"CommonName of client sending a request against gateway will be ignored"
@@ -62,11 +77,11 @@ _COMMON_NAME_ERROR: Final = (
 
 
 class V3Api:
-    """Takes connections that speak HTTP/2, and answers requests of the gateway."""
+    """Owns the v3 services of one member and exposes them over gRPC and JSON."""
 
     def __init__(
         self,
-        node: ServerReplica,
+        replica: ServerReplica,
         config: Config,
         make_context: Callable[[], SSLContext],
         passwords: PasswordChecker,
@@ -74,121 +89,106 @@ class V3Api:
         memory: MemoryBudget,
         tokens: SimpleTokens | JwtTokens,
     ) -> None:
-        """`make_context` gives the TLS context for calls to other members.
+        """`make_context` returns the TLS context for requests to other members.
 
-        `by_certificate`: whether certificates prove who clients are.
+        `by_certificate` is true if client certificates authenticate users.
         """
-        size = config.max_request_bytes
-        limits = ServiceLimits(
-            txn_ops=config.max_txn_ops,
-            request_bytes=size,
-            progress_seconds=config.experimental_watch_progress_notify_interval
-            / NANOSECONDS_PER_SECOND,
-        )
-        self._quota = config.quota_backend_bytes or DEFAULT_QUOTA_BYTES
-        """As etcd means it: less than 0 is no limit."""
-        self._member = member = MemberHost(
-            node,
-            size,
-            self._quota if self._quota > 0 else sys.maxsize,
-            memory,
-        )
-        door = Authorizer(member, tokens)
-        member.hear_of_sessions(tokens)
-        services = Services(member, limits, door)
-        self._lessor = Lessor(node, _retention(config))
-        self._peer_client = PeerClient(node, make_context)
-        self._relay = LeaseForwarder(node, self._lessor, self._peer_client.send_queries)
-        shortest_ttl = -(-3 * config.election_timeout // 2000)  # 1.5 election timeouts, as in etcd
-        leases = LeaseService(
-            member, self._lessor, self._relay, door, services.propose, shortest_ttl
-        )
-        self._methods = intercept(
-            {
-                **services.methods(),
-                **leases.methods(),
-                **LockService(services, leases.grant).methods(),
-                **AuthService(services, door, passwords).methods(),
-                **ClusterService(node, door, member.members, member.header).methods(),
-                **MaintenanceService(
-                    node, door, member.part, member.header, member.when_compacted
-                ).methods(),
-            },
-            lambda: self._member.has_leader,
-            config.election_timeout / 1000,
-            member.is_learner,
-        )
-        self._server = GrpcServer(
-            self._methods,
-            GrpcLimits(
-                max_message_bytes=size + GRPC_OVERHEAD_BYTES,
-                min_ping_time=config.grpc_keepalive_min_time / NANOSECONDS_PER_SECOND,
-                ping_after=config.grpc_keepalive_interval / NANOSECONDS_PER_SECOND,
-                ping_timeout=config.grpc_keepalive_timeout / NANOSECONDS_PER_SECOND,
-                by_certificate=by_certificate,
-            ),
-            member.usual,
-        )
-        self._server.quick = member.usual.methods() if limits.txn_ops > 0 else {}
         self._memory = memory
-        self._gateway = config.enable_grpc_gateway
-        targets = [prefix + path for prefix in PREFIXES for path in (b"/kv/put", b"/kv/range")]
-        self.fast_handlers = dict.fromkeys(targets if self._gateway else (), member.usual.json)
-        self._by_path = {
+        self._quota_bytes = config.quota_backend_bytes or DEFAULT_QUOTA_BYTES
+        """As in etcd, a negative quota means no limit."""
+        store_limit = self._quota_bytes if self._quota_bytes > 0 else sys.maxsize
+        self._member = MemberHost(replica, config.max_request_bytes, store_limit, memory)
+        _record_logins(replica, tokens)
+        self._lessor = Lessor(replica, _retention(config))
+        self._peer_client = PeerClient(replica, make_context)
+        self._forwarder = LeaseForwarder(replica, self._lessor, self._peer_client.send_queries)
+        self._methods = self._build_methods(replica, config, passwords, tokens)
+
+        fast_path = FastPath(replica, self._member)
+        # The fast path does not count a Txn's operations, so it cannot enforce a limit of zero.
+        grpc_handlers = fast_path.grpc_handlers() if config.max_txn_ops > 0 else {}
+        grpc_limits = _grpc_limits(config, by_certificate)
+        self._server = GrpcServer(self._methods, grpc_limits, fast_path, grpc_handlers)
+
+        self._gateway_enabled = config.enable_grpc_gateway
+        self._gateway_methods = {
             b"%b/%b" % (prefix, path.encode()): self._methods[f"/{name}".encode()]
             for prefix in PREFIXES
-            for path, name in json_gateway.PATHS.items()
+            for path, name in PATHS.items()
         }
-        self.max_body = 2 * size + GRPC_OVERHEAD_BYTES
-        """Bytes of JSON; its base64 is a third longer than a request."""
+        fast_targets = [prefix + path for prefix in PREFIXES for path in JSON_PATHS]
+        self.fast_handlers = dict.fromkeys(
+            fast_targets if self._gateway_enabled else (), fast_path.handle_json
+        )
+        """The HTTP server tries these handlers, keyed by request target, before `handle`."""
+        self.max_body = 2 * config.max_request_bytes + GRPC_OVERHEAD_BYTES
+        """A JSON body may have this many bytes. Base64 alone makes a request a third longer."""
 
-    def metrics(self) -> Iterable[Metric]:
-        yield family("etcd_server_quota_backend_bytes", self._quota)
-        yield from store_metrics(self._member.part)
-        yield from call_metrics(self._methods, self._server.counters)
-
-    def make_connection(self, crowd: ConnectionLimiter) -> UpgradedProtocol:
-        """For a client that speaks HTTP/2, one of the `crowd`."""
-        return GrpcConnection(self._server, crowd)
-
-    async def handle_lease_queries(self, body: bytes) -> Response:
-        """Answer another member that asks about leases."""
-        try:
-            answers = await self._relay.serve_peer(decode_queries(body))
-        except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
-            return plain_error(400, b"Bad Request")
-        if answers is None:
-            return plain_error(409, b"not the leader")
-        return Response(200, ((b"Content-Type", JSON),), encode_results(answers))
+    def _build_methods(
+        self,
+        replica: ServerReplica,
+        config: Config,
+        passwords: PasswordChecker,
+        tokens: SimpleTokens | JwtTokens,
+    ) -> Methods:
+        """Creates all services, and returns their methods behind the interceptors."""
+        member = self._member
+        progress_interval = config.experimental_watch_progress_notify_interval
+        limits = ServiceLimits(
+            txn_ops=config.max_txn_ops,
+            request_bytes=config.max_request_bytes,
+            progress_seconds=progress_interval / NANOSECONDS_PER_SECOND,
+        )
+        election_timeout = config.election_timeout / 1000  # The flag is in milliseconds.
+        min_ttl = math.ceil(_MIN_TTL_ELECTION_TIMEOUTS * config.election_timeout / 1000)
+        authorizer = Authorizer(member, tokens)
+        executor = RequestExecutor(member, authorizer)
+        kv = KvService(member, authorizer, executor, limits)
+        watch = WatchService(member, authorizer, limits)
+        lease = LeaseService(member, authorizer, executor, self._lessor, self._forwarder, min_ttl)
+        methods = {
+            **kv.methods(),
+            **watch.methods(),
+            **health_methods(),
+            **lease.methods(),
+            **LockService(kv, watch, lease).methods(),
+            **AuthService(authorizer, executor, passwords).methods(),
+            **ClusterService(replica, member, authorizer).methods(),
+            **MaintenanceService(replica, member, authorizer, executor).methods(),
+        }
+        return intercept(methods, lambda: member.has_leader, election_timeout, member.is_learner)
 
     async def close(self) -> None:
+        """Aborts all gRPC connections and stops the background work."""
         self._server.close()
         self._member.close()
         self._lessor.close()
-        self._relay.close()
+        self._forwarder.close()
         await self._peer_client.close()
 
-    async def call_in_process(self, path: str, body: bytes, token: str) -> Response:
-        """What a method such as `kv/range` answers to a part of this process.
+    def metrics(self) -> Iterable[Metric]:
+        """Yields the v3 metrics for /metrics."""
+        yield family("etcd_server_quota_backend_bytes", self._quota_bytes)
+        yield from store_metrics(self._member.applier)
+        yield from call_metrics(self._methods, self._server.counters)
 
-        Without a token that is root, who may do all.
-        """
-        headers = {b"authorization": token.encode()} if token else {}
-        method = self._methods[f"/{json_gateway.PATHS[path]}".encode()]
-        return await json_gateway.handle_request(method, headers, body, "", (ROOT.encode(),))
+    def make_connection(self, limiter: ConnectionLimiter) -> UpgradedProtocol:
+        """Returns the protocol for a client connection that speaks HTTP/2."""
+        return GrpcConnection(self._server, limiter)
 
     async def handle(self, _: Service, request: Request) -> Response:
-        """Answer a request below one of PREFIXES."""
+        """Serves a JSON gateway request under one of PREFIXES."""
         if request.method == b"OPTIONS":
             return Response(200, ())
-        if not self._gateway:
+        if not self._gateway_enabled:
             return not_found()
         if request.path == b"/v3":
             return redirect(request.method, b"/v3/", b"")
-        method = self._by_path.get(request.path)
+        method = self._gateway_methods.get(request.path)
         if method is None:
-            known = request.path.startswith((b"/v3/", b"/v3beta/"))
-            return plain_error(404, b"Not Found") if known else not_found()
+            # etcd's gateway and its outer router word their 404 responses differently.
+            in_gateway = request.path.startswith((b"/v3/", b"/v3beta/"))
+            return plain_error(404, b"Not Found") if in_gateway else not_found()
         if request.method != b"POST":
             return plain_error(405, b"Method Not Allowed")
         if request.peer_names and self._member.store.auth.enabled:
@@ -198,14 +198,54 @@ class V3Api:
             method, request.headers, request.body, peer, memory=self._memory
         )
 
+    async def call_in_process(self, path: str, body: bytes, token: str) -> Response:
+        """Serves a gateway request, such as `kv/range`, for a caller in this process.
+
+        Without a token, the request runs as root.
+        """
+        headers = {b"authorization": token.encode()} if token else {}
+        method = self._methods[f"/{PATHS[path]}".encode()]
+        return await json_gateway.handle_request(method, headers, body, "", (ROOT.encode(),))
+
+    async def handle_lease_queries(self, body: bytes) -> Response:
+        """Serves the lease queries that another member has forwarded (see `lease_forwarding`)."""
+        try:
+            results = await self._forwarder.serve_peer(decode_queries(body))
+        except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+            return plain_error(400, b"Bad Request")
+        if results is None:
+            return plain_error(409, b"not the leader")
+        return Response(200, ((b"Content-Type", JSON),), encode_results(results))
+
+
+def _record_logins(replica: ServerReplica, tokens: SimpleTokens | JwtTokens) -> None:
+    """Adds the token of each login to `tokens` when its log entry is applied."""
+
+    def on_login(user: str, token: str) -> None:
+        # Logins that are replayed during startup ended with the previous process.
+        if replica.presence.published.done():
+            tokens.add(replica.v3.store.auth, user, token)
+
+    replica.v3.set_login_listener(on_login)
+
+
+def _grpc_limits(config: Config, by_certificate: bool) -> GrpcLimits:
+    return GrpcLimits(
+        max_message_bytes=config.max_request_bytes + GRPC_OVERHEAD_BYTES,
+        min_ping_time=config.grpc_keepalive_min_time / NANOSECONDS_PER_SECOND,
+        ping_after=config.grpc_keepalive_interval / NANOSECONDS_PER_SECOND,
+        ping_timeout=config.grpc_keepalive_timeout / NANOSECONDS_PER_SECOND,
+        by_certificate=by_certificate,
+    )
+
 
 def _retention(config: Config) -> Retention | None:
-    """What --auto-compaction-retention means: a plain number is hours, or revisions."""
-    kept = config.auto_compaction_retention
-    if not kept:
+    """Returns the auto-compaction policy, or None if auto-compaction is off."""
+    retention = config.auto_compaction_retention
+    if not retention:
         return None
     if config.auto_compaction_mode == "revision":
-        return RevisionRetention(kept)
-    return PeriodicRetention(
-        kept / NANOSECONDS_PER_SECOND if isinstance(kept, Nanoseconds) else kept * HOUR_SECONDS
-    )
+        return RevisionRetention(retention)
+    if isinstance(retention, Nanoseconds):
+        return PeriodicRetention(retention / NANOSECONDS_PER_SECOND)
+    return PeriodicRetention(retention * HOUR_SECONDS)  # A number without a unit means hours.

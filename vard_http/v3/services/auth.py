@@ -1,4 +1,8 @@
-"""The service Auth: who is known, and what they may do (contract 6)."""
+"""This module implements the Auth service: logins, users and roles (v3 contract 6).
+
+Passwords are hashed and verified in threads before anything is proposed, so the log never contains
+a plaintext password. The changes themselves are applied by `mvcc.auth_store`.
+"""
 
 from base64 import b64decode
 from typing import Any, Final
@@ -16,11 +20,20 @@ from vard_http.v3.mvcc.errors import (
     Status,
 )
 from vard_http.v3.pb import administration as pb
-from vard_http.v3.rpc.calls import Call, Method, Methods, Unary, call_locally, task_handler
+from vard_http.v3.pb.protobuf import Message
+from vard_http.v3.rpc.calls import (
+    Call,
+    Method,
+    Methods,
+    Unary,
+    call_locally,
+    service_methods,
+    task_handler,
+)
 from vard_http.v3.services.authorizer import Authorizer
-from vard_http.v3.services.kv import Services
+from vard_http.v3.services.executor import RequestExecutor
 
-_PREFIX: Final = "/etcdserverpb.Auth/"
+_BCRYPT_PREFIX: Final = "$2"
 
 _UNUSABLE_HASH: Final = Status(
     INVALID_ARGUMENT, "auth: hashedPassword is not a bcrypt hash with a cost from 4 to 14"
@@ -28,87 +41,108 @@ _UNUSABLE_HASH: Final = Status(
 
 
 class AuthService:
-    """Passwords are hashed and compared in threads, before anything gets into the log."""
+    """Serves etcdserverpb.Auth."""
 
-    def __init__(self, services: Services, door: Authorizer, passwords: PasswordChecker) -> None:
-        self._services = services
-        self._door = door
+    def __init__(
+        self, authorizer: Authorizer, executor: RequestExecutor, passwords: PasswordChecker
+    ) -> None:
+        self._authorizer = authorizer
+        self._executor = executor
         self._passwords = passwords
 
     def methods(self) -> Methods:
-        found: dict[str, Method] = {
+        methods: dict[str, Method] = {
             "Authenticate": Unary(pb.AuthenticateRequest, task_handler(self.authenticate))
         }
-        for request in (*AUTH_WRITE_REQUESTS.values(), *AUTH_READ_REQUESTS):
-            name = request.__name__.removesuffix("Request")
-            method = Unary(request, self._services.propose)
-            if request in AUTH_READ_REQUESTS:
-                method = Unary(request, self._services.ask_users)
-            elif request in (pb.AuthUserAddRequest, pb.AuthUserChangePasswordRequest):
-                method = Unary(request, task_handler(self.set_password))
-            found[name if "able" in name else name.removeprefix("Auth")] = method
-        del found["Session"]
-        return {f"{_PREFIX}{name}".encode(): method for name, method in found.items()}
+        for request_type in AUTH_WRITE_REQUESTS.values():
+            if request_type is pb.Session:
+                continue  # Only `authenticate` may propose a login.
+            if request_type in (pb.AuthUserAddRequest, pb.AuthUserChangePasswordRequest):
+                method = Unary(request_type, task_handler(self.set_password))
+            else:
+                method = Unary(request_type, self._executor.propose)
+            methods[_method_name(request_type)] = method
+        for request_type in AUTH_READ_REQUESTS:
+            methods[_method_name(request_type)] = Unary(request_type, self._read)
+        return service_methods("etcdserverpb.Auth", methods)
+
+    def _read(self, call: Call, request: Message) -> None:
+        """Serves a request that reads users or roles."""
+        self._executor.read(
+            call, request, lambda store: store.execute_auth(request), serializable=False
+        )
 
     async def set_password(self, call: Call, request: Any) -> Any:
-        """UserAdd and UserChangePassword: the log gets the bare bcrypt hash only.
+        """Serves UserAdd and UserChangePassword, proposing only the bare bcrypt hash.
 
-        Members of every version store what the entry holds, so all forms are resolved here.
+        Members of every version store what the entry holds, so all input forms are resolved here.
         """
-        await self._door.authorize(call, request)
-        options = getattr(request, "options", None)
+        await self._authorizer.authorize(call, request)
+        options = getattr(request, "options", None)  # Only UserAdd has options.
         if options is not None and options.no_password:
             request.hashedPassword = ""
-        elif request.name:
+        elif request.name:  # The store rejects an empty name, so hashing would be wasted.
             request.hashedPassword = await self._hash_of(request.password, request.hashedPassword)
         request.password = ""
-        return await call_locally(call, self._services.propose, request)
+        return await call_locally(call, self._executor.propose, request)
 
     async def _hash_of(self, password: str, hashed: str) -> str:
-        """The hash to store for a request's two fields. Raises StatusError.
+        """Returns the hash to store, given a request's two password fields. Raises StatusError.
 
-        A bare hash wins over `password`, because `vard-http import` sends both. etcd's form, the
-        base64 of a hash, counts only without a password.
+        A bare hash takes precedence over `password`, because `vard-http import` sends both. etcd's
+        form, a base64-encoded hash, is used only if there is no password.
         """
         if ACCEPTED_BCRYPT_HASH.fullmatch(hashed):
             return hashed
         if password or not hashed:
-            return (await self._passwords.hash(_bytes(password))).decode()
-        if hashed.startswith("$2"):
+            return (await self._passwords.hash(_to_bytes(password))).decode()
+        if hashed.startswith(_BCRYPT_PREFIX):
             raise _UNUSABLE_HASH.error()
         try:
+            # Go's base64 decoder ignores line breaks.
             decoded = b64decode(hashed.replace("\r", "").replace("\n", ""), validate=True)
         except ValueError:
-            raise NO_PASSWORD.error() from None  # etcd's status for bad base64
-        if not ACCEPTED_BCRYPT_HASH.fullmatch(bare := decoded.decode("latin-1")):
+            raise NO_PASSWORD.error() from None  # etcd sends this status for invalid base64.
+        bare_hash = decoded.decode("latin-1")
+        if not ACCEPTED_BCRYPT_HASH.fullmatch(bare_hash):
             raise _UNUSABLE_HASH.error()
-        return bare
+        return bare_hash
 
     async def authenticate(self, call: Call, request: pb.AuthenticateRequest) -> Any:
-        store = await self._services.current()
+        """Verifies a password, and proposes the login so that all members learn its token."""
+        store = await self._executor.current_store()
         if not store.auth.enabled:
             raise AUTH_DISABLED.error()
         user = store.auth.users.get(request.name)
         if user is not None and user.options is not None and user.options.no_password:
             raise NO_PASSWORD.error()
-        stored = NO_HASH if user is None else user.password
-        known, password = as_v3_user(_bytes(request.name), stored), _bytes(request.password)
+        # An unknown user is verified too, so that timing does not reveal which users exist.
+        stored_hash = NO_HASH if user is None else user.password
+        account = as_v3_user(_to_bytes(request.name), stored_hash)
+        password = _to_bytes(request.password)
         try:
-            right = await self._passwords.verify(known, password, _address(call.peer))
+            is_correct = await self._passwords.verify(account, password, _ip_address(call.peer))
         except StoreError:
             raise TOO_MANY_REQUESTS.error() from None
-        if not right:
+        if not is_correct:
             raise AUTH_FAILED.error()
-        token = self._door.tokens.make((request.name, store.auth.revision), store.applied)
-        session = pb.Session(name=request.name, token=token, hashedPassword=stored)
-        return await call_locally(call, self._services.propose, session)
+        token = self._authorizer.tokens.make((request.name, store.auth.revision), store.applied)
+        session = pb.Session(name=request.name, token=token, hashedPassword=stored_hash)
+        return await call_locally(call, self._executor.propose, session)
 
 
-def _address(peer: str) -> str:
-    """The IP address of a caller, who may be known with his port."""
+def _method_name(request_type: type[Message]) -> str:
+    """Returns the name of the RPC, such as "UserAdd" for AuthUserAddRequest."""
+    name = request_type.__name__.removesuffix("Request")
+    return name if name in ("AuthEnable", "AuthDisable") else name.removeprefix("Auth")
+
+
+def _ip_address(peer: str) -> str:
+    """Returns a client's address without its port and without IPv6 brackets."""
     has_port = peer.startswith("[") or peer.count(":") == 1
-    return (peer.rpartition(":")[0] if has_port else peer).strip("[]")
+    host = peer.rpartition(":")[0] if has_port else peer
+    return host.strip("[]")
 
 
-def _bytes(text: str) -> bytes:
+def _to_bytes(text: str) -> bytes:
     return text.encode("utf-8", "surrogateescape")

@@ -1,7 +1,7 @@
-"""Who calls, and whether he may (contract 6.3).
+"""This module authenticates and authorizes v3 calls (v3 contract 6.3).
 
-What is refused may have been allowed meanwhile, through another member: so this one looks again
-once it has all that was acknowledged anywhere, and only then refuses.
+A lagging member may not know yet about a permission that was granted through another member.
+Before it rejects a call, it therefore performs a linearizable read and checks again.
 """
 
 from collections.abc import Callable
@@ -14,72 +14,80 @@ from vard_http.v3.services.member import MemberHost
 from vard_http.v3.services.tokens import Caller, JwtTokens, SimpleTokens
 
 RejectionCallback = Callable[[StatusError | None], None]
+"""The callback receives the reason for a rejection, or None if the request is allowed."""
 
 
 class Authorizer:
-    """Decides about calls by the users and roles in the store."""
+    """Checks calls against the users and roles in the store."""
 
     def __init__(self, member: MemberHost, tokens: SimpleTokens | JwtTokens | None = None) -> None:
         self._member = member
         self.tokens = tokens or SimpleTokens()
 
     def caller(self, call: Call) -> Caller:
-        """Known by his token or else his certificate; his name is empty if he shows neither.
+        """Identifies the user by token, or else by certificate. Without either, the name is empty.
 
-        Raises StatusError for a token that is not valid, also while nobody needs one.
+        Raises StatusError for an invalid token, even while auth is disabled.
         """
-        shown = call.metadata.get(b"token") or call.metadata.get(b"authorization")
-        access = self._member.store.auth
-        if shown:
-            return self.tokens.caller(access, shown.decode("utf-8", "replace"))
-        name = (
-            call.certificate_names[0].decode() if access.enabled and call.certificate_names else ""
-        )
-        return name, access.revision
+        token = call.metadata.get(b"token") or call.metadata.get(b"authorization")
+        auth = self._member.store.auth
+        if token:
+            return self.tokens.caller(auth, token.decode("utf-8", "replace"))
+        if auth.enabled and call.certificate_names:
+            return call.certificate_names[0].decode(), auth.revision
+        return "", auth.revision
 
     def rejection(self, call: Call, request: Message) -> StatusError | None:
-        """Why a call may not have `request` carried out, by what is known here; None if it may."""
-        metadata, store = call.metadata, self._member.store
+        """Returns why the local state forbids `request`, or None if it is allowed."""
+        metadata = call.metadata
+        store = self._member.store
         if not (store.auth.enabled or b"token" in metadata or b"authorization" in metadata):
             return None
         try:
             user, revision = self.caller(call)
             store.auth.check(user, request, store.leases, revision)
-        except StatusError as refusal:
-            # Its traceback would form a cycle with the frames that hold the request, which can be
-            # megabytes, and keep that until the next full garbage collection.
-            return refusal.with_traceback(None)
+        except StatusError as error:
+            # The traceback would form a reference cycle with the frames that hold the request.
+            # That could keep megabytes alive until the next full garbage collection.
+            return error.with_traceback(None)
         return None
 
-    def check(self, call: Call, request: Message, told: RejectionCallback) -> None:
-        """Tell, at once or later, why a call may not have `request` carried out; None if it may."""
+    def check(self, call: Call, request: Message, done: RejectionCallback) -> None:
+        """Calls `done` with the decision: immediately if allowed, otherwise after catching up."""
 
-        def caught_up(behind: StatusError | None) -> None:
-            told(refusal if behind is not None else self.rejection(call, request))
+        def caught_up(read_error: StatusError | None) -> None:
+            # If this member cannot catch up, the first decision stands.
+            done(rejection if read_error is not None else self.rejection(call, request))
 
-        if (refusal := self.rejection(call, request)) is None:
-            told(None)
+        rejection = self.rejection(call, request)
+        if rejection is None:
+            done(None)
         else:
             self._member.read(caught_up)
 
     def admit(self, call: Call, request: Message, then: Callable[[], None]) -> None:
-        """Call `then` if the call may have `request` carried out, or end it."""
+        """Calls `then` if `request` is allowed. A rejection or a StatusError ends the call."""
 
-        def told(refusal: StatusError | None) -> None:
+        def decided(rejection: StatusError | None) -> None:
             try:
-                if refusal is not None:
-                    raise refusal
+                if rejection is not None:
+                    raise rejection
                 then()
             except StatusError as error:
                 call.end(error)
 
-        self.check(call, request, told)
+        self.check(call, request, decided)
 
     async def authorize(self, call: Call, request: Message) -> None:
-        """Raises StatusError unless the call may have `request` carried out."""
-        await await_callback(lambda told: self.check(call, request, told))
+        """Raises StatusError unless `request` is allowed."""
+        await await_callback(lambda done: self.check(call, request, done))
 
     def authorize_locally(self, call: Call, request: Message) -> None:
-        """As etcd's maintenance refuses, which asks no other member. Raises StatusError."""
-        if (refusal := self.rejection(call, request)) is not None:
-            raise StatusError(UNKNOWN, refusal.text.replace("etcdserver", "auth", 1))
+        """Raises StatusError unless the local state allows `request`.
+
+        This matches etcd's Maintenance service, which contacts no other member and reports a
+        rejection with the code Unknown and the prefix "auth".
+        """
+        rejection = self.rejection(call, request)
+        if rejection is not None:
+            raise StatusError(UNKNOWN, rejection.text.replace("etcdserver", "auth", 1))

@@ -1,7 +1,9 @@
-"""The service Cluster, as far as it changes members."""
+"""This module implements the Cluster service, which lists and changes the cluster's members.
 
-from collections.abc import Awaitable, Callable, Iterable, Sequence
-from dataclasses import dataclass
+A change responds with the list of all members once it has been applied on this member.
+"""
+
+from collections.abc import Awaitable, Iterable
 from typing import Final, TypeVar
 
 from vard_http.config.urls import parse_urls
@@ -11,100 +13,139 @@ from vard_http.v3.mvcc import errors
 from vard_http.v3.mvcc.commands import KIND_ACCESS
 from vard_http.v3.mvcc.errors import FAILED_PRECONDITION, INVALID_ARGUMENT, UNAVAILABLE, StatusError
 from vard_http.v3.pb import administration as pb
-from vard_http.v3.pb import messages
-from vard_http.v3.pb.messages import ResponseHeader
-from vard_http.v3.rpc.calls import Call, Methods, Unary, task_handler
+from vard_http.v3.pb.messages import Member, MemberListRequest, MemberListResponse, ResponseHeader
+from vard_http.v3.rpc.calls import Call, Methods, Unary, service_methods, task_handler
 from vard_http.v3.services.authorizer import Authorizer
+from vard_http.v3.services.member import MemberHost
 
-_REFUSALS: Final = {
+_TRANSLATED_ERRORS: Final = {
     "membership: ID exists": (FAILED_PRECONDITION, "member ID already exist"),
     "membership: peerURL exists": (FAILED_PRECONDITION, "Peer URLs already exists"),
     "membership: ID removed": (errors.NOT_FOUND, "member not found"),
     "membership: ID not found": (errors.NOT_FOUND, "member not found"),
 }
-"""What v3 says for v2's reasons."""
+"""Maps the replica's error texts, which are those of etcd's v2 API, to v3 codes and texts."""
 
-_CODES: Final = {
+_ERROR_CODES: Final = {
     "re-configuration failed due to not enough started members": errors.UNKNOWN,
     "can only promote a learner member": FAILED_PRECONDITION,
     "can only promote a learner member which is in sync with leader": FAILED_PRECONDITION,
     "too many learner members in cluster": FAILED_PRECONDITION,
 }
-"""The codes of other reasons; any that is not listed is temporary: UNAVAILABLE."""
+"""Maps other error texts to their codes. An unlisted error is temporary, and so UNAVAILABLE."""
 
 T = TypeVar("T")
 
 
-@dataclass(eq=False)
 class ClusterService:
-    """Each method answers with all members once the change is applied here."""
+    """Serves etcdserverpb.Cluster."""
 
-    node: ServerReplica
-    door: Authorizer
-    members: Callable[[], Sequence[messages.Member]]
-    header: Callable[[], ResponseHeader]
+    def __init__(self, replica: ServerReplica, member: MemberHost, authorizer: Authorizer) -> None:
+        self._replica = replica
+        self._member = member
+        self._authorizer = authorizer
 
     def methods(self) -> Methods:
-        named = {
-            "MemberAdd": Unary(pb.MemberAddRequest, task_handler(self.add)),
-            "MemberRemove": Unary(pb.MemberRemoveRequest, task_handler(self.remove)),
-            "MemberUpdate": Unary(pb.MemberUpdateRequest, task_handler(self.update)),
-            "MemberPromote": Unary(pb.MemberPromoteRequest, task_handler(self.promote)),
-        }
-        return {f"/etcdserverpb.Cluster/{name}".encode(): one for name, one in named.items()}
+        return service_methods(
+            "etcdserverpb.Cluster",
+            {
+                "MemberList": Unary(MemberListRequest, self.list_members),
+                "MemberAdd": Unary(pb.MemberAddRequest, task_handler(self.add)),
+                "MemberRemove": Unary(pb.MemberRemoveRequest, task_handler(self.remove)),
+                "MemberUpdate": Unary(pb.MemberUpdateRequest, task_handler(self.update)),
+                "MemberPromote": Unary(pb.MemberPromoteRequest, task_handler(self.promote)),
+            },
+        )
+
+    def list_members(self, call: Call, request: MemberListRequest) -> None:
+        """Lists the members from local state, after a linearizable read if that is requested."""
+
+        def respond(error: StatusError | None) -> None:
+            if error is None:
+                call.respond(MemberListResponse(header=self._header(), members=self._members()))
+            else:
+                call.end(error)
+
+        def admitted() -> None:
+            if request.linearizable:
+                self._member.read(respond)
+            else:
+                respond(None)
+
+        self._authorizer.admit(call, request, admitted)
 
     async def add(self, call: Call, request: pb.MemberAddRequest) -> pb.MemberAddResponse:
-        urls = _parsed(request.peerURLs)
-        await self.door.authorize(call, request)
+        urls = _parse_peer_urls(request.peerURLs)
+        await self._authorizer.authorize(call, request)
         if request.isLearner:
             try:
-                self.node.machine.require_supported(KIND_ACCESS)
+                # Support for learners came in the same version as this kind of command.
+                self._replica.machine.require_supported(KIND_ACCESS)
             except UnsupportedByCluster:
                 raise errors.NOT_CAPABLE.error() from None
-        added = await _made(self.node.reconfiguration.add(urls, learner=request.isLearner))
-        member = messages.Member(ID=added.id, peerURLs=urls, isLearner=added.learner)
-        return pb.MemberAddResponse(header=self._short(), member=member, members=self.members())
+        change = self._replica.reconfiguration.add(urls, learner=request.isLearner)
+        added = await _await_change(change)
+        member = Member(ID=added.id, peerURLs=urls, isLearner=added.learner)
+        return pb.MemberAddResponse(header=self._header(), member=member, members=self._members())
 
     async def remove(self, call: Call, request: pb.MemberRemoveRequest) -> pb.MembersResponse:
-        await self.door.authorize(call, request)
-        answer = await self._listed(self.node.reconfiguration.remove(request.ID))
-        # This member still has itself on its list if others told it that it was removed.
-        answer.members = [member for member in answer.members if member.ID != request.ID]
-        return answer
+        await self._authorizer.authorize(call, request)
+        response = await self._members_after(self._replica.reconfiguration.remove(request.ID))
+        # A member that learned of its own removal from its peers still lists itself.
+        response.members = [member for member in response.members if member.ID != request.ID]
+        return response
 
     async def update(self, call: Call, request: pb.MemberUpdateRequest) -> pb.MembersResponse:
-        await self.door.authorize(call, request)
-        _parsed(request.peerURLs)  # etcd keeps their order, and dies of what is no URL
-        change = self.node.reconfiguration.update(request.ID, tuple(request.peerURLs))
-        return await self._listed(change)
+        await self._authorizer.authorize(call, request)
+        # The URLs are only validated, because etcd keeps their order. (It crashes on invalid ones.)
+        _parse_peer_urls(request.peerURLs)
+        change = self._replica.reconfiguration.update(request.ID, tuple(request.peerURLs))
+        return await self._members_after(change)
 
     async def promote(self, call: Call, request: pb.MemberPromoteRequest) -> pb.MembersResponse:
-        await self.door.authorize(call, request)
-        return await self._listed(self.node.reconfiguration.promote(request.ID))
+        await self._authorizer.authorize(call, request)
+        return await self._members_after(self._replica.reconfiguration.promote(request.ID))
 
-    async def _listed(self, change: Awaitable[None]) -> pb.MembersResponse:
-        await _made(change)
-        return pb.MembersResponse(header=self._short(), members=self.members())
+    async def _members_after(self, change: Awaitable[None]) -> pb.MembersResponse:
+        await _await_change(change)
+        return pb.MembersResponse(header=self._header(), members=self._members())
 
-    def _short(self) -> ResponseHeader:
-        """A header as this service has them, without a revision."""
-        header = self.header()
+    def _members(self) -> list[Member]:
+        """Returns all members, ordered by id."""
+        return [
+            Member(
+                ID=member.id,
+                name=member.name,
+                peerURLs=member.peer_urls,
+                clientURLs=member.client_urls,
+                isLearner=member.learner,
+            )
+            for _, member in sorted(self._replica.cluster.members.items())
+        ]
+
+    def _header(self) -> ResponseHeader:
+        """Returns a header without a revision, as etcd's Cluster service sends it."""
+        header = self._member.header()
         header.revision = 0
         return header
 
 
-def _parsed(urls: Iterable[str]) -> tuple[str, ...]:
+def _parse_peer_urls(urls: Iterable[str]) -> tuple[str, ...]:
     try:
         return parse_urls(urls)
     except ValueError:
         raise StatusError(INVALID_ARGUMENT, "etcdserver: given member URLs are invalid") from None
 
 
-async def _made(change: Awaitable[T]) -> T:
-    """What comes of a change. Raises StatusError."""
+async def _await_change(change: Awaitable[T]) -> T:
+    """Returns the result of a membership change, translating its failure into a StatusError."""
     try:
         return await change
     except MembershipError as error:
         reason = str(error)
-        code, text = _REFUSALS.get(reason, (UNAVAILABLE, reason.removeprefix("etcdserver: ")))
-        raise StatusError(_CODES.get(text, code), f"etcdserver: {text}") from None
+        if reason in _TRANSLATED_ERRORS:
+            code, text = _TRANSLATED_ERRORS[reason]
+        else:
+            text = reason.removeprefix("etcdserver: ")
+            code = _ERROR_CODES.get(text, UNAVAILABLE)
+        raise StatusError(code, f"etcdserver: {text}") from None

@@ -1,4 +1,8 @@
-"""From a response whose values are still in the store (v3/mvcc/pending.py) to its client."""
+"""This module sends a response whose values are still in the store (`mvcc.pending`).
+
+It first selects the keys, in slices. A small result is then read and sent as an ordinary message,
+and a large one is streamed as a `LargeResponse`.
+"""
 
 from collections.abc import Iterator
 from functools import partial
@@ -12,11 +16,11 @@ from vard_http.v3.rpc.streaming import LargeResponse
 
 SMALL_RESPONSE_BYTES: Final = 64 << 10
 SMALL_RESPONSE_VALUES: Final = 128
-"""A response with no more bytes of values, and no more values, is sent in one piece."""
+"""A response within both of these limits is sent in one piece."""
 
 
 def send_deferred(call: Call, pending: PendingResponse, slices: SliceScheduler) -> None:
-    """Answer `call`. The first slice runs at once, and is all that most responses need."""
+    """Responds to `call`. The first slice runs immediately, and most responses need no other."""
     pending.open()
     _step(call, pending, slices, _steps(call, pending, slices))
 
@@ -24,6 +28,7 @@ def send_deferred(call: Call, pending: PendingResponse, slices: SliceScheduler) 
 def _step(
     call: Call, pending: PendingResponse, slices: SliceScheduler, steps: Iterator[Pause]
 ) -> None:
+    """Runs one slice of `steps`, and schedules the next."""
     if call.closed:
         pending.close()
         return
@@ -38,12 +43,14 @@ def _step(
 
 
 def _steps(call: Call, pending: PendingResponse, slices: SliceScheduler) -> Iterator[Pause]:
+    """Produces and sends the response, yielding between slices."""
     yield from pending.select()
     if pending.size <= SMALL_RESPONSE_BYTES and pending.count <= SMALL_RESPONSE_VALUES:
-        # Small responses add up, too: none is read for a client that is behind with reading.
+        # Small responses add up too, so for a busy client even these are streamed.
         reading = pending.read()
         while not call.busy:
-            if (pause := next(reading, None)) is None:
+            pause = next(reading, None)
+            if pause is None:
                 pending.close()
                 call.respond(pending.message)
                 return

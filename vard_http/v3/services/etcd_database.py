@@ -1,4 +1,7 @@
-"""A member's v3 state at one moment, in the form of etcd's database file (contract 8.4)."""
+"""This module renders a member's v3 state as etcd's bbolt database file (v3 contract 8.4).
+
+The Snapshot and Hash methods of the Maintenance service use it.
+"""
 
 from collections.abc import Iterator, Mapping
 from typing import Final
@@ -16,47 +19,50 @@ from vard_http.v3.pb.protobuf import Message, encode
 
 _LEASES_PER_SLICE: Final = 1000
 
+_CONSISTENT_INDEX: Final = b"consistent_index"
+
 
 class EtcdDatabase:
-    """The state at the moment of construction, however long it takes to read.
+    """Represents the state at the time of construction, however long reading it takes.
 
-    Everything but the keys is copied at once. Keys are read by revision, in steps for which the
-    storage must be free; the caller pins the store meanwhile (`scans.pinned`). A write that is
-    being applied in slices is left out as a whole: its revision is not reached yet, and a lease
+    Everything except the keys is copied immediately. Keys are read by revision, in slices that each
+    need the storage to be free, while the caller pins the store (`scans.pinned`). A write that is
+    only partly applied is left out entirely: its revision has not been reached yet, and a lease
     that it revokes still exists.
     """
 
     def __init__(self, store: MvccStore, cluster: Cluster, applied: int) -> None:
         """`applied` is the index of the last log entry that the member has applied."""
-        self._revisions = revisions = store.revisions
-        self._revision, self._compacted = revisions.revision, revisions.compacted
+        self._revisions = store.revisions
+        self._revision = store.revisions.revision
+        self._compacted = store.revisions.compacted
         self._leases = [(lease.id, lease.ttl) for lease in store.leases]
         # The rows of a snapshot from the leader can be ahead of the member's log.
-        meta = {b"consistent_index": max(applied, store.applied).to_bytes(8, "big")}
+        meta = {_CONSISTENT_INDEX: max(applied, store.applied).to_bytes(8, "big")}
         if self._compacted >= 0:
-            done = revision_key(self._compacted)
-            meta |= {b"finishedCompactRev": done, b"scheduledCompactRev": done}
-        access = store.auth
-        auth = {b"authRevision": access.revision.to_bytes(8, "big")}
-        if access.enabled:
+            compacted_key = revision_key(self._compacted)
+            meta |= {b"finishedCompactRev": compacted_key, b"scheduledCompactRev": compacted_key}
+        auth_store = store.auth
+        auth = {b"authRevision": auth_store.revision.to_bytes(8, "big")}
+        if auth_store.enabled:
             auth[b"authEnabled"] = bytes([True])
         alarms = (AlarmMember(memberID=member, alarm=kind) for kind, member in store.alarms.raised)
         members = cluster.members.items()
-        self._small: dict[bytes, Mapping[bytes, bytes]] = {
+        self._small_buckets: dict[bytes, Mapping[bytes, bytes]] = {
             b"alarm": {encode(alarm): b"" for alarm in alarms},
             b"auth": auth,
-            b"authRoles": _by_name(access.roles),
-            b"authUsers": _by_name(access.users),
+            b"authRoles": _by_name(auth_store.roles),
+            b"authUsers": _by_name(auth_store.users),
             b"cluster": {b"clusterVersion": (cluster.version or "3.4.0").encode()},
             b"members": {format_id(id).encode(): _member(member) for id, member in members},
             b"members_removed": {format_id(id).encode(): b"removed" for id in cluster.removed},
             b"meta": meta,
         }
         self.size = 0
-        """Bytes of the file; known from the first non-empty part of `file` on."""
+        """This is the file's size in bytes. It is set once `file` yields a non-empty part."""
 
     def checksums(self) -> Iterator[int]:
-        """Compute etcd's Hash in steps; the last number is the hash."""
+        """Yields a running checksum after each slice. The last one is the result of etcd's Hash."""
         crc = 0
         for name, slices in self._buckets():
             hashed = ([pair for pair in some if pair[0] != b"consistent_index"] for some in slices)
@@ -65,7 +71,11 @@ class EtcdDatabase:
                 yield crc
 
     def file(self) -> Iterator[bytes]:
-        """Yield the file in parts of bounded size, which are empty during the layout pass."""
+        """Yields the file in parts of bounded size.
+
+        The file starts with meta pages that depend on everything after them. A first pass therefore
+        only computes the layout, and yields empty parts.
+        """
         layout = DatabaseWriter()
         for _ in self._fill(layout):
             yield b""
@@ -81,6 +91,7 @@ class EtcdDatabase:
         yield b"".join(pages)
 
     def _fill(self, writer: DatabaseWriter) -> Iterator[None]:
+        """Writes all buckets, yielding after each slice."""
         for name, slices in self._buckets():
             for pairs in slices:
                 writer.put(pairs)
@@ -88,14 +99,16 @@ class EtcdDatabase:
             writer.end_bucket(name)
 
     def _buckets(self) -> list[tuple[bytes, Iterator[list[Pair]]]]:
-        """Return all buckets in byte order, each with at least one slice of its sorted pairs."""
-        buckets = {name: iter([sorted(pairs.items())]) for name, pairs in self._small.items()}
+        """Returns all buckets in byte order, each with at least one slice of its sorted pairs."""
+        buckets = {
+            name: iter([sorted(pairs.items())]) for name, pairs in self._small_buckets.items()
+        }
         buckets[b"key"] = stored_pairs(self._revisions, self._revision, self._compacted)
         buckets[b"lease"] = self._lease_slices()
         return sorted(buckets.items())
 
     def _lease_slices(self) -> Iterator[list[Pair]]:
-        # etcd's key is the id as an unsigned number.
+        # etcd's keys sort the ids as unsigned numbers. The `+ 1` ensures at least one slice.
         self._leases.sort(key=lambda lease: lease[0] % 2**64)
         for start in range(0, len(self._leases) + 1, _LEASES_PER_SLICE):
             yield [
@@ -104,11 +117,16 @@ class EtcdDatabase:
             ]
 
 
-def _by_name(known: Mapping[str, Message]) -> dict[bytes, bytes]:
-    return {name.encode("utf-8", "surrogateescape"): encode(one) for name, one in known.items()}
+def _by_name(messages: Mapping[str, Message]) -> dict[bytes, bytes]:
+    """Returns the bucket for users or roles."""
+    return {
+        name.encode("utf-8", "surrogateescape"): encode(message)
+        for name, message in messages.items()
+    }
 
 
 def _member(member: Member) -> bytes:
+    """Returns a member as the JSON that etcd stores."""
     learner = {"isLearner": True} if member.learner else {}
     started = {"name": member.name, "clientURLs": member.client_urls} if member.name else {}
     return orjson.dumps({"id": member.id, "peerURLs": member.peer_urls, **learner, **started})

@@ -1,8 +1,8 @@
-"""What a member may answer at all: whether it has a vote, and a leader (contract 1.3, 8.1).
+"""This module wraps every method with the checks for learners and for `hasleader`.
 
-A learner answers serializable reads and about itself. Calls with `hasleader: true` in their
-metadata are refused at once if there is no leader, whatever they ask; streams end when there has
-been none at three looks, an election timeout apart.
+A learner serves only serializable reads and its own status (v3 contract 8.1). A call with the
+metadata `hasleader: true` is rejected while the member knows no leader, and such a stream ends if
+the leader stays missing (v3 contract 1.3).
 """
 
 import asyncio
@@ -13,81 +13,81 @@ from vard_http.v3.mvcc.errors import NO_LEADER, NOT_FOR_LEARNERS
 from vard_http.v3.rpc.calls import Call, Method, Methods, StreamHandler, Streaming, Unary
 
 MAX_NO_LEADER_CHECKS: Final = 3
-"""Looks without a leader that a stream outlasts."""
+"""A `hasleader` stream ends after this many consecutive checks find no leader.
 
+The checks are one election timeout apart.
+"""
 
 LEARNER_METHODS: Final = (b"/etcdserverpb.Maintenance/Status", b"/grpc.health.v1.Health/Check")
-"""What learners answer besides serializable reads."""
+"""A learner serves these methods in addition to serializable reads."""
 
 
 def intercept(
     methods: Methods,
     has_leader: Callable[[], bool],
     election_timeout: float,
-    is_learner: Callable[[], bool] = bool,
+    is_learner: Callable[[], bool] = lambda: False,
 ) -> Methods:
-    """The same methods for those who want a leader, and for those who don't; time in seconds."""
+    """Returns `methods` with both checks in front of each. `election_timeout` is in seconds."""
 
-    def check(call: Call, learners: bool) -> bool:
-        """Whether the call wants a leader. Raises StatusError."""
-        if not learners and is_learner():
+    def check(call: Call, allowed_on_learner: bool) -> bool:
+        """Returns whether the call requires a leader. Raises StatusError to reject it."""
+        if not allowed_on_learner and is_learner():
             raise NOT_FOR_LEARNERS.error()
-        wanted = call.metadata.get(b"hasleader") == b"true"
-        if wanted and not has_leader():
+        requires_leader = call.metadata.get(b"hasleader") == b"true"
+        if requires_leader and not has_leader():
             raise NO_LEADER.error()
-        return wanted
+        return requires_leader
 
-    def guard(path: bytes, method: Method) -> Method:
-        for_all = path in LEARNER_METHODS
+    def wrap(path: bytes, method: Method) -> Method:
+        is_learner_method = path in LEARNER_METHODS
         if isinstance(method, Unary):
-            work = method.handle
+            inner_handle = method.handle
 
             def handle(call: Call, request: Any) -> None:
                 if is_learner() or b"hasleader" in call.metadata:
-                    check(call, for_all or getattr(request, "serializable", False))
-                work(call, request)
+                    check(call, is_learner_method or getattr(request, "serializable", False))
+                inner_handle(call, request)
 
-            return method._replace(handle=handle)
+            return Unary(method.request_type, handle)
 
         def open_stream(call: Call) -> StreamHandler:
-            wanted = check(call, for_all)
-            receiver = method.open(call)
-            return (
-                _LeaderRequiredStream(call, receiver, has_leader, election_timeout)
-                if wanted
-                else receiver
-            )
+            requires_leader = check(call, is_learner_method)
+            handler = method.open(call)
+            if requires_leader:
+                return _LeaderRequiredStream(call, handler, has_leader, election_timeout)
+            return handler
 
         return Streaming(open_stream)
 
-    return {path: guard(path, method) for path, method in methods.items()}
+    return {path: wrap(path, method) for path, method in methods.items()}
 
 
 class _LeaderRequiredStream:
-    """A stream that ends when nobody leads; see calls.Receiver."""
+    """Wraps a `StreamHandler`, and ends its call when the member has had no leader for too long."""
 
     def __init__(
-        self, call: Call, receiver: StreamHandler, has_leader: Callable[[], bool], every: float
+        self, call: Call, handler: StreamHandler, has_leader: Callable[[], bool], interval: float
     ) -> None:
-        self.request_type = receiver.request_type
-        self.receive = receiver.receive
-        self.half_close = receiver.half_close
-        self.resume = receiver.resume
+        self.request_type = handler.request_type
+        self.receive = handler.receive
+        self.half_close = handler.half_close
+        self.resume = handler.resume
         self._call = call
-        self._receiver = receiver
+        self._handler = handler
         self._has_leader = has_leader
-        self._every = every
-        self._missed = 0
+        self._interval = interval
+        self._failed_checks = 0
         self._loop = asyncio.get_running_loop()
-        self._timer = self._loop.call_later(every, self._check_leader)
+        self._timer = self._loop.call_later(interval, self._check_leader)
 
     def _check_leader(self) -> None:
-        self._missed = 0 if self._has_leader() else self._missed + 1
-        if self._missed == MAX_NO_LEADER_CHECKS:
+        self._failed_checks = 0 if self._has_leader() else self._failed_checks + 1
+        if self._failed_checks == MAX_NO_LEADER_CHECKS:
             self._call.end(NO_LEADER.error())
         else:
-            self._timer = self._loop.call_later(self._every, self._check_leader)
+            self._timer = self._loop.call_later(self._interval, self._check_leader)
 
     def close(self) -> None:
         self._timer.cancel()
-        self._receiver.close()
+        self._handler.close()

@@ -1,133 +1,26 @@
-"""The Lease service and its KeepAlive stream (contract 5)."""
+"""This module implements the Lease service (v3 contract 5).
+
+Grants and revocations go through the Raft log. Renewals and remaining times do not: only the leader
+tracks expiry (`lessor`), so those requests are forwarded to it (`lease_forwarding`).
+"""
 
 import random
-from collections import deque
-from collections.abc import Callable
-from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
 from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.pb import messages as pb
-from vard_http.v3.pb.protobuf import Message
-from vard_http.v3.rpc.calls import Call, Method, Methods, Streaming, Unary
+from vard_http.v3.rpc.calls import Call, Methods, Streaming, Unary, service_methods
 from vard_http.v3.services.authorizer import Authorizer
+from vard_http.v3.services.executor import RequestExecutor
 from vard_http.v3.services.lease_forwarding import LeaseForwarder
-from vard_http.v3.services.lessor import LeaseQuery, Lessor
+from vard_http.v3.services.lease_keepalive import KeepAliveStream
+from vard_http.v3.services.lessor import TTL_NOT_FOUND, LeaseQuery, Lessor
 from vard_http.v3.services.member import MemberHost
 
-MAX_RENEWALS_PER_STREAM: Final = 4096
-"""Renewals of one stream that are in progress at a time.
-
-A client renews all its leases on one stream, so this is also how many it gets per quorum round.
-"""
-
-
-@dataclass(slots=True)
-class _Renewal:
-    """A request in progress; its `outcome` is the TTL in seconds or an error, once known."""
-
-    lease: int
-    outcome: int | StatusError | None = None
-
-
-class KeepAliveStream:
-    """A stream of keepalives; see calls.Receiver.
-
-    Responses leave in the order of the requests. The stream stops taking requests while
-    MAX_RENEWALS are in progress, or the client does not read the responses. It starts none behind
-    a request that has failed or whose permission is in doubt, so refused clients cost little.
-    """
-
-    request_type = pb.LeaseKeepAliveRequest
-
-    def __init__(
-        self, member: MemberHost, relay: LeaseForwarder, door: Authorizer, call: Call
-    ) -> None:
-        self._member = member
-        self._relay = relay
-        self._door = door
-        self._call = call
-        self._not_started: deque[int] = deque()
-        """Lease ids of requests that the transport had already read when it was paused."""
-        self._in_progress: deque[_Renewal] = deque()
-        self._authorizing = False
-        self._failed = False
-        self._half_closed = False
-        self._advancing = False
-
-    def receive(self, request: pb.LeaseKeepAliveRequest) -> None:
-        self._not_started.append(request.ID)
-        self._advance()
-
-    def half_close(self) -> None:
-        self._half_closed = True
-        self._advance()
-
-    def resume(self) -> None:
-        self._advance()
-
-    def close(self) -> None:
-        self._not_started.clear()
-        self._in_progress.clear()
-
-    def _advance(self) -> None:
-        """Send the responses that are next in order, and start renewals while there is room."""
-        if self._advancing:
-            return  # a renewal has finished at once; the loop below finds it
-        self._advancing = True
-        call, in_progress = self._call, self._in_progress
-        try:
-            while not call.closed:
-                outcome = in_progress[0].outcome if in_progress else None
-                if outcome is not None and not call.busy:
-                    self._respond(in_progress.popleft().lease, outcome)
-                elif self._not_started and self._may_start():
-                    self._start(self._not_started.popleft())
-                elif self._half_closed and not (in_progress or self._not_started):
-                    call.end()
-                else:
-                    call.pause_requests(bool(self._not_started))
-                    break
-        finally:
-            self._advancing = False
-
-    def _may_start(self) -> bool:
-        blocked = self._authorizing or self._failed or self._call.busy
-        return not blocked and len(self._in_progress) < MAX_RENEWALS_PER_STREAM
-
-    def _start(self, lease: int) -> None:
-        self._authorizing = True
-        self._in_progress.append(renewal := _Renewal(lease))
-        request = pb.LeaseKeepAliveRequest(ID=lease)
-        self._door.check(self._call, request, partial(self._authorized, renewal))
-
-    def _authorized(self, renewal: _Renewal, refusal: StatusError | None) -> None:
-        self._authorizing = False
-        if refusal is not None:
-            self._finished(renewal, refusal)
-            return
-        try:
-            user = self._door.caller(self._call)[0].encode("utf-8", "surrogateescape")
-        except StatusError as error:
-            self._finished(renewal, error)
-        else:
-            self._relay.submit(
-                LeaseQuery(renewal.lease, True, user), partial(self._finished, renewal)
-            )
-            self._advance()
-
-    def _finished(self, renewal: _Renewal, outcome: int | StatusError) -> None:
-        renewal.outcome = outcome
-        self._failed |= isinstance(outcome, StatusError)
-        self._advance()
-
-    def _respond(self, lease: int, outcome: int | StatusError) -> None:
-        if isinstance(outcome, StatusError):
-            self._call.end(outcome)
-        else:
-            header = self._member.header()
-            self._call.send(pb.LeaseKeepAliveResponse(header=header, ID=lease, TTL=outcome))
+# A generated lease id is shaped like etcd's: 15 bits of the member's id, a 1, and 47 random bits.
+_ID_MEMBER_MASK: Final = 0x7FFF << 48
+_ID_RANDOM_BITS: Final = 47
 
 
 class LeaseService:
@@ -136,57 +29,57 @@ class LeaseService:
     def __init__(
         self,
         member: MemberHost,
+        authorizer: Authorizer,
+        executor: RequestExecutor,
         lessor: Lessor,
-        relay: LeaseForwarder,
-        door: Authorizer,
-        propose: Callable[[Call, Message], None],
-        shortest_ttl: int,
+        forwarder: LeaseForwarder,
+        min_ttl_seconds: int,
     ) -> None:
-        """`propose` answers a call with its request's outcome; `shortest_ttl` is in seconds."""
         self._member = member
+        self._authorizer = authorizer
+        self._executor = executor
         self._lessor = lessor
-        self._relay = relay
-        self._door = door
-        self._propose = propose
-        self._shortest_ttl = shortest_ttl
+        self._forwarder = forwarder
+        self._min_ttl_seconds = min_ttl_seconds
 
     def methods(self) -> Methods:
-        named: dict[str, Method] = {
-            "LeaseGrant": Unary(pb.LeaseGrantRequest, self.grant),
-            "LeaseRevoke": Unary(pb.LeaseRevokeRequest, self._propose),
-            "LeaseTimeToLive": Unary(pb.LeaseTimeToLiveRequest, self.time_to_live),
-            "LeaseLeases": Unary(pb.LeaseLeasesRequest, self.leases),
-            "LeaseKeepAlive": Streaming(
-                partial(KeepAliveStream, self._member, self._relay, self._door)
-            ),
-        }
-        return {f"/etcdserverpb.Lease/{name}".encode(): method for name, method in named.items()}
+        open_keepalive = partial(KeepAliveStream, self._member, self._forwarder, self._authorizer)
+        return service_methods(
+            "etcdserverpb.Lease",
+            {
+                "LeaseGrant": Unary(pb.LeaseGrantRequest, self.grant),
+                "LeaseRevoke": Unary(pb.LeaseRevokeRequest, self._executor.propose),
+                "LeaseTimeToLive": Unary(pb.LeaseTimeToLiveRequest, self.time_to_live),
+                "LeaseLeases": Unary(pb.LeaseLeasesRequest, self.leases),
+                "LeaseKeepAlive": Streaming(open_keepalive),
+            },
+        )
 
     def grant(self, call: Call, request: pb.LeaseGrantRequest) -> None:
+        """Proposes a lease. Its id and TTL are fixed here, so that all members apply the same."""
         self._member.check_space(request)
         request.ID = request.ID or self._new_id()
-        request.TTL = max(request.TTL, self._shortest_ttl)
+        request.TTL = max(request.TTL, self._min_ttl_seconds)
         self._lessor.prepare_grant()
-        self._propose(call, request)
+        self._executor.propose(call, request)
 
     def _new_id(self) -> int:
-        """Make an id shaped like etcd's: 15 bits of the member's id, a 1, and 47 random bits."""
-        member_bits = self._member.header().member_id >> 48 & 0x7FFF
-        return member_bits << 48 | 1 << 47 | random.getrandbits(47)
+        member_bits = self._member.header().member_id & _ID_MEMBER_MASK
+        return member_bits | 1 << _ID_RANDOM_BITS | random.getrandbits(_ID_RANDOM_BITS)
 
     def time_to_live(self, call: Call, request: pb.LeaseTimeToLiveRequest) -> None:
-        """Ask the leader for the time, and read the rest here once this member has caught up."""
+        """Gets the remaining time from the leader, and the rest from a linearizable local read."""
 
         def got_time(seconds: int | StatusError) -> None:
             if isinstance(seconds, StatusError):
                 call.end(seconds)
             else:
-                self._member.read(partial(self._answer_time_to_live, call, request, seconds))
+                self._member.read(partial(self._finish_time_to_live, call, request, seconds))
 
-        question = LeaseQuery(request.ID, renew=False, user=b"")
-        self._door.admit(call, request, partial(self._relay.submit, question, got_time))
+        query = LeaseQuery(request.ID, renew=False, user=b"")
+        self._authorizer.admit(call, request, partial(self._forwarder.submit, query, got_time))
 
-    def _answer_time_to_live(
+    def _finish_time_to_live(
         self,
         call: Call,
         request: pb.LeaseTimeToLiveRequest,
@@ -195,23 +88,30 @@ class LeaseService:
     ) -> None:
         store = self._member.store
         if error is None and store.revisions.is_writing and not call.closed:
-            # A deletion is half applied, and so is the list of keys.
-            self._member.when_free(partial(self._answer_time_to_live, call, request, seconds))
+            # A large deletion is half applied, so the lease's set of keys is inconsistent.
+            self._member.when_free(partial(self._finish_time_to_live, call, request, seconds))
             return
-        # The lease may have keys now that it did not have when the call was admitted.
-        if (error := error or self._door.rejection(call, request)) is not None:
+        if error is None:
+            # The lease may have keys now that it did not have when the call was authorized.
+            error = self._authorizer.rejection(call, request)
+        if error is not None:
             call.end(error)
             return
-        response = pb.LeaseTimeToLiveResponse(header=self._member.header(), ID=request.ID, TTL=-1)
+        header = self._member.header()
+        response = pb.LeaseTimeToLiveResponse(header=header, ID=request.ID, TTL=TTL_NOT_FOUND)
         lease = store.leases.get(request.ID)
         if lease is not None and seconds >= 0:
-            response.TTL, response.grantedTTL = seconds, lease.ttl
-            response.keys = sorted(lease.keys) if request.keys else ()
+            response.TTL = seconds
+            response.grantedTTL = lease.ttl
+            if request.keys:
+                response.keys = sorted(lease.keys)
         call.respond(response)
 
     def leases(self, call: Call, request: pb.LeaseLeasesRequest) -> None:
-        def answer() -> None:
+        """Lists the leases from local state."""
+
+        def respond() -> None:
             leases = [pb.LeaseStatus(ID=lease.id) for lease in self._lessor.leases()]
             call.respond(pb.LeaseLeasesResponse(header=self._member.header(), leases=leases))
 
-        self._door.admit(call, request, answer)
+        self._authorizer.admit(call, request, respond)

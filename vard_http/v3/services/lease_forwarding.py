@@ -1,15 +1,15 @@
-"""Carries questions about leases to the leader, which may be this member, and retries them.
+"""This module forwards lease queries to the leader, which may be this member, and retries them.
 
-Questions that arrive while a batch is under way form the next batch, and share its quorum round.
-If rounds are slow, batches overlap. A batch without an answer is sent again after an election
-timeout or a change of leader, and whichever answer comes first counts.
+Queries that arrive while a batch is in flight form the next batch, and share its quorum round. If
+rounds are slow, batches overlap. A batch without a response is sent again after an election timeout
+or a leader change, and the first response counts.
 
-Another member answers on its peer port, where members trust each other:
+Members send queries to each other's peer port, where they trust each other:
 
-    POST /vard/leases   [[lease, whether to renew it, user], …]  ->  [answer, …]
+    POST /vard/leases   [[lease, whether to renew it, user], …]  ->  [result, …]
 
-The answers are those of `Lessor.resolve`; the status is 409 if the member does not lead. Members
-before version 0.6.0 send no user, refuse one with 400, and know only answers in seconds.
+The results are those of `Lessor.resolve`. A member that is not the leader responds with 409.
+Members before version 0.6.0 send no user, reject one with 400, and know only results in seconds.
 """
 
 import asyncio
@@ -34,19 +34,19 @@ from vard_http.v3.services.lessor import DENIED, UNDECIDED, LeaseQuery, Lessor
 PATH: Final = b"/vard/leases"
 RETRY_SECONDS: Final = 0.1
 OVERLAP_SECONDS: Final = 0.25
-"""The next batch waits at most this long for the answers to the one before."""
+"""The next batch waits at most this long for the results of the previous one."""
 MAX_BATCH_BYTES: Final = 128 << 10
 MAX_PENDING_QUERIES: Final = 100_000
-"""Questions without an answer; more are refused."""
+"""New queries are rejected while this many are waiting for a result."""
 
 _QUERY_BYTES: Final = 32
-"""An upper bound for a question in JSON, without the name of its user."""
+"""A query takes at most this many bytes as JSON, not counting its user name."""
 
 log = structlog.get_logger("leases")
 
 ResultCallback = Callable[[int | StatusError], None]
 SendQueries = Callable[[int, Sequence[LeaseQuery]], Awaitable[list[int] | None]]
-"""Sends questions to the member with the given id; the result is None if it does not answer."""
+"""Sends queries to the member with the given id. It returns None if there is no valid response."""
 
 encode_results: Final = msgspec.json.Encoder().encode
 decode_queries: Final = msgspec.json.Decoder(list[LeaseQuery]).decode
@@ -55,7 +55,7 @@ _decode_results: Final = msgspec.json.Decoder(list[int]).decode
 
 @dataclass(slots=True)
 class _PendingQuery:
-    """A question that times out at `until`, in monotonic seconds."""
+    """Holds a query until its result arrives or `deadline` (in monotonic seconds) passes."""
 
     query: LeaseQuery
     done: ResultCallback
@@ -64,10 +64,10 @@ class _PendingQuery:
 
 
 class LeaseForwarder:
-    """Queues this member's questions until the leader answers or they time out."""
+    """Queues this member's lease queries until the leader responds or they time out."""
 
-    def __init__(self, node: ServerReplica, lessor: Lessor, send_queries: SendQueries) -> None:
-        self._node = node
+    def __init__(self, replica: ServerReplica, lessor: Lessor, send_queries: SendQueries) -> None:
+        self._replica = replica
         self._lessor = lessor
         self._send_queries = send_queries
         self._queue: deque[_PendingQuery] = deque()
@@ -75,31 +75,31 @@ class LeaseForwarder:
         self._task: asyncio.Task[None] | None = None
         self._attempts: set[asyncio.Task[bool]] = set()
         self._in_flight: dict[int, Sequence[_PendingQuery]] = {}
-        """The batches under way that were not queued again, by the number of their attempt."""
+        """Maps attempt numbers to the batches that were sent and have not been requeued."""
         self._numbers = itertools.count()
         self._closed = False
         self._loop = asyncio.get_running_loop()
-        node.leadership.add_observer(self._leader_changed)
+        replica.leadership.add_observer(self._leader_changed)
 
-    def submit(self, question: LeaseQuery, done: ResultCallback) -> None:
-        """Call `done` with the seconds, 0 or less if there is no such lease, or with an error."""
+    def submit(self, query: LeaseQuery, done: ResultCallback) -> None:
+        """Calls `done` with the seconds (0 or less if the lease does not exist) or with an error."""
         if self._pending_count >= MAX_PENDING_QUERIES:
             done(errors.TOO_MANY_REQUESTS.error())
             return
         self._pending_count += 1
-        until = self._node.clock.monotonic() + self._node.settings.request_timeout
-        self._queue.append(_PendingQuery(question, done, until))
+        until = self._replica.clock.monotonic() + self._replica.settings.request_timeout
+        self._queue.append(_PendingQuery(query, done, until))
         self._start()
 
-    async def serve_peer(self, questions: Sequence[LeaseQuery]) -> list[int] | None:
-        """Answer another member's questions; None makes it ask again."""
-        answers = await self._query_lessor(questions)
-        if answers is None or (UNDECIDED in answers and questions[0].user is None):
-            return None  # a member before 0.6.0 would pass UNDECIDED to its client as a TTL
-        return answers
+    async def serve_peer(self, queries: Sequence[LeaseQuery]) -> list[int] | None:
+        """Returns the results for another member's queries, or None to make it retry."""
+        results = await self._query_lessor(queries)
+        if results is None or (UNDECIDED in results and queries[0].user is None):
+            return None  # A member before 0.6.0 would give UNDECIDED to its client as a TTL.
+        return results
 
     def close(self) -> None:
-        """Stop asking; waiting callers get no answer."""
+        """Stops forwarding. The callbacks of pending queries are never called."""
         self._closed = True
         if self._task is not None:
             self._task.cancel()
@@ -111,6 +111,7 @@ class LeaseForwarder:
             self._task = self._loop.create_task(self._run())
 
     async def _run(self) -> None:
+        """Sends batches until the queue is empty."""
         try:
             while batch := self._take_batch():
                 attempt = self._loop.create_task(self._attempt(batch))
@@ -123,122 +124,125 @@ class LeaseForwarder:
             self._task = None
 
     async def _attempt(self, batch: Sequence[_PendingQuery]) -> bool:
-        """Send a batch once, queue what needs asking again, and return whether it was answered."""
-        self._in_flight[number := next(self._numbers)] = batch
+        """Sends a batch once, requeues what must be retried, and returns whether results came."""
+        number = next(self._numbers)
+        self._in_flight[number] = batch
         timer = self._loop.call_later(
-            self._node.settings.election_timeout, self._requeue_attempt, number
+            self._replica.settings.election_timeout, self._requeue_attempt, number
         )
-        answers = await self._query_leader([asked.query for asked in batch])
+        results = await self._query_leader([pending.query for pending in batch])
         timer.cancel()
-        if answers is None or len(answers) != len(batch):
+        if results is None or len(results) != len(batch):
             self._requeue_attempt(number)
             return False
-        repeated = self._in_flight.pop(number, None) is None
-        undecided = self._deliver(batch, answers)
-        if undecided and not repeated:
-            # They wait aside, so that they delay no others.
+        was_requeued = self._in_flight.pop(number, None) is None
+        undecided = self._deliver(batch, results)
+        if undecided and not was_requeued:
+            # These wait outside the queue, so that they do not delay other queries.
             self._loop.call_later(RETRY_SECONDS, self._requeue, undecided, errors.TIMED_OUT)
         return True
 
     def _requeue_attempt(self, attempt: int) -> None:
-        """Queue the batch of an attempt again, at most once."""
-        if (batch := self._in_flight.pop(attempt, None)) is not None:
+        """Requeues the batch of an attempt, at most once."""
+        batch = self._in_flight.pop(attempt, None)
+        if batch is not None:
             self._requeue(batch, errors.NO_LEADER)
 
     def _leader_changed(self) -> None:
-        """Ask the new leader without waiting for the old one, which may be paused."""
+        """Retries with the new leader without waiting for the old one, which may be paused."""
         for attempt in self._in_flight:
             self._loop.call_soon(self._requeue_attempt, attempt)
 
     def _take_batch(self) -> list[_PendingQuery]:
-        batch, size = [], 0
+        batch = []
+        size = 0
         while self._queue and size < MAX_BATCH_BYTES:
-            if (asked := self._queue.popleft()).finished:
-                continue
-            batch.append(asked)
-            size += _QUERY_BYTES + 2 * len(asked.query.user or b"")  # generous for base64
+            pending = self._queue.popleft()
+            if pending.finished:
+                continue  # An earlier attempt has delivered its result.
+            batch.append(pending)
+            size += _QUERY_BYTES + 2 * len(pending.query.user or b"")  # Base64 needs less than 2x.
         return batch
 
-    async def _query_leader(self, questions: Sequence[LeaseQuery]) -> list[int] | None:
-        node = self._node
+    async def _query_leader(self, queries: Sequence[LeaseQuery]) -> list[int] | None:
+        replica = self._replica
         try:
-            async with asyncio.timeout(node.settings.request_timeout):
-                if node.is_leader:
-                    return await self._query_lessor(questions)
-                return await self._send_queries(node.leader, questions)
+            async with asyncio.timeout(replica.settings.request_timeout):
+                if replica.is_leader:
+                    return await self._query_lessor(queries)
+                return await self._send_queries(replica.leader, queries)
         except TimeoutError:
             return None
 
-    async def _query_lessor(self, questions: Sequence[LeaseQuery]) -> list[int] | None:
-        answers: list[int] | None = await await_callback(partial(self._lessor.resolve, questions))
-        return answers
+    async def _query_lessor(self, queries: Sequence[LeaseQuery]) -> list[int] | None:
+        results: list[int] | None = await await_callback(partial(self._lessor.resolve, queries))
+        return results
 
     def _deliver(
-        self, batch: Sequence[_PendingQuery], answers: Sequence[int]
+        self, batch: Sequence[_PendingQuery], results: Sequence[int]
     ) -> list[_PendingQuery]:
-        """Pass the answers on, and return the undecided questions."""
+        """Runs the callbacks of the decided queries, and returns the undecided ones."""
         undecided = []
-        for asked, seconds in zip(batch, answers, strict=True):
+        for pending, seconds in zip(batch, results, strict=True):
             if seconds == UNDECIDED:
-                undecided.append(asked)
+                undecided.append(pending)
             elif seconds == DENIED:
-                status = errors.DENIED if asked.query.user else errors.USER_EMPTY
-                self._finish(asked, status.error())
+                status = errors.DENIED if pending.query.user else errors.USER_EMPTY
+                self._finish(pending, status.error())
             else:
-                self._finish(asked, seconds)
+                self._finish(pending, seconds)
         return undecided
 
     def _requeue(self, waiting: Sequence[_PendingQuery], status: errors.Status) -> None:
-        """Queue questions again; those that have waited too long fail with `status`."""
+        """Queues queries again. Those that are past their deadline fail with `status`."""
         if self._closed:
             return
-        now = self._node.clock.monotonic()
-        for asked in waiting:
-            if asked.deadline <= now:
-                self._finish(asked, status.error())
+        now = self._replica.clock.monotonic()
+        for pending in waiting:
+            if pending.deadline <= now:
+                self._finish(pending, status.error())
             else:
-                self._queue.append(asked)
+                self._queue.append(pending)
         self._start()
 
-    def _finish(self, asked: _PendingQuery, outcome: int | StatusError) -> None:
-        if not asked.finished:
-            asked.finished = True
+    def _finish(self, pending: _PendingQuery, outcome: int | StatusError) -> None:
+        if not pending.finished:
+            pending.finished = True
             self._pending_count -= 1
-            run_callback(asked.done, outcome)
+            run_callback(pending.done, outcome)
 
 
 class PeerClient:
-    """Posts questions to another member; `make_context` gives the TLS context for that."""
+    """Posts lease queries to other members. `make_context` returns the TLS context for that."""
 
-    def __init__(self, node: ServerReplica, make_context: Callable[[], SSLContext]) -> None:
-        self._node = node
+    def __init__(self, replica: ServerReplica, make_context: Callable[[], SSLContext]) -> None:
+        self._replica = replica
         self._make_context = make_context
         self._session = aiohttp.ClientSession()
 
     async def close(self) -> None:
         await self._session.close()
 
-    async def send_queries(
-        self, member_id: int, questions: Sequence[LeaseQuery]
-    ) -> list[int] | None:
-        """See AskMember."""
-        member = self._node.cluster.members.get(member_id)
+    async def send_queries(self, member_id: int, queries: Sequence[LeaseQuery]) -> list[int] | None:
+        """Returns the member's results, or None if there is no valid response."""
+        member = self._replica.cluster.members.get(member_id)
         if member is None or not member.peer_urls:
             return None
         url = member.peer_urls[0]
         try:
-            status, body = await self._post(url, questions)
-            if status == 400:  # it runs a version before 0.6.0
-                status, body = await self._post(url, [(q.lease, q.renew) for q in questions])
+            status, body = await self._post(url, queries)
+            if status == 400:  # The member runs a version before 0.6.0, which knows no users.
+                without_users = [(query.lease, query.renew) for query in queries]
+                status, body = await self._post(url, without_users)
             return _decode_results(body) if status == 200 else None
         except (aiohttp.ClientError, msgspec.MsgspecError) as error:
-            log.debug("the leader did not answer about leases", url=url, error=repr(error))
+            log.debug("lease query to the leader failed", url=url, error=repr(error))
             return None
 
-    async def _post(self, url: str, questions: Sequence[object]) -> tuple[int, bytes]:
+    async def _post(self, url: str, queries: Sequence[object]) -> tuple[int, bytes]:
         async with self._session.post(
             url + PATH.decode(),
-            data=msgspec.json.encode(questions),
+            data=msgspec.json.encode(queries),
             ssl=self._make_context() if url.startswith("https") else True,
         ) as response:
             return response.status, await response.read()

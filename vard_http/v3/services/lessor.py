@@ -1,16 +1,16 @@
-"""The lessor: what the leader decides about leases, and its periodic compaction.
+"""This module renews and expires leases on the leader, and triggers auto-compaction there.
 
-Only the leader knows when a lease expires. These rules keep a client's lease alive for its TTL
-from the moment it sent an acknowledged keepalive:
+Only the leader knows when a lease expires. The following rules guarantee that a lease lives for its
+TTL from the moment the client sent a keepalive that was acknowledged:
 
-- The leader answers only after a quorum has confirmed its term since the question arrived. Any
+- The leader responds only after a quorum has confirmed its term since the query arrived. Any
   later leader is elected after that, and gives every lease its full TTL again.
-- It does not answer about a lease while a revocation or grant in its log could change the answer.
-  Other unapplied entries do not matter, so a long apply does not delay keepalives.
+- It does not respond while a grant or revocation in its log could change the result. Other
+  unapplied entries do not matter, so a long apply does not delay keepalives.
 - It appends a revocation only to its own log, in the term of the decision, and only if the lease
   is still expired at that moment.
-- Leases age on a `LeaseClock`, which stops while the leader cannot complete a quorum round, or
-  applies a long entry.
+- Leases age on a `LeaseClock`, which stops while the leader cannot complete a quorum round or is
+  applying a long entry.
 """
 
 import asyncio
@@ -31,25 +31,30 @@ from vard_http.v3.pb.protobuf import Message
 from vard_http.v3.services.unapplied_leases import UnappliedLeaseChanges
 
 LEASE_CHECK_INTERVAL_SECONDS: Final = 0.25
-"""How often the leader checks for expired leases."""
+"""The leader checks for expired leases at this interval."""
 
 MAX_CLOCK_STEP_SECONDS: Final = 0.5
 """Leases age by at most this much between two checks, however long the leader is stalled."""
 
+TTL_NOT_FOUND: Final = -1
+"""As in etcd, this is the remaining time of a lease that does not exist."""
+
 UNDECIDED: Final = -2
-"""An answer: it depends on entries that are not applied yet, so the question must be repeated."""
+"""This result means that it depends on unapplied entries, so the query must be repeated."""
 
 DENIED: Final = -3
-"""An answer: the user may not renew this lease."""
+"""This result means that the user may not renew the lease."""
+
+_NANOSECONDS_PER_SECOND: Final = 1e9
 
 ResultsCallback = Callable[[list[int] | None], None]
 
 
 class LeaseQuery(NamedTuple):
-    """A request to renew a lease, or to tell its remaining time.
+    """Requests a lease's renewal or its remaining time. Members exchange it as a JSON array.
 
-    `user` asks for the renewal, and is empty for an anonymous client. It is None if there is
-    nothing to authorize, and in questions from members before version 0.6.0.
+    `user` is the user who requests the renewal, and is empty for an anonymous client. It is None if
+    there is nothing to authorize, and in queries from members before version 0.6.0.
     """
 
     lease: int
@@ -58,7 +63,7 @@ class LeaseQuery(NamedTuple):
 
 
 class _Term(NamedTuple):
-    """The state of one term in which this member leads."""
+    """Holds the lease state for one term in which this member is the leader."""
 
     number: int
     clock: LeaseClock
@@ -69,8 +74,8 @@ class _Term(NamedTuple):
 class Lessor:
     """Renews and expires leases while this member leads."""
 
-    def __init__(self, node: ServerReplica, retention: Retention | None) -> None:
-        self._node = node
+    def __init__(self, replica: ServerReplica, retention: Retention | None) -> None:
+        self._replica = replica
         self._retention = retention
         self._term: _Term | None = None
         self._closed = False
@@ -82,60 +87,62 @@ class Lessor:
         self._timer.cancel()
 
     def prepare_grant(self) -> None:
-        """Make sure that a lease granted now does not get a new leader's extra time."""
+        """Starts this term's clock, so that a lease granted now gets no new-leader extension."""
         self._current_term()
 
     def leases(self) -> Iterable[Lease]:
-        """Return all leases that this member knows; the leader sorts them by expiry."""
-        term, leases = self._current_term(), self._node.v3.store.leases
+        """Returns all leases that this member knows. The leader sorts them by expiry."""
+        term = self._current_term()
+        leases = self._replica.v3.store.leases
         return leases if term is None else term.deadlines.in_order(leases)
 
-    # Questions.
+    # Queries.
 
-    def resolve(self, questions: Sequence[LeaseQuery], done: ResultsCallback) -> None:
-        """Call `done` with an answer to each question, or with None if this member does not lead.
+    def resolve(self, queries: Sequence[LeaseQuery], done: ResultsCallback) -> None:
+        """Calls `done` with a result for each query, or with None if this member is not the leader.
 
-        An answer is a number of seconds, UNDECIDED or DENIED. For a lease that does not exist it
-        is 0 after a renewal and -1 otherwise.
+        A result is a number of seconds, UNDECIDED or DENIED. For a lease that does not exist, it is
+        0 for a renewal and TTL_NOT_FOUND otherwise.
         """
         term = self._current_term()
         if term is None:
             done(None)
             return
 
-        def confirmed(leads: bool) -> None:
-            done([self._resolve_one(term, question) for question in questions] if leads else None)
+        def confirmed(is_leader: bool) -> None:
+            done([self._resolve_one(term, query) for query in queries] if is_leader else None)
 
         self._confirm(term, confirmed)
 
-    def _resolve_one(self, term: _Term, question: LeaseQuery) -> int:
-        store = self._node.v3.store
-        lease = store.leases.get(question.lease)
+    def _resolve_one(self, term: _Term, query: LeaseQuery) -> int:
+        store = self._replica.v3.store
+        lease = store.leases.get(query.lease)
         if lease is None:
-            if term.unapplied.grants(question.lease):
+            if term.unapplied.grants(query.lease):
                 return UNDECIDED
-            return 0 if question.renew else -1
+            return 0 if query.renew else TTL_NOT_FOUND
         now = term.clock.read(self._monotonic_ns())
-        if question.renew:
-            if not self._may_renew(question):
-                # An entry that is committed may already have given the permission.
-                return UNDECIDED if self._node.applied < self._node.raft.commit_index else DENIED
-            term.deadlines.renew(lease, now)  # also if undecided: the revocation may be refused
+        if query.renew:
+            if not self._may_renew(query):
+                # A committed entry that is not applied yet may grant the permission.
+                is_lagging = self._replica.applied < self._replica.raft.commit_index
+                return UNDECIDED if is_lagging else DENIED
+            term.deadlines.renew(lease, now)  # An unapplied revocation may still be rejected.
         if term.unapplied.revokes(lease.id):
             return UNDECIDED
-        if question.renew:
+        if query.renew:
             store.counters.renewed += 1
             return lease.ttl
         return term.deadlines.remaining(lease, now)
 
-    def _may_renew(self, question: LeaseQuery) -> bool:
-        """Check the user against the leader's state: a follower may not know all keys yet."""
-        store = self._node.v3.store
-        if question.user is None or not store.auth.enabled:
+    def _may_renew(self, query: LeaseQuery) -> bool:
+        """Checks permissions on the leader, because a follower may not know all keys of the lease."""
+        store = self._replica.v3.store
+        if query.user is None or not store.auth.enabled:
             return True
-        user = question.user.decode("utf-8", "surrogateescape")
+        user = query.user.decode("utf-8", "surrogateescape")
         try:
-            store.auth.check(user, pb.LeaseKeepAliveRequest(ID=question.lease), store.leases)
+            store.auth.check(user, pb.LeaseKeepAliveRequest(ID=query.lease), store.leases)
         except StatusError:
             return False
         return True
@@ -147,13 +154,13 @@ class Lessor:
             self._timer = self._loop.call_later(LEASE_CHECK_INTERVAL_SECONDS, self._check)
 
     def _check(self) -> None:
-        """Start a quorum round if there may be something to decide; an idle leader needs none."""
+        """Starts a quorum round if a lease may expire or a compaction is due."""
         term = self._current_term()
         if term is None:
             self._schedule_check()
             return
         compact_to = self._compaction_due()
-        if compact_to or len(self._node.v3.store.leases):
+        if compact_to or len(self._replica.v3.store.leases):
             began = term.clock.read(self._monotonic_ns())
             self._timer = self._loop.call_later(
                 LEASE_CHECK_INTERVAL_SECONDS, self._keep_clock_running, term
@@ -164,13 +171,14 @@ class Lessor:
             self._schedule_check()
 
     def _keep_clock_running(self, term: _Term) -> None:
-        """Start more rounds while a check waits for its own.
+        """Starts further quorum rounds while a check waits for its own.
 
-        Slow rounds then overlap and complete at short intervals, which tells them from a stall.
+        Slow rounds then overlap and complete at short intervals, which distinguishes them from a
+        stall.
         """
 
-        def confirmed(leads: bool) -> None:
-            if leads and self._node.is_ready_leader:
+        def confirmed(is_leader: bool) -> None:
+            if is_leader and self._replica.is_ready_leader:
                 term.clock.advance(self._monotonic_ns())
 
         if self._current_term() is term:
@@ -180,37 +188,37 @@ class Lessor:
             self._confirm(term, confirmed)
 
     def _compaction_due(self) -> int:
-        """Return the revision to compact to, or 0."""
+        """Returns the revision to compact to, or 0 if no compaction is due."""
         if self._retention is None:
             return 0
-        revisions = self._node.v3.store.revisions
-        due = self._retention.due(self._node.clock.monotonic(), revisions.revision)
+        revisions = self._replica.v3.store.revisions
+        due = self._retention.due(self._replica.clock.monotonic(), revisions.revision)
         return due if due > max(0, revisions.compacted) else 0
 
-    def _decide(self, term: _Term, began: int, compact_to: int, leads: bool) -> None:
-        """Finish the check whose round began at `began` on the lease clock."""
+    def _decide(self, term: _Term, began: int, compact_to: int, is_leader: bool) -> None:
+        """Finishes the check whose quorum round started at `began` on the lease clock."""
         self._timer.cancel()
         self._schedule_check()
-        if not leads:
+        if not is_leader:
             return
-        # During a long apply the clock stops: followers apply it too, and relay renewals slowly.
-        if self._node.is_ready_leader:
-            # Keepalives that have arrived since the round began still wait for theirs.
+        # The clock stops during a long apply, because it also delays renewals on the followers.
+        if self._replica.is_ready_leader:
+            # Keepalives that arrived after this round began are still waiting for their own round.
             cutoff = min(began, term.clock.advance(self._monotonic_ns()))
-            leases = self._node.v3.store.leases
-            for number in term.deadlines.due(cutoff):
-                self._expire(term, leases.find(number), cutoff)
+            leases = self._replica.v3.store.leases
+            for lease_id in term.deadlines.due(cutoff):
+                self._expire(term, leases.find(lease_id), cutoff)
         if compact_to:
             with contextlib.suppress(UnsupportedByCluster):
                 command = self._command(pb.CompactionRequest(revision=compact_to))
-                self._node.propose_as_leader(command, lambda _: None)
+                self._replica.propose_as_leader(command, lambda _: None)
 
     def _expire(self, term: _Term, lease: Lease, cutoff: int) -> None:
-        """Propose to revoke a lease; if that fails, a later check finds it again."""
-        store = self._node.v3.store
+        """Proposes to revoke a lease. If that fails, a later check finds the lease again."""
+        store = self._replica.v3.store
 
         def still_expired() -> bool:
-            # After a client's revocation the same id may be granted again, and that lease lives.
+            # A client may have revoked the lease and granted the same id again. That lease stays.
             return (
                 store.leases.get(lease.id) is lease
                 and term.deadlines.is_expired(lease, cutoff)
@@ -225,45 +233,51 @@ class Lessor:
 
         try:
             command = self._command(pb.LeaseRevokeRequest(ID=lease.id))
-            self._node.propose_as_leader(command, done, still_expired)
+            self._replica.propose_as_leader(command, done, still_expired)
         except UnsupportedByCluster as error:
             done(error)
 
     def _command(self, request: Message) -> ApplierCommand:
-        """Make a command of the cluster itself: it has no author, and needs no permission."""
-        body = commands.encode_command(request, self._node.clock.time_ns(), "")
+        """Returns a command of the cluster itself, which has no client and needs no permission."""
+        body = commands.encode_command(request, self._replica.clock.time_ns(), "")
         return ApplierCommand(commands.KIND_V3, body)
 
     # Leadership.
 
     def _confirm(self, term: _Term, done: Callable[[bool], None]) -> None:
-        """Tell `done` whether a quorum has confirmed, after this call, that `term` goes on."""
+        """Calls `done` with whether a quorum has confirmed `term` after this call."""
 
         def confirmed(error: ReplicaError | None) -> None:
             done(error is None and self._current_term() is term)
 
-        self._node.confirm_quorum(confirmed)
+        self._replica.confirm_quorum(confirmed)
 
     def _current_term(self) -> _Term | None:
-        """Return None unless this member leads and has applied the entries of earlier terms."""
-        node, term = self._node, self._term
-        if term is not None and not (node.is_leader and node.term == term.number):
-            node.v3.store.leases.clear_listeners()
+        """Returns None unless this member is the leader and has applied all earlier terms."""
+        replica = self._replica
+        term = self._term
+        if term is not None and not (replica.is_leader and replica.term == term.number):
+            replica.v3.store.leases.clear_listeners()
             self._term = None
-        if self._term is None and node.is_ready_leader:
+        if self._term is None and replica.is_ready_leader:
             self._term = self._begin_term()
         return self._term
 
     def _begin_term(self) -> _Term:
-        node, leases = self._node, self._node.v3.store.leases
-        clock = LeaseClock(self._monotonic_ns(), int(MAX_CLOCK_STEP_SECONDS * 1e9))
-        # Clients get an election timeout more to find the new leader, as in etcd.
-        deadlines = Deadlines(leases, 0, int(node.settings.election_timeout * 1e9))
+        replica = self._replica
+        leases = replica.v3.store.leases
+        clock = LeaseClock(
+            self._monotonic_ns(), int(MAX_CLOCK_STEP_SECONDS * _NANOSECONDS_PER_SECOND)
+        )
+        # As in etcd, clients get one extra election timeout to find the new leader.
+        deadlines = Deadlines(
+            leases, 0, int(replica.settings.election_timeout * _NANOSECONDS_PER_SECOND)
+        )
         leases.set_listeners(
             on_grant=lambda lease: deadlines.renew(lease, clock.read(self._monotonic_ns())),
             on_end=deadlines.forget,
         )
-        return _Term(node.term, clock, deadlines, UnappliedLeaseChanges(node))
+        return _Term(replica.term, clock, deadlines, UnappliedLeaseChanges(replica))
 
     def _monotonic_ns(self) -> int:
-        return int(self._node.clock.monotonic() * 1e9)
+        return int(self._replica.clock.monotonic() * _NANOSECONDS_PER_SECOND)

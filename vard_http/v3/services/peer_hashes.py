@@ -1,11 +1,11 @@
-"""The leader's questions about a member's v3 data, and that member's answers.
+"""This module implements the peer protocol with which the leader compares v3 data.
 
-They go to the peer port, where members trust each other:
+`hash_check` decides when to compare. Queries go to the peer port, where members trust each other:
 
-    POST /vard/hash   Question as JSON  ->  Reply as JSON
+    POST /vard/hash   HashQuery as JSON  ->  HashReply as JSON
 
-Status 409 means that the member cannot answer this question now; 404 comes from a version that does
-not know it.
+Status 409 means that the member cannot serve this query now. Status 404 comes from a version
+without this endpoint.
 """
 
 import asyncio
@@ -27,23 +27,23 @@ from vard_http.v3.mvcc.etcd_rows import checksums, stored_pairs
 PATH: Final = b"/vard/hash"
 
 CATCH_UP_TIMEOUT_SECONDS: Final = 5.0
-"""How long a member that lags is waited for."""
+"""A lagging member waits this long to apply the requested entry before it gives up."""
 
 POLL_INTERVAL_SECONDS: Final = 0.05
 CONNECT_TIMEOUT_SECONDS: Final = 5.0
 
 REST_FACTOR: Final = 9
-"""After each slice of a hash a member rests so many times as long: it takes a tenth of its time."""
+"""After each slice, hashing sleeps this many times as long, so it takes a tenth of the time."""
 
 _MAX_REPLY_BYTES: Final = 4096
 
 
 class HashQuery(msgspec.Struct, frozen=True):
-    """Asks `member` of `cluster` where its store is, once that has applied log entry `applied`.
+    """Requests the position of `member` in `cluster` once it has applied log entry `applied`.
 
-    With a `revision` it asks for the hash, too: that of the changes up to there which a compaction
-    at `compacted` leaves. This is etcd's HashKV, but it covers all values at `compacted`: HashKV
-    leaves out those that were replaced or deleted by `revision`.
+    With a `revision`, it also requests the hash of the changes up to that revision that survive a
+    compaction at `compacted`. This is etcd's HashKV, except that it covers all values at
+    `compacted`. HashKV omits those that were replaced or deleted by `revision`.
     """
 
     cluster: int
@@ -54,7 +54,7 @@ class HashQuery(msgspec.Struct, frozen=True):
 
 
 class HashReply(msgspec.Struct, frozen=True):
-    """Where a store is. `hash` is None if none was asked for, or if the revision is not reached."""
+    """Reports a store's position. `hash` is None unless its revision was requested and reached."""
 
     applied: int
     revision: int
@@ -63,58 +63,60 @@ class HashReply(msgspec.Struct, frozen=True):
 
 
 class NoReply(Exception):
-    """The member may answer a later question, but not this one."""
+    """The member did not serve this query, but may serve a later one."""
 
 
 class Unsupported(NoReply):
-    """The member's version does not know the question."""
+    """The member's version does not support hash queries."""
 
 
 class PeerHashes:
-    """Answers for this member, and asks the others."""
+    """Serves hash queries for this member, and sends them to other members."""
 
-    def __init__(self, node: ServerReplica, make_context: Callable[[], SSLContext]) -> None:
-        """`make_context` gives the TLS context for calls to other members."""
-        self._node = node
+    def __init__(self, replica: ServerReplica, make_context: Callable[[], SSLContext]) -> None:
+        """`make_context` returns the TLS context for requests to other members."""
+        self._replica = replica
         self._make_context = make_context
         self._hashing = asyncio.Lock()
 
-    async def query(self, question: HashQuery) -> HashReply:
-        """Put a question to its member, which may be this one. Raises NoReply."""
-        if question.member == self._node.me:
-            return await self.reply(question)
-        member = self._node.cluster.members.get(question.member)
-        reason = "it is no member"
-        for url in member.peer_urls if member is not None else ():
+    async def query(self, query: HashQuery) -> HashReply:
+        """Returns the reply of the query's member, which may be this one. Raises NoReply."""
+        if query.member == self._replica.me:
+            return await self.reply(query)
+        member = self._replica.cluster.members.get(query.member)
+        urls = () if member is None else member.peer_urls
+        reason = "not a member"
+        for url in urls:
             try:
-                return await self._post(url, question)
+                return await self._post(url, query)
             except (aiohttp.ClientError, OSError, msgspec.MsgspecError) as error:
                 reason = f"{url}: {error!r}"
         raise NoReply(reason)
 
-    async def _post(self, url: str, question: HashQuery) -> HashReply:
+    async def _post(self, url: str, query: HashQuery) -> HashReply:
         timeout = aiohttp.ClientTimeout(connect=CONNECT_TIMEOUT_SECONDS)
         async with (
             aiohttp.ClientSession(timeout=timeout) as session,
             session.post(
                 url + PATH.decode(),
-                data=msgspec.json.encode(question),
+                data=msgspec.json.encode(query),
                 ssl=self._make_context() if url.startswith("https") else True,
                 allow_redirects=False,
             ) as response,
         ):
             if response.status == HTTPStatus.NOT_FOUND:
-                raise Unsupported("its version has no hash check")
+                raise Unsupported("the member's version has no hash check")
+            # This reads the body up to a limit. A valid reply is shorter than the limit.
             try:
                 body = await response.content.readexactly(_MAX_REPLY_BYTES)
-            except asyncio.IncompleteReadError as shorter:
-                body = shorter.partial
+            except asyncio.IncompleteReadError as short_read:
+                body = short_read.partial
         if response.status != HTTPStatus.OK:
             raise NoReply(f"status {response.status}: {body.strip()!r}")
         return msgspec.json.decode(body, type=HashReply)
 
     async def handle(self, body: bytes) -> Response:
-        """Answer a question that was posted to PATH."""
+        """Serves a query that was posted to PATH."""
         try:
             reply = await self.reply(msgspec.json.decode(body, type=HashQuery))
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
@@ -123,52 +125,54 @@ class PeerHashes:
             return plain_error(HTTPStatus.CONFLICT, str(refusal).encode())
         return Response(HTTPStatus.OK, (CONTENT_JSON,), msgspec.json.encode(reply))
 
-    async def reply(self, question: HashQuery) -> HashReply:
-        """Answer a question to this member. Raises NoReply."""
-        node = self._node
-        if (question.cluster, question.member) != (node.cluster_id, node.me):
-            raise NoReply("another member answers at its URL")
-        deadline = node.clock.monotonic() + CATCH_UP_TIMEOUT_SECONDS
-        while node.v3.store.applied < question.applied:
-            if node.clock.monotonic() > deadline:
-                raise NoReply("it lags")
+    async def reply(self, query: HashQuery) -> HashReply:
+        """Computes this member's reply. Raises NoReply."""
+        replica = self._replica
+        if (query.cluster, query.member) != (replica.cluster_id, replica.me):
+            raise NoReply("another member results at its URL")
+        deadline = replica.clock.monotonic() + CATCH_UP_TIMEOUT_SECONDS
+        while replica.v3.store.applied < query.applied:
+            if replica.clock.monotonic() > deadline:
+                raise NoReply("the member is lagging")
             await asyncio.sleep(POLL_INTERVAL_SECONDS)
-        if not question.revision:
+        if not query.revision:
             return self._position()
         async with self._hashing:
             position = self._position()
-            if position.compacted > question.compacted:
-                raise NoReply("it has compacted meanwhile")
-            if position.revision < question.revision:
+            if position.compacted > query.compacted:
+                raise NoReply("the member has compacted since the check began")
+            if position.revision < query.revision:
                 return position
             try:
-                return msgspec.structs.replace(position, hash=await self._hash(question))
+                return msgspec.structs.replace(position, hash=await self._hash(query))
             except StatusError as error:
                 raise NoReply(error.text) from None
 
     def _position(self) -> HashReply:
-        store = self._node.v3.store
+        store = self._replica.v3.store
         return HashReply(store.applied, store.revisions.revision, store.revisions.compacted)
 
-    async def _hash(self, question: HashQuery) -> int:
-        """Raises StatusError if the store is replaced, or the compactor will not wait longer."""
-        clock, revisions = self._node.clock, self._node.v3.store.revisions
-        reader = revisions.readers.open(question.compacted)
-        running = checksums(stored_pairs(revisions, question.revision, question.compacted))
+    async def _hash(self, query: HashQuery) -> int:
+        """Returns the hash. Raises StatusError if the store is replaced or compaction aborts it."""
+        clock = self._replica.clock
+        revisions = self._replica.v3.store.revisions
+        reader = revisions.readers.open(query.compacted)
+        running = checksums(stored_pairs(revisions, query.revision, query.compacted))
 
         def timed_slices() -> Iterator[tuple[int, float]]:
             while True:
                 reader.check()
                 began = clock.monotonic()
-                if (crc := next(running, None)) is None:
+                crc = next(running, None)
+                if crc is None:
                     return
                 yield crc, clock.monotonic() - began
 
-        found = 0
+        checksum = 0
         with closing(reader):
-            async for crc, seconds in scan(self._node, timed_slices()):
-                found = crc
-                # A later compaction waits for this hash, so there is no rest once one has come.
-                if revisions.compacted <= question.compacted:
+            async for crc, seconds in scan(self._replica, timed_slices()):
+                checksum = crc
+                # A newer compaction has to wait for this hash, so it then runs at full speed.
+                if revisions.compacted <= query.compacted:
                     await asyncio.sleep(seconds * REST_FACTOR)
-        return found
+        return checksum

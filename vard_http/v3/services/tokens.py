@@ -1,11 +1,15 @@
-"""What callers show after they have logged in (contract 6.3): simple tokens, or JWTs."""
+"""This module issues and validates the tokens that clients send after login (v3 contract 6.3).
+
+--auth-token selects one of two implementations with the same methods: `SimpleTokens` or
+`JwtTokens`.
+"""
 
 import hashlib
 import math
 import secrets
 import string
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -17,160 +21,186 @@ from vard_http.gocompat.govalues import parse_duration, quote
 from vard_http.v3.mvcc.auth_store import AuthStore
 from vard_http.v3.mvcc.errors import INVALID_TOKEN, UNKNOWN, Status
 
+log = structlog.get_logger("auth")
+
 DEFAULT_TOKEN_TTL_SECONDS: Final = 300.0
+
 MAX_TOKENS_PER_USER: Final = 1 << 14
-"""Of one user; then his oldest one ends."""
+"""A further login of the same user invalidates that user's least recently used token."""
 
 _TOKEN_LETTERS: Final = 16
-_JWT_CACHE_ENTRIES: Final = 1 << 12
-"""JWTs whose signature is not checked again."""
 
-_OPTIONS: Final = frozenset(("sign-method", "priv-key", "pub-key", "ttl"))
+_JWT_CACHE_ENTRIES: Final = 1 << 12
+"""This many JWTs are cached, so that they are not signed or verified again."""
+
+_JWT_OPTIONS: Final = frozenset(("sign-method", "priv-key", "pub-key", "ttl"))
+_JWT_HASH_BITS: Final = ("256", "384", "512")
 _VERIFY_ONLY: Final = Status(UNKNOWN, "auth: token signing attempted with verify-only key")
 
 Caller = tuple[str, int]
-"""A user's name, and the revision of users and roles at which he was known by it."""
-
-log = structlog.get_logger("auth")
+"""A Caller has a user name, and the auth revision at which the user was authenticated."""
 
 
 class _Session(NamedTuple):
-    """`since` and `password` are as when the user logged in; if they change the session ends."""
+    """Records the state at login. The token is invalid once either of the last two changes."""
 
     user: str
-    since: int
+    enabled_revision: int
     password: bytes
 
 
 class SimpleTokens:
-    """Simple tokens, each known to all members and kept in memory only.
+    """Manages random tokens, which all members learn from the log and keep only in memory.
 
-    They end when they are not used here for `ttl` seconds.
+    A token expires on a member when it has not been used there for `ttl` seconds.
     """
 
     def __init__(
         self, ttl: float = DEFAULT_TOKEN_TTL_SECONDS, clock: Callable[[], float] = time.monotonic
-    ):
+    ) -> None:
         self._ttl = ttl
         self._clock = clock
         self._sessions: dict[str, _Session] = {}
-        self._used: dict[str, dict[str, float]] = {}
-        """By user and token, the one longest unused first: when it was used."""
+        self._last_used: dict[str, dict[str, float]] = {}
+        """Maps a user and a token to the time of its last use, least recently used first."""
 
     def make(self, _: Caller, index: int) -> str:
-        """A new one, in etcd's form."""
-        letters = (secrets.choice(string.ascii_letters) for _ in range(_TOKEN_LETTERS))
-        return f"{''.join(letters)}.{index}"
+        """Returns a new token in etcd's format: random letters, a dot, and a log index."""
+        letters = "".join(secrets.choice(string.ascii_letters) for _ in range(_TOKEN_LETTERS))
+        return f"{letters}.{index}"
 
-    def add(self, access: AuthStore, user: str, token: str) -> None:
-        """Somebody has logged in."""
-        used = self._used.setdefault(user, {})
-        oldest = self._clock() - self._ttl
-        while used and (len(used) >= MAX_TOKENS_PER_USER or next(iter(used.values())) < oldest):
-            self._end(next(iter(used)))
-        self._sessions[token] = _Session(user, access.enabled_revision, access.users[user].password)
-        used[token] = self._clock()
+    def add(self, auth: AuthStore, user: str, token: str) -> None:
+        """Records a login, and evicts the user's expired or surplus tokens."""
+        last_used = self._last_used.setdefault(user, {})
+        expired_before = self._clock() - self._ttl
+        while last_used:
+            oldest_token, used_at = next(iter(last_used.items()))
+            if len(last_used) < MAX_TOKENS_PER_USER and used_at >= expired_before:
+                break
+            self._remove(oldest_token)
+        self._sessions[token] = _Session(user, auth.enabled_revision, auth.users[user].password)
+        last_used[token] = self._clock()
 
-    def caller(self, access: AuthStore, token: str) -> Caller:
-        """Raises StatusError if the token stands for nobody."""
+    def caller(self, auth: AuthStore, token: str) -> Caller:
+        """Returns the token's user and extends its life. Raises StatusError if it is invalid."""
         session = self._sessions.get(token)
-        if session is not None:
-            user, now = access.users.get(session.user), self._clock()
-            used = self._used[session.user]
-            same = user is not None and user.password == session.password
-            valid = same and access.enabled and session.since == access.enabled_revision
-            if valid and now - used[token] <= self._ttl:
-                del used[token]
-                used[token] = now
-                return session.user, access.revision
-            self._end(token)
-        raise INVALID_TOKEN.error()
+        if session is None:
+            raise INVALID_TOKEN.error()
+        now = self._clock()
+        user = auth.users.get(session.user)
+        last_used = self._last_used[session.user]
+        same_password = user is not None and user.password == session.password
+        still_enabled = auth.enabled and session.enabled_revision == auth.enabled_revision
+        if not (same_password and still_enabled and now - last_used[token] <= self._ttl):
+            self._remove(token)
+            raise INVALID_TOKEN.error()
+        del last_used[token]  # Inserting it again moves it to the end.
+        last_used[token] = now
+        return session.user, auth.revision
 
-    def _end(self, token: str) -> None:
-        del self._used[self._sessions.pop(token).user][token]
+    def _remove(self, token: str) -> None:
+        session = self._sessions.pop(token)
+        del self._last_used[session.user][token]
 
 
 class JwtTokens:
-    """JWTs: who has the key knows whose they are, and no member keeps them.
+    """Manages JWTs, which any member with the key can verify and no member stores.
 
-    They end with their time. For keys they end with the next change of users or roles, too.
+    A JWT expires at a fixed time. For access to keys, it also expires with the next change to users
+    or roles.
     """
 
     def __init__(self, options: Mapping[str, str]) -> None:
-        """By what follows `jwt` in --auth-token. Raises ConfigError, OSError, ValueError."""
-        import jwt  # takes some 0.1 s, which only who wants it waits for
+        """Takes the options after `jwt` in --auth-token. Raises ConfigError, OSError, ValueError."""
+        import jwt  # The import takes about 0.1 s, so it happens only when JWTs are configured.
 
-        self._seconds = parse_duration(options.get("ttl") or "5m") / 1e9
+        self._ttl = parse_duration(options.get("ttl") or "5m") / 1e9
         self._method = options.get("sign-method", "")
-        if self._method[:2] not in _KEY_LOADERS or self._method[2:] not in ("256", "384", "512"):
+        family = self._method[:2]
+        if family not in _KEY_LOADERS or self._method[2:] not in _JWT_HASH_BITS:
             raise ValueError("invalid auth signature method")
-        files = [options.get(name) for name in ("priv-key", "pub-key")]
-        private, public = (Path(name).read_bytes() if name else b"" for name in files)
+        private = _read_key_file(options.get("priv-key"))
+        public = _read_key_file(options.get("pub-key"))
         try:
-            self._private, self._public = _KEY_LOADERS[self._method[:2]](
-                self._method, private, public
-            )
+            self._private, self._public = _KEY_LOADERS[family](self._method, private, public)
+            # A key that does not fit the method should fail now, not at the first login.
             for key in filter(None, (self._private, self._public)):
                 jwt.get_algorithm_by_name(self._method).prepare_key(key)
         except (jwt.InvalidKeyError, TypeError, ValueError) as error:
             raise ConfigError(f"auth: the key for {self._method} cannot be used: {error}") from None
         if self._public is None:
             raise ConfigError("auth: missing key data")
-        if unknown := options.keys() - _OPTIONS:
-            log.warning("unknown JWT options", keys=sorted(unknown))
+        unknown_options = options.keys() - _JWT_OPTIONS
+        if unknown_options:
+            log.warning("unknown JWT options", keys=sorted(unknown_options))
         self._jwt: Any = jwt.PyJWT({"verify_aud": False, "verify_jti": False, "verify_sub": False})
-        self._invalid = jwt.PyJWTError, KeyError, TypeError, ValueError, RecursionError
-        self._sign = lru_cache(_JWT_CACHE_ENTRIES)(self._signed)
-        self._read = lru_cache(_JWT_CACHE_ENTRIES)(self._claims)
+        self._decode_errors = (jwt.PyJWTError, KeyError, TypeError, ValueError, RecursionError)
+        self._cached_sign = lru_cache(_JWT_CACHE_ENTRIES)(self._sign)
+        self._cached_verify = lru_cache(_JWT_CACHE_ENTRIES)(self._verify)
 
     def make(self, caller: Caller, _: int) -> str:
-        """One for a user; the same for all who log in as him within a second."""
+        """Returns a signed token. Logins of one user within a second get the same token."""
         if self._private is None:
             raise _VERIFY_ONLY.error()
-        return self._sign(*caller, int(time.time() + self._seconds))
+        user, revision = caller
+        return self._cached_sign(user, revision, int(time.time() + self._ttl))
 
-    def _signed(self, user: str, revision: int, end: int) -> str:
-        claims = {"exp": end, "revision": revision, "username": user}
-        return str(self._jwt.encode(claims, self._private, self._method))
-
-    def add(self, access: AuthStore, user: str, token: str) -> None:
-        """Nobody has to remember it."""
+    def add(self, auth: AuthStore, user: str, token: str) -> None:
+        """Does nothing, because a JWT need not be stored."""
 
     def caller(self, _: AuthStore, token: str) -> Caller:
-        """Raises StatusError if the token stands for nobody."""
+        """Returns the token's user. Raises StatusError if the token is invalid or has expired."""
         try:
-            user, revision, end = self._read(token)
-        except self._invalid:
+            user, revision, expires_at = self._cached_verify(token)
+        except self._decode_errors:
             raise INVALID_TOKEN.error() from None
-        if time.time() > end:
+        if time.time() > expires_at:  # It may have expired since it was cached.
             raise INVALID_TOKEN.error()
         return user, revision
 
-    def _claims(self, token: str) -> tuple[str, int, float]:
+    def _sign(self, user: str, revision: int, expires_at: int) -> str:
+        claims = {"exp": expires_at, "revision": revision, "username": user}
+        return str(self._jwt.encode(claims, self._private, self._method))
+
+    def _verify(self, token: str) -> tuple[str, int, float]:
+        """Checks the signature, and returns the user, the auth revision and the expiry time."""
         claims = self._jwt.decode(token, self._public, [self._method])
-        end = float(claims.get("exp", math.inf))
-        return str(claims["username"]), int(claims["revision"]), end
+        expires_at = float(claims.get("exp", math.inf))
+        return str(claims["username"]), int(claims["revision"]), expires_at
+
+
+def _read_key_file(path: str | None) -> bytes:
+    return Path(path).read_bytes() if path else b""
 
 
 def _load_hmac_key(method: str, private: bytes, _: bytes) -> tuple[Any, Any]:
-    """A key of HMAC as that begins with it (RFC 2104), which may have been any file."""
-    name = f"sha{method[2:]}"
-    block = hashlib.new(name).block_size
-    key = hashlib.new(name, private).digest() if len(private) > block else private
-    return (key.ljust(block, b"\0"),) * 2 if key else (None, None)
+    """Returns the HMAC key twice, for signing and for verifying, or None twice if it is empty.
+
+    The key file may have any content. It is hashed or padded to one block, which is also the first
+    step of HMAC itself (RFC 2104), so the signatures stay the same.
+    """
+    if not private:
+        return None, None
+    hash_name = f"sha{method[2:]}"
+    block_size = hashlib.new(hash_name).block_size
+    key = hashlib.new(hash_name, private).digest() if len(private) > block_size else private
+    padded = key.ljust(block_size, b"\0")
+    return padded, padded
 
 
 def _load_key_pair(_: str, private: bytes, public: bytes) -> tuple[Any, Any]:
-    """The private key, or None, and the public one; a certificate may stand for that."""
+    """Returns the private and the public key, or None for each. `public` may be a certificate."""
     from cryptography.hazmat.primitives import serialization
     from cryptography.x509 import load_pem_x509_certificate
 
     if private:
         key: Any = serialization.load_pem_private_key(private, None)
         return key, key.public_key()
+    if not public:
+        return None, None
     if b"BEGIN CERTIFICATE" in public:
         return None, load_pem_x509_certificate(public).public_key()
-    return None, serialization.load_pem_public_key(public) if public else None
+    return None, serialization.load_pem_public_key(public)
 
 
 _KEY_LOADERS: Final = {
@@ -179,18 +209,27 @@ _KEY_LOADERS: Final = {
     "PS": _load_key_pair,
     "ES": _load_key_pair,
 }
+"""Maps the first two letters of a signing method to the function that loads its keys."""
 
 
 def make_tokens(config: Config) -> SimpleTokens | JwtTokens:
-    """As --auth-token says. Raises ConfigError."""
-    kind, *given = config.auth_token.split(",")
-    pairs = [pair.split("=") for pair in given]
+    """Returns the token manager that --auth-token selects. Raises ConfigError."""
+    kind, *option_texts = config.auth_token.split(",")
     try:
-        if any(len(pair) != 2 for pair in pairs) or len(options := dict(pairs)) < len(pairs):
-            raise ValueError("each option is NAME=VALUE, and there once")
+        options = _parse_options(option_texts)
         if kind not in ("simple", "jwt"):
             raise ValueError(f"unknown token type: {kind}")
         return JwtTokens(options) if kind == "jwt" else SimpleTokens(config.auth_token_ttl)
     except (OSError, ValueError) as error:
-        told = f"auth: invalid auth options: {error} (--auth-token is {quote(config.auth_token)})"
-        raise ConfigError(told) from None
+        flag = quote(config.auth_token)
+        raise ConfigError(f"auth: invalid auth options: {error} (--auth-token is {flag})") from None
+
+
+def _parse_options(texts: Sequence[str]) -> dict[str, str]:
+    options = {}
+    for text in texts:
+        name, _, value = text.partition("=")
+        if text.count("=") != 1 or name in options:
+            raise ValueError("each option must have the form NAME=VALUE and appear only once")
+        options[name] = value
+    return options

@@ -1,4 +1,7 @@
-"""Finds grants and revocations of leases in the part of a leader's log that is not applied yet."""
+"""This module finds lease grants and revocations in the unapplied part of the leader's log.
+
+The lessor must not renew or report on a lease whose state such an entry is about to change.
+"""
 
 from collections import deque
 
@@ -9,49 +12,56 @@ from vard_http.v3.mvcc.commands import lease_change
 from vard_http.v3.pb.messages import LeaseGrantRequest, LeaseRevokeRequest
 
 _Change = tuple[type, int]
-"""The type of the request, and the id of the lease."""
+"""A _Change has the type of the request and the id of the lease."""
 
 
 class UnappliedLeaseChanges:
-    """Reads each entry at most once. Valid for one term as leader, in which the log only grows."""
+    """Indexes unapplied lease changes, reading each log entry at most once.
 
-    def __init__(self, node: ServerReplica) -> None:
-        self._node = node
+    An instance is valid for one term as leader, during which the log only grows.
+    """
+
+    def __init__(self, replica: ServerReplica) -> None:
+        self._replica = replica
         self._scanned = 0
-        """The index of the last entry that was read."""
+        """This is the index of the last entry that was read."""
         self._in_order: deque[tuple[int, _Change]] = deque()
         self._last_index: dict[_Change, int] = {}
 
     def grants(self, lease: int) -> bool:
-        """Tell whether an unapplied entry asks to grant this lease."""
+        """Returns whether an unapplied entry would grant this lease."""
         self._update()
         return (LeaseGrantRequest, lease) in self._last_index
 
     def revokes(self, lease: int) -> bool:
-        """Tell whether an unapplied entry asks to revoke this lease."""
+        """Returns whether an unapplied entry would revoke this lease."""
         self._update()
         return (LeaseRevokeRequest, lease) in self._last_index
 
     def _update(self) -> None:
-        applied, log = self._node.applied, self._node.raft.state.log
+        """Forgets the entries that have been applied, and reads those that have been appended."""
+        applied = self._replica.applied
+        log = self._replica.raft.state.log
         while self._in_order and self._in_order[0][0] <= applied:
             index, applied_change = self._in_order.popleft()
-            if self._last_index[applied_change] == index:
+            if self._last_index[applied_change] == index:  # No later entry repeats the change.
                 del self._last_index[applied_change]
         if self._scanned == log.last_index:
             return
         for entry in log.slice(max(self._scanned, applied) + 1, log.last_index + 1):
-            if (change := _change_in(entry)) is not None:
+            change = _change_in(entry)
+            if change is not None:
                 self._in_order.append((entry.index, change))
                 self._last_index[change] = entry.index
         self._scanned = log.last_index
 
 
 def _change_in(entry: Entry) -> _Change | None:
-    if entry.kind != NORMAL or not entry.data.startswith(
-        appliers.COMMAND_MARKER, REQUEST_NUMBER_BYTES
-    ):
+    """Returns the lease change that a log entry requests, if any."""
+    if entry.kind != NORMAL:
         return None
+    if not entry.data.startswith(appliers.COMMAND_MARKER, REQUEST_NUMBER_BYTES):
+        return None  # This is not a v3 command.
     command = appliers.decode(entry.data[REQUEST_NUMBER_BYTES:])
     request = lease_change(command.body, command.kind)
     return None if request is None else (type(request), request.ID)

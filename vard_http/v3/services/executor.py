@@ -1,0 +1,94 @@
+"""This module executes validated requests on the general path, for all services.
+
+A read is confirmed with the leader (unless it is serializable), authorized, and served from the
+local store. A write is authorized and proposed, and the response is sent once it is applied.
+"""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from vard_http.replica import await_callback
+from vard_http.v3.mvcc.commands import Response
+from vard_http.v3.mvcc.errors import StatusError
+from vard_http.v3.mvcc.readers import Pause
+from vard_http.v3.mvcc.rows import Busy
+from vard_http.v3.mvcc.store import MvccStore
+from vard_http.v3.pb.protobuf import Message
+from vard_http.v3.rpc.calls import Call
+from vard_http.v3.services.authorizer import Authorizer
+from vard_http.v3.services.member import MemberHost
+
+Query = Callable[[MvccStore], Response]
+"""A Query computes a response from the store. It may raise Busy or StatusError."""
+
+
+class RequestExecutor:
+    """Authorizes and executes a request, then responds to its call."""
+
+    def __init__(self, member: MemberHost, authorizer: Authorizer) -> None:
+        self._member = member
+        self._authorizer = authorizer
+
+    # Reads.
+
+    def read(self, call: Call, request: Message, query: Query, *, serializable: bool) -> None:
+        """Responds with the result of `query`. The read is linearizable unless `serializable`."""
+        if serializable:
+            self.finish_read(call, request, query, None)
+        else:
+            self._member.read(partial(self.finish_read, call, request, query))
+
+    def finish_read(
+        self, call: Call, request: Message, query: Query, error: StatusError | None
+    ) -> None:
+        """Continues a read that needs no further confirmation, or ends it with `error`."""
+        if error is None:
+            self._authorizer.admit(call, request, partial(self._run_query, call, request, query))
+        else:
+            call.end(error)
+
+    def _run_query(self, call: Call, request: Message, query: Query) -> None:
+        if call.closed:
+            return
+        try:
+            response = query(self._member.store)
+        except Busy:
+            # The retry authorizes again, because permissions must hold in the state that is read.
+            retry = partial(self.finish_read, call, request, query, None)
+            self._member.slices.schedule(retry, Pause.BUSY)
+        else:
+            self._member.respond(call, response)
+
+    async def current_store(self) -> MvccStore:
+        """Returns the store once it has every acknowledged write. Raises StatusError."""
+        await await_callback(self._member.read)
+        return self._member.store
+
+    # Writes.
+
+    def propose(self, call: Call, request: Message) -> None:
+        """Authorizes and proposes `request`, and responds once it is applied."""
+        applied = partial(self.respond, call)
+        # `admit` alone would do, but testing first saves closures in the common case.
+        if self._authorizer.rejection(call, request) is None:
+            self.propose_authorized(call, request, applied)
+        else:
+            propose = partial(self.propose_authorized, call, request, applied)
+            self._authorizer.admit(call, request, propose)
+
+    def propose_authorized(
+        self, call: Call, request: Message, applied: Callable[[Any], None]
+    ) -> None:
+        """Proposes `request` in the caller's name, and passes its outcome to `applied`."""
+        user = ""
+        if self._member.store.auth.enabled:
+            user, _ = self._authorizer.caller(call)
+        self._member.propose(request, call.peer, applied, user)
+
+    def respond(self, call: Call, outcome: Response | StatusError) -> None:
+        """Ends `call` with the outcome of its proposal."""
+        if isinstance(outcome, StatusError):
+            call.end(outcome)
+        else:
+            self._member.respond(call, outcome)

@@ -1,0 +1,74 @@
+"""This module lets code in this process watch keys with a client's permissions.
+
+The Lock and Election services use it to wait for changes.
+"""
+
+import asyncio
+from collections.abc import Sequence
+from typing import Final
+
+from vard_http.v3.mvcc.errors import UNKNOWN, StatusError
+from vard_http.v3.pb.messages import FilterType, WatchCreateRequest, WatchRequest, WatchResponse
+from vard_http.v3.pb.protobuf import Message
+from vard_http.v3.rpc.calls import NO_SUFFIXES, Call, LocalCall
+from vard_http.v3.rpc.streaming import LargeResponse
+from vard_http.v3.services.watch import WatchService
+
+_MAX_UNREAD_RESPONSES: Final = 16
+"""This many responses are buffered. Later events are read from the store when they are needed."""
+
+
+class LocalWatch(LocalCall):
+    """Acts as the call of a watch stream whose responses are awaited with `next`."""
+
+    def __init__(self, service: WatchService, call: Call) -> None:
+        """The stream has the credentials of `call`."""
+        super().__init__(call.metadata, call.peer, call.certificate_names)
+        self._responses: asyncio.Queue[WatchResponse | LargeResponse] = asyncio.Queue()
+        self._handler = service.watch(self)
+
+    def add(
+        self, key: bytes, start_revision: int, end: bytes = b"", *, only_deletes: bool = False
+    ) -> None:
+        """Starts watching a key, or the range from `key` to `end`."""
+        filters: list[int] = [FilterType.NOPUT] if only_deletes else []
+        create = WatchCreateRequest(
+            key=key, range_end=end, start_revision=start_revision, filters=filters
+        )
+        self._handler.receive(WatchRequest(create_request=create))
+
+    async def next(self) -> WatchResponse:
+        """Returns the next response, which has no events if the start revision was compacted.
+
+        Raises StatusError if the watch was rejected.
+        """
+        queued = await self._responses.get()
+        response: WatchResponse
+        response = await queued.read_all() if isinstance(queued, LargeResponse) else queued
+        if self._responses.empty():
+            self._handler.resume()
+        if response.cancel_reason:
+            raise StatusError(UNKNOWN, response.cancel_reason)
+        return response
+
+    def close(self) -> None:
+        """Cancels all watches and releases the unread responses."""
+        self._handler.close()
+        while not self._responses.empty():
+            unread = self._responses.get_nowait()
+            if isinstance(unread, LargeResponse):
+                unread.close()
+
+    # The Watch service calls these methods.
+
+    @property
+    def busy(self) -> bool:
+        return self._responses.qsize() >= _MAX_UNREAD_RESPONSES
+
+    def send(self, response: Message, _: Sequence[bytes] = NO_SUFFIXES) -> None:
+        assert isinstance(response, WatchResponse)
+        if response.events or response.canceled:  # Confirmations and progress are of no interest.
+            self._responses.put_nowait(response)
+
+    def send_large(self, response: LargeResponse, *, last: bool = False) -> None:
+        self._responses.put_nowait(response)

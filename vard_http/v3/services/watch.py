@@ -1,0 +1,131 @@
+"""This module implements the Watch service (v3 contract 2.3).
+
+It connects each call to a `mvcc.watch_stream.WatchStream`, which manages the watchers and their
+events. It adds what needs a server: authorization, response headers and the progress timer.
+"""
+
+import asyncio
+import random
+from collections.abc import Sequence
+from functools import partial
+from typing import Final
+
+import structlog
+
+from vard_http.v3.mvcc.errors import INTERNAL, StatusError
+from vard_http.v3.mvcc.pending import PendingResponse
+from vard_http.v3.mvcc.watch_stream import WatchStream
+from vard_http.v3.pb.messages import WatchRequest, WatchResponse
+from vard_http.v3.rpc.calls import NO_SUFFIXES, Call, Methods, Streaming, service_methods
+from vard_http.v3.rpc.metrics import CODE_NAMES
+from vard_http.v3.rpc.streaming import LargeResponse
+from vard_http.v3.services.authorizer import Authorizer
+from vard_http.v3.services.limits import GRPC_OVERHEAD_BYTES, ServiceLimits
+from vard_http.v3.services.member import MemberHost
+
+log = structlog.get_logger("v3")
+
+_MIN_PROGRESS_INTERVAL_SECONDS: Final = 0.1
+
+_MAX_PROGRESS_JITTER: Final = 1.1
+"""As in etcd, each stream's interval is up to 10% longer, so that notifications are spread out."""
+
+
+class WatchService:
+    """Serves etcdserverpb.Watch."""
+
+    def __init__(self, member: MemberHost, authorizer: Authorizer, limits: ServiceLimits) -> None:
+        self._member = member
+        self._authorizer = authorizer
+        self._limits = limits
+
+    def methods(self) -> Methods:
+        return service_methods("etcdserverpb.Watch", {"Watch": Streaming(self.watch)})
+
+    def watch(self, call: Call) -> "WatchCall":
+        """Opens a watch stream for `call`."""
+        return WatchCall(self._member, self._authorizer, self._limits, call)
+
+
+class WatchCall:
+    """Acts as the `StreamHandler` of one Watch call, and as the `WatchClient` of its stream."""
+
+    request_type = WatchRequest
+
+    def __init__(
+        self, member: MemberHost, authorizer: Authorizer, limits: ServiceLimits, call: Call
+    ) -> None:
+        self._member = member
+        self._authorizer = authorizer
+        self._call = call
+        self._closed = False
+        self._stream = WatchStream(member.hub, self, limits.request_bytes + GRPC_OVERHEAD_BYTES)
+        interval = limits.progress_seconds * random.uniform(1, _MAX_PROGRESS_JITTER)
+        self._progress_interval = max(_MIN_PROGRESS_INTERVAL_SECONDS, interval)
+        self._loop = asyncio.get_running_loop()
+        self._timer = self._loop.call_later(self._progress_interval, self._notify_progress)
+
+    def _notify_progress(self) -> None:
+        self._timer = self._loop.call_later(self._progress_interval, self._notify_progress)
+        self._stream.notify()
+
+    # The transport calls these methods.
+
+    def receive(self, request: WatchRequest) -> None:
+        create = request.create_request
+        if create is None:
+            self._execute(request, None)  # Cancel and progress requests need no permission.
+        else:
+            self._authorizer.check(self._call, create, partial(self._execute, request))
+
+    def _execute(self, request: WatchRequest, rejection: StatusError | None) -> None:
+        if self._closed:
+            # The call closed during the permission check. A new watcher would never be removed.
+            return
+        if rejection is None:
+            self._stream.receive(request)
+            self._member.catch_up()
+        else:
+            # etcd cancels only this watch, and gives Go's rendering of the status as the reason.
+            reason = f"rpc error: code = {CODE_NAMES[rejection.code]} desc = {rejection.text}"
+            self._stream.reject(reason)
+
+    def half_close(self) -> None:
+        """Does nothing, because watches continue after the client's last request."""
+
+    def resume(self) -> None:
+        self._member.catch_up()
+
+    def close(self) -> None:
+        self._closed = True
+        self._timer.cancel()
+        self._stream.close()
+
+    # The WatchStream calls these methods.
+
+    @property
+    def busy(self) -> bool:
+        return self._call.busy
+
+    def accepts(self, size: int) -> bool:
+        return self._call.can_send(size)
+
+    def send_pending(self, response: PendingResponse) -> None:
+        response.open()
+        self._member.fill_header(response.message)
+        try:
+            self._call.send_large(LargeResponse(response, self._member.slices))
+        except StatusError as error:
+            self._call.end(error)
+
+    def send(self, response: WatchResponse, watch_ids: Sequence[bytes] = NO_SUFFIXES) -> None:
+        """Sends `response` once for each encoded watch id.
+
+        This runs while the log is being applied, which a broken connection must not interrupt.
+        """
+        try:
+            self._member.fill_header(response)
+            self._call.send(response, watch_ids)
+        except Exception:
+            log.exception("a watch failed")
+            self._loop.call_soon(self._call.end, StatusError(INTERNAL, "internal error"))

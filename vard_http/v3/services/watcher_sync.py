@@ -1,0 +1,36 @@
+"""This module sends past events to unsynced watchers in the background.
+
+A watcher is unsynced if it starts at an old revision or has fallen behind. Its events must be read
+from storage, which happens in short slices so that other requests are not delayed.
+"""
+
+from vard_http.v3.mvcc.apply import V3Applier
+from vard_http.v3.mvcc.readers import Pause
+from vard_http.v3.mvcc.rows import Busy
+from vard_http.v3.rpc.slices import SliceScheduler
+
+
+class WatcherSyncer:
+    """Schedules slices of catch-up work until no watcher can make progress."""
+
+    def __init__(self, applier: V3Applier, slices: SliceScheduler) -> None:
+        self._applier = applier
+        self._slices = slices
+        self._scheduled = False
+
+    def wake(self) -> None:
+        """Schedules the next slice, unless one is scheduled already."""
+        if not self._scheduled:
+            self._scheduled = True
+            self._slices.schedule(self._run_slice)
+
+    def _run_slice(self) -> None:
+        self._scheduled = False
+        try:
+            has_more = self._applier.catch_up()
+        except Busy:
+            self._scheduled = True
+            self._slices.schedule(self._run_slice, Pause.BUSY)
+            return
+        if has_more:
+            self.wake()
