@@ -28,6 +28,7 @@ from vard_http.v3.pb.messages import (
 )
 from vard_http.v3.pb.protobuf import Message
 from vard_http.v3.rpc import json_gateway
+from vard_http.v3.rpc.json_paths import PATHS
 
 _key = st.sampled_from((b"", b"a", b"b", b"\xff"))
 _number = st.integers(-1, 5)
@@ -94,7 +95,7 @@ def check_connection(case: tuple[list[bytes], list[int]]) -> None:
     async def send_frames() -> None:
         client = Client()
         for piece in in_pieces(b"".join(parts), cuts or [1]):
-            if not client.wire.closed:
+            if not client.transport.closed:
                 client.send(piece)
                 await asyncio.sleep(0)
         for _ in range(6):
@@ -102,14 +103,14 @@ def check_connection(case: tuple[list[bytes], list[int]]) -> None:
         client.close()
         assert not len(client.member.hub), "a watch outlives its client"
         assert client.grpc.held_bytes == 0
-        assert client.crowd.memory.used_bytes == 0
+        assert client.memory.used_bytes == 0
 
     _run(send_frames())
 
 
 _PATHS = sorted(
     path
-    for path, name in json_gateway.PATHS.items()
+    for path, name in PATHS.items()
     if name.startswith(("etcdserverpb.KV/", "etcdserverpb.Lease/", "etcdserverpb.Watch/"))
 )
 """These are the gateway paths of the services that need no cluster."""
@@ -122,7 +123,7 @@ def check_gateway(case: tuple[str, Message, list[Edit]]) -> None:
 
     async def send_request() -> None:
         methods = methods_of(FakeMember())
-        method = methods[f"/{json_gateway.PATHS[path]}".encode()]
+        method = methods[f"/{PATHS[path]}".encode()]
         try:
             async with asyncio.timeout(0.02):
                 response = await json_gateway.handle_request(method, {}, body, "")

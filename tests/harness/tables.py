@@ -50,7 +50,7 @@ def tables() -> Tables:
 def _print_tables(service, v3) -> None:
     from vard_http.httpapi.routes import ENDPOINTS
     from vard_http.v2.api import keys
-    from vard_http.v3.rpc.json_gateway import PATHS
+    from vard_http.v3.rpc.json_paths import PATHS
 
     routes = {b"/v2/keys": keys.METHODS}
     routes |= {path: endpoint.methods for path, endpoint in ENDPOINTS.items()}

@@ -1,4 +1,4 @@
-"""Members in one event loop whose v3 rows are in real storage, and requests to them."""
+"""This module creates replicas whose v3 rows are in real storage, and proposes requests to them."""
 
 from __future__ import annotations
 
@@ -31,38 +31,41 @@ from vard_http.v3.pb.protobuf import Message
 def stored_replica(
     storage: Storage, network: Network | None = None, clock: Clock = time
 ) -> ServerReplica:
-    """A member as a process would start it from `storage`; not yet started."""
-    network, me = network or Network(), storage.identity.node_id
+    """Returns a replica that is recovered from `storage` as in a real process, but not started."""
+    network = network or Network()
+    me = storage.identity.node_id
     settings = FixedTimeoutSettings(
         name=f"node{me}",
         client_urls=(f"http://127.0.0.1:{2378 + me}",),
         snapshot_count=100_000,
         election_timeout=SLOW_ELECTIONS.election_timeout / 1000,
     )
-    wire = InMemoryTransport(network, me)
-    node = resume(
-        settings, SLOW_ELECTIONS, storage, storage.recover(), wire, random.Random(me), clock
+    transport = InMemoryTransport(network, me)
+    replica = resume(
+        settings, SLOW_ELECTIONS, storage, storage.recover(), transport, random.Random(me), clock
     )
-    network.replicas[me] = node
-    return node
+    network.replicas[me] = replica
+    return replica
 
 
 def command_of(request: Message) -> ApplierCommand:
+    """Returns the log command for `request`."""
     body = encode_command(request, time.time_ns(), "test")
     if type(request) in AUTH_AND_ALARM_REQUESTS:
         return ApplierCommand(KIND_ACCESS, encode_user_command("", body))
     return ApplierCommand(KIND_V3, body)
 
 
-async def write(node: ServerReplica, request: Message) -> Any:
-    """The response to `request`. Raises StatusError."""
-    return await await_callback(lambda done: node.propose(command_of(request), done))
+async def write(replica: ServerReplica, request: Message) -> Any:
+    """Proposes `request` and returns its response. Raises StatusError."""
+    return await await_callback(lambda done: replica.propose(command_of(request), done))
 
 
-async def put(node: ServerReplica, key: bytes, value: bytes = b"v", lease: int = 0) -> int:
-    """Set a key; its revision."""
-    return (await write(node, PutRequest(key=key, value=value, lease=lease))).header.revision
+async def put(replica: ServerReplica, key: bytes, value: bytes = b"v", lease: int = 0) -> int:
+    """Sets a key and returns the new revision."""
+    return (await write(replica, PutRequest(key=key, value=value, lease=lease))).header.revision
 
 
-def keys_of(node: ServerReplica) -> list[bytes]:
-    return [item.key for item in node.v3.store.revisions.live_in_range(b"\0", b"\0")]
+def keys_of(replica: ServerReplica) -> list[bytes]:
+    """Returns all live keys in order."""
+    return [item.key for item in replica.v3.store.revisions.live_in_range(b"\0", b"\0")]

@@ -1,215 +1,214 @@
-"""The v3 API of one member without a cluster: what is proposed is applied in the next turn."""
-
-from __future__ import annotations
+"""This module provides a fake member and an in-memory gRPC client for tests of the v3 API."""
 
 import asyncio
 import contextlib
 import ssl
 import time
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 
 from tests.unit.v3.mvcc.rows import MemoryRows
-from vard_http.net.hpack import Encoder, Field
+from vard_http.net.hpack import Encoder
 from vard_http.net.http2 import PREFACE
 from vard_http.net.http2_frames import DATA, END_HEADERS, END_STREAM, HEADERS, frame
 from vard_http.net.limits import ConnectionLimiter
 from vard_http.net.memory import MemoryBudget
-from vard_http.replica import ServerReplica
 from vard_http.v3.mvcc.apply import V3Applier
 from vard_http.v3.mvcc.commands import KIND_V3, encode_command
-from vard_http.v3.mvcc.errors import StatusError
-from vard_http.v3.mvcc.leases import Lease
 from vard_http.v3.mvcc.rows import Busy
-from vard_http.v3.pb import messages
-from vard_http.v3.pb.messages import ResponseHeader, StatusResponse
-from vard_http.v3.pb.protobuf import Message, encode
-from vard_http.v3.rpc.calls import Methods
+from vard_http.v3.pb.protobuf import encode
 from vard_http.v3.rpc.grpc import GrpcLimits, GrpcServer
 from vard_http.v3.rpc.grpc_connection import GrpcConnection
+from vard_http.v3.rpc.grpc_wire import MESSAGE_PREFIX_BYTES
 from vard_http.v3.rpc.slices import SliceScheduler
 from vard_http.v3.services.authorizer import Authorizer
-from vard_http.v3.services.kv import ServiceLimits, Services
+from vard_http.v3.services.executor import RequestExecutor
+from vard_http.v3.services.fastpath import FastPath
+from vard_http.v3.services.kv import KvService
 from vard_http.v3.services.lease import LeaseService
 from vard_http.v3.services.lease_forwarding import LeaseForwarder, PeerClient
-from vard_http.v3.services.lessor import LeaseQuery, Lessor
+from vard_http.v3.services.lessor import TTL_NOT_FOUND, Lessor
+from vard_http.v3.services.limits import ServiceLimits
 from vard_http.v3.services.member import MemberHost
+from vard_http.v3.services.watch import WatchService
 
 
 class FakeMember(MemberHost):
-    """One without a replica."""
+    """Has a store but no replica. It applies each proposal in the next event loop iteration."""
 
     has_leader = True
-    short_of_space = False
 
-    def __init__(self) -> None:
-        self.part = V3Applier(MemoryRows())
-        self.part.set_work_listener(self.catch_up)
+    def __init__(self):
+        self.applier = V3Applier(MemoryRows())
+        self.applier.set_work_listener(self.catch_up)
         self._loop = asyncio.get_running_loop()
         self.slices = SliceScheduler(self.when_free, time.monotonic)
         self._index = 0
 
-    def header(self) -> ResponseHeader:
-        header = ResponseHeader(revision=self.store.revisions.revision)
-        self.fill(header)
-        return header
-
-    def fill(self, header: ResponseHeader) -> None:
+    def identify(self, header):
         header.raft_term = 2
 
-    def members(self) -> Sequence[messages.Member]:
-        return ()
+    def check_space(self, request):
+        """Accepts every request, because there is no quota."""
 
-    def status(self) -> StatusResponse:
-        return StatusResponse()
+    def propose(self, request, peer, done, user=""):
+        self._loop.call_soon(self._apply, encode_command(request, 1, peer), done)
 
-    def check_space(self, request: Message) -> None:
-        """There is always room."""
-
-    def propose(
-        self,
-        request: Message,
-        by: str,
-        done: Callable[[Message | StatusError], None],
-        user: str = "",
-    ) -> None:
-        self._loop.call_soon(self._apply, encode_command(request, 1, by), done)
-
-    def _apply(self, body: bytes, done: Callable[[Message | StatusError], None]) -> None:
+    def _apply(self, body, done):
         self._index += 1
-        outcome = self.part.apply(self._index, KIND_V3, body)
-        done(outcome)
+        done(self.applier.apply(self._index, KIND_V3, body))
 
-    def read(self, done: Callable[[StatusError | None], None]) -> None:
+    def read(self, done):
         self._loop.call_soon(done, None)
 
-    def when_free(self, again: Callable[[None], None]) -> None:
-        self._loop.call_soon(again, None)
+    def when_free(self, callback):
+        self._loop.call_soon(callback, None)
 
-    def catch_up(self) -> None:
-        self._loop.call_soon(self._work)
+    def catch_up(self):
+        self._loop.call_soon(self._run_background_work)
 
-    def _work(self) -> None:
+    def _run_background_work(self):
         try:
-            more = self.part.catch_up() or self.part.sweep()
+            has_more = self.applier.catch_up() or self.applier.sweep()
         except Busy:
-            more = True
-        if more:
+            has_more = True
+        if has_more:
             self.catch_up()
 
 
-class NoLeases:
-    """Stands for the lessor and the relay of a LocalMember: it finds no lease to renew."""
+class FakeLessor:
+    """Replaces both the lessor and the forwarder. It reports every queried lease as missing."""
 
-    def __init__(self, member: MemberHost) -> None:
+    def __init__(self, member):
         self._member = member
 
-    def prepare_grant(self) -> None:
-        """There are no deadlines."""
+    def prepare_grant(self):
+        """Does nothing, because leases never expire here."""
 
-    def submit(self, question: LeaseQuery, done: Callable[[int | StatusError], None]) -> None:
-        done(0 if question.renew else -1)
+    def submit(self, query, done):
+        done(0 if query.renew else TTL_NOT_FOUND)
 
-    def leases(self) -> Iterable[Lease]:
+    def leases(self):
         return self._member.store.leases
 
 
-def lease_service(member: MemberHost, lessor=None, relay=None) -> LeaseService:
-    propose, none = Services(member, ServiceLimits()).propose, NoLeases(member)
-    return LeaseService(member, lessor or none, relay or none, Authorizer(member), propose, 2)
+class Services:
+    """Holds the KV, Watch and Lease services of one member."""
+
+    def __init__(self, member, lessor=None, forwarder=None):
+        authorizer = Authorizer(member)
+        self.executor = RequestExecutor(member, authorizer)
+        self.kv = KvService(member, authorizer, self.executor, ServiceLimits())
+        self.watch = WatchService(member, authorizer, ServiceLimits())
+        self.lease = LeaseService(
+            member,
+            authorizer,
+            self.executor,
+            lessor or FakeLessor(member),
+            forwarder or FakeLessor(member),
+            min_ttl_seconds=2,
+        )
 
 
-def methods_of(member: MemberHost, lessor=None, relay=None) -> Methods:
-    """The methods of the services KV, Watch and Lease."""
-    leases = lease_service(member, lessor, relay)
-    return {**Services(member, ServiceLimits()).methods(), **leases.methods()}
+def methods_of(member, lessor=None, forwarder=None):
+    """Returns the methods of the KV, Watch and Lease services."""
+    services = Services(member, lessor, forwarder)
+    return {**services.kv.methods(), **services.watch.methods(), **services.lease.methods()}
 
 
 class NoFastPath:
-    """Leaves all Ranges to the services; see grpc.Ranges."""
+    """Implements RangeFastPath by sending every Range down the general path."""
 
-    def __init__(self, member: FakeMember) -> None:
+    def __init__(self, member):
         self.confirm = member.read
 
-    def range_response(self, body: bytes) -> None:
+    def range_response(self, body):
         return None
 
 
 @contextlib.asynccontextmanager
-async def server_of(node: ServerReplica) -> AsyncIterator[GrpcServer]:
-    """The same services on a member with a log."""
-    member = MemberHost(node, 1 << 20, 1 << 30, MemoryBudget())
-    lessor = Lessor(node, None)
-    peers = PeerClient(node, ssl.create_default_context)
-    relay = LeaseForwarder(node, lessor, peers.send_queries)
-    server = GrpcServer(methods_of(member, lessor, relay), GrpcLimits(), member.usual)
-    server.quick = member.usual.methods()
+async def server_of(replica):
+    """Yields a gRPC server for a real replica, with the fast path."""
+    member = MemberHost(replica, 1 << 20, 1 << 30, MemoryBudget())
+    lessor = Lessor(replica, None)
+    peers = PeerClient(replica, ssl.create_default_context)
+    forwarder = LeaseForwarder(replica, lessor, peers.send_queries)
+    fast_path = FastPath(replica, member)
+    methods = methods_of(member, lessor, forwarder)
+    server = GrpcServer(methods, GrpcLimits(), fast_path, fast_path.grpc_handlers())
     yield server
     server.close()
     member.close()
     lessor.close()
-    relay.close()
+    forwarder.close()
     await peers.close()
 
 
 class FakeTransport(asyncio.Transport):
-    """The client's end: what was written, and whether the server reads."""
+    """Records what the server writes, and whether the server is reading."""
 
-    def __init__(self) -> None:
+    def __init__(self):
         super().__init__()
-        self.written = b""
-        self.reads = True
+        self.written = bytearray()
+        self.reading = True
         self.closed = False
 
-    def write(self, data: bytes | bytearray | memoryview) -> None:
+    def take(self):
+        """Returns and forgets what has been written."""
+        data = bytes(self.written)
+        self.written.clear()
+        return data
+
+    def write(self, data):
         self.written += data
 
-    def get_write_buffer_size(self) -> int:
+    def get_write_buffer_size(self):
         return len(self.written)
 
-    def pause_reading(self) -> None:
-        self.reads = False
+    def pause_reading(self):
+        self.reading = False
 
-    def resume_reading(self) -> None:
-        self.reads = True
+    def resume_reading(self):
+        self.reading = True
 
-    def is_closing(self) -> bool:
+    def is_closing(self):
         return self.closed
 
-    def close(self) -> None:
+    def close(self):
         self.closed = True
 
     abort = close
 
 
 class Client:
-    """A connection to a member of its own; `held` is the limit of what waits for clients."""
+    """Feeds raw HTTP/2 frames into a GrpcConnection. By default it has its own fake member."""
 
-    def __init__(
-        self,
-        member: FakeMember | None = None,
-        held: int = 1 << 30,
-        server: GrpcServer | None = None,
-    ) -> None:
+    def __init__(self, member=None, memory_limit=1 << 30, server=None):
         self.member = member or FakeMember()
         self.server = server or GrpcServer(
             methods_of(self.member), GrpcLimits(), NoFastPath(self.member)
         )
-        self.crowd = ConnectionLimiter(memory=MemoryBudget(held))
-        self.wire = FakeTransport()
-        self.grpc = GrpcConnection(self.server, self.crowd)
-        self.grpc.connection_made(self.wire)
+        self.memory = MemoryBudget(memory_limit)
+        self.transport = FakeTransport()
+        self.grpc = GrpcConnection(self.server, ConnectionLimiter(memory=self.memory))
+        self.grpc.connection_made(self.transport)
         self.grpc.data_received(PREFACE)
 
-    def send(self, *frames: bytes) -> None:
+    def send(self, *frames):
+        """Delivers `frames` to the server in a single read."""
         self.grpc.data_received(b"".join(frames))
 
-    def close(self) -> None:
+    def close(self):
         self.server.close()
         self.grpc.connection_lost(None)
 
 
-def headers(method: str) -> tuple[Field, ...]:
-    """Those of a call, such as of "KV/Put"."""
+async def run_loop(iterations=50):
+    """Lets the event loop run for a number of iterations."""
+    for _ in range(iterations):
+        await asyncio.sleep(0)
+
+
+def headers(method):
+    """Returns the request headers for a method such as "KV/Put"."""
     return (
         (b":method", b"POST"),
         (b":scheme", b"http"),
@@ -218,17 +217,31 @@ def headers(method: str) -> tuple[Field, ...]:
     )
 
 
-def head(stream: int, method: str) -> bytes:
-    """The beginning of a call."""
+def head(stream, method):
+    """Returns the HEADERS frame that starts a call."""
     return frame(HEADERS, END_HEADERS, stream, Encoder(()).encode(headers(method)))
 
 
-def message(request: Message) -> bytes:
-    """A message as it travels in gRPC."""
+def message(request):
+    """Returns an encoded message with its gRPC length prefix."""
     data = encode(request)
-    return b"\0" + len(data).to_bytes(4, "big") + data
+    return len(data).to_bytes(MESSAGE_PREFIX_BYTES) + data
 
 
-def call(stream: int, method: str, request: Message) -> bytes:
-    """A whole call with one request."""
+def split_messages(body):
+    """Returns the complete messages in a gRPC response body, without their prefixes."""
+    messages = []
+    position = 0
+    while position + MESSAGE_PREFIX_BYTES <= len(body):
+        start = position + MESSAGE_PREFIX_BYTES
+        end = start + int.from_bytes(body[position + 1 : start])
+        if end > len(body):
+            break
+        messages.append(bytes(body[start:end]))
+        position = end
+    return messages
+
+
+def call(stream, method, request):
+    """Returns the frames of a complete unary call."""
     return head(stream, method) + frame(DATA, END_STREAM, stream, message(request))

@@ -96,7 +96,7 @@ class CallConnection(Protocol):
 
 
 class GrpcCall(msgspec.Struct, eq=False):
-    """Implements `calls.Call` and `grpc_queue.Sink` for gRPC. A Struct is the cheapest to create."""
+    """Implements `calls.Call` and `grpc_queue.Sink` for gRPC. It is a Struct for speed."""
 
     _connection: CallConnection
     _stream: Stream

@@ -243,7 +243,7 @@ class _JsonStream:
         self._changed.set()
 
     async def begin(self, text: str) -> Response:
-        """Delivers requests until the first response decides the HTTP status. Raises GoJsonError."""
+        """Delivers requests until a response decides the HTTP status. Raises GoJsonError."""
         self._requests = _parse_requests(self._handler.request_type, text)
         try:
             while not (self._lines or self.closed):

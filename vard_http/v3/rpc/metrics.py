@@ -72,10 +72,10 @@ def call_metrics(methods: Methods, calls: Mapping[bytes, CallCounters]) -> Itera
     yield family("grpc_server_msg_received_total", received, *names)
     yield family("grpc_server_msg_sent_total", sent, *names)
     yield family("grpc_server_handled_total", handled, "grpc_code", *names)
-    came = sum(counters.received_bytes for counters in calls.values())
-    left = sum(counters.sent_bytes for counters in calls.values())
-    yield family("etcd_network_client_grpc_received_bytes_total", came)
-    yield family("etcd_network_client_grpc_sent_bytes_total", left)
+    received_bytes = sum(counters.received_bytes for counters in calls.values())
+    sent_bytes = sum(counters.sent_bytes for counters in calls.values())
+    yield family("etcd_network_client_grpc_received_bytes_total", received_bytes)
+    yield family("etcd_network_client_grpc_sent_bytes_total", sent_bytes)
 
 
 def _labels(path: bytes, method: Method) -> tuple[str, str, str]:

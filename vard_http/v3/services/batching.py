@@ -21,7 +21,7 @@ from vard_http.v3.services.write_errors import status_of_failed_write
 _KEY_OVERHEAD_BYTES: Final = 256
 """The store charges this much for each write in addition to its key and value."""
 
-_Batch = tuple[list[Put], dict[int, commands.Condition], list[Callback]]
+_Batch = tuple[list[Put], dict[int, put_batches.Condition], list[Callback]]
 """A batch has its Puts, the conditions of the swaps by position, and a callback for each Put."""
 
 

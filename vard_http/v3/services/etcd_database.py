@@ -65,7 +65,8 @@ class EtcdDatabase:
         """Yields a running checksum after each slice. The last one is the result of etcd's Hash."""
         crc = 0
         for name, slices in self._buckets():
-            hashed = ([pair for pair in some if pair[0] != b"consistent_index"] for some in slices)
+            # etcd leaves the consistent index out of its hash.
+            hashed = ([pair for pair in pairs if pair[0] != _CONSISTENT_INDEX] for pairs in slices)
             running = checksums(hashed, name, crc)
             for crc in running:
                 yield crc

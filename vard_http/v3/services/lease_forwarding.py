@@ -82,20 +82,20 @@ class LeaseForwarder:
         replica.leadership.add_observer(self._leader_changed)
 
     def submit(self, query: LeaseQuery, done: ResultCallback) -> None:
-        """Calls `done` with the seconds (0 or less if the lease does not exist) or with an error."""
+        """Calls `done` with the seconds (0 or less for a missing lease) or with an error."""
         if self._pending_count >= MAX_PENDING_QUERIES:
             done(errors.TOO_MANY_REQUESTS.error())
             return
         self._pending_count += 1
-        until = self._replica.clock.monotonic() + self._replica.settings.request_timeout
-        self._queue.append(_PendingQuery(query, done, until))
+        deadline = self._replica.clock.monotonic() + self._replica.settings.request_timeout
+        self._queue.append(_PendingQuery(query, done, deadline))
         self._start()
 
     async def serve_peer(self, queries: Sequence[LeaseQuery]) -> list[int] | None:
         """Returns the results for another member's queries, or None to make it retry."""
         results = await self._query_lessor(queries)
         if results is None or (UNDECIDED in results and queries[0].user is None):
-            return None  # A member before 0.6.0 would give UNDECIDED to its client as a TTL.
+            return None  # A member before 0.6.0 would mistake UNDECIDED for a TTL.
         return results
 
     def close(self) -> None:

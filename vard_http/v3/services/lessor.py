@@ -127,7 +127,8 @@ class Lessor:
                 # A committed entry that is not applied yet may grant the permission.
                 is_lagging = self._replica.applied < self._replica.raft.commit_index
                 return UNDECIDED if is_lagging else DENIED
-            term.deadlines.renew(lease, now)  # An unapplied revocation may still be rejected.
+            # This happens even if the result is UNDECIDED, because the revocation may be rejected.
+            term.deadlines.renew(lease, now)
         if term.unapplied.revokes(lease.id):
             return UNDECIDED
         if query.renew:
@@ -136,7 +137,7 @@ class Lessor:
         return term.deadlines.remaining(lease, now)
 
     def _may_renew(self, query: LeaseQuery) -> bool:
-        """Checks permissions on the leader, because a follower may not know all keys of the lease."""
+        """Checks permissions on the leader, because a follower may not know the latest keys."""
         store = self._replica.v3.store
         if query.user is None or not store.auth.enabled:
             return True

@@ -166,7 +166,7 @@ class LockService:
     async def _enqueue(
         self, call: Call, request: pb.LockRequest, value: bytes
     ) -> tuple[bytes, int, TxnResponse]:
-        """Creates the caller's key unless it exists. Returns the key, its lease and the response."""
+        """Creates the caller's key unless it exists. Returns the key, lease and response."""
         lease = request.lease
         if not lease:
             grant = messages.LeaseGrantRequest(TTL=DEFAULT_LEASE_TTL_SECONDS)

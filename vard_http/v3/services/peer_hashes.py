@@ -121,15 +121,15 @@ class PeerHashes:
             reply = await self.reply(msgspec.json.decode(body, type=HashQuery))
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
             return plain_error(HTTPStatus.BAD_REQUEST, b"Bad Request")
-        except NoReply as refusal:
-            return plain_error(HTTPStatus.CONFLICT, str(refusal).encode())
+        except NoReply as error:
+            return plain_error(HTTPStatus.CONFLICT, str(error).encode())
         return Response(HTTPStatus.OK, (CONTENT_JSON,), msgspec.json.encode(reply))
 
     async def reply(self, query: HashQuery) -> HashReply:
         """Computes this member's reply. Raises NoReply."""
         replica = self._replica
         if (query.cluster, query.member) != (replica.cluster_id, replica.me):
-            raise NoReply("another member results at its URL")
+            raise NoReply("a different member is listening at this URL")
         deadline = replica.clock.monotonic() + CATCH_UP_TIMEOUT_SECONDS
         while replica.v3.store.applied < query.applied:
             if replica.clock.monotonic() > deadline:

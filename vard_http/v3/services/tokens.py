@@ -111,7 +111,7 @@ class JwtTokens:
     """
 
     def __init__(self, options: Mapping[str, str]) -> None:
-        """Takes the options after `jwt` in --auth-token. Raises ConfigError, OSError, ValueError."""
+        """Takes the JWT options of --auth-token. Raises ConfigError, OSError, ValueError."""
         import jwt  # The import takes about 0.1 s, so it happens only when JWTs are configured.
 
         self._ttl = parse_duration(options.get("ttl") or "5m") / 1e9

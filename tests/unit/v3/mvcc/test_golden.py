@@ -20,7 +20,7 @@ from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.mvcc.store import MvccStore
 from vard_http.v3.pb.jsonpb import from_json, read_value, to_json
 from vard_http.v3.pb.protobuf import Message
-from vard_http.v3.rpc.json_gateway import PATHS
+from vard_http.v3.rpc.json_paths import PATHS
 
 NEED_THE_SERVER = {"kv-size", "kv-size-flag", "txn-limits-flag"}
 SCENARIOS = [name for name in load() if name.startswith(("kv-", "txn-", "k8s-"))]

@@ -1,15 +1,12 @@
-"""gRPC clients that take all they can get: it is bounded, and others have their turns."""
+"""These tests check that a greedy gRPC client gets bounded memory and cannot starve others."""
 
-from __future__ import annotations
-
-import asyncio
 import itertools
-import time
-from collections.abc import Awaitable, Callable
+import sys
 
 import pytest
 
-from tests.unit.v3.support import Client, call, head, message
+from tests.unit.replica.support import until
+from tests.unit.v3.support import Client, call, head, message, run_loop
 from vard_http.net.http2_frames import DATA, MAX_FRAME_BYTES, WINDOW_UPDATE, frame
 from vard_http.v3.mvcc.commands import KIND_V3, encode_command
 from vard_http.v3.mvcc.validation import check_txn
@@ -27,174 +24,141 @@ from vard_http.v3.pb.protobuf import DecodeError, decode
 from vard_http.v3.rpc import grpc_connection
 from vard_http.v3.rpc.grpc_call import MAX_MESSAGES_PER_BURST
 from vard_http.v3.rpc.grpc_connection import MAX_UNSENT_BYTES
+from vard_http.v3.rpc.grpc_wire import MESSAGE_PREFIX_BYTES
 
-Story = Callable[[], Awaitable[None]]
-
-
-def run(story: Story) -> None:
-    async def whole() -> None:
-        async with asyncio.timeout(30):
-            await story()
-
-    asyncio.run(whole())
+CREATE_WATCH = message(WatchRequest(create_request=WatchCreateRequest(key=b"a")))
 
 
-async def turns(number: int) -> None:
-    for _ in range(number):
-        await asyncio.sleep(0)
+@pytest.fixture
+async def client():
+    client = Client()
+    yield client
+    client.close()
 
 
-def test_bodies_that_never_end_take_no_more_memory_than_all_clients_may() -> None:
-    async def story() -> None:
-        client = Client(held=8 << 20)
-        part = b"\0" + (1 << 20).to_bytes(4, "big") + bytes(MAX_FRAME_BYTES - 5)
-        for stream in range(1, 2000, 2):
-            client.send(head(stream, "KV/Put"), frame(DATA, 0, stream, part))
-            await turns(3)
-            assert client.crowd.memory.used_bytes < 5 << 20
-        assert b"too many requests" in client.wire.written
-        assert not client.wire.closed
-        client.close()
-        assert client.crowd.memory.used_bytes == 0
-
-    run(story)
+async def test_incomplete_requests_stay_within_the_memory_budget():
+    client = Client(memory_limit=8 << 20)
+    # Each stream announces a message of 1 MiB, and sends only its first frame.
+    start = (1 << 20).to_bytes(MESSAGE_PREFIX_BYTES).ljust(MAX_FRAME_BYTES, b"\0")
+    for stream in range(1, 2000, 2):
+        client.send(head(stream, "KV/Put"), frame(DATA, 0, stream, start))
+        await run_loop(3)
+        assert client.memory.used_bytes < 5 << 20
+    assert b"too many requests" in client.transport.written
+    assert not client.transport.closed
+    client.close()
+    assert client.memory.used_bytes == 0
 
 
-def test_a_client_that_was_answered_holds_nothing() -> None:
-    async def story() -> None:
-        client = Client()
-        client.send(call(1, "KV/Put", PutRequest(key=b"a", value=bytes(16_000))))
-        assert client.crowd.memory.used_bytes > 16_000
-        await turns(5)
-        assert client.crowd.memory.used_bytes == 0
-        client.close()
-
-    run(story)
+async def test_memory_is_released_after_the_response(client):
+    client.send(call(1, "KV/Put", PutRequest(key=b"a", value=bytes(16_000))))
+    assert client.memory.used_bytes > 16_000
+    await run_loop(5)
+    assert client.memory.used_bytes == 0
 
 
-def test_many_requests_at_once_leave_others_their_turns(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def story() -> None:
-        client = Client()
-        client.send(*(call(2 * n + 1, "KV/Put", PutRequest(key=b"a")) for n in range(1000)))
-        assert len(client.grpc.calls) <= 1
-        assert not client.wire.reads
-        while not client.wire.reads:
-            await turns(1)
-        await turns(3)
-        assert client.member.store.revisions.revision == 1001
-        client.close()
-
+async def test_a_burst_of_calls_yields_to_the_event_loop(client, monkeypatch):
     monkeypatch.setattr(grpc_connection, "BURST_SECONDS", 0)
-    run(story)
+    client.send(*(call(2 * n + 1, "KV/Put", PutRequest(key=b"a")) for n in range(1000)))
+    assert len(client.grpc.calls) <= 1
+    assert not client.transport.reading
+    await until(lambda: client.transport.reading)
+    await run_loop(3)
+    assert client.member.store.revisions.revision == 1001
 
 
-def test_many_messages_of_one_stream_leave_others_their_turns(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    async def story() -> None:
-        client = Client()
-        create = message(WatchRequest(create_request=WatchCreateRequest(key=b"a")))
-        client.send(head(1, "Watch/Watch"))
-        client.send(frame(DATA, 0, 1, create * 1000))
-        assert len(client.member.hub) == MAX_MESSAGES_PER_BURST
-        assert not client.wire.reads
-        while not client.wire.reads:
-            await turns(1)
-        assert len(client.member.hub) == 1000
-        client.close()
-
+async def test_a_burst_of_messages_on_one_stream_yields_to_the_event_loop(client, monkeypatch):
     monkeypatch.setattr(grpc_connection, "BURST_SECONDS", 0)
-    run(story)
+    client.send(head(1, "Watch/Watch"))
+    client.send(frame(DATA, 0, 1, CREATE_WATCH * 1000))
+    assert len(client.member.hub) == MAX_MESSAGES_PER_BURST
+    assert not client.transport.reading
+    await until(lambda: client.transport.reading)
+    assert len(client.member.hub) == 1000
 
 
-def test_requests_wait_while_their_client_takes_no_answers_and_none_is_refused() -> None:
-    async def story() -> None:
-        client = Client()
-        client.send(call(1, "KV/Put", PutRequest(key=b"a", value=bytes(16_000))))
-        await turns(5)
-        asked = RangeRequest(key=b"a", serializable=True)
-        streams = range(3, 2003, 2)
-        for stream in streams:
-            client.send(call(stream, "KV/Range", asked))
-        assert client.grpc.http2.output.unsent_bytes < 1.2 * MAX_UNSENT_BYTES
-        assert len(client.wire.written) < 100_000
-        credit = (1 << 30).to_bytes(4, "big")
-        client.send(frame(WINDOW_UPDATE, 0, 0, credit))
-        await turns(5)
-        assert not client.grpc.calls
-        assert len(client.wire.written) > len(streams) * 16_000
-        client.close()
-
-    run(story)
+async def test_requests_are_postponed_not_rejected_while_the_window_is_closed(client):
+    client.send(call(1, "KV/Put", PutRequest(key=b"a", value=bytes(16_000))))
+    await run_loop(5)
+    streams = range(3, 2003, 2)
+    for stream in streams:
+        client.send(call(stream, "KV/Range", RangeRequest(key=b"a", serializable=True)))
+    assert client.grpc.http2.output.unsent_bytes < 1.2 * MAX_UNSENT_BYTES
+    assert len(client.transport.written) < 100_000
+    client.send(frame(WINDOW_UPDATE, 0, 0, (1 << 30).to_bytes(4)))
+    await until(lambda: not client.grpc.calls)
+    await until(lambda: len(client.transport.written) > len(streams) * 16_000)
 
 
-def test_a_client_that_is_far_behind_with_reading_is_not_read_from() -> None:
-    async def story() -> None:
-        client = Client()
-        client.grpc.pause_writing()
-        assert client.wire.reads, "a large response must not keep other calls out"
-        client.wire.written = bytes(MAX_UNSENT_BYTES + 1)
-        client.send(call(1, "KV/Range", RangeRequest(key=b"a")))
-        assert not client.wire.reads
-        client.grpc.resume_writing()
-        assert client.wire.reads
-        client.close()
-
-    run(story)
-
-
-@pytest.mark.parametrize("wrong", [b"\0\0\0\0\1\xff", b"\1\0\0\0\0"])
-def test_nothing_behind_a_refused_message_is_carried_out(wrong: bytes) -> None:
-    async def story() -> None:
-        client = Client()
-        create = message(WatchRequest(create_request=WatchCreateRequest(key=b"a")))
-        client.send(head(1, "Watch/Watch"), frame(DATA, 0, 1, wrong + create))
-        await turns(3)
-        assert len(client.member.hub) == 0
-        client.close()
-
-    run(story)
+async def test_the_server_stops_reading_from_a_client_that_is_far_behind(client):
+    client.grpc.pause_writing()
+    assert client.transport.reading, "a large response must not block other calls"
+    client.transport.write(bytes(MAX_UNSENT_BYTES + 1))
+    client.send(call(1, "KV/Range", RangeRequest(key=b"a")))
+    assert not client.transport.reading
+    client.grpc.resume_writing()
+    assert client.transport.reading
 
 
 @pytest.mark.parametrize(
-    "request_bytes",
-    [b"\x12\x00", b"\x12\x02\x22\x00", b"\x78\x00", b"\x0a\x00"],
-    ids=["operations", "transactions", "unknown fields", "the same field"],
+    "invalid", [b"\0\0\0\0\1\xff", b"\1\0\0\0\0"], ids=["truncated protobuf", "compressed"]
 )
-def test_a_message_of_a_million_tiny_fields_is_refused_half_way(request_bytes: bytes) -> None:
+async def test_messages_after_a_rejected_one_are_not_executed(client, invalid):
+    client.send(head(1, "Watch/Watch"), frame(DATA, 0, 1, invalid + CREATE_WATCH))
+    await run_loop(3)
+    assert len(client.member.hub) == 0
+
+
+@pytest.mark.parametrize(
+    "field",
+    [
+        pytest.param(b"\x12\x00", id="empty operations"),
+        pytest.param(b"\x12\x02\x22\x00", id="empty nested transactions"),
+        pytest.param(b"\x78\x00", id="unknown fields"),
+        pytest.param(b"\x0a\x00", id="empty comparisons"),
+    ],
+)
+def test_a_megabyte_of_tiny_fields_is_rejected_while_decoding(field):
     with pytest.raises(DecodeError, match="too many fields"):
-        decode(TxnRequest, request_bytes * (1_000_000 // len(request_bytes)))
+        decode(TxnRequest, field * (1_000_000 // len(field)))
 
 
-def test_what_is_far_within_a_transaction_is_not_looked_at_once_a_level() -> None:
-    number = itertools.count()
+def nested_deletes(widths):
+    """Returns nested Txns with `widths` operations at each level, and deletes at the bottom."""
+    numbers = itertools.count()
 
-    def within(widths: list[int]) -> RequestOp:
-        if not widths:
-            key = b"%06d" % next(number)
-            return RequestOp(request_delete_range=DeleteRangeRequest(key=key))
-        branch = [within(widths[1:]) for _ in range(widths[0])]
+    def operation(remaining):
+        if not remaining:
+            return RequestOp(request_delete_range=DeleteRangeRequest(key=b"%06d" % next(numbers)))
+        branch = [operation(remaining[1:]) for _ in range(remaining[0])]
         return RequestOp(request_txn=TxnRequest(success=branch))
 
-    request = within([1] * 60 + [22, 22, 22]).request_txn
-    assert request is not None
-    began = time.process_time()
-    check_txn(request)
-    assert time.process_time() - began < 0.3
+    return operation(widths).request_txn
 
 
-def test_a_watch_that_cannot_be_told_ends_and_the_write_does_not_fail(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    async def story() -> None:
-        client = Client()
-        create = message(WatchRequest(create_request=WatchCreateRequest(key=b"a")))
-        client.send(head(1, "Watch/Watch"), frame(DATA, 0, 1, create * 2))
-        monkeypatch.setattr(client.grpc.http2.output, "send_data", None)
-        changes = client.member.part.apply(1, KIND_V3, encode_command(PutRequest(key=b"a"), 1, ""))
-        assert isinstance(changes, PutResponse)
-        await turns(2)
-        assert len(client.member.hub) == 0
-        client.close()
+def count_calls(function, argument):
+    """Returns how many calls and returns `function(argument)` causes, including built-ins."""
+    events = itertools.count()
+    previous = sys.getprofile()
+    sys.setprofile(lambda *_: next(events))
+    try:
+        function(argument)
+    finally:
+        sys.setprofile(previous)
+    return next(events)
 
-    run(story)
+
+def test_validation_does_not_revisit_operations_at_each_nesting_level():
+    shallow = count_calls(check_txn, nested_deletes([12, 12, 12]))
+    deep = count_calls(check_txn, nested_deletes([1] * 60 + [12, 12, 12]))
+    assert deep < 2 * shallow
+
+
+async def test_a_failure_to_send_an_event_ends_the_watch_but_not_the_write(client, monkeypatch):
+    client.send(head(1, "Watch/Watch"), frame(DATA, 0, 1, CREATE_WATCH * 2))
+    await until(lambda: len(client.member.hub) == 2)
+    monkeypatch.setattr(client.grpc.http2.output, "send_data", None)
+    put = encode_command(PutRequest(key=b"a"), 1, "")
+    assert isinstance(client.member.applier.apply(1, KIND_V3, put), PutResponse)
+    await run_loop(2)
+    assert len(client.member.hub) == 0

@@ -1,28 +1,21 @@
-"""What the JSON gateway takes for the requests of a stream; recorded from etcd 3.4.23."""
+"""These tests check how the JSON gateway splits a body into the requests of a stream.
 
-from __future__ import annotations
-
-import asyncio
+The expected results were recorded from etcd 3.4.23.
+"""
 
 import pytest
 
 from tests.unit.v3.support import FakeMember, methods_of
-from vard_http.net.responses import Response
-from vard_http.v3.rpc.calls import Streaming
 from vard_http.v3.rpc.json_gateway import handle_request
 
 
-async def _keep_alive(body: bytes) -> tuple[Response, int]:
-    """The reply, and how many lines it has."""
-    methods = methods_of(FakeMember())
-    method = methods[b"/etcdserverpb.Lease/LeaseKeepAlive"]
-    assert isinstance(method, Streaming)
-    reply = await handle_request(method, {}, body, "")
-    return reply, len([line async for line in reply.lines]) if reply.lines else 0
+async def post_keepalives(body):
+    method = methods_of(FakeMember())[b"/etcdserverpb.Lease/LeaseKeepAlive"]
+    return await handle_request(method, {}, body, "")
 
 
 @pytest.mark.parametrize(
-    ("body", "lines"),
+    ("body", "expected_lines"),
     [
         (b'{"ID":"7"}', 1),
         (b'{"ID":"7"}{"ID":"8"}', 2),
@@ -30,12 +23,13 @@ async def _keep_alive(body: bytes) -> tuple[Response, int]:
         (b' {"ID":"7"} x {"ID":"8"}', 1),
     ],
 )
-def test_each_value_is_a_request_until_one_is_none(body: bytes, lines: int) -> None:
-    reply, found = asyncio.run(_keep_alive(body))
-    assert (reply.status, found) == (200, lines)
+async def test_each_json_value_is_a_request_until_one_is_invalid(body, expected_lines):
+    response = await post_keepalives(body)
+    assert response.status == 200
+    assert len([line async for line in response.lines]) == expected_lines
 
 
-def test_a_stream_whose_first_request_is_none_is_refused() -> None:
-    reply, _ = asyncio.run(_keep_alive(b' x{"ID":"7"}'))
-    assert reply.status == 500
-    assert b"invalid character 'x' looking for beginning of value" in reply.body
+async def test_a_stream_whose_first_request_is_invalid_is_rejected():
+    response = await post_keepalives(b' x{"ID":"7"}')
+    assert response.status == 500
+    assert b"invalid character 'x' looking for beginning of value" in response.body

@@ -1,4 +1,4 @@
-"""Large responses are read as the client takes them, and are the same as small ones."""
+"""These tests check that large responses are streamed with backpressure and arrive unchanged."""
 
 import asyncio
 from functools import partial
@@ -8,6 +8,7 @@ import h2.events
 import orjson
 import pytest
 
+from tests.harness.timeouts import PATIENCE
 from tests.unit.replica.support import until
 from tests.unit.v3.mvcc.outcomes import finished
 from tests.unit.v3.support import (
@@ -17,6 +18,8 @@ from tests.unit.v3.support import (
     headers,
     message,
     methods_of,
+    run_loop,
+    split_messages,
 )
 from vard_http.net.limits import ConnectionLimiter
 from vard_http.net.memory import DEFAULT_BUDGET_BYTES, MemoryBudget, Reservation
@@ -35,18 +38,20 @@ VALUE = bytes(100_000)
 KEYS = 50
 
 
-class Peer:
-    """A client on the h2 library; it reads only when `read` is called."""
+class H2Client:
+    """Speaks HTTP/2 through the h2 library, and receives data only when `read` is called."""
 
-    def __init__(self, server, crowd):
-        self.wire = FakeTransport()
-        self.grpc = GrpcConnection(server, crowd)
-        self.grpc.connection_made(self.wire)
+    def __init__(self, server, limiter):
+        self.transport = FakeTransport()
+        self.grpc = GrpcConnection(server, limiter)
+        self.grpc.connection_made(self.transport)
         self.h2 = h2.connection.H2Connection()
         self.h2.initiate_connection()
-        self.bodies, self.statuses = {}, {}
+        self.bodies = {}
+        self.statuses = {}
 
     def open(self, method, request, *, end=True):
+        """Starts a call with one request, and returns its stream id."""
         stream = self.h2.get_next_available_stream_id()
         self.bodies[stream] = bytearray()
         self.h2.send_headers(stream, [(b":authority", b"test"), *headers(method)])
@@ -58,8 +63,8 @@ class Peer:
         self.grpc.data_received(self.h2.data_to_send())
 
     def read(self):
-        written, self.wire.written = self.wire.written, b""
-        for event in self.h2.receive_data(written):
+        """Receives what the server has written, and reopens the flow control windows."""
+        for event in self.h2.receive_data(self.transport.take()):
             if isinstance(event, h2.events.DataReceived):
                 self.bodies[event.stream_id] += event.data
                 self.h2.acknowledge_received_data(len(event.data), event.stream_id)
@@ -67,29 +72,22 @@ class Peer:
                 self.statuses[event.stream_id] = dict(event.headers).get(b"grpc-status")
         self.grpc.data_received(self.h2.data_to_send())
 
-    def messages(self, stream, kind):
-        body, found = bytes(self.bodies[stream]), []
-        while body and len(body) >= (end := 5 + int.from_bytes(body[1:5])):
-            found.append(decode(kind, body[5:end]))
-            body = body[end:]
-        return found
+    def messages(self, stream, message_type):
+        """Returns the complete messages that `stream` has received so far."""
+        return [decode(message_type, data) for data in split_messages(self.bodies[stream])]
 
 
-async def read_until(peers, done):
-    async with asyncio.timeout(300):
+async def read_until(clients, done):
+    async with asyncio.timeout(PATIENCE):
         while not done():
-            for peer in peers:
-                peer.read()
+            for client in clients:
+                client.read()
             await asyncio.sleep(0)
-
-
-async def turns(count=50):
-    for _ in range(count):
-        await asyncio.sleep(0)
 
 
 @pytest.fixture
 async def member():
+    """Returns a fake member with KEYS large values."""
     member = FakeMember()
     for number in range(KEYS):
         member.store.put(pb.PutRequest(key=b"%02d" % number, value=VALUE))
@@ -104,106 +102,110 @@ async def server(member):
     server.close()
 
 
-async def test_responses_larger_than_all_memory_reach_all_clients(server):
-    crowd = ConnectionLimiter(memory=MemoryBudget(2 << 20))
-    peers = [Peer(server, crowd) for _ in range(8)]
-    for peer in peers:
-        peer.open("KV/Range", ALL)
-    await turns()
-    assert crowd.memory.used_bytes < 1 << 20
-    await read_until(peers, lambda: all(peer.statuses.get(1) for peer in peers))
-    for peer in peers:
-        (response,) = peer.messages(1, pb.RangeResponse)
-        assert (peer.statuses[1], response.count, len(response.kvs)) == (b"0", KEYS, KEYS)
-        assert not peer.wire.closed
+async def test_responses_larger_than_the_memory_budget_reach_all_clients(server):
+    limiter = ConnectionLimiter(memory=MemoryBudget(2 << 20))
+    clients = [H2Client(server, limiter) for _ in range(8)]
+    for client in clients:
+        client.open("KV/Range", ALL)
+    await run_loop()
+    assert limiter.memory.used_bytes < 1 << 20
+    await read_until(clients, lambda: all(client.statuses.get(1) for client in clients))
+    for client in clients:
+        (response,) = client.messages(1, pb.RangeResponse)
+        assert (client.statuses[1], response.count, len(response.kvs)) == (b"0", KEYS, KEYS)
+        assert not client.transport.closed
 
 
 async def test_many_small_responses_wait_for_their_client(member, server):
     member.store.put(pb.PutRequest(key=b"small", value=bytes(60_000)))
-    peer = Peer(server, crowd := ConnectionLimiter())
-    streams = [peer.open("KV/Range", pb.RangeRequest(key=b"small")) for _ in range(300)]
-    await turns()
-    assert crowd.memory.used_bytes < MAX_UNSENT_BYTES + (1 << 20)
-    await read_until([peer], lambda: all(map(peer.statuses.get, streams)))
-    assert set(peer.statuses.values()) == {b"0"}
+    limiter = ConnectionLimiter()
+    client = H2Client(server, limiter)
+    streams = [client.open("KV/Range", pb.RangeRequest(key=b"small")) for _ in range(300)]
+    await run_loop()
+    assert limiter.memory.used_bytes < MAX_UNSENT_BYTES + (1 << 20)
+    await read_until([client], lambda: all(map(client.statuses.get, streams)))
+    assert set(client.statuses.values()) == {b"0"}
 
 
 @pytest.mark.parametrize("waiting", ["request", "watch"])
-async def test_a_connection_goes_on_when_others_end_the_congestion(member, server, waiting):
+async def test_a_connection_resumes_when_others_end_the_congestion(member, server, waiting):
     """The client sends nothing more: it does not read one stream, and the other one is idle."""
-    memory, other = MemoryBudget(), Reservation()
-    peer = Peer(server, ConnectionLimiter(memory=memory))
-    peer.h2.increment_flow_control_window(1 << 30)
+    memory = MemoryBudget()
+    other = Reservation()
+    client = H2Client(server, ConnectionLimiter(memory=memory))
+    client.h2.increment_flow_control_window(1 << 30)
     create = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"small"))
-    watch = peer.open("Watch/Watch", create, end=False)
-    peer.open("KV/Range", ALL)
-    await until(lambda: peer.grpc.http2.output.unsent_bytes)
+    watch = client.open("Watch/Watch", create, end=False)
+    client.open("KV/Range", ALL)
+    await until(lambda: client.grpc.http2.output.unsent_bytes)
     memory.reserve(other, DEFAULT_BUDGET_BYTES // 3, None)
     put = pb.PutRequest(key=b"small", value=b"written meanwhile")
     if waiting == "request":
-        peer.open("KV/Put", put)
+        client.open("KV/Put", put)
     else:
         member.propose(put, "", lambda _: None)
-    await turns()
-    assert put.value not in peer.wire.written
+    await run_loop()
+    assert put.value not in client.transport.written
     memory.release(other)
-    await turns()
-    assert put.value in peer.wire.written
-    assert watch in peer.grpc.calls
+    await until(lambda: put.value in client.transport.written)
+    assert watch in client.grpc.calls
 
 
 async def test_a_response_beyond_the_limit_of_grpc_fails_that_call_only(server, monkeypatch):
     monkeypatch.setattr(streaming, "MAX_MESSAGE_BYTES", 1 << 20)
-    peer = Peer(server, ConnectionLimiter())
-    large, small = peer.open("KV/Range", ALL), peer.open("KV/Range", pb.RangeRequest(key=b"00"))
-    await read_until([peer], lambda: peer.statuses.get(large) and peer.statuses.get(small))
-    assert peer.statuses == {large: b"%d" % errors.RESOURCE_EXHAUSTED, small: b"0"}
+    client = H2Client(server, ConnectionLimiter())
+    large = client.open("KV/Range", ALL)
+    small = client.open("KV/Range", pb.RangeRequest(key=b"00"))
+    await read_until([client], lambda: client.statuses.get(large) and client.statuses.get(small))
+    assert client.statuses == {large: b"%d" % errors.RESOURCE_EXHAUSTED, small: b"0"}
 
 
-async def test_a_cancelled_response_lets_compaction_go_on(member, server):
-    peer, readers = Peer(server, ConnectionLimiter()), member.store.revisions.readers
-    stream = peer.open("KV/Range", ALL)
+async def test_a_cancelled_response_no_longer_blocks_compaction(member, server):
+    client = H2Client(server, ConnectionLimiter())
+    readers = member.store.revisions.readers
+    stream = client.open("KV/Range", ALL)
     await until(lambda: readers.oldest(1000) < 1000)
-    peer.h2.reset_stream(stream)
-    peer.read()
+    client.h2.reset_stream(stream)
+    client.read()
     assert readers.oldest(1000) == 1000
 
 
-async def test_later_messages_of_a_watch_stay_behind_a_large_one(member, server):
-    peer = Peer(server, ConnectionLimiter())
+async def test_later_watch_responses_do_not_overtake_a_large_one(member, server):
+    client = H2Client(server, ConnectionLimiter())
     create = pb.WatchCreateRequest(key=b"0", range_end=b"9", prev_kv=True)
-    stream = peer.open("Watch/Watch", pb.WatchRequest(create_request=create), end=False)
+    stream = client.open("Watch/Watch", pb.WatchRequest(create_request=create), end=False)
     member.propose(pb.DeleteRangeRequest(key=b"0", range_end=b"9"), "", lambda _: None)
-    await until(lambda: peer.grpc.http2.output.unsent_bytes)
-    peer.send(stream, pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
+    await until(lambda: client.grpc.http2.output.unsent_bytes)
+    client.send(stream, pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
     member.propose(pb.PutRequest(key=b"1"), "", lambda _: None)
-    await read_until([peer], lambda: len(peer.messages(stream, pb.WatchResponse)) == 4)
-    responses = peer.messages(stream, pb.WatchResponse)
-    assert [len(one.events) for one in responses] == [0, KEYS, 0, 1]
+    await read_until([client], lambda: len(client.messages(stream, pb.WatchResponse)) == 4)
+    responses = client.messages(stream, pb.WatchResponse)
+    assert [len(response.events) for response in responses] == [0, KEYS, 0, 1]
     assert all(VALUE in decode(pb.Event, event).prev_kv for event in responses[1].events)
 
 
-@pytest.mark.parametrize("way", ["grpc", "json"])
+@pytest.mark.parametrize("protocol", ["grpc", "json"])
 async def test_a_watch_that_is_allowed_after_its_stream_has_ended_is_not_created(
-    member, server, way
+    member, server, protocol
 ):
-    """A member that would refuse a watch catches up first, and the client can leave meanwhile."""
+    """A member catches up before it rejects a watch, and the client can disconnect meanwhile."""
     catching_up = []
-    member.read, member.store.auth.enabled = catching_up.append, True
+    member.read = catching_up.append
+    member.store.auth.enabled = True
     create = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"0"))
-    if way == "grpc":
-        peer = Peer(server, ConnectionLimiter())
-        peer.open("Watch/Watch", create, end=False)
-        leave = partial(peer.grpc.connection_lost, None)
+    if protocol == "grpc":
+        client = H2Client(server, ConnectionLimiter())
+        client.open("Watch/Watch", create, end=False)
+        disconnect = partial(client.grpc.connection_lost, None)
     else:
         method = methods_of(member)[b"/etcdserverpb.Watch/Watch"]
-        leave = asyncio.create_task(handle_request(method, {}, to_json(create), "")).cancel
+        disconnect = asyncio.create_task(handle_request(method, {}, to_json(create), "")).cancel
     await until(lambda: catching_up)
-    leave()
-    await turns()
+    disconnect()
+    await run_loop()
     member.store.auth.enabled = False
     catching_up.pop()(None)
-    assert (len(member.hub), member.hub.held) == (0, 0)
+    assert (len(member.hub), member.hub.memory_bytes) == (0, 0)
 
 
 def nested_transaction():
@@ -217,16 +219,16 @@ def nested_transaction():
 
 
 @pytest.mark.parametrize("form", ["protobuf", "json"])
-async def test_a_streamed_response_has_the_bytes_of_a_whole_one(member, form, monkeypatch):
+async def test_a_streamed_response_has_the_same_bytes_as_a_buffered_one(member, form, monkeypatch):
     monkeypatch.setattr(deferred, "BATCH_ROWS", 3)
     pending = member.store.txn(nested_transaction())
     pending.open()
     list(pending.select())
     large = LargeResponse(pending, member.slices)
     parts = [part for part in getattr(large, form)(b"") if isinstance(part, bytes)]
-    whole = await large.read_all()
-    assert b"".join(parts) == (encode(whole) if form == "protobuf" else to_json(whole))
-    assert large.size == len(encode(whole))
+    complete = await large.read_all()
+    assert b"".join(parts) == (encode(complete) if form == "protobuf" else to_json(complete))
+    assert large.size == len(encode(complete))
     assert max(map(len, parts)) < 2 * deferred.BATCH_BYTES
 
 
@@ -234,36 +236,34 @@ async def test_a_streamed_response_has_the_bytes_of_a_whole_one(member, form, mo
 async def test_the_json_gateway_streams_a_large_response_to_clients(member, for_a_client):
     method = methods_of(member)[b"/etcdserverpb.KV/Range"]
     memory = MemoryBudget() if for_a_client else None
-    answer = await handle_request(method, {}, to_json(ALL), "", memory=memory)
-    body = b"".join([part async for part in answer.lines]) if for_a_client else answer.body
+    response = await handle_request(method, {}, to_json(ALL), "", memory=memory)
+    body = b"".join([part async for part in response.lines]) if for_a_client else response.body
     expected = orjson.loads(to_json(finished(member.store.range(ALL))))
     assert orjson.loads(body)["kvs"] == expected["kvs"]
 
 
 async def test_the_json_gateway_takes_requests_only_as_responses_are_read(member):
     method = methods_of(member)[b"/etcdserverpb.Watch/Watch"]
-    answer = await handle_request(method, {}, b'{"create_request":{"key":"YQ=="}}' * 5000, "")
-    await anext(answer.lines)
-    await turns()
+    response = await handle_request(method, {}, b'{"create_request":{"key":"YQ=="}}' * 5000, "")
+    await anext(response.lines)
+    await run_loop()
     assert len(member.hub) < 200
     for _ in range(4999):
-        await anext(answer.lines)
+        await anext(response.lines)
     assert len(member.hub) == 5000
-    await answer.lines.aclose()
+    await response.lines.aclose()
 
 
 async def test_the_json_gateway_reads_nothing_while_memory_is_congested(member):
-    method, memory, other = (
-        methods_of(member)[b"/etcdserverpb.KV/Range"],
-        MemoryBudget(1000),
-        Reservation(),
-    )
-    answer = await handle_request(method, {}, to_json(ALL), "", memory=memory)
-    first = asyncio.ensure_future(anext(answer.lines))
+    method = methods_of(member)[b"/etcdserverpb.KV/Range"]
+    memory = MemoryBudget(1000)
+    other = Reservation()
+    response = await handle_request(method, {}, to_json(ALL), "", memory=memory)
+    first = asyncio.ensure_future(anext(response.lines))
     await asyncio.sleep(0)
     memory.reserve(other, 500, None)
-    await turns()
+    await run_loop()
     assert not first.done()
     memory.release(other)
     assert (await first).startswith(b'{"header"')
-    await answer.lines.aclose()
+    await response.lines.aclose()

@@ -1,52 +1,45 @@
-"""Puts that come together share an entry of the log, once all members know such entries."""
+"""These tests check that concurrent Puts share a log entry if all members support that."""
 
-from __future__ import annotations
-
-from typing import cast
-
-import msgspec
 import pytest
 
 from tests.unit.httpapi.support import running_replica
 from tests.unit.replica.support import until
+from tests.unit.v3.services.support import drop_batch_support
 from vard_http.net.memory import MemoryBudget
-from vard_http.replica import ServerReplica
-from vard_http.v3.mvcc.commands import KIND_ACCESS, KIND_V3
 from vard_http.v3.mvcc.errors import NOT_CAPABLE
-from vard_http.v3.pb.messages import PutRequest, PutResponse
+from vard_http.v3.pb.messages import PutRequest
 from vard_http.v3.services.member import MemberHost
 
 
-def forget_puts(node: ServerReplica) -> None:
-    """Have a member that does not know them, as after an upgrade of the others."""
-    cluster = node.cluster
-    (member,) = cluster.members.values()
-    old = msgspec.structs.replace(member, commands=frozenset({KIND_V3, KIND_ACCESS}))
-    node.machine.cluster = msgspec.structs.replace(cluster, members={member.id: old})
+@pytest.fixture
+async def replica():
+    async with running_replica() as replica:
+        yield replica
 
 
-@pytest.mark.parametrize(("all_know", "entries"), [(True, 1), (False, 5)])
-async def test_puts_that_come_before_a_turn(all_know: bool, entries: int) -> None:
-    async with running_replica() as node:
-        if not all_know:
-            forget_puts(node)
-        host = MemberHost(node, 1 << 20, 1 << 30, MemoryBudget(1 << 30))
-        before, told = node.applied, list[object]()
-        for number in range(5):
-            host.propose(PutRequest(key=b"%d" % number, value=b"v"), "me", told.append)
-        await until(lambda: len(told) == 5)
-        host._timer.cancel()
-        assert node.applied == before + entries
-        answers = [cast(PutResponse, answer).header for answer in told]
-        assert [header and header.revision for header in answers] == [2, 3, 4, 5, 6]
+@pytest.fixture
+async def member(replica):
+    member = MemberHost(replica, 1 << 20, 1 << 30, MemoryBudget(1 << 30))
+    yield member
+    member.close()
 
 
-async def test_an_older_member_that_comes_before_the_turn_stops_nobody() -> None:
-    async with running_replica() as node:
-        host = MemberHost(node, 1 << 20, 1 << 30, MemoryBudget(1 << 30))
-        told = list[object]()
-        host.propose(PutRequest(key=b"k", value=b"v"), "me", told.append)
-        forget_puts(node)
-        await until(lambda: bool(told) or node.finished.done())
-        host._timer.cancel()
-        assert [error.status for error in told] == [NOT_CAPABLE]
+@pytest.mark.parametrize(("supported", "entries"), [(True, 1), (False, 5)])
+async def test_puts_before_one_ready_cycle_share_an_entry(replica, member, supported, entries):
+    if not supported:
+        drop_batch_support(replica)
+    applied_before = replica.applied
+    responses = []
+    for number in range(5):
+        member.propose(PutRequest(key=b"%d" % number, value=b"v"), "client", responses.append)
+    await until(lambda: len(responses) == 5)
+    assert replica.applied == applied_before + entries
+    assert [response.header.revision for response in responses] == [2, 3, 4, 5, 6]
+
+
+async def test_a_batch_fails_cleanly_if_an_older_member_joins_first(replica, member):
+    outcomes = []
+    member.propose(PutRequest(key=b"k", value=b"v"), "client", outcomes.append)
+    drop_batch_support(replica)
+    await until(lambda: outcomes or replica.finished.done())
+    assert [error.status for error in outcomes] == [NOT_CAPABLE]

@@ -1,90 +1,62 @@
-"""Calls with `hasleader: true` on a member that knows no leader."""
-
-from __future__ import annotations
-
-import asyncio
-from collections.abc import Callable, Mapping
-from typing import Any
+"""These tests cover calls with `hasleader: true` on a member that knows no leader."""
 
 import pytest
 
 from vard_http.v3.mvcc.errors import NO_LEADER, StatusError
-from vard_http.v3.pb.messages import RangeRequest, WatchRequest
-from vard_http.v3.rpc.calls import Methods, Streaming, Unary
+from vard_http.v3.pb.messages import RangeRequest, RangeResponse, WatchRequest
+from vard_http.v3.rpc.calls import LocalCall, Streaming, Unary
 from vard_http.v3.services.interceptors import intercept
 
-WANTED = {b"hasleader": b"true"}
+REQUIRE_LEADER = {b"hasleader": b"true"}
 
 
-class Call:
-    busy = False
-    over = False
-    peer = ""
-    names: tuple[bytes, ...] = ()
-    when_over: Callable[[], object] | None = None
+class FakeStreamHandler:
+    """Ignores all requests, and records whether it was closed."""
 
-    def __init__(self, metadata: Mapping[bytes, bytes]) -> None:
-        self.metadata = metadata
-        self.ended: asyncio.Future[StatusError | None] = asyncio.Future()
-
-    def send(self, response: Any, endings: Any = ()) -> None: ...
-
-    def answer(self, response: Any) -> None: ...
-
-    def end(self, error: StatusError | None = None) -> None:
-        self.ended.set_result(error)
-
-
-class Receiver:
     request_type = WatchRequest
     closed = False
 
-    def receive(self, request: Any) -> None: ...
+    def receive(self, request): ...
 
-    def half_close(self) -> None: ...
+    def half_close(self): ...
 
-    def resume(self) -> None: ...
+    def resume(self): ...
 
-    def close(self) -> None:
+    def close(self):
         self.closed = True
 
 
-def methods(has_leader: bool, receiver: Receiver | None = None) -> Methods:
-    plain: Methods = {
-        b"/range": Unary(RangeRequest, lambda call, _: call.end()),
-        b"/watch": Streaming(lambda _: receiver or Receiver()),
-    }
-    return intercept(plain, lambda: has_leader, 0.01)
+def call_unary(metadata, *, has_leader):
+    """Calls an intercepted method that responds immediately, and returns the call."""
+    method = Unary(RangeRequest, lambda call, _: call.respond(RangeResponse()))
+    call = LocalCall(metadata, "client")
+    intercept({b"/range": method}, lambda: has_leader, 0.01)[b"/range"].handle(call, RangeRequest())
+    return call
 
 
-@pytest.mark.parametrize(
-    ("metadata", "has_leader", "refused"),
-    [(WANTED, False, True), (WANTED, True, False), ({b"hasleader": b"1"}, False, False)],
-)
-async def test_who_wants_a_leader_is_refused_without_one(
-    metadata: Mapping[bytes, bytes], has_leader: bool, refused: bool
-) -> None:
-    method = methods(has_leader)[b"/range"]
-    assert isinstance(method, Unary)
-    call = Call(metadata)
-    if refused:
-        with pytest.raises(StatusError) as told:
-            method.handle(call, RangeRequest())
-        assert told.value.status == NO_LEADER
-    else:
-        method.handle(call, RangeRequest())
-        assert call.ended.done()
+async def test_a_call_that_requires_a_leader_is_rejected_without_one():
+    with pytest.raises(StatusError) as raised:
+        call_unary(REQUIRE_LEADER, has_leader=False)
+    assert raised.value.status == NO_LEADER
 
 
-async def test_a_stream_ends_once_there_has_been_no_leader_for_long() -> None:
-    leads = [True, False, True, False, False, False]
-    receiver = Receiver()
-    plain: Methods = {b"/watch": Streaming(lambda _: receiver)}
-    method = intercept(plain, lambda: leads.pop(0), 0.001)[b"/watch"]
-    assert isinstance(method, Streaming)
-    call = Call(WANTED)
-    opened = method.open(call)
-    assert (await call.ended).status == NO_LEADER
-    assert not leads
-    opened.close()
-    assert receiver.closed
+async def test_a_call_that_requires_a_leader_is_served_with_one():
+    assert call_unary(REQUIRE_LEADER, has_leader=True).response.done()
+
+
+async def test_only_the_value_true_requires_a_leader():
+    assert call_unary({b"hasleader": b"1"}, has_leader=False).response.done()
+
+
+async def test_a_stream_ends_after_three_consecutive_checks_without_a_leader():
+    has_leader = [True, False, True, False, False, False]
+    handler = FakeStreamHandler()
+    methods = intercept({b"/watch": Streaming(lambda _: handler)}, lambda: has_leader.pop(0), 0.001)
+    call = LocalCall(REQUIRE_LEADER, "client")
+    stream = methods[b"/watch"].open(call)
+    with pytest.raises(StatusError) as raised:
+        await call.response
+    assert raised.value.status == NO_LEADER
+    assert not has_leader
+    stream.close()
+    assert handler.closed

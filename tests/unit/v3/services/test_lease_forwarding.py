@@ -1,6 +1,4 @@
-"""Questions about leases when the leader is missing, silent, undecided or of an older version."""
-
-from __future__ import annotations
+"""These tests forward lease queries to a leader that is missing, silent, undecided or older."""
 
 import asyncio
 import time
@@ -12,104 +10,131 @@ from aiohttp.test_utils import TestServer as HttpServer
 
 from tests.harness.timeouts import PATIENCE
 from tests.unit.replica.support import until
+from tests.unit.v3.support import run_loop
 from vard_http.v3.mvcc.errors import NO_LEADER, TIMED_OUT, TOO_MANY_REQUESTS
 from vard_http.v3.services import lease_forwarding
 from vard_http.v3.services.lease_forwarding import LeaseForwarder, PeerClient
 from vard_http.v3.services.lessor import UNDECIDED, LeaseQuery
 
 RENEW = LeaseQuery(1, True, b"user")
+NEVER = 3600
 
 
-def follower(ask_member, election_timeout=0.02, request_timeout=None):
-    settings = SimpleNamespace(
-        request_timeout=request_timeout or 7 * election_timeout, election_timeout=election_timeout
-    )
-    node = SimpleNamespace(clock=time, settings=settings, is_leader=False, leader=2)
-    observers = []
-    node.leadership = SimpleNamespace(observers=observers, add_observer=observers.append)
-    return LeaseForwarder(node, None, ask_member)
+class Follower:
+    """Runs a forwarder on a fake replica whose leader is member 2, and collects the results."""
+
+    def __init__(self, send_queries, election_timeout=0.02, request_timeout=PATIENCE):
+        self.results = []
+        self._observers = []
+        self._replica = SimpleNamespace(
+            clock=time,
+            settings=SimpleNamespace(
+                request_timeout=request_timeout, election_timeout=election_timeout
+            ),
+            is_leader=False,
+            leader=2,
+            leadership=SimpleNamespace(add_observer=self._observers.append),
+        )
+        self._forwarder = LeaseForwarder(self._replica, None, send_queries)
+        self.close = self._forwarder.close
+
+    def submit(self, query):
+        self._forwarder.submit(query, self.results.append)
+
+    def change_leader(self, leader):
+        self._replica.leader = leader
+        for observer in self._observers:
+            observer()
 
 
-async def refusing(_member, _questions):
+async def unreachable(_member, _queries):
     return None
 
 
-async def silent(_member, _questions):
+async def silent(_member, _queries):
     await asyncio.Event().wait()
 
 
-async def undecided(_member, questions):
-    return [UNDECIDED] * len(questions)
+async def undecided(_member, queries):
+    return [UNDECIDED] * len(queries)
 
 
 @pytest.mark.parametrize(
-    ("leader", "status"), [(refusing, NO_LEADER), (silent, NO_LEADER), (undecided, TIMED_OUT)]
+    ("leader", "status"), [(unreachable, NO_LEADER), (silent, NO_LEADER), (undecided, TIMED_OUT)]
 )
-async def test_a_question_without_an_answer_ends_as_unavailable(leader, status):
-    asking, told = follower(leader), []
-    asking.ask(RENEW, told.append)
-    await until(lambda: bool(told))
-    assert told[0].status == status
-    asking.close()
+async def test_a_query_without_a_result_fails_as_unavailable(leader, status):
+    follower = Follower(leader, request_timeout=0.14)
+    follower.submit(RENEW)
+    await until(lambda: follower.results)
+    assert follower.results[0].status == status
+    follower.close()
 
 
-async def test_an_answer_that_takes_longer_than_an_election_timeout_arrives():
-    async def slow(_member, _questions):
-        await asyncio.sleep(0.35)
-        return [5]
+async def test_a_result_counts_even_after_an_election_timeout_and_only_once():
+    attempts = []
 
-    asking, told = follower(slow, election_timeout=0.3), []
-    asking.ask(RENEW, told.append)
-    await until(lambda: bool(told))
-    assert told == [5]
+    async def slow(_member, _queries):
+        response = asyncio.get_running_loop().create_future()
+        attempts.append(response)
+        return await response
 
-
-async def test_a_new_leader_is_asked_without_waiting_for_the_old_one():
-    asked, told = [], []
-
-    async def leaders(member, questions):
-        asked.append(member)
-        return [5] if member == 3 else await silent(member, questions)
-
-    asking = follower(leaders, election_timeout=3600)
-    asking.ask(RENEW, told.append)
-    await until(lambda: bool(asked))
-    asking._node.leader = 3
-    for observer in asking._node.leadership.observers:
-        observer()
-    await until(lambda: told == [5])
+    follower = Follower(slow)
+    follower.submit(RENEW)
+    await until(lambda: len(attempts) >= 2)  # The retry shows that the timeout has passed.
+    attempts[0].set_result([5])
+    await until(lambda: follower.results)
+    attempts[1].set_result([4])
+    await run_loop()
+    assert follower.results == [5]
+    follower.close()
 
 
-async def test_a_flood_of_keepalives_without_a_leader_is_refused_not_kept(monkeypatch):
+async def test_a_new_leader_is_queried_without_waiting_for_the_old_one():
+    queried = []
+
+    async def leaders(member, queries):
+        queried.append(member)
+        return [5] if member == 3 else await silent(member, queries)
+
+    follower = Follower(leaders, election_timeout=NEVER, request_timeout=NEVER)
+    follower.submit(RENEW)
+    await until(lambda: queried)
+    follower.change_leader(3)
+    await until(lambda: follower.results == [5])
+    follower.close()
+
+
+async def test_queries_beyond_the_limit_are_rejected(monkeypatch):
     monkeypatch.setattr(lease_forwarding, "MAX_PENDING_QUERIES", 5)
-    asking, told = follower(refusing), []
+    follower = Follower(unreachable)
     for _ in range(7):
-        asking.ask(RENEW, told.append)
-    assert [error.status for error in told] == [TOO_MANY_REQUESTS] * 2
-    asking.close()
+        follower.submit(RENEW)
+    assert [error.status for error in follower.results] == [TOO_MANY_REQUESTS] * 2
+    follower.close()
 
 
-async def test_questions_share_batches_of_bounded_size():
-    sizes, told = [], []
+async def test_queries_share_batches_of_bounded_size():
+    batch_sizes = []
 
-    async def leader(_member, questions):
-        sizes.append(len(lease_forwarding.encode_results(questions)))
-        return [5] * len(questions)
+    async def leader(_member, queries):
+        batch_sizes.append(len(lease_forwarding.encode_results(queries)))
+        return [5] * len(queries)
 
-    asking = follower(leader)
+    follower = Follower(leader)
     for _ in range(1000):
-        asking.ask(LeaseQuery(1, True, b"u" * 1000), told.append)
-    await until(lambda: len(told) == 1000)
-    assert len(sizes) < 20
-    assert max(sizes) < lease_forwarding.MAX_BATCH_BYTES
+        follower.submit(LeaseQuery(1, True, b"u" * 1000))
+    await until(lambda: len(follower.results) == 1000)
+    assert len(batch_sizes) < 20
+    assert max(batch_sizes) < lease_forwarding.MAX_BATCH_BYTES
+    follower.close()
 
 
-async def test_a_leader_of_version_0_5_is_asked_without_users():
+async def test_a_leader_of_version_0_5_is_queried_without_users():
     async def old_leader(request):
-        questions = await request.json()
-        if any(len(question) != 2 for question in questions):
+        queries = await request.json()
+        if any(len(query) != 2 for query in queries):
             return web.Response(status=400)
-        return web.json_response([5] * len(questions))
+        return web.json_response([5] * len(queries))
 
     app = web.Application()
     app.router.add_post(lease_forwarding.PATH.decode(), old_leader)
@@ -120,35 +145,16 @@ async def test_a_leader_of_version_0_5_is_asked_without_users():
         await client.close()
 
 
-async def test_of_two_attempts_the_first_answer_counts_once():
-    attempts, told = [], []
+async def test_a_slow_batch_does_not_delay_the_next():
+    batches = []
 
-    async def slow(_member, questions):
-        attempts.append(answers := asyncio.get_running_loop().create_future())
-        return await answers
+    async def leader(member, queries):
+        batches.append(queries)
+        return await silent(member, queries) if RENEW in queries else [9]
 
-    asking = follower(slow, request_timeout=PATIENCE)
-    asking.ask(RENEW, told.append)
-    await until(lambda: len(attempts) >= 2)
-    first, second, *_ = attempts
-    first.set_result([5])
-    second.set_result([5])
-    await until(lambda: bool(told))
-    await asyncio.sleep(0.05)
-    assert told == [5]
-    asking.close()
-
-
-async def test_a_slow_batch_does_not_hold_back_the_next():
-    batches, told = [], []
-
-    async def leader(member, questions):
-        batches.append(questions)
-        return await silent(member, questions) if RENEW in questions else [9]
-
-    asking = follower(leader, election_timeout=3600)
-    asking.ask(RENEW, told.append)
-    await until(lambda: bool(batches))
-    asking.ask(LeaseQuery(2, True, b"user"), told.append)
-    await until(lambda: told == [9])
-    asking.close()
+    follower = Follower(leader, election_timeout=NEVER, request_timeout=NEVER)
+    follower.submit(RENEW)
+    await until(lambda: batches)
+    follower.submit(LeaseQuery(2, True, b"user"))
+    await until(lambda: follower.results == [9])
+    follower.close()

@@ -1,4 +1,7 @@
-"""Leases on real replicas in one event loop: lost leadership, stalls, long applies, permissions."""
+"""These tests run leases on real replicas in one event loop.
+
+They cover lost leadership, stalls, long applies and permissions.
+"""
 
 from __future__ import annotations
 
@@ -41,21 +44,24 @@ LONG_DELETE = pb.DeleteRangeRequest(key=b"long apply")
 
 
 class Member:
-    """A replica with the Lease service. While `slow`, it does not finish applying LONG_DELETE."""
+    """Runs a replica with the Lease service. While `slow`, applying LONG_DELETE never ends."""
 
     def __init__(self, directory, number, size, network, members):
         self.clock = AdjustableClock()
         storage = new_storage(directory / str(number), number, size)
-        self.node = make_replica(storage, network, settings=NO_ELECTIONS, clock=self.clock)
-        self.host = MemberHost(self.node, 1 << 20, 1 << 30, MemoryBudget())
-        self.lessor = Lessor(self.node, None)
-        self.relay = LeaseForwarder(
-            self.node, self.lessor, lambda to, asked: members[to - 1].relay.answer_member(asked)
+        self.replica = make_replica(storage, network, settings=NO_ELECTIONS, clock=self.clock)
+        self.host = MemberHost(self.replica, 1 << 20, 1 << 30, MemoryBudget())
+        self.lessor = Lessor(self.replica, None)
+        self.forwarder = LeaseForwarder(
+            self.replica,
+            self.lessor,
+            lambda target, queries: members[target - 1].forwarder.serve_peer(queries),
         )
-        self.methods = methods_of(self.host, self.lessor, self.relay)
+        self.methods = methods_of(self.host, self.lessor, self.forwarder)
         self.slow = False
         self.applying = False
-        self._apply, self.node.v3.apply = self.node.v3.apply, self._apply_slowly
+        self._apply = self.replica.v3.apply
+        self.replica.v3.apply = self._apply_slowly
 
     def _apply_slowly(self, index, kind, body):
         self.applying = self.slow and LONG_DELETE.key in body
@@ -73,13 +79,13 @@ class Member:
         self.lessor.prepare_grant()
         await self.propose(pb.LeaseGrantRequest(ID=lease, TTL=ttl))
 
-    def answer(self, *questions):
-        answers = asyncio.get_running_loop().create_future()
-        self.lessor.resolve(questions, answers.set_result)
-        return answers
+    def resolve(self, *queries):
+        results = asyncio.get_running_loop().create_future()
+        self.lessor.resolve(queries, results.set_result)
+        return results
 
     def call(self, name, request, user=b""):
-        """The first response of a method of the Lease service."""
+        """Calls a method of the Lease service, and returns a future of its first response."""
         call = LocalCall({}, "client", (user,) if user else ())
         method = self.methods[f"/etcdserverpb.Lease/{name}".encode()]
         if name == "LeaseKeepAlive":
@@ -88,29 +94,34 @@ class Member:
             method.handle(call, request)
         return call.response
 
+    def age_leases(self, seconds):
+        """Advances the leader's lease clock, bypassing its limit for a single step."""
+        self.lessor._current_term().clock._time += seconds * 10**9
+
     def keep_alive(self, lease, user=b""):
         return self.call("LeaseKeepAlive", pb.LeaseKeepAliveRequest(ID=lease), user)
 
     async def close(self):
         self.lessor.close()
-        self.relay.close()
+        self.forwarder.close()
         self.host.close()
-        self.node.leadership.transfer = partial(asyncio.sleep, 0)
-        await self.node.stop()
+        self.replica.leadership.transfer = partial(asyncio.sleep, 0)
+        await self.replica.stop()
 
 
 @contextlib.asynccontextmanager
 async def cluster(directory, size=3):
-    """The network, the leader, and the other members."""
-    network, members = Network(), []
+    """Yields the network, the leader and the other members."""
+    network = Network()
+    members = []
     members += [Member(directory, n, size, network, members) for n in range(1, size + 1)]
     try:
         async with asyncio.timeout(PATIENCE):
             if size == 1:
-                members[0].node.start()
-                await wait_until_ready(members[0].node)
+                members[0].replica.start()
+                await wait_until_ready(members[0].replica)
             else:
-                await start_with_first_as_leader([member.node for member in members])
+                await start_with_first_as_leader([member.replica for member in members])
             yield network, *members
     finally:
         for member in members:
@@ -118,18 +129,24 @@ async def cluster(directory, size=3):
 
 
 async def elect(member, replaced, network=None):
-    """Have `member` take over; if `network` is given, without `replaced` hearing of it."""
-    await until(lambda: member.node.applied == replaced.node.raft.state.log.last_index)
+    """Makes `member` the leader. With `network`, `replaced` is partitioned and does not notice."""
+    await until(lambda: member.replica.applied == replaced.replica.raft.state.log.last_index)
     if network is not None:
-        network.cut = {replaced.node.me}
-    member.node.receive(replaced.node.me, TimeoutNow(member.node.term))
-    await until(lambda: member.node.is_ready_leader)
+        network.cut = {replaced.replica.me}
+    member.replica.receive(replaced.replica.me, TimeoutNow(member.replica.term))
+    await until(lambda: member.replica.is_ready_leader)
 
 
-async def checks(count):
-    """Let about so many periodic checks pass."""
+async def allow_lease_checks(count):
+    """Leaves time for about `count` periodic checks, in which a faulty lessor would misbehave."""
     for _ in range(count):
         await asyncio.sleep(lessor.LEASE_CHECK_INTERVAL_SECONDS)
+
+
+def forwarded_proposals(network, source):
+    """Returns the proposals that member `source` has forwarded to a leader."""
+    sent = (message for sender, _, message in network.sent if sender == source)
+    return [message for message in sent if type(message) is Propose]
 
 
 async def begin_long_apply(leader, *others):
@@ -149,29 +166,30 @@ async def test_an_expired_lease_is_revoked_once(tmp_path):
         await leader.grant(7, 0)
         await until(lambda: not leader.has(7))
         assert (await follower.keep_alive(7)).TTL == 0
-        assert leader.host.store.done.expired == 1
+        assert leader.host.store.counters.expired == 1
 
 
 async def test_a_deposed_leader_neither_confirms_nor_revokes(tmp_path):
     async with cluster(tmp_path) as (network, old, new, _):
         await old.grant(7, 20)
         await elect(new, old, network)
-        answers = old.answer(RENEW, LeaseQuery(7, renew=False), LeaseQuery(8, renew=True))
+        results = old.resolve(RENEW, LeaseQuery(7, renew=False), LeaseQuery(8, renew=True))
         old.clock.ahead += 25
-        await checks(5)
-        assert old.node.is_leader
-        assert not answers.done()
+        await allow_lease_checks(5)
+        assert old.replica.is_leader
+        assert not results.done()
         network.cut = set()
-        assert await answers is None
+        assert await results is None
         assert (await old.keep_alive(7)).TTL == 20
-        assert not [m for source, _, m in network.sent if source == 1 and type(m) is Propose]
+        assert not forwarded_proposals(network, source=1)
 
 
 async def test_a_leaders_proposal_does_not_survive_into_its_next_term(tmp_path):
     async with cluster(tmp_path) as (_, first, second, _):
-        proposals, outcomes = first.node.proposals, []
-        proposals._flush_leader_only = lambda: None  # as if no turn ran in between
-        first.node.propose_as_leader(put(), outcomes.append)
+        proposals = first.replica.proposals
+        outcomes = []
+        proposals._flush_leader_only = lambda: None  # No Ready cycle runs in between.
+        first.replica.propose_as_leader(put(), outcomes.append)
         await elect(second, first)
         await elect(first, second)
         del proposals._flush_leader_only
@@ -183,29 +201,29 @@ async def test_expiry_of_v2_keys_is_not_forwarded_to_the_next_leader(tmp_path):
     async with cluster(tmp_path) as (network, first, second, _):
         now = first.clock.time_ns()
         with_ttl = Set(now, b"/1/k", b"v", expires=now + 10**12)
-        await await_callback(partial(first.node.propose, with_ttl))
-        proposals = first.node.proposals
-        proposals.flush = lambda: None  # as during a transfer of leadership
+        await await_callback(partial(first.replica.propose, with_ttl))
+        proposals = first.replica.proposals
+        proposals.flush = lambda: None  # This happens during a leadership transfer.
         await until(lambda: bool(proposals.pending))
         await elect(second, first)
         del proposals.flush
         await until(lambda: not proposals.pending)
-        assert not [m for source, _, m in network.sent if source == 1 and type(m) is Propose]
+        assert not forwarded_proposals(network, source=1)
 
 
 async def test_a_pause_without_an_election_does_not_count_against_leases(tmp_path):
     async with cluster(tmp_path, 1) as (_, leader):
         await leader.grant(7, 600)
         leader.clock.ahead += 1000
-        await checks(5)
-        (remaining,) = await leader.answer(LeaseQuery(7, renew=False))
+        await allow_lease_checks(5)
+        (remaining,) = await leader.resolve(LeaseQuery(7, renew=False))
         assert 500 < remaining < 600
 
 
 async def hold_rounds(leader):
-    """From now on, collect the leader's quorum rounds for the test to confirm; wait for one."""
+    """Collects the leader's quorum rounds for the test to confirm, and waits for the first."""
     rounds = []
-    leader.node.confirm_quorum = rounds.append
+    leader.replica.confirm_quorum = rounds.append
     await until(lambda: bool(rounds))
     return rounds
 
@@ -215,11 +233,11 @@ async def test_leases_age_at_full_speed_while_slow_rounds_keep_completing(tmp_pa
         await leader.grant(7, 600)
         rounds = await hold_rounds(leader)
         await until(lambda: len(rounds) >= 10)
-        del leader.node.confirm_quorum
+        del leader.replica.confirm_quorum
         for confirmed in rounds[:10]:
             leader.clock.ahead += 0.4
             confirmed(None)
-        (remaining,) = await leader.answer(LeaseQuery(7, renew=False))
+        (remaining,) = await leader.resolve(LeaseQuery(7, renew=False))
         assert remaining <= 596
 
 
@@ -227,17 +245,17 @@ async def test_a_keepalive_in_time_saves_a_lease_that_expires_during_its_round(t
     async with cluster(tmp_path, 1) as (_, leader):
         await leader.grant(7, 600)
         rounds = await hold_rounds(leader)
-        answers = leader.answer(RENEW)
-        del leader.node.confirm_quorum
-        leader.lessor._current_term().clock._time += 601 * 10**9
-        rounds[0](None)  # the periodic check's, which began before the keepalive arrived
-        assert not leader.node.proposals.pending
+        results = leader.resolve(RENEW)
+        del leader.replica.confirm_quorum
+        leader.age_leases(601)
+        rounds[0](None)  # This is the periodic check's round, which began before the keepalive.
+        assert not leader.replica.proposals.pending
         for confirmed in rounds[1:]:
             confirmed(None)
-        assert await answers == [600]
+        assert await results == [600]
 
 
-async def test_keepalives_are_answered_during_a_long_apply(tmp_path):
+async def test_keepalives_are_served_during_a_long_apply(tmp_path):
     async with cluster(tmp_path) as (_, leader, follower, _):
         await leader.grant(7, 60)
         await begin_long_apply(leader, follower)
@@ -253,8 +271,8 @@ async def test_a_long_apply_does_not_count_against_leases(tmp_path, monkeypatch)
         await begin_long_apply(leader)
         for _ in range(20):
             leader.clock.ahead += 10
-            await checks(2)
-        (remaining,) = await leader.answer(LeaseQuery(7, renew=False))
+            await allow_lease_checks(2)
+        (remaining,) = await leader.resolve(LeaseQuery(7, renew=False))
         assert remaining > 550
 
 
@@ -265,10 +283,12 @@ async def test_unapplied_grants_and_revocations_hold_back_only_their_own_leases(
         await begin_long_apply(leader)
         await follower.propose(pb.LeaseRevokeRequest(ID=7))
         await follower.propose(pb.LeaseGrantRequest(ID=8, TTL=80))
-        asked = [LeaseQuery(lease, renew) for lease in (7, 8) for renew in (True, False)]
-        assert await leader.answer(*asked) == [UNDECIDED] * 4
-        assert await leader.relay.answer_member([RENEW]) is None  # as a member of 0.5 asks
-        revoked, granted = follower.keep_alive(7), follower.keep_alive(8)
+        queries = [LeaseQuery(lease, renew) for lease in (7, 8) for renew in (True, False)]
+        assert await leader.resolve(*queries) == [UNDECIDED] * 4
+        # A query without a user comes from version 0.5, which cannot handle UNDECIDED.
+        assert await leader.forwarder.serve_peer([RENEW]) is None
+        revoked = follower.keep_alive(7)
+        granted = follower.keep_alive(8)
         assert (await follower.keep_alive(9)).TTL == 90
         leader.slow = False
         assert [(await revoked).TTL, (await granted).TTL] == [0, 80]
@@ -284,7 +304,7 @@ async def test_expiry_spares_a_new_lease_with_the_same_id(tmp_path, monkeypatch)
         # As if the decision had been made just before those entries arrived.
         term = leader.lessor._current_term()
         leader.lessor._expire(term, leader.host.store.leases.find(7), 2 * 10**9)
-        await checks(10)
+        await allow_lease_checks(10)
         leader.slow = False
         await leader.propose(pb.PutRequest(key=b"later"))
         assert leader.has(7)
@@ -292,20 +312,22 @@ async def test_expiry_spares_a_new_lease_with_the_same_id(tmp_path, monkeypatch)
 
 async def test_a_renewal_overtakes_a_revocation_that_is_not_appended_yet(tmp_path):
     async with cluster(tmp_path, 1) as (_, leader):
-        proposals = leader.node.proposals
+        proposals = leader.replica.proposals
         proposals._flush_leader_only = lambda: None
-        await leader.grant(7, 1)
+        await leader.grant(7, 600)
+        leader.age_leases(601)
         await until(lambda: bool(proposals.pending))
-        assert await leader.answer(RENEW) == [1]
+        assert await leader.resolve(RENEW) == [600]
         del proposals._flush_leader_only
-        leader.node.schedule()
+        leader.replica.schedule()
         await until(lambda: not proposals.pending)
         assert leader.has(7)
+        leader.age_leases(601)
         await until(lambda: not leader.has(7))
 
 
 async def enable_auth(leader):
-    """Enable auth, with a user "guest" who has no permissions."""
+    """Enables auth, with a user "guest" who has no permissions."""
     for request in (
         users.AuthUserAddRequest(name="root"),
         users.AuthRoleAddRequest(name="root"),
@@ -317,14 +339,16 @@ async def enable_auth(leader):
 
 
 @pytest.mark.parametrize(
-    ("name", "asked"),
+    ("name", "lease_request"),
     [
         ("LeaseTimeToLive", pb.LeaseTimeToLiveRequest(ID=7, keys=True)),
         ("LeaseKeepAlive", pb.LeaseKeepAliveRequest(ID=7)),
         ("LeaseRevoke", pb.LeaseRevokeRequest(ID=7)),
     ],
 )
-async def test_a_lagging_follower_gives_no_access_to_the_keys_of_a_lease(tmp_path, name, asked):
+async def test_a_lagging_follower_gives_no_access_to_the_keys_of_a_lease(
+    tmp_path, name, lease_request
+):
     async with cluster(tmp_path) as (_, leader, follower, _):
         await enable_auth(leader)
         await leader.grant(7, 60)
@@ -332,21 +356,21 @@ async def test_a_lagging_follower_gives_no_access_to_the_keys_of_a_lease(tmp_pat
         await leader.propose(LONG_DELETE)
         await leader.propose(pb.PutRequest(key=b"secret", lease=7))
         await until(lambda: follower.applying)
-        response = follower.call(name, asked, b"guest")
-        await checks(5)
+        response = follower.call(name, lease_request, b"guest")
+        await allow_lease_checks(5)
         follower.slow = False
-        with pytest.raises(StatusError) as refused:
+        with pytest.raises(StatusError) as raised:
             await response
-        assert refused.value.status == errors.DENIED
-        assert await follower.call(name, asked, b"root")
+        assert raised.value.status == errors.DENIED
+        assert await follower.call(name, lease_request, b"root")
 
 
-async def test_a_lagging_follower_does_not_deny_a_lease_that_lives(tmp_path):
+async def test_a_lagging_follower_does_not_report_a_live_lease_as_missing(tmp_path):
     async with cluster(tmp_path) as (_, leader, follower, _):
         follower.slow = True
         await leader.propose(LONG_DELETE)
         await leader.grant(7, 600)
         response = follower.call("LeaseTimeToLive", pb.LeaseTimeToLiveRequest(ID=7))
-        await checks(5)
+        await allow_lease_checks(5)
         follower.slow = False
         assert (await response).grantedTTL == 600

@@ -1,102 +1,105 @@
-"""Locks and elections: who waits, and what he is told when he lost what he waited with."""
-
-from __future__ import annotations
+"""These tests cover the queue behind locks and elections, including waiters that lose a lease."""
 
 import asyncio
 
 import pytest
 
-from tests.unit.v3.support import FakeMember, lease_service
+from tests.unit.v3.support import FakeMember, Services
 from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.mvcc.keyvalue import key_of
 from vard_http.v3.pb import administration as pb
 from vard_http.v3.pb.messages import LeaseGrantRequest, LeaseRevokeRequest, RangeRequest
 from vard_http.v3.rpc.calls import LocalCall, call_locally
-from vard_http.v3.services.kv import ServiceLimits, Services
 from vard_http.v3.services.locks import LockService
 
 
 class Clients:
-    """Leases 1 to 3 on a member of their own."""
+    """Competes for the name "m" on a fake member. Each lease id stands for one client."""
 
-    def __init__(self) -> None:
-        member = FakeMember()
-        self.services = Services(member, ServiceLimits())
-        self.grant = lease_service(member).grant
-        self.locks = LockService(self.services, self.grant)
-        self.call = LocalCall({}, "me")
+    def __init__(self):
+        self.member = FakeMember()
+        self._services = Services(self.member)
+        self._locks = LockService(self._services.kv, self._services.watch, self._services.lease)
+        self._call = LocalCall({}, "client")
 
-    @classmethod
-    async def begin(cls) -> Clients:
-        clients = cls()
-        for lease in (1, 2, 3):
-            await call_locally(clients.call, clients.grant, LeaseGrantRequest(ID=lease, TTL=60))
-        return clients
+    async def grant(self, lease):
+        request = LeaseGrantRequest(ID=lease, TTL=60)
+        await call_locally(self._call, self._services.lease.grant, request)
 
-    def lock(self, lease: int) -> asyncio.Task[pb.LockResponse]:
-        return asyncio.create_task(
-            self.locks.lock(self.call, pb.LockRequest(name=b"m", lease=lease))
-        )
+    async def revoke(self, lease):
+        request = LeaseRevokeRequest(ID=lease)
+        await call_locally(self._call, self._services.executor.propose, request)
 
-    async def entered(self, *keys: bytes) -> None:
-        """Wait until just these want the lock."""
+    def lock(self, lease):
+        request = pb.LockRequest(name=b"m", lease=lease)
+        return asyncio.create_task(self._locks.lock(self._call, request))
+
+    async def unlock(self, key):
+        await self._locks.unlock(self._call, pb.UnlockRequest(key=key))
+
+    def campaign(self, lease):
+        request = pb.CampaignRequest(name=b"m", lease=lease)
+        return asyncio.create_task(self._locks.campaign(self._call, request))
+
+    async def wait_for_queue(self, *keys):
+        """Waits until exactly these keys are queued."""
         request = RangeRequest(key=b"m/", range_end=b"m0")
         while True:
-            found = await call_locally(self.call, self.services.range, request)
-            if [key_of(kv) for kv in found.kvs] == [*keys]:
+            response = await call_locally(self._call, self._services.kv.range, request)
+            if tuple(key_of(kv) for kv in response.kvs) == keys:
                 return
 
 
-async def test_each_has_the_lock_in_turn() -> None:
-    clients = await Clients.begin()
+@pytest.fixture
+async def clients():
+    clients = Clients()
+    for lease in (1, 2, 3):
+        await clients.grant(lease)
+    return clients
+
+
+async def test_clients_get_the_lock_in_order(clients):
     assert (await clients.lock(1)).key == b"m/1"
     second = clients.lock(2)
-    await clients.entered(b"m/1", b"m/2")
+    await clients.wait_for_queue(b"m/1", b"m/2")
     third = clients.lock(3)
-    await clients.entered(b"m/1", b"m/2", b"m/3")
-    assert (await clients.lock(1)).key == b"m/1"  # again
-    await clients.locks.unlock(clients.call, pb.UnlockRequest(key=b"m/1"))
+    await clients.wait_for_queue(b"m/1", b"m/2", b"m/3")
+    assert (await clients.lock(1)).key == b"m/1"  # The holder may lock again.
+    await clients.unlock(b"m/1")
     assert (await second).key == b"m/2"
     assert not third.done()
-    await clients.locks.unlock(clients.call, pb.UnlockRequest(key=b"m/2"))
+    await clients.unlock(b"m/2")
     assert (await third).key == b"m/3"
 
 
-async def test_a_waiter_whose_lease_has_gone_is_told_at_once() -> None:
-    clients = await Clients.begin()
+async def test_a_waiter_fails_as_soon_as_its_lease_is_revoked(clients):
     await clients.lock(1)
     second = clients.lock(2)
-    await clients.entered(b"m/1", b"m/2")
+    await clients.wait_for_queue(b"m/1", b"m/2")
     third = clients.lock(3)
-    await clients.entered(b"m/1", b"m/2", b"m/3")
-    await call_locally(clients.call, clients.services.propose, LeaseRevokeRequest(ID=2))
+    await clients.wait_for_queue(b"m/1", b"m/2", b"m/3")
+    await clients.revoke(2)
     with pytest.raises(StatusError, match="session is expired"):
         await second
     assert not third.done()
-    await clients.locks.unlock(clients.call, pb.UnlockRequest(key=b"m/1"))
+    await clients.unlock(b"m/1")
     assert (await third).key == b"m/3"
 
 
-async def test_a_caller_who_goes_away_no_longer_waits() -> None:
-    clients = await Clients.begin()
+async def test_a_cancelled_call_leaves_the_queue(clients):
     await clients.lock(1)
     second = clients.lock(2)
-    await clients.entered(b"m/1", b"m/2")
+    await clients.wait_for_queue(b"m/1", b"m/2")
     second.cancel()
-    await clients.entered(b"m/1")
-    assert not clients.services._member.hub.memory_bytes
+    await clients.wait_for_queue(b"m/1")
+    assert not clients.member.hub.memory_bytes
 
 
-async def test_who_campaigns_without_a_lease_left_does_not_lead() -> None:
-    clients = await Clients.begin()
-    first, second = (
-        asyncio.create_task(
-            clients.locks.campaign(clients.call, pb.CampaignRequest(name=b"m", lease=lease))
-        )
-        for lease in (1, 2)
-    )
+async def test_a_candidate_whose_lease_is_revoked_is_not_elected(clients):
+    first = clients.campaign(1)
+    second = clients.campaign(2)
     await first
-    await clients.entered(b"m/1", b"m/2")
-    await call_locally(clients.call, clients.services.propose, LeaseRevokeRequest(ID=2))
+    await clients.wait_for_queue(b"m/1", b"m/2")
+    await clients.revoke(2)
     with pytest.raises(StatusError, match="election: not leader"):
         await second

@@ -1,4 +1,4 @@
-"""Tokens of v3: whom they stand for, and when they end."""
+"""These tests check which user a simple token or JWT identifies, and when it expires."""
 
 from __future__ import annotations
 
@@ -11,12 +11,13 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
+from tests.unit.v3.services.support import enabled_auth
 from vard_http.config import ConfigError, load
 from vard_http.v3.mvcc.auth_store import AuthStore
 from vard_http.v3.mvcc.errors import INVALID_TOKEN, StatusError
 from vard_http.v3.pb import administration as pb
 from vard_http.v3.pb.protobuf import Message
-from vard_http.v3.services import tokens as module
+from vard_http.v3.services import tokens as tokens_module
 from vard_http.v3.services.tokens import JwtTokens, SimpleTokens, make_tokens
 
 
@@ -27,32 +28,25 @@ class Clock:
         return self.now
 
 
-def enabled() -> AuthStore:
-    access = AuthStore(lambda name, value: None)
-    for name in ("root", "u"):
-        access.execute(pb.AuthUserAddRequest(name=name, hashedPassword=f"hash of {name}"))
-    access.execute(pb.AuthUserGrantRoleRequest(user="root", role="root"))
-    access.execute(pb.AuthEnableRequest())
-    return access
-
-
-def is_valid(tokens: SimpleTokens, access: AuthStore, token: str = "t") -> bool:
+def is_valid(tokens: SimpleTokens, auth: AuthStore, token: str = "t") -> bool:
     try:
-        return tokens.caller(access, token)[0] == "u"
+        return tokens.caller(auth, token)[0] == "u"
     except StatusError as error:
         return error.status != INVALID_TOKEN
 
 
-def test_a_token_ends_when_it_is_not_used_for_long() -> None:
-    access, clock = enabled(), Clock()
+def test_an_unused_token_expires() -> None:
+    auth = enabled_auth()
+    clock = Clock()
     tokens = SimpleTokens(10, clock)
-    tokens.add(access, "u", "t")
-    for clock.now in (9, 18, 28):
-        assert is_valid(tokens, access)
+    tokens.add(auth, "u", "t")
+    for now in (9, 18, 28):
+        clock.now = now
+        assert is_valid(tokens, auth)
     clock.now = 39
-    assert not is_valid(tokens, access)
+    assert not is_valid(tokens, auth)
     clock.now = 0
-    assert not is_valid(tokens, access)
+    assert not is_valid(tokens, auth)
 
 
 @pytest.mark.parametrize(
@@ -64,75 +58,82 @@ def test_a_token_ends_when_it_is_not_used_for_long() -> None:
         [pb.AuthDisableRequest(), pb.AuthEnableRequest()],
     ],
 )
-def test_a_token_ends_with_what_it_was_given_for(changes: list[Message]) -> None:
-    access, tokens = enabled(), SimpleTokens()
-    tokens.add(access, "u", "t")
-    access.execute(pb.AuthRoleAddRequest(name="r"))
-    assert is_valid(tokens, access)
+def test_a_token_is_invalid_once_its_password_or_user_or_auth_is_gone(
+    changes: list[Message],
+) -> None:
+    auth = enabled_auth()
+    tokens = SimpleTokens()
+    tokens.add(auth, "u", "t")
+    auth.execute(pb.AuthRoleAddRequest(name="r"))
+    assert is_valid(tokens, auth)
     for change in changes:
-        access.execute(change)
-    assert not is_valid(tokens, access)
+        auth.execute(change)
+    assert not is_valid(tokens, auth)
 
 
-def test_who_logs_in_again_and_again_ends_his_own_tokens(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "MAX_TOKENS_PER_USER", 3)
-    access, tokens = enabled(), SimpleTokens()
-    tokens.add(access, "u", "t")
+def test_repeated_logins_evict_only_that_users_tokens(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(tokens_module, "MAX_TOKENS_PER_USER", 3)
+    auth = enabled_auth()
+    tokens = SimpleTokens()
+    tokens.add(auth, "u", "t")
     for number in range(5):
-        tokens.add(access, "root", f"r{number}")
-    assert is_valid(tokens, access)
+        tokens.add(auth, "root", f"r{number}")
+    assert is_valid(tokens, auth)
     with pytest.raises(StatusError):
-        tokens.caller(access, "r1")
-    assert tokens.caller(access, "r2")[0] == "root"
+        tokens.caller(auth, "r1")
+    assert tokens.caller(auth, "r2")[0] == "root"
 
 
-def signed(monkeypatch: pytest.MonkeyPatch, folder: Path, *options: str) -> JwtTokens:
-    """Made as by a command line in a folder with keys."""
+def jwt_tokens(monkeypatch: pytest.MonkeyPatch, directory: Path, *options: str) -> JwtTokens:
+    """Writes a new key pair into `directory`, and returns JwtTokens for `options`."""
     key = ec.generate_private_key(ec.SECP256R1())
-    pem, info = serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo
-    form, plain = serialization.PrivateFormat.TraditionalOpenSSL, serialization.NoEncryption()
-    (folder / "key").write_bytes(key.private_bytes(pem, form, plain))
-    (folder / "pub").write_bytes(key.public_key().public_bytes(pem, info))
-    monkeypatch.chdir(folder)
-    made = make_tokens(load([f"--auth-token={','.join(('jwt', *options))}"], {}))
-    assert isinstance(made, JwtTokens)
-    return made
+    pem = serialization.Encoding.PEM
+    private_format = serialization.PrivateFormat.TraditionalOpenSSL
+    public_format = serialization.PublicFormat.SubjectPublicKeyInfo
+    private_pem = key.private_bytes(pem, private_format, serialization.NoEncryption())
+    (directory / "key").write_bytes(private_pem)
+    (directory / "pub").write_bytes(key.public_key().public_bytes(pem, public_format))
+    monkeypatch.chdir(directory)
+    tokens = make_tokens(load([f"--auth-token={','.join(('jwt', *options))}"], {}))
+    assert isinstance(tokens, JwtTokens)
+    return tokens
 
 
-def test_a_signed_token_ends_with_its_time(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    tokens = signed(monkeypatch, tmp_path, "sign-method=ES256", "priv-key=key", "ttl=90s")
+def test_a_jwt_expires_after_its_ttl(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    tokens = jwt_tokens(monkeypatch, tmp_path, "sign-method=ES256", "priv-key=key", "ttl=90s")
     now = time.time()
+    monkeypatch.setattr("time.time", lambda: now)
     token = tokens.make(("u", 7), 0)
     for later in (0, 88):
         monkeypatch.setattr("time.time", lambda later=later: now + later)
-        assert tokens.caller(enabled(), token) == ("u", 7)
+        assert tokens.caller(enabled_auth(), token) == ("u", 7)
     monkeypatch.setattr("time.time", lambda: now + 92)
     with pytest.raises(StatusError, match="invalid auth token"):
-        tokens.caller(enabled(), token)
+        tokens.caller(enabled_auth(), token)
 
 
-def test_who_has_the_public_key_takes_tokens_and_gives_none(
+def test_a_public_key_verifies_tokens_but_cannot_sign(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    token = signed(monkeypatch, tmp_path, "sign-method=ES256", "priv-key=key").make(("u", 7), 0)
+    token = jwt_tokens(monkeypatch, tmp_path, "sign-method=ES256", "priv-key=key").make(("u", 7), 0)
     options = {"sign-method": "ES256", "pub-key": "pub"}
     reader = JwtTokens(options)
-    assert reader.caller(enabled(), token) == ("u", 7)
+    assert reader.caller(enabled_auth(), token) == ("u", 7)
     with pytest.raises(StatusError, match="verify-only key"):
         reader.make(("u", 7), 0)
-    signed(monkeypatch, tmp_path, "sign-method=ES256", "priv-key=key")
+    jwt_tokens(monkeypatch, tmp_path, "sign-method=ES256", "priv-key=key")
     with pytest.raises(StatusError, match="invalid auth token"):
-        JwtTokens(options).caller(enabled(), token)
+        JwtTokens(options).caller(enabled_auth(), token)
 
 
 @pytest.mark.parametrize("method", ["ES384", "RS256"])
-def test_a_key_for_another_method_is_refused(
+def test_a_key_for_another_method_is_rejected(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, method: str
 ) -> None:
     with pytest.raises(ConfigError, match=f"the key for {method} cannot be used"):
-        signed(monkeypatch, tmp_path, f"sign-method={method}", "priv-key=key")
+        jwt_tokens(monkeypatch, tmp_path, f"sign-method={method}", "priv-key=key")
 
 
-def test_only_who_wants_signed_tokens_loads_what_makes_them() -> None:
-    told = "import sys, vard_http.cli; print('jwt' in sys.modules)"
-    assert subprocess.check_output([sys.executable, "-c", told]) == b"False\n"
+def test_the_jwt_library_is_imported_only_when_configured() -> None:
+    script = "import sys, vard_http.cli; print('jwt' in sys.modules)"
+    assert subprocess.check_output([sys.executable, "-c", script]) == b"False\n"

@@ -38,7 +38,7 @@ def renew_without_a_quorum(patch: pytest.MonkeyPatch) -> None:
 
     def answer(self, questions, done):
         term = self._current_term()
-        done(None if term is None else [self._answer(term, one) for one in questions])
+        done(None if term is None else [self._resolve_one(term, one) for one in questions])
 
     patch.setattr(Lessor, "resolve", answer)
 
@@ -52,5 +52,7 @@ def renew_only_after_the_apply(patch: pytest.MonkeyPatch) -> None:
     """The leader takes no renewals while it applies a long entry."""
     original = Lessor._current_term
     patch.setattr(
-        Lessor, "_current_term", lambda self: original(self) if self._node.is_ready_leader else None
+        Lessor,
+        "_current_term",
+        lambda self: original(self) if self._replica.is_ready_leader else None,
     )

@@ -1,6 +1,4 @@
-"""A refused request is freed at once, without waiting for the garbage collector."""
-
-from __future__ import annotations
+"""This test checks that a rejected request is freed without waiting for the garbage collector."""
 
 import asyncio
 import gc
@@ -13,18 +11,17 @@ from vard_http.v3.rpc.calls import LocalCall
 from vard_http.v3.services.authorizer import Authorizer
 
 
-async def test_a_refusal_does_not_keep_its_request() -> None:
+async def test_a_rejection_keeps_no_reference_to_its_request():
     member = FakeMember()
     member.store.auth.enabled = True
     key = bytes(1 << 20)
     references = sys.getrefcount(key)
-    refusals = asyncio.Queue()
+    rejections = asyncio.Queue()
     gc.disable()
     try:
-        Authorizer(member).check(
-            LocalCall({}, "client"), WatchCreateRequest(key=key), refusals.put_nowait
-        )
-        assert (await refusals.get()).status == USER_EMPTY
+        call = LocalCall({}, "client")
+        Authorizer(member).check(call, WatchCreateRequest(key=key), rejections.put_nowait)
+        assert (await rejections.get()).status == USER_EMPTY
         assert sys.getrefcount(key) == references
     finally:
         gc.enable()
