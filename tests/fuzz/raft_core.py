@@ -60,7 +60,7 @@ def process_ready(raft: Raft) -> None:
         for to, message in ready.messages:
             if isinstance(message, InstallSnapshot):
                 assert message.chunk < CHUNKS
-                raft.filled(to, message, b"x", message.chunk == CHUNKS - 1)
+                raft.fill_chunk(to, message, b"x", message.chunk == CHUNKS - 1)
 
 
 TARGET = Target(

@@ -98,10 +98,10 @@ class ReplicaReadyHandler:
         sender = self._snapshotter.sender
         chunk = sender.chunk(to, message.meta, message.chunk, self._clock.monotonic())
         if chunk is None:
-            self._raft.send_anew(to)
+            self._raft.restart_snapshot_transfer(to)
             return None
         data, is_last = chunk
-        return self._raft.filled(to, message, data, is_last, sender.transfer_number(to))
+        return self._raft.fill_chunk(to, message, data, is_last, sender.transfer_number(to))
 
     def install(self, meta: SnapshotMeta) -> None:
         self.unapplied.clear()  # The snapshot covers these entries.
