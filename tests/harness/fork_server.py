@@ -24,6 +24,8 @@ import threading
 from multiprocessing.connection import Connection, Pipe
 from pathlib import Path
 
+import coverage
+
 from tests.harness.children import die_with_parent
 
 ROOT = Path(__file__).parents[2]
@@ -33,6 +35,8 @@ COMMAND = [sys.executable, "-m", "vard_http"]
 
 HASH_SEEDS = 3
 """This many fork servers are used in rotation, so three members have three hash seeds."""
+
+SAVE_COVERAGE_SECONDS = 5
 
 _rotation = itertools.cycle(range(HASH_SEEDS))
 
@@ -108,6 +112,14 @@ class ForkedProcess:
             if self.returncode is None:
                 os.kill(self.pid, number)
 
+    def save_coverage(self):
+        """Has the process save its coverage data and exit, if coverage is being measured."""
+        if coverage.Coverage.current() is not None:
+            self.send_signal(signal.SIGUSR2)
+            # A paused or hung member cannot; its data is lost.
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                self.wait(SAVE_COVERAGE_SECONDS)
+
     def wait_until_stopped(self):
         """Waits until SIGSTOP has stopped every thread of the process."""
         self._server.call("wait until stopped", self.pid)
@@ -147,6 +159,15 @@ def _set_up_child(environment, log_path):
     os.dup2(log, sys.stdout.fileno())
     os.dup2(log, sys.stderr.fileno())
     os.close(log)
+    if coverage.Coverage.current() is not None:
+        signal.signal(signal.SIGUSR2, _save_coverage_and_exit)
+
+
+def _save_coverage_and_exit(_number, _frame):
+    measurement = coverage.Coverage.current()
+    measurement.stop()
+    measurement.save()
+    os._exit(0)
 
 
 def _import_server():

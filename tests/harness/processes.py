@@ -245,6 +245,8 @@ class Server:
 
     def close(self) -> None:
         """Kills the process, removes its data and releases its ports."""
+        if isinstance(self._process, ForkedProcess):
+            self._process.save_coverage()
         if self.alive:
             self.kill()
         _LIVE.discard(self)

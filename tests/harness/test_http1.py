@@ -1,4 +1,4 @@
-"""The answer parser, fed whole and byte by byte."""
+"""These tests feed responses to the parser, both whole and byte by byte."""
 
 from __future__ import annotations
 
@@ -34,13 +34,13 @@ def _parse(data: bytes, method: str = "GET", piece: int = 1) -> ResponseParser:
     ],
     ids=["length", "length 0", "HEAD", "204", "304", "chunked"],
 )
-def test_reads_a_complete_answer(
+def test_reads_a_complete_response(
     data: bytes, method: str, framing: Framing, body: bytes, piece: int
 ) -> None:
     parser = _parse(data + b"HTTP/1.1 next", method, piece)
     assert parser.finished
-    answer = parser.response()
-    assert (answer.framing, answer.body, parser.leftover) == (framing, body, b"HTTP/1.1 next")
+    response = parser.response()
+    assert (response.framing, response.body, parser.leftover) == (framing, body, b"HTTP/1.1 next")
 
 
 def test_keeps_order_and_spelling_of_header_fields() -> None:
@@ -58,28 +58,28 @@ def test_keeps_chunk_sizes() -> None:
     assert _parse(data).response().chunks == (1, 2)
 
 
-def test_shows_the_body_of_an_unfinished_answer() -> None:
+def test_shows_the_body_of_an_unfinished_response() -> None:
     parser = _parse(HEAD + b"Transfer-Encoding: chunked\r\n\r\n5\r\nab")
     assert (bytes(parser.body), parser.finished) == (b"ab", False)
 
 
-def test_a_chunked_answer_cut_short_never_finishes() -> None:
+def test_a_chunked_response_cut_short_never_finishes() -> None:
     parser = _parse(HEAD + b"Transfer-Encoding: chunked\r\n\r\n1\r\na\r\n")
     parser.feed_eof()
     assert (parser.finished, parser.at_eof) == (False, True)
 
 
-def test_an_answer_without_length_ends_with_the_connection() -> None:
+def test_a_response_without_length_ends_with_the_connection() -> None:
     parser = _parse(b"HTTP/1.0 200 OK\r\n\r\nabc")
     assert not parser.finished
     parser.feed_eof()
     assert parser.response().body == b"abc"
 
 
-def test_sets_interim_answers_apart() -> None:
+def test_sets_interim_responses_apart() -> None:
     parser = _parse(b"HTTP/1.1 100 Continue\r\n\r\n" + HEAD + b"Content-Length: 1\r\n\r\nx")
-    answer = parser.response()
-    assert ([head.status for head in answer.interim], answer.status) == ([100], 200)
+    response = parser.response()
+    assert ([head.status for head in response.interim], response.status) == ([100], 200)
 
 
 @pytest.mark.parametrize(
@@ -94,6 +94,6 @@ def test_sets_interim_answers_apart() -> None:
         HEAD + b"Transfer-Encoding: chunked\r\n\r\n1\r\nabc\r\n",
     ],
 )
-def test_refuses_what_is_no_answer(data: bytes) -> None:
+def test_rejects_what_is_not_a_response(data: bytes) -> None:
     with pytest.raises(MalformedResponse):
         _parse(data)
