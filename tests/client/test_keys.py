@@ -23,6 +23,8 @@ from vard_http.client import (
     keys,
 )
 
+pytestmark = pytest.mark.smoke
+
 
 def test_set_and_get(client: Client) -> None:
     written = client.set("a", "1")

@@ -6,6 +6,8 @@ released_names.txt lists the public module-level names. Never remove a line from
 import importlib
 from pathlib import Path
 
+import pytest
+
 from tests.client.steps import drive
 from vard_http.client import Client, faces, living
 from vard_http.client.endpoints import Endpoints
@@ -13,6 +15,8 @@ from vard_http.client.exchange import Reading
 from vard_http.client.queueing import patiently
 from vard_http.client.requests import get_request
 from vard_http.client.v3.messages import Api, Refused
+
+pytestmark = pytest.mark.smoke
 
 RELEASED_NAMES = Path(__file__).with_name("released_names.txt").read_text().split()
 

@@ -7,6 +7,8 @@ import pytest
 from tests.conformance.golden import load, replay
 from tests.harness.processes import Kind, start_server
 
+pytestmark = pytest.mark.smoke
+
 
 def test_the_golden_file_is_complete() -> None:
     scenarios = load().values()

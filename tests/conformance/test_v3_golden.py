@@ -8,6 +8,8 @@ import pytest
 
 from tests.conformance.v3golden import load, replay
 
+pytestmark = pytest.mark.smoke
+
 SKIPPED_SCENARIOS = {"v2v3": "--v2-data replaces this mode, with another key layout and with TTLs"}
 """Maps the scenarios that are not replayed to the reason."""
 

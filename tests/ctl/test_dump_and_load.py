@@ -17,6 +17,8 @@ from vard_http.client import Client
 from vard_http.ctl.dump_format import read_document
 from vard_http.ctl.subtree import read_subtree
 
+pytestmark = pytest.mark.smoke
+
 
 @pytest.fixture(scope="module")
 def server() -> Iterator[Server]:

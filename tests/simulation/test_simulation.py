@@ -19,6 +19,7 @@ NODE_RUNS = 250
 V3_RUNS = 50
 BATCHES = 3
 WATCHED_RUNS = 8
+SMOKE_RUNS = 10
 
 NETWORK_EVENTS = {"lost", "late", "repeated", "overtaken"}
 MEMBER_EVENTS = {
@@ -58,6 +59,14 @@ EVENTS_BY_FAULT = {
 
 def observed_events(counts: Iterable[Counter[str]]) -> set[str]:
     return {kind for count in counts for kind, number in count.items() if number}
+
+
+@pytest.mark.smoke
+@pytest.mark.parametrize("profile", [*profiles.PROFILES, *node_profiles.PROFILES])
+def test_raft_properties_hold_for_a_few_seeds(profile: str) -> None:
+    length = CORE_STEPS if profile in profiles.PROFILES else NODE_MILLISECONDS
+    runs = [play(profile, seed, length) for seed in range(SMOKE_RUNS)]
+    assert sum(run.elections for run in runs) >= len(runs)
 
 
 @pytest.mark.parametrize("batch", range(BATCHES))

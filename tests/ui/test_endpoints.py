@@ -388,6 +388,7 @@ def test_the_health_check_reaches_members_that_use_tls(tmp_path: Path, automatic
     assert found == ["all 2 members are healthy"]
 
 
+@pytest.mark.smoke
 def test_only_browsers_are_redirected_from_the_root() -> None:
     browser = {"Accept": "text/html,application/xhtml+xml;q=0.9,*/*;q=0.8"}
     with start_server("vard") as server, server.connect() as connection:

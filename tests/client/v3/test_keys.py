@@ -10,6 +10,8 @@ from tests.harness.processes import Server
 from tests.harness.timeouts import PATIENCE
 from vard_http.client.v3 import Client, Conflict, KeyValue
 
+pytestmark = pytest.mark.smoke
+
 
 def test_put_get_and_delete(client: Client) -> None:
     assert client.get("/a") is None

@@ -32,6 +32,7 @@ def test_mutant_names_are_unique() -> None:
     assert len(set(names)) == len(names)
 
 
+@pytest.mark.smoke
 def test_every_patch_target_and_named_test_exists() -> None:
     """A rename elsewhere would otherwise go unnoticed until the slow checks run."""
     stale = []
