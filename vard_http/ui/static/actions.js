@@ -9,97 +9,199 @@ const majority = (n) => Math.floor(n / 2) + 1;
 const count = (n, one) => `${n} ${n === 1 ? one : `${one}s`}`;
 
 // Describes how many more failures a cluster of `voters` tolerates while `alive` of them are up.
-const faultTolerance = (voters, alive) => `Of ${count(voters, "member")} ${majority(voters)} must be up. ${alive >= majority(voters) ? `With ${alive} up, ${alive - majority(voters) || "no"} more may fail.` : `With only ${alive} up, the cluster would stop taking writes.`}`;
+const faultTolerance = (voters, alive) =>
+  `Of ${count(voters, "member")} ${majority(voters)} must be up. ${alive >= majority(voters) ? `With ${alive} up, ${alive - majority(voters) || "no"} more may fail.` : `With only ${alive} up, the cluster would stop taking writes.`}`;
 
-const basic = (user, password) => `Basic ${btoa(String.fromCharCode(...new TextEncoder().encode(`${user}:${password}`)))}`;
+const basic = (user, password) =>
+  `Basic ${btoa(String.fromCharCode(...new TextEncoder().encode(`${user}:${password}`)))}`;
 
 // Sends an administrative request. It needs the root role in every API that has auth enabled, so
 // the password is sent even if only v3 knows the user.
-const administer = (cluster, path, options) => cluster.request(path, { ...options, authorization: cluster.user ? basic(cluster.user, cluster.password) : null });
+const administer = (cluster, path, options) =>
+  cluster.request(path, {
+    ...options,
+    authorization: cluster.user ? basic(cluster.user, cluster.password) : null,
+  });
 
 // Runs `send` and reports the result in a notice. After a 401 it offers to sign in and retries.
 async function attempt(cluster, what, send) {
-	try {
-		const response = await send();
-		if (response.status === 401) {
-			notice("action", `${what}: root's credentials are needed.`, "error");
-			if (await signIn(cluster)) return attempt(cluster, what, send);
-		} else notice("action", response.ok ? `${what}: done.` : `${what}: ${reason(response)}`, response.ok ? "info" : "error");
-		return response.ok;
-	} catch (error) {
-		if (!(error instanceof Unreachable)) throw error;
-		notice("action", `${what}: ${error.message}`, "error");
-		return false;
-	}
+  try {
+    const response = await send();
+    if (response.status === 401) {
+      notice("action", `${what}: root's credentials are needed.`, "error");
+      if (await signIn(cluster)) return attempt(cluster, what, send);
+    } else
+      notice(
+        "action",
+        response.ok ? `${what}: done.` : `${what}: ${reason(response)}`,
+        response.ok ? "info" : "error",
+      );
+    return response.ok;
+  } catch (error) {
+    if (!(error instanceof Unreachable)) throw error;
+    notice("action", `${what}: ${error.message}`, "error");
+    return false;
+  }
 }
 
 export async function moveLeader(cluster, member) {
-	const { leader } = cluster;
-	if (!leader) return;
-	const confirmed = await confirm(`Make ${member.label} the leader?`,
-		[`${leader.label} transfers leadership once ${member.label} has its whole log; writes wait for some milliseconds. The quorum stays as it is.`], "Move leader", { danger: false });
-	if (confirmed) await attempt(cluster, `Moving the leader to ${member.label}`, () => administer(cluster, "/ui/leader", { method: "POST", body: { to: member.id }, member: cluster.leader ?? leader }));
+  const { leader } = cluster;
+  if (!leader) return;
+  const confirmed = await confirm(
+    `Make ${member.label} the leader?`,
+    [
+      `${leader.label} transfers leadership once ${member.label} has its whole log; writes wait for some milliseconds. The quorum stays as it is.`,
+    ],
+    "Move leader",
+    { danger: false },
+  );
+  if (confirmed)
+    await attempt(cluster, `Moving the leader to ${member.label}`, () =>
+      administer(cluster, "/ui/leader", {
+        method: "POST",
+        body: { to: member.id },
+        member: cluster.leader ?? leader,
+      }),
+    );
 }
 
 export async function removeMember(cluster, member) {
-	const voters = cluster.list.filter((one) => !one.learner);
-	const alive = voters.filter((one) => one.responding && one !== member).length;
-	const left = voters.length - (member.learner ? 0 : 1);
-	const texts = [
-		`${member.label} leaves for ever: its process ends, and its id never comes back. To have it again, add it as a new member with empty data.`,
-		left ? faultTolerance(left, alive) : "It is the last member.",
-	];
-	if (member.status?.role === "Leader" && member.responding) texts.push("It is the leader: another is elected first.");
-	const confirmed = await confirm(`Remove ${member.label}?`, texts, `Remove ${member.label}`);
-	const other = cluster.respondingMembers.find((one) => one !== member && one.status.leader);
-	if (confirmed) await attempt(cluster, `Removing ${member.label}`, () => administer(cluster, `/ui/v2/members/${member.id}`, { method: "DELETE", member: other }));
+  const voters = cluster.list.filter((one) => !one.learner);
+  const alive = voters.filter((one) => one.responding && one !== member).length;
+  const left = voters.length - (member.learner ? 0 : 1);
+  const texts = [
+    `${member.label} leaves for ever: its process ends, and its id never comes back. To have it again, add it as a new member with empty data.`,
+    left ? faultTolerance(left, alive) : "It is the last member.",
+  ];
+  if (member.status?.role === "Leader" && member.responding)
+    texts.push("It is the leader: another is elected first.");
+  const confirmed = await confirm(`Remove ${member.label}?`, texts, `Remove ${member.label}`);
+  const other = cluster.respondingMembers.find((one) => one !== member && one.status.leader);
+  if (confirmed)
+    await attempt(cluster, `Removing ${member.label}`, () =>
+      administer(cluster, `/ui/v2/members/${member.id}`, { method: "DELETE", member: other }),
+    );
 }
 
 export async function addMember(cluster) {
-	const voters = cluster.list.filter((one) => !one.learner).length;
-	const urls = await dialog("Add a member", (close) => {
-		const input = h("input", { id: "peer-urls", required: true, placeholder: "http://10.0.0.4:2380", ...PLAIN });
-		return h("form", { onsubmit: (event) => { event.preventDefault(); close(input.value.split(",").map((url) => url.trim()).filter(Boolean)); } },
-			h("label", { for: "peer-urls" }, "Its peer URLs, with commas between them"), input,
-			h("p", {}, `It counts from now on, before it has started. ${faultTolerance(voters + 1, cluster.respondingMembers.filter((one) => !one.learner).length)}`),
-			h("p", { class: "dim" }, "Then start it with --initial-cluster-state=existing and all members in --initial-cluster."),
-			buttons(close, h("button", { class: "primary" }, "Add member")));
-	});
-	if (urls?.length) await attempt(cluster, "Adding a member", () => administer(cluster, "/ui/v2/members", { method: "POST", body: { peerURLs: urls } }));
+  const voters = cluster.list.filter((one) => !one.learner).length;
+  const urls = await dialog("Add a member", (close) => {
+    const input = h("input", {
+      id: "peer-urls",
+      required: true,
+      placeholder: "http://10.0.0.4:2380",
+      ...PLAIN,
+    });
+    return h(
+      "form",
+      {
+        onsubmit: (event) => {
+          event.preventDefault();
+          close(
+            input.value
+              .split(",")
+              .map((url) => url.trim())
+              .filter(Boolean),
+          );
+        },
+      },
+      h("label", { for: "peer-urls" }, "Its peer URLs, with commas between them"),
+      input,
+      h(
+        "p",
+        {},
+        `It counts from now on, before it has started. ${faultTolerance(voters + 1, cluster.respondingMembers.filter((one) => !one.learner).length)}`,
+      ),
+      h(
+        "p",
+        { class: "dim" },
+        "Then start it with --initial-cluster-state=existing and all members in --initial-cluster.",
+      ),
+      buttons(close, h("button", { class: "primary" }, "Add member")),
+    );
+  });
+  if (urls?.length)
+    await attempt(cluster, "Adding a member", () =>
+      administer(cluster, "/ui/v2/members", { method: "POST", body: { peerURLs: urls } }),
+    );
 }
 
 // Prompts for a user name and password and logs in to every API that has auth enabled, because v2
 // and v3 have separate users. The credentials are held in memory only. Returns whether `api` ("v2"
 // or "v3") accepted them or, without `api`, whether any API did.
 export async function signIn(cluster, api) {
-	const given = await dialog("Sign in", (close) => {
-		const user = h("input", { id: "user", autocomplete: "username", value: "root", required: true });
-		const password = h("input", { id: "password", type: "password", autocomplete: "current-password", autofocus: true });
-		const message = h("p", { class: "message bad", role: "alert" });
-		const submit = async (event) => {
-			event.preventDefault();
-			const authorization = basic(user.value, password.value);
-			const given = { user: user.value, password: password.value };
-			const { v2, v3 } = cluster.auth;
-			try {
-				const responses = { v2: v2 || !v3 ? await cluster.request("/ui/account", { authorization }) : null, v3: v3 ? await logIn(cluster, given) : null };
-				const open = Object.keys(responses).filter((one) => responses[one]?.ok);
-				if (open.length && open.includes(api ?? open[0])) close({ ...given, open, authorization: responses.v2?.ok ? authorization : null });
-				else setText(message, reason(responses[api] ?? responses.v2 ?? responses.v3));
-			} catch (error) { setText(message, error.message); }
-		};
-		return h("form", { onsubmit: submit },
-			h("label", { for: "user" }, "User"), user, h("label", { for: "password" }, "Password"), password, message,
-			h("p", { class: "dim" }, "Kept until this page is closed, and sent to the members of this cluster only."),
-			buttons(close,
-				cluster.user ? h("button", { type: "button", class: "quiet", onclick: () => close({ user: "", authorization: null, open: [] }) }, "Sign out") : null,
-				h("button", { class: "primary" }, "Sign in")));
-	});
-	if (!given) return false;
-	const { user, password, authorization, open } = given;
-	Object.assign(cluster, { user, password, authorization });
-	if (!open.includes("v3")) cluster.token = null;
-	notice("action", cluster.auth.v2 && cluster.auth.v3 && open.length === 1 ? `${user} is known to ${open[0]} only: the other API has users of its own.` : "");
-	cluster.dispatchEvent(new Event("credentials"));
-	return Boolean(user);
+  const given = await dialog("Sign in", (close) => {
+    const user = h("input", {
+      id: "user",
+      autocomplete: "username",
+      value: "root",
+      required: true,
+    });
+    const password = h("input", {
+      id: "password",
+      type: "password",
+      autocomplete: "current-password",
+      autofocus: true,
+    });
+    const message = h("p", { class: "message bad", role: "alert" });
+    const submit = async (event) => {
+      event.preventDefault();
+      const authorization = basic(user.value, password.value);
+      const given = { user: user.value, password: password.value };
+      const { v2, v3 } = cluster.auth;
+      try {
+        const responses = {
+          v2: v2 || !v3 ? await cluster.request("/ui/account", { authorization }) : null,
+          v3: v3 ? await logIn(cluster, given) : null,
+        };
+        const open = Object.keys(responses).filter((one) => responses[one]?.ok);
+        if (open.length && open.includes(api ?? open[0]))
+          close({ ...given, open, authorization: responses.v2?.ok ? authorization : null });
+        else setText(message, reason(responses[api] ?? responses.v2 ?? responses.v3));
+      } catch (error) {
+        setText(message, error.message);
+      }
+    };
+    return h(
+      "form",
+      { onsubmit: submit },
+      h("label", { for: "user" }, "User"),
+      user,
+      h("label", { for: "password" }, "Password"),
+      password,
+      message,
+      h(
+        "p",
+        { class: "dim" },
+        "Kept until this page is closed, and sent to the members of this cluster only.",
+      ),
+      buttons(
+        close,
+        cluster.user
+          ? h(
+              "button",
+              {
+                type: "button",
+                class: "quiet",
+                onclick: () => close({ user: "", authorization: null, open: [] }),
+              },
+              "Sign out",
+            )
+          : null,
+        h("button", { class: "primary" }, "Sign in"),
+      ),
+    );
+  });
+  if (!given) return false;
+  const { user, password, authorization, open } = given;
+  Object.assign(cluster, { user, password, authorization });
+  if (!open.includes("v3")) cluster.token = null;
+  notice(
+    "action",
+    cluster.auth.v2 && cluster.auth.v3 && open.length === 1
+      ? `${user} is known to ${open[0]} only: the other API has users of its own.`
+      : "",
+  );
+  cluster.dispatchEvent(new Event("credentials"));
+  return Boolean(user);
 }

@@ -16,8 +16,19 @@ const VIEWS = ["cluster", "keys", "events"];
 const THEMES = ["auto", "light", "dark"];
 const THEME_TEXTS = { auto: ["◐", "as the system"], light: ["☀", "light"], dark: ["☾", "dark"] };
 const SHORTCUTS = [
-	["1 2 3", "Cluster, keys, events"], ["/", "Search keys, or filter events"], ["n", "New key"], ["↑ ↓ ← →", "Walk through the tree"],
-	["Enter", "Open the key, or the directory"], ["e", "Edit the value"], ["Ctrl Enter", "Save the value"], ["Delete", "Delete what is open"], ["r", "Read only, or not"], ["p", "Pause or resume the events"], ["t", "Colours"], ["Esc", "Close a dialog, leave a field"], ["?", "This list"],
+  ["1 2 3", "Cluster, keys, events"],
+  ["/", "Search keys, or filter events"],
+  ["n", "New key"],
+  ["↑ ↓ ← →", "Walk through the tree"],
+  ["Enter", "Open the key, or the directory"],
+  ["e", "Edit the value"],
+  ["Ctrl Enter", "Save the value"],
+  ["Delete", "Delete what is open"],
+  ["r", "Read only, or not"],
+  ["p", "Pause or resume the events"],
+  ["t", "Colours"],
+  ["Esc", "Close a dialog, leave a field"],
+  ["?", "This list"],
 ];
 
 const cluster = new Cluster();
@@ -25,7 +36,10 @@ const feed = new Feed(cluster);
 new Overview($("view-cluster"), cluster);
 const apis = { v2: new V2Keys(cluster, feed), v3: new V3Keys(cluster) };
 const all = new Watch(apis.v3);
-const events = new Events($("view-events"), [[feed, apis.v2], [all, apis.v3]]);
+const events = new Events($("view-events"), [
+  [feed, apis.v2],
+  [all, apis.v3],
+]);
 
 let current = "";
 let keys = null;
@@ -33,112 +47,185 @@ const views = {};
 
 // Shows the keys of one API, "v2" or "v3". Each API has its own list and editor.
 function choose(name) {
-	if (!views[name]) {
-		const button = (one) => h("button", { "aria-pressed": String(one === name), onclick: () => { choose(one).shown(); history.replaceState(null, "", `#${apis[one].view}`); } }, one);
-		const root = h("div", { id: `keys-${name}` });
-		$("view-keys").append(root);
-		views[name] = new Keys(root, apis[name], h("div", { class: "group apis", role: "group", "aria-label": "API" }, button("v2"), button("v3")));
-		views[name].root = root;
-	}
-	keys = views[name];
-	for (const one of Object.values(views)) one.root.hidden = one !== keys;
-	watch();
-	return keys;
+  if (!views[name]) {
+    const button = (one) =>
+      h(
+        "button",
+        {
+          "aria-pressed": String(one === name),
+          onclick: () => {
+            choose(one).shown();
+            history.replaceState(null, "", `#${apis[one].view}`);
+          },
+        },
+        one,
+      );
+    const root = h("div", { id: `keys-${name}` });
+    $("view-keys").append(root);
+    views[name] = new Keys(
+      root,
+      apis[name],
+      h(
+        "div",
+        { class: "group apis", role: "group", "aria-label": "API" },
+        button("v2"),
+        button("v3"),
+      ),
+    );
+    views[name].root = root;
+  }
+  keys = views[name];
+  for (const one of Object.values(views)) one.root.hidden = one !== keys;
+  watch();
+  return keys;
 }
 
 // Opens the v3 watch streams that the visible view needs, and closes the others.
 async function watch() {
-	apis.v3.feed.setActive(current === "keys" && keys === views.v3);
-	const spans = current === "events" ? await cluster.ready.then(() => apis.v3.spans()).catch(() => []) : [];
-	all.follow(current === "events" ? spans : []);
+  apis.v3.feed.setActive(current === "keys" && keys === views.v3);
+  const spans =
+    current === "events" ? await cluster.ready.then(() => apis.v3.spans()).catch(() => []) : [];
+  all.follow(current === "events" ? spans : []);
 }
 
 function show(view) {
-	if (!VIEWS.includes(view)) view = "cluster";
-	if (view === current) return;
-	current = view;
-	for (const name of VIEWS) {
-		$(`view-${name}`).hidden = name !== view;
-		const tab = $(`tab-${name}`);
-		tab.setAttribute("aria-selected", String(name === view));
-		tab.tabIndex = name === view ? 0 : -1;
-	}
-	if (view === "keys") keys.shown();
-	if (view === "events") events.draw(true);
-	watch();
-	if (!location.hash.startsWith(`#${tag(view)}`)) history.replaceState(null, "", `#${tag(view)}`);
+  if (!VIEWS.includes(view)) view = "cluster";
+  if (view === current) return;
+  current = view;
+  for (const name of VIEWS) {
+    $(`view-${name}`).hidden = name !== view;
+    const tab = $(`tab-${name}`);
+    tab.setAttribute("aria-selected", String(name === view));
+    tab.tabIndex = name === view ? 0 : -1;
+  }
+  if (view === "keys") keys.shown();
+  if (view === "events") events.draw(true);
+  watch();
+  if (!location.hash.startsWith(`#${tag(view)}`)) history.replaceState(null, "", `#${tag(view)}`);
 }
 
 const tag = (view) => (view === "keys" ? keys.api.view : view);
 
 function followHash() {
-	const [, view, key] = /^#?(\w*)(.*)$/.exec(location.hash);
-	if (view === "v3" || view === "keys") choose(view === "v3" ? "v3" : "v2");
-	show(view === "v3" ? "keys" : view);
-	if (current !== "keys") return;
-	if (key) keys.open(keys.api.linked(key)); else keys.shown();
+  const [, view, key] = /^#?(\w*)(.*)$/.exec(location.hash);
+  if (view === "v3" || view === "keys") choose(view === "v3" ? "v3" : "v2");
+  show(view === "v3" ? "keys" : view);
+  if (current !== "keys") return;
+  if (key) keys.open(keys.api.linked(key));
+  else keys.shown();
 }
 
 for (const view of VIEWS) {
-	$(`tab-${view}`).addEventListener("click", () => { show(view); history.replaceState(null, "", `#${tag(view)}`); });
-	$(`tab-${view}`).addEventListener("keydown", (event) => {
-		const step = { ArrowRight: 1, ArrowLeft: -1 }[event.key];
-		if (!step) return;
-		const next = VIEWS[(VIEWS.indexOf(view) + step + VIEWS.length) % VIEWS.length];
-		show(next);
-		$(`tab-${next}`).focus();
-	});
+  $(`tab-${view}`).addEventListener("click", () => {
+    show(view);
+    history.replaceState(null, "", `#${tag(view)}`);
+  });
+  $(`tab-${view}`).addEventListener("keydown", (event) => {
+    const step = { ArrowRight: 1, ArrowLeft: -1 }[event.key];
+    if (!step) return;
+    const next = VIEWS[(VIEWS.indexOf(view) + step + VIEWS.length) % VIEWS.length];
+    show(next);
+    $(`tab-${next}`).focus();
+  });
 }
 window.addEventListener("hashchange", followHash);
 
 // Reads a preference from local storage. Returns null if the browser forbids that.
 function stored(name) {
-	try { return localStorage.getItem(`vard-${name}`); } catch { return null; }
+  try {
+    return localStorage.getItem(`vard-${name}`);
+  } catch {
+    return null;
+  }
 }
 
 function store(name, value) {
-	try { localStorage.setItem(`vard-${name}`, value); } catch { /* Saving a preference is optional. */ }
+  try {
+    localStorage.setItem(`vard-${name}`, value);
+  } catch {
+    /* Saving a preference is optional. */
+  }
 }
 
 function setReadOnly(on) {
-	cluster.readOnly = on;
-	document.documentElement.classList.toggle("read-only", on);
-	$("read-only").setAttribute("aria-pressed", String(on));
-	store("read-only", String(on));
+  cluster.readOnly = on;
+  document.documentElement.classList.toggle("read-only", on);
+  $("read-only").setAttribute("aria-pressed", String(on));
+  store("read-only", String(on));
 }
 
 function setTheme(theme) {
-	if (!THEMES.includes(theme)) theme = "auto";
-	document.documentElement.dataset.theme = theme;
-	const [sign, text] = THEME_TEXTS[theme];
-	setText($("theme"), sign);
-	$("theme").setAttribute("aria-label", `Colours: ${text}`);
-	$("theme").title = `Colours: ${text} (t)`;
-	store("theme", theme);
+  if (!THEMES.includes(theme)) theme = "auto";
+  document.documentElement.dataset.theme = theme;
+  const [sign, text] = THEME_TEXTS[theme];
+  setText($("theme"), sign);
+  $("theme").setAttribute("aria-label", `Colours: ${text}`);
+  $("theme").title = `Colours: ${text} (t)`;
+  store("theme", theme);
 }
 
-const nextTheme = () => setTheme(THEMES[(THEMES.indexOf(document.documentElement.dataset.theme) + 1) % THEMES.length]);
+const nextTheme = () =>
+  setTheme(THEMES[(THEMES.indexOf(document.documentElement.dataset.theme) + 1) % THEMES.length]);
 
-const help = () => dialog("Keyboard shortcuts", (close) => [
-	h("dl", { class: "shortcuts" }, SHORTCUTS.map(([key, text]) => [h("dt", {}, key.split(" ").map((one) => h("kbd", {}, one))), h("dd", {}, text)])),
-	h("div", { class: "buttons" }, h("button", { class: "quiet", onclick: () => close() }, "Close"))]);
+const help = () =>
+  dialog("Keyboard shortcuts", (close) => [
+    h(
+      "dl",
+      { class: "shortcuts" },
+      SHORTCUTS.map(([key, text]) => [
+        h(
+          "dt",
+          {},
+          key.split(" ").map((one) => h("kbd", {}, one)),
+        ),
+        h("dd", {}, text),
+      ]),
+    ),
+    h(
+      "div",
+      { class: "buttons" },
+      h("button", { class: "quiet", onclick: () => close() }, "Close"),
+    ),
+  ]);
 
 document.addEventListener("keydown", (event) => {
-	const writing = event.target.closest("input, textarea, dialog[open]");
-	if (event.key === "Escape" && writing && !event.target.closest("dialog[open]")) return event.target.blur();
-	if (writing || event.ctrlKey || event.metaKey || event.altKey) return undefined;
-	const actions = {
-		1: () => show("cluster"), 2: () => show("keys"), 3: () => show("events"), "?": help, t: nextTheme,
-		"/": () => { if (current === "events") events.filter.focus(); else { show("keys"); keys.search.focus(); } },
-		n: () => { if (!cluster.readOnly) { show("keys"); keys.create(); } },
-		e: () => { if (current === "keys" && !cluster.readOnly) keys.editor.edit(); },
-		r: () => setReadOnly(!cluster.readOnly),
-		p: () => { if (current === "events") events.pause(); },
-		Delete: () => { if (current === "keys" && !cluster.readOnly) keys.editor.remove(); },
-	};
-	if (!(event.key in actions)) return undefined;
-	event.preventDefault();
-	return actions[event.key]();
+  const writing = event.target.closest("input, textarea, dialog[open]");
+  if (event.key === "Escape" && writing && !event.target.closest("dialog[open]"))
+    return event.target.blur();
+  if (writing || event.ctrlKey || event.metaKey || event.altKey) return undefined;
+  const actions = {
+    1: () => show("cluster"),
+    2: () => show("keys"),
+    3: () => show("events"),
+    "?": help,
+    t: nextTheme,
+    "/": () => {
+      if (current === "events") events.filter.focus();
+      else {
+        show("keys");
+        keys.search.focus();
+      }
+    },
+    n: () => {
+      if (!cluster.readOnly) {
+        show("keys");
+        keys.create();
+      }
+    },
+    e: () => {
+      if (current === "keys" && !cluster.readOnly) keys.editor.edit();
+    },
+    r: () => setReadOnly(!cluster.readOnly),
+    p: () => {
+      if (current === "events") events.pause();
+    },
+    Delete: () => {
+      if (current === "keys" && !cluster.readOnly) keys.editor.remove();
+    },
+  };
+  if (!(event.key in actions)) return undefined;
+  event.preventDefault();
+  return actions[event.key]();
 });
 
 $("theme").addEventListener("click", nextTheme);
@@ -147,28 +234,39 @@ $("read-only").addEventListener("click", () => setReadOnly(!cluster.readOnly));
 $("sign-in").addEventListener("click", () => signIn(cluster));
 
 function renderClusterState() {
-	const { leader, respondingMembers, check } = cluster;
-	const state = $("state");
-	const [kind, text] = !respondingMembers.length ? ["bad", "no member responds"]
-		: !leader ? ["bad", "no leader"]
-		: !check ? ["", "checking"]
-		: { ok: ["good", "healthy"], warn: ["warn", "warnings"], fail: ["bad", "not healthy"] }[check.level];
-	setText(state, text);
-	state.className = `pill ${kind}`;
-	$("sign-in").hidden = !cluster.auth.v2 && !cluster.auth.v3;
-	setText($("sign-in"), cluster.user || "Sign in");
-	document.title = `${leader ? leader.label : "no leader"} · vard_http`;
+  const { leader, respondingMembers, check } = cluster;
+  const state = $("state");
+  const [kind, text] = !respondingMembers.length
+    ? ["bad", "no member responds"]
+    : !leader
+      ? ["bad", "no leader"]
+      : !check
+        ? ["", "checking"]
+        : { ok: ["good", "healthy"], warn: ["warn", "warnings"], fail: ["bad", "not healthy"] }[
+            check.level
+          ];
+  setText(state, text);
+  state.className = `pill ${kind}`;
+  $("sign-in").hidden = !cluster.auth.v2 && !cluster.auth.v3;
+  setText($("sign-in"), cluster.user || "Sign in");
+  document.title = `${leader ? leader.label : "no leader"} · vard_http`;
 }
 
 cluster.addEventListener("change", renderClusterState);
 cluster.addEventListener("credentials", renderClusterState);
 cluster.addEventListener("credentials", watch);
 cluster.addEventListener("lost", ({ detail: member }) => {
-	if (member.id !== cluster.home) return;
-	const other = cluster.respondingMembers.find((one) => one.url);
-	notice("home", `${member.label}, which served this page, does not respond. ${other ? `The page now uses ${other.label}; if you reload, open ${other.url}/ui` : "No other member responds either; it keeps trying."}`, "warn");
+  if (member.id !== cluster.home) return;
+  const other = cluster.respondingMembers.find((one) => one.url);
+  notice(
+    "home",
+    `${member.label}, which served this page, does not respond. ${other ? `The page now uses ${other.label}; if you reload, open ${other.url}/ui` : "No other member responds either; it keeps trying."}`,
+    "warn",
+  );
 });
-cluster.addEventListener("back", ({ detail: member }) => { if (member.id === cluster.home) notice("home", ""); });
+cluster.addEventListener("back", ({ detail: member }) => {
+  if (member.id === cluster.home) notice("home", "");
+});
 
 setTheme(stored("theme"));
 setReadOnly(stored("read-only") === "true");
@@ -176,8 +274,8 @@ choose("v2");
 followHash();
 cluster.start();
 cluster.ready.then(() => {
-	if (cluster.view.status.v2) return;
-	document.documentElement.classList.add("without-v2");
-	choose("v3");
-	if (current === "keys") keys.shown();
+  if (cluster.view.status.v2) return;
+  document.documentElement.classList.add("without-v2");
+  choose("v3");
+  if (current === "keys") keys.shown();
 });

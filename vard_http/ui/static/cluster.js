@@ -16,234 +16,399 @@ const HEALTH_INTERVAL_MS = 1000;
 
 // No member responded. If `sent` is true, a write may still have been applied.
 export class Unreachable extends Error {
-	constructor(sent) {
-		super(sent ? "The member did not respond; the request may have been applied." : "No member responds.");
-		this.sent = sent;
-	}
+  constructor(sent) {
+    super(
+      sent
+        ? "The member did not respond; the request may have been applied."
+        : "No member responds.",
+    );
+    this.sent = sent;
+  }
 }
 
 // A Member holds the last status of one member and the state of its polling.
 class Member {
-	constructor(id) {
-		Object.assign(this, { id, name: "", urls: [], peerURLs: [], clientURLs: [], learner: false, status: null, missedAt: 0, lostAt: 0, offset: 0, urlIndex: 0, polling: false, samples: new Samples() });
-	}
+  constructor(id) {
+    Object.assign(this, {
+      id,
+      name: "",
+      urls: [],
+      peerURLs: [],
+      clientURLs: [],
+      learner: false,
+      status: null,
+      missedAt: 0,
+      lostAt: 0,
+      offset: 0,
+      urlIndex: 0,
+      polling: false,
+      samples: new Samples(),
+    });
+  }
 
-	get label() { return this.name || this.id; }
-	get url() { return this.urls[this.urlIndex % this.urls.length]; }
-	get responding() { return this.status !== null && !this.lostAt; }
-	get last() { return this.samples.last; }
+  get label() {
+    return this.name || this.id;
+  }
+  get url() {
+    return this.urls[this.urlIndex % this.urls.length];
+  }
+  get responding() {
+    return this.status !== null && !this.lostAt;
+  }
+  get last() {
+    return this.samples.last;
+  }
 }
 
 // A Cluster dispatches the events "change", "credentials", "lost" and "back".
 export class Cluster extends EventTarget {
-	#resolveReady;
+  #resolveReady;
 
-	constructor() {
-		super();
-		this.members = new Map();
-		this.home = null;
-		this.current = null;
-		// This Authorization header is sent with v2 requests.
-		this.authorization = null;
-		// This auth token is sent with v3 requests.
-		this.token = null;
-		// The user sets this with the "Read only" button.
-		this.readOnly = false;
-		// This holds the findings of `vardctl check`, as one of the members reports them.
-		this.check = null;
-		this.ready = new Promise((resolve) => { this.#resolveReady = resolve; });
-		this.allowed = document.querySelector("meta[name=vard-members]").content.split(" ").filter(Boolean);
-	}
+  constructor() {
+    super();
+    this.members = new Map();
+    this.home = null;
+    this.current = null;
+    // This Authorization header is sent with v2 requests.
+    this.authorization = null;
+    // This auth token is sent with v3 requests.
+    this.token = null;
+    // The user sets this with the "Read only" button.
+    this.readOnly = false;
+    // This holds the findings of `vardctl check`, as one of the members reports them.
+    this.check = null;
+    this.ready = new Promise((resolve) => {
+      this.#resolveReady = resolve;
+    });
+    this.allowed = document
+      .querySelector("meta[name=vard-members]")
+      .content.split(" ")
+      .filter(Boolean);
+  }
 
-	// Returns the members in a stable order.
-	get list() { return [...this.members.values()].sort((a, b) => a.label.localeCompare(b.label) || a.id.localeCompare(b.id)); }
-	get respondingMembers() { return this.list.filter((member) => member.responding); }
+  // Returns the members in a stable order.
+  get list() {
+    return [...this.members.values()].sort(
+      (a, b) => a.label.localeCompare(b.label) || a.id.localeCompare(b.id),
+    );
+  }
+  get respondingMembers() {
+    return this.list.filter((member) => member.responding);
+  }
 
-	// Returns the responding member with the highest term and applied index.
-	get view() {
-		return this.respondingMembers.reduce((best, one) => (!best || one.status.term > best.status.term || (one.status.term === best.status.term && one.status.applied > best.status.applied) ? one : best), null);
-	}
+  // Returns the responding member with the highest term and applied index.
+  get view() {
+    return this.respondingMembers.reduce(
+      (best, one) =>
+        !best ||
+        one.status.term > best.status.term ||
+        (one.status.term === best.status.term && one.status.applied > best.status.applied)
+          ? one
+          : best,
+      null,
+    );
+  }
 
-	// Returns the leader according to the members that responded to the last poll. A leader must be
-	// in contact with a quorum, and a follower must have heard from it recently.
-	get leader() {
-		const fresh = this.respondingMembers.filter((one) => !one.missedAt).sort((a, b) => b.status.term - a.status.term);
-		const hasContact = ({ role, progress, heard, timeout }) => (role === "Leader"
-			? Object.values(progress).filter((one) => one.contact < timeout / 2).length >= this.quorum - 1 : heard < timeout / 2);
-		const one = fresh.find(({ status }) => status.term === fresh[0].status.term && status.leader && hasContact(status));
-		return one ? this.members.get(one.status.leader) ?? null : null;
-	}
+  // Returns the leader according to the members that responded to the last poll. A leader must be
+  // in contact with a quorum, and a follower must have heard from it recently.
+  get leader() {
+    const fresh = this.respondingMembers
+      .filter((one) => !one.missedAt)
+      .sort((a, b) => b.status.term - a.status.term);
+    const hasContact = ({ role, progress, heard, timeout }) =>
+      role === "Leader"
+        ? Object.values(progress).filter((one) => one.contact < timeout / 2).length >=
+          this.quorum - 1
+        : heard < timeout / 2;
+    const one = fresh.find(
+      ({ status }) => status.term === fresh[0].status.term && status.leader && hasContact(status),
+    );
+    return one ? (this.members.get(one.status.leader) ?? null) : null;
+  }
 
-	get quorum() { return Math.floor(this.list.filter((one) => !one.learner).length / 2) + 1; }
-	// Returns which APIs have auth enabled.
-	get auth() { return { v2: Boolean(this.view?.status.auth), v3: Boolean(this.view?.status.auth_v3) }; }
+  get quorum() {
+    return Math.floor(this.list.filter((one) => !one.learner).length / 2) + 1;
+  }
+  // Returns which APIs have auth enabled.
+  get auth() {
+    return { v2: Boolean(this.view?.status.auth), v3: Boolean(this.view?.status.auth_v3) };
+  }
 
-	async start() {
-		for (;;) {
-			try {
-				const status = await this.#fetch(location.origin, "/ui/status", {}, STATUS_TIMEOUT_MS).then((response) => response.json());
-				this.home = this.current = status.id;
-				const member = this.#member(status.id);
-				member.urls = [location.origin];
-				this.#recordStatus(member, status);
-				break;
-			} catch {
-				this.dispatchEvent(new Event("change"));
-				await new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL_MS));
-			}
-		}
-		this.#resolveReady();
-		this.#pollAll();
-		this.#pollHealth();
-		document.addEventListener("visibilitychange", () => { if (!document.hidden) this.#pollAll(); });
-	}
+  async start() {
+    for (;;) {
+      try {
+        const status = await this.#fetch(location.origin, "/ui/status", {}, STATUS_TIMEOUT_MS).then(
+          (response) => response.json(),
+        );
+        this.home = this.current = status.id;
+        const member = this.#member(status.id);
+        member.urls = [location.origin];
+        this.#recordStatus(member, status);
+        break;
+      } catch {
+        this.dispatchEvent(new Event("change"));
+        await new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL_MS));
+      }
+    }
+    this.#resolveReady();
+    this.#pollAll();
+    this.#pollHealth();
+    document.addEventListener("visibilitychange", () => {
+      if (!document.hidden) this.#pollAll();
+    });
+  }
 
-	#pollAll() {
-		clearTimeout(this.timer);
-		this.pollStartedAt = Date.now();
-		for (const member of this.members.values()) this.#poll(member);
-		this.timer = setTimeout(() => this.#pollAll(), document.hidden ? HIDDEN_POLL_INTERVAL_MS : this.leader ? POLL_INTERVAL_MS : ELECTION_POLL_INTERVAL_MS);
-		this.dispatchEvent(new Event("change"));
-	}
+  #pollAll() {
+    clearTimeout(this.timer);
+    this.pollStartedAt = Date.now();
+    for (const member of this.members.values()) this.#poll(member);
+    this.timer = setTimeout(
+      () => this.#pollAll(),
+      document.hidden
+        ? HIDDEN_POLL_INTERVAL_MS
+        : this.leader
+          ? POLL_INTERVAL_MS
+          : ELECTION_POLL_INTERVAL_MS,
+    );
+    this.dispatchEvent(new Event("change"));
+  }
 
-	async #pollHealth() {
-		for (;;) {
-			this.healthRequest = new AbortController();
-			try {
-				const response = await this.request("/ui/check", { signal: this.healthRequest.signal });
-				this.check = response.ok ? response.value : null;
-			} catch { this.check = null; }
-			this.dispatchEvent(new Event("change"));
-			await new Promise((resolve) => setTimeout(resolve, document.hidden ? HIDDEN_POLL_INTERVAL_MS : HEALTH_INTERVAL_MS));
-		}
-	}
+  async #pollHealth() {
+    for (;;) {
+      this.healthRequest = new AbortController();
+      try {
+        const response = await this.request("/ui/check", { signal: this.healthRequest.signal });
+        this.check = response.ok ? response.value : null;
+      } catch {
+        this.check = null;
+      }
+      this.dispatchEvent(new Event("change"));
+      await new Promise((resolve) =>
+        setTimeout(resolve, document.hidden ? HIDDEN_POLL_INTERVAL_MS : HEALTH_INTERVAL_MS),
+      );
+    }
+  }
 
-	// Polls one member. The content security policy forbids connections to a member that joined
-	// after the page was loaded, so another member relays its status.
-	async #poll(member) {
-		const by = member.url ? member : this.members.get(this.current);
-		const now = Date.now();
-		if (member.polling && now - member.polledAt > POLL_INTERVAL_MS / 2) member.missedAt ||= now;
-		if (member.polling || !(member.url || member.clientURLs.length)) return;
-		Object.assign(member, { polling: true, polledAt: now });
-		try {
-			const response = await this.#fetch(by.url, by === member ? "/ui/status" : `/ui/status/${member.id}`, {}, STATUS_TIMEOUT_MS);
-			if (response.ok) this.#recordStatus(member, await response.json());
-			else this.#recordMiss(member);
-		} catch { this.#recordMiss(member); }
-		member.polling = false;
-	}
+  // Polls one member. The content security policy forbids connections to a member that joined
+  // after the page was loaded, so another member relays its status.
+  async #poll(member) {
+    const by = member.url ? member : this.members.get(this.current);
+    const now = Date.now();
+    if (member.polling && now - member.polledAt > POLL_INTERVAL_MS / 2) member.missedAt ||= now;
+    if (member.polling || !(member.url || member.clientURLs.length)) return;
+    Object.assign(member, { polling: true, polledAt: now });
+    try {
+      const response = await this.#fetch(
+        by.url,
+        by === member ? "/ui/status" : `/ui/status/${member.id}`,
+        {},
+        STATUS_TIMEOUT_MS,
+      );
+      if (response.ok) this.#recordStatus(member, await response.json());
+      else this.#recordMiss(member);
+    } catch {
+      this.#recordMiss(member);
+    }
+    member.polling = false;
+  }
 
-	#recordMiss(member) {
-		const { leader } = this;
-		member.urlIndex++;
-		member.missedAt ||= Date.now();
-		if (leader && !this.leader) this.#pollAll();
-		if (member.lostAt || Date.now() - member.missedAt < LOST_AFTER_MS) return;
-		member.lostAt = member.missedAt;
-		member.samples.miss(this.pollStartedAt);
-		if (member.id === this.current) this.healthRequest?.abort();
-		this.dispatchEvent(new CustomEvent("lost", { detail: member }));
-	}
+  #recordMiss(member) {
+    const { leader } = this;
+    member.urlIndex++;
+    member.missedAt ||= Date.now();
+    if (leader && !this.leader) this.#pollAll();
+    if (member.lostAt || Date.now() - member.missedAt < LOST_AFTER_MS) return;
+    member.lostAt = member.missedAt;
+    member.samples.miss(this.pollStartedAt);
+    if (member.id === this.current) this.healthRequest?.abort();
+    this.dispatchEvent(new CustomEvent("lost", { detail: member }));
+  }
 
-	#recordStatus(member, status) {
-		const now = Date.now();
-		member.missedAt = 0;
-		if (member.lostAt) {
-			member.lostAt = 0;
-			this.dispatchEvent(new CustomEvent("back", { detail: member }));
-		}
-		if (!(now - member.last?.t < POLL_INTERVAL_MS / 2)) member.samples.add(status, this.pollStartedAt ?? now);
-		const isNew = !member.status;
-		Object.assign(member, { status, offset: now - status.now });
-		if (isNew && member.url) this.#loadSamples(member);
-		const view = this.view;
-		if (view === member) this.#updateMembers(status.members);
-	}
+  #recordStatus(member, status) {
+    const now = Date.now();
+    member.missedAt = 0;
+    if (member.lostAt) {
+      member.lostAt = 0;
+      this.dispatchEvent(new CustomEvent("back", { detail: member }));
+    }
+    if (!(now - member.last?.t < POLL_INTERVAL_MS / 2))
+      member.samples.add(status, this.pollStartedAt ?? now);
+    const isNew = !member.status;
+    Object.assign(member, { status, offset: now - status.now });
+    if (isNew && member.url) this.#loadSamples(member);
+    const view = this.view;
+    if (view === member) this.#updateMembers(status.members);
+  }
 
-	// Loads the samples that a member has recorded in the last hour, so the charts start filled.
-	async #loadSamples(member) {
-		const samples = await this.#fetch(member.url, "/ui/figures", {}, READ_TIMEOUT_MS).then((response) => (response.ok ? response.json() : [])).catch(() => []);
-		member.samples.begin(samples, member.offset);
-	}
+  // Loads the samples that a member has recorded in the last hour, so the charts start filled.
+  async #loadSamples(member) {
+    const samples = await this.#fetch(member.url, "/ui/figures", {}, READ_TIMEOUT_MS)
+      .then((response) => (response.ok ? response.json() : []))
+      .catch(() => []);
+    member.samples.begin(samples, member.offset);
+  }
 
-	#member(id) {
-		if (!this.members.has(id)) this.members.set(id, new Member(id));
-		return this.members.get(id);
-	}
+  #member(id) {
+    if (!this.members.has(id)) this.members.set(id, new Member(id));
+    return this.members.get(id);
+  }
 
-	#updateMembers(reported) {
-		for (const id of this.members.keys()) if (!reported.some((one) => one.id === id)) this.members.delete(id);
-		for (const one of reported) {
-			const member = this.#member(one.id);
-			Object.assign(member, { name: one.name, learner: one.learner, peerURLs: one.peerURLs, clientURLs: one.clientURLs });
-			member.urls = one.id === this.home ? [location.origin] : one.clientURLs.filter((url) => this.allowed.includes(url)).sort((a, b) => b.startsWith(location.protocol) - a.startsWith(location.protocol));
-		}
-	}
+  #updateMembers(reported) {
+    for (const id of this.members.keys())
+      if (!reported.some((one) => one.id === id)) this.members.delete(id);
+    for (const one of reported) {
+      const member = this.#member(one.id);
+      Object.assign(member, {
+        name: one.name,
+        learner: one.learner,
+        peerURLs: one.peerURLs,
+        clientURLs: one.clientURLs,
+      });
+      member.urls =
+        one.id === this.home
+          ? [location.origin]
+          : one.clientURLs
+              .filter((url) => this.allowed.includes(url))
+              .sort((a, b) => b.startsWith(location.protocol) - a.startsWith(location.protocol));
+    }
+  }
 
-	// Sends one request to a member that responds. A failed read is retried on other members; a
-	// write is sent only once. Throws Unreachable.
-	async request(path, { method = "GET", write = method !== "GET", body, form, member, signal, timeout, authorization = this.authorization } = {}) {
-		const options = { method, signal, headers: {} };
-		if (authorization) options.headers.Authorization = authorization;
-		if (method !== "GET") options.headers["X-Vard-UI"] = "1";
-		if (form) { options.headers["Content-Type"] = "application/x-www-form-urlencoded"; options.body = new URLSearchParams(form).toString(); }
-		if (body !== undefined) { options.headers["Content-Type"] = "application/json"; options.body = JSON.stringify(body); }
-		if (write && this.readOnly) throw new Error("This page is set to read only.");
-		const candidates = member ? [member] : this.#candidates();
-		for (const one of write ? candidates.slice(0, 1) : candidates) {
-			try {
-				const response = await this.#fetch(one.url, path, options, timeout ?? (write ? WRITE_TIMEOUT_MS : READ_TIMEOUT_MS));
-				const text = await response.text();
-				if (response.status >= 500 && !write && candidates.length > 1 && one !== candidates[candidates.length - 1]) continue;
-				if (!member) this.current = one.id;
-				return { status: response.status, ok: response.ok, value: parsed(text), index: Number(response.headers.get("X-Etcd-Index")), member: one };
-			} catch (error) {
-				if (signal?.aborted) throw error;
-				if (write) throw new Unreachable(true);
-			}
-		}
-		throw new Unreachable(false);
-	}
+  // Sends one request to a member that responds. A failed read is retried on other members; a
+  // write is sent only once. Throws Unreachable.
+  async request(
+    path,
+    {
+      method = "GET",
+      write = method !== "GET",
+      body,
+      form,
+      member,
+      signal,
+      timeout,
+      authorization = this.authorization,
+    } = {},
+  ) {
+    const options = { method, signal, headers: {} };
+    if (authorization) options.headers.Authorization = authorization;
+    if (method !== "GET") options.headers["X-Vard-UI"] = "1";
+    if (form) {
+      options.headers["Content-Type"] = "application/x-www-form-urlencoded";
+      options.body = new URLSearchParams(form).toString();
+    }
+    if (body !== undefined) {
+      options.headers["Content-Type"] = "application/json";
+      options.body = JSON.stringify(body);
+    }
+    if (write && this.readOnly) throw new Error("This page is set to read only.");
+    const candidates = member ? [member] : this.#candidates();
+    for (const one of write ? candidates.slice(0, 1) : candidates) {
+      try {
+        const response = await this.#fetch(
+          one.url,
+          path,
+          options,
+          timeout ?? (write ? WRITE_TIMEOUT_MS : READ_TIMEOUT_MS),
+        );
+        const text = await response.text();
+        if (
+          response.status >= 500 &&
+          !write &&
+          candidates.length > 1 &&
+          one !== candidates[candidates.length - 1]
+        )
+          continue;
+        if (!member) this.current = one.id;
+        return {
+          status: response.status,
+          ok: response.ok,
+          value: parsed(text),
+          index: Number(response.headers.get("X-Etcd-Index")),
+          member: one,
+        };
+      } catch (error) {
+        if (signal?.aborted) throw error;
+        if (write) throw new Unreachable(true);
+      }
+    }
+    throw new Unreachable(false);
+  }
 
-	// Reads a streaming response and passes its JSON lines to `take` in batches. Throws if the
-	// stream cannot be opened or is interrupted.
-	async stream(path, body, take, { authorization, signal }) {
-		const headers = { "Content-Type": "application/json", "X-Vard-UI": "1", ...(authorization && { Authorization: authorization }) };
-		const [member] = this.#candidates();
-		if (!member) throw new Unreachable(false);
-		const response = await this.#fetch(member.url, path, { method: "POST", headers, body, signal }, NO_TIMEOUT_MS);
-		if (!response.ok) throw new Error(reason({ status: response.status, value: parsed(await response.text()) }));
-		this.current = member.id;
-		const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
-		let rest = "";
-		for (let part = await reader.read(); !part.done; part = await reader.read()) {
-			const lines = (rest + part.value).split("\n");
-			rest = lines.pop();
-			if (lines.length) take(lines.map((line) => JSON.parse(line)));
-		}
-	}
+  // Reads a streaming response and passes its JSON lines to `take` in batches. Throws if the
+  // stream cannot be opened or is interrupted.
+  async stream(path, body, take, { authorization, signal }) {
+    const headers = {
+      "Content-Type": "application/json",
+      "X-Vard-UI": "1",
+      ...(authorization && { Authorization: authorization }),
+    };
+    const [member] = this.#candidates();
+    if (!member) throw new Unreachable(false);
+    const response = await this.#fetch(
+      member.url,
+      path,
+      { method: "POST", headers, body, signal },
+      NO_TIMEOUT_MS,
+    );
+    if (!response.ok)
+      throw new Error(reason({ status: response.status, value: parsed(await response.text()) }));
+    this.current = member.id;
+    const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+    let rest = "";
+    for (let part = await reader.read(); !part.done; part = await reader.read()) {
+      const lines = (rest + part.value).split("\n");
+      rest = lines.pop();
+      if (lines.length) take(lines.map((line) => JSON.parse(line)));
+    }
+  }
 
-	// Orders the members for a request. Those that respond and know a leader come first, and among
-	// them the one that served the last request.
-	#candidates() {
-		const score = (one) => (one.responding ? 4 : 0) + (one.status?.leader ? 2 : 0) + (one.id === this.current ? 1 : 0);
-		return this.list.filter((one) => one.url).sort((a, b) => score(b) - score(a));
-	}
+  // Orders the members for a request. Those that respond and know a leader come first, and among
+  // them the one that served the last request.
+  #candidates() {
+    const score = (one) =>
+      (one.responding ? 4 : 0) + (one.status?.leader ? 2 : 0) + (one.id === this.current ? 1 : 0);
+    return this.list.filter((one) => one.url).sort((a, b) => score(b) - score(a));
+  }
 
-	#fetch(base, path, options, timeout) {
-		const signal = options.signal ? AbortSignal.any([options.signal, AbortSignal.timeout(timeout)]) : AbortSignal.timeout(timeout);
-		return fetch(base + path, { ...options, signal, mode: "cors", cache: "no-store", credentials: base === location.origin ? "same-origin" : base.startsWith("https:") ? "include" : "omit", redirect: "error" });
-	}
+  #fetch(base, path, options, timeout) {
+    const signal = options.signal
+      ? AbortSignal.any([options.signal, AbortSignal.timeout(timeout)])
+      : AbortSignal.timeout(timeout);
+    return fetch(base + path, {
+      ...options,
+      signal,
+      mode: "cors",
+      cache: "no-store",
+      credentials:
+        base === location.origin ? "same-origin" : base.startsWith("https:") ? "include" : "omit",
+      redirect: "error",
+    });
+  }
 }
 
 function parsed(text) {
-	try { return JSON.parse(text); } catch { return { message: text.trim() }; }
+  try {
+    return JSON.parse(text);
+  } catch {
+    return { message: text.trim() };
+  }
 }
 
 // Returns the error message of a failed response.
-export const reason = (response) => response.value?.cause && response.value?.message ? `${response.value.message} (${response.value.cause})` : response.value?.message || `Status ${response.status}`;
+export const reason = (response) =>
+  response.value?.cause && response.value?.message
+    ? `${response.value.message} (${response.value.cause})`
+    : response.value?.message || `Status ${response.status}`;
 
 export const path = (key) => key.split("/").map(encodeURIComponent).join("/");
 
-export const unpath = (text) => text.split("/").map((name) => { try { return decodeURIComponent(name); } catch { return name; } }).join("/");
+export const unpath = (text) =>
+  text
+    .split("/")
+    .map((name) => {
+      try {
+        return decodeURIComponent(name);
+      } catch {
+        return name;
+      }
+    })
+    .join("/");

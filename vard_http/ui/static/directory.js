@@ -12,81 +12,145 @@ const REDRAW_INTERVAL_MS = 500;
 
 // Maps each column to its sort key. For a directory, the size is its number of entries.
 const COLUMNS = {
-	Name: (entry) => entry.key,
-	Value: (entry) => entry.value ?? "",
-	Size: (entry) => entry.count ?? entry.bytes,
-	TTL: (entry) => (entry.expiration ? Date.parse(entry.expiration) : Infinity),
-	Changed: (entry) => entry.modifiedIndex,
+  Name: (entry) => entry.key,
+  Value: (entry) => entry.value ?? "",
+  Size: (entry) => entry.count ?? entry.bytes,
+  TTL: (entry) => (entry.expiration ? Date.parse(entry.expiration) : Infinity),
+  Changed: (entry) => entry.modifiedIndex,
 };
 
 export class Directory {
-	// `api` is V2Keys or V3Keys, and `open(key)` shows an entry.
-	constructor(api, open) {
-		Object.assign(this, { api, key: null, entries: new Map(), by: "Name", down: false });
-		this.filter = h("input", { type: "search", placeholder: "Filter", "aria-label": "Filter the table", ...PLAIN, oninput: () => this.#draw() });
-		this.note = h("span", { class: "dim", role: "status" });
-		this.all = h("button", { class: "quiet small", onclick: () => this.#read(Infinity) }, "Read all");
-		this.heads = Object.keys(COLUMNS).map((name) => h("th", { scope: "col" }, h("button", { class: "quiet small", onclick: () => this.#sort(name) }, name)));
-		this.body = h("tbody");
-		this.element = h("div", { class: "directory" }, h("div", { class: "row" }, this.filter, this.note, this.all),
-			h("div", { class: "scroll", tabindex: "0", role: "group", "aria-label": "Entries" }, h("table", {}, h("thead", {}, h("tr", {}, this.heads)), this.body)));
-		onPress(this.body, "a", ({ entry }) => open(entry.key));
-	}
+  // `api` is V2Keys or V3Keys, and `open(key)` shows an entry.
+  constructor(api, open) {
+    Object.assign(this, { api, key: null, entries: new Map(), by: "Name", down: false });
+    this.filter = h("input", {
+      type: "search",
+      placeholder: "Filter",
+      "aria-label": "Filter the table",
+      ...PLAIN,
+      oninput: () => this.#draw(),
+    });
+    this.note = h("span", { class: "dim", role: "status" });
+    this.all = h(
+      "button",
+      { class: "quiet small", onclick: () => this.#read(Infinity) },
+      "Read all",
+    );
+    this.heads = Object.keys(COLUMNS).map((name) =>
+      h(
+        "th",
+        { scope: "col" },
+        h("button", { class: "quiet small", onclick: () => this.#sort(name) }, name),
+      ),
+    );
+    this.body = h("tbody");
+    this.element = h(
+      "div",
+      { class: "directory" },
+      h("div", { class: "row" }, this.filter, this.note, this.all),
+      h(
+        "div",
+        { class: "scroll", tabindex: "0", role: "group", "aria-label": "Entries" },
+        h("table", {}, h("thead", {}, h("tr", {}, this.heads)), this.body),
+      ),
+    );
+    onPress(this.body, "a", ({ entry }) => open(entry.key));
+  }
 
-	// Shows the directory `key`, or nothing if it is null.
-	show(key) {
-		if (key !== this.key) Object.assign(this, { key, entries: new Map(), more: false });
-		return key === null ? undefined : this.#read(INITIAL_ENTRIES);
-	}
+  // Shows the directory `key`, or nothing if it is null.
+  show(key) {
+    if (key !== this.key) Object.assign(this, { key, entries: new Map(), more: false });
+    return key === null ? undefined : this.#read(INITIAL_ENTRIES);
+  }
 
-	async #read(wanted) {
-		const { key } = this;
-		const entries = new Map();
-		let last = null;
-		this.problem = "";
-		do {
-			const { nodes, more } = await this.api.list(key, last).catch((error) => { this.problem = error.message; return { nodes: [], more: false }; });
-			if (key !== this.key) return;
-			for (const node of nodes) entries.set(node.key, node);
-			last = more ? nodes[nodes.length - 1].key : null;
-		} while (last !== null && entries.size < wanted);
-		Object.assign(this, { entries, more: last !== null });
-		this.#draw();
-	}
+  async #read(wanted) {
+    const { key } = this;
+    const entries = new Map();
+    let last = null;
+    this.problem = "";
+    do {
+      const { nodes, more } = await this.api.list(key, last).catch((error) => {
+        this.problem = error.message;
+        return { nodes: [], more: false };
+      });
+      if (key !== this.key) return;
+      for (const node of nodes) entries.set(node.key, node);
+      last = more ? nodes[nodes.length - 1].key : null;
+    } while (last !== null && entries.size < wanted);
+    Object.assign(this, { entries, more: last !== null });
+    this.#draw();
+  }
 
-	// Applies a change event to the table.
-	apply({ action, node }) {
-		const { key } = node;
-		if (this.key === null || !this.api.isIn(key, this.key)) return;
-		if (["delete", "compareAndDelete", "expire"].includes(action)) this.entries.delete(key);
-		else this.entries.set(key, { bytes: new TextEncoder().encode(node.value ?? "").length, ...node });
-		this.planned ??= setTimeout(() => { this.planned = null; this.#draw(); }, REDRAW_INTERVAL_MS);
-	}
+  // Applies a change event to the table.
+  apply({ action, node }) {
+    const { key } = node;
+    if (this.key === null || !this.api.isIn(key, this.key)) return;
+    if (["delete", "compareAndDelete", "expire"].includes(action)) this.entries.delete(key);
+    else
+      this.entries.set(key, { bytes: new TextEncoder().encode(node.value ?? "").length, ...node });
+    this.planned ??= setTimeout(() => {
+      this.planned = null;
+      this.#draw();
+    }, REDRAW_INTERVAL_MS);
+  }
 
-	#sort(name) {
-		this.down = name === this.by && !this.down;
-		this.by = name;
-		this.#draw();
-	}
+  #sort(name) {
+    this.down = name === this.by && !this.down;
+    this.by = name;
+    this.#draw();
+  }
 
-	#draw() {
-		const value = COLUMNS[this.by];
-		const wanted = this.filter.value.trim().toLowerCase();
-		const found = [...this.entries.values()].filter((entry) => `${this.api.short(entry.key)} ${this.api.preview(entry)}`.toLowerCase().includes(wanted));
-		found.sort((a, b) => { const [x, y] = [value(a), value(b)]; return (x < y ? -1 : x > y ? 1 : 0) * (this.down ? -1 : 1); });
-		this.heads.forEach((head) => head.setAttribute("aria-sort", head.textContent !== this.by ? "none" : this.down ? "descending" : "ascending"));
-		const number = found.length === this.entries.size ? integer(found.length) : `${integer(found.length)} of ${integer(this.entries.size)}`;
-		setText(this.note, this.problem || `${number} ${this.entries.size === 1 ? "entry" : "entries"}${this.more ? ", and there are more" : ""}${found.length > MAX_SHOWN_ROWS ? `; ${MAX_SHOWN_ROWS} are shown` : ""}`);
-		this.all.hidden = !this.more;
-		this.body.replaceChildren(...found.slice(0, MAX_SHOWN_ROWS).map((entry) => this.#row(entry)));
-	}
+  #draw() {
+    const value = COLUMNS[this.by];
+    const wanted = this.filter.value.trim().toLowerCase();
+    const found = [...this.entries.values()].filter((entry) =>
+      `${this.api.short(entry.key)} ${this.api.preview(entry)}`.toLowerCase().includes(wanted),
+    );
+    found.sort((a, b) => {
+      const [x, y] = [value(a), value(b)];
+      return (x < y ? -1 : x > y ? 1 : 0) * (this.down ? -1 : 1);
+    });
+    this.heads.forEach((head) =>
+      head.setAttribute(
+        "aria-sort",
+        head.textContent !== this.by ? "none" : this.down ? "descending" : "ascending",
+      ),
+    );
+    const number =
+      found.length === this.entries.size
+        ? integer(found.length)
+        : `${integer(found.length)} of ${integer(this.entries.size)}`;
+    setText(
+      this.note,
+      this.problem ||
+        `${number} ${this.entries.size === 1 ? "entry" : "entries"}${this.more ? ", and there are more" : ""}${found.length > MAX_SHOWN_ROWS ? `; ${MAX_SHOWN_ROWS} are shown` : ""}`,
+    );
+    this.all.hidden = !this.more;
+    this.body.replaceChildren(...found.slice(0, MAX_SHOWN_ROWS).map((entry) => this.#row(entry)));
+  }
 
-	#row(entry) {
-		const rest = left(entry, this.api.cluster.view?.offset ?? 0);
-		const link = h("a", { href: this.api.link(entry.key) }, `${this.api.short(entry.key)}${entry.dir ? "/" : ""}`);
-		link.entry = entry;
-		return h("tr", {}, h("td", {}, link), h("td", { class: "preview" }, entry.dir ? "" : this.api.preview(entry)),
-			h("td", { class: "number" }, entry.dir ? `${integer(entry.count ?? 0)} ${entry.count === 1 ? "key" : "keys"}` : bytes(entry.bytes)),
-			h("td", { class: "number" }, rest === null ? "" : span(rest)), h("td", { class: "number" }, integer(entry.modifiedIndex)));
-	}
+  #row(entry) {
+    const rest = left(entry, this.api.cluster.view?.offset ?? 0);
+    const link = h(
+      "a",
+      { href: this.api.link(entry.key) },
+      `${this.api.short(entry.key)}${entry.dir ? "/" : ""}`,
+    );
+    link.entry = entry;
+    return h(
+      "tr",
+      {},
+      h("td", {}, link),
+      h("td", { class: "preview" }, entry.dir ? "" : this.api.preview(entry)),
+      h(
+        "td",
+        { class: "number" },
+        entry.dir
+          ? `${integer(entry.count ?? 0)} ${entry.count === 1 ? "key" : "keys"}`
+          : bytes(entry.bytes),
+      ),
+      h("td", { class: "number" }, rest === null ? "" : span(rest)),
+      h("td", { class: "number" }, integer(entry.modifiedIndex)),
+    );
+  }
 }

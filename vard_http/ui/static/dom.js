@@ -4,24 +4,28 @@
 const SVG = "http://www.w3.org/2000/svg";
 
 function fill(element, properties, children) {
-	for (const [name, value] of Object.entries(properties ?? {})) {
-		if (value === undefined || value === null || value === false) continue;
-		if (name.startsWith("on")) element.addEventListener(name.slice(2), value);
-		else if (name === "style") for (const [key, it] of Object.entries(value)) element.style.setProperty(key, it);
-		else if (name in element && ["value", "checked", "disabled", "hidden"].includes(name)) element[name] = value;
-		else element.setAttribute(name, value === true ? "" : value);
-	}
-	element.append(...children.flat(3).filter((it) => it !== null && it !== undefined && it !== false));
-	return element;
+  for (const [name, value] of Object.entries(properties ?? {})) {
+    if (value === undefined || value === null || value === false) continue;
+    if (name.startsWith("on")) element.addEventListener(name.slice(2), value);
+    else if (name === "style")
+      for (const [key, it] of Object.entries(value)) element.style.setProperty(key, it);
+    else if (name in element && ["value", "checked", "disabled", "hidden"].includes(name))
+      element[name] = value;
+    else element.setAttribute(name, value === true ? "" : value);
+  }
+  element.append(
+    ...children.flat(3).filter((it) => it !== null && it !== undefined && it !== false),
+  );
+  return element;
 }
 
 // Creates an HTML element with the given attributes, event handlers and children.
 export const h = (tag, properties, ...children) =>
-	fill(document.createElement(tag), properties, children);
+  fill(document.createElement(tag), properties, children);
 
 // Does the same for an SVG element.
 export const s = (tag, properties, ...children) =>
-	fill(document.createElementNS(SVG, tag), properties, children);
+  fill(document.createElementNS(SVG, tag), properties, children);
 
 // These attributes suit input fields for keys and values, which need no spell check.
 export const PLAIN = { spellcheck: "false", autocomplete: "off" };
@@ -30,73 +34,110 @@ export const NUMBER = { ...PLAIN, inputmode: "numeric", placeholder: "none", siz
 export const $ = (id) => document.getElementById(id);
 
 export function setText(element, text) {
-	if (element.textContent !== text) element.textContent = text;
+  if (element.textContent !== text) element.textContent = text;
 }
 
 export function setAttribute(element, name, value) {
-	if (element.getAttribute(name) !== value) element.setAttribute(name, value);
+  if (element.getAttribute(name) !== value) element.setAttribute(name, value);
 }
 
 // Calls `act(element)` for a click on a descendant of `root` that matches `selector`. It reports
 // the element that was pressed, even if another moved under the pointer before the release.
 export function onPress(root, selector, act) {
-	const under = (event) => event.target.closest(selector);
-	let pressed = null;
-	root.addEventListener("pointerdown", (event) => { pressed = { element: under(event), x: event.clientX, y: event.clientY }; });
-	root.addEventListener("click", (event) => {
-		if (event.ctrlKey || event.metaKey || event.shiftKey) return;
-		const steady = pressed && Math.hypot(event.clientX - pressed.x, event.clientY - pressed.y) < 6;
-		const element = steady ? pressed.element : under(event);
-		pressed = null;
-		if (!element) return;
-		event.preventDefault();
-		act(element);
-	});
+  const under = (event) => event.target.closest(selector);
+  let pressed = null;
+  root.addEventListener("pointerdown", (event) => {
+    pressed = { element: under(event), x: event.clientX, y: event.clientY };
+  });
+  root.addEventListener("click", (event) => {
+    if (event.ctrlKey || event.metaKey || event.shiftKey) return;
+    const steady = pressed && Math.hypot(event.clientX - pressed.x, event.clientY - pressed.y) < 6;
+    const element = steady ? pressed.element : under(event);
+    pressed = null;
+    if (!element) return;
+    event.preventDefault();
+    act(element);
+  });
 }
 
 // Makes `wanted` the children of `root`. Elements that stay are not detached, because that would
 // lose a click in progress.
 export function keep(root, wanted) {
-	const staying = new Set(wanted);
-	for (const old of [...root.children]) if (!staying.has(old)) old.remove();
-	let next = root.firstElementChild;
-	for (const element of wanted) if (element === next) next = next.nextElementSibling; else root.insertBefore(element, next);
+  const staying = new Set(wanted);
+  for (const old of [...root.children]) if (!staying.has(old)) old.remove();
+  let next = root.firstElementChild;
+  for (const element of wanted)
+    if (element === next) next = next.nextElementSibling;
+    else root.insertBefore(element, next);
 }
 
 // Shows a modal dialog whose content comes from `build(close)`. Resolves to the argument of
 // `close`, or to undefined if the dialog was dismissed.
 export function dialog(title, build, { wide = false } = {}) {
-	return new Promise((resolve) => {
-		let result;
-		const close = (value) => { result = value; element.close(); };
-		const heading = h("h2", { id: "dialog-title" }, title);
-		const element = h("dialog", { class: wide ? "wide" : "", "aria-labelledby": "dialog-title" }, heading, build(close));
-		element.addEventListener("close", () => { element.remove(); resolve(result); });
-		element.addEventListener("click", (event) => { if (event.target === element) element.close(); });
-		document.body.append(element);
-		element.showModal();
-		(element.querySelector("[autofocus]") ?? element.querySelector("input, textarea, button"))?.focus();
-	});
+  return new Promise((resolve) => {
+    let result;
+    const close = (value) => {
+      result = value;
+      element.close();
+    };
+    const heading = h("h2", { id: "dialog-title" }, title);
+    const element = h(
+      "dialog",
+      { class: wide ? "wide" : "", "aria-labelledby": "dialog-title" },
+      heading,
+      build(close),
+    );
+    element.addEventListener("close", () => {
+      element.remove();
+      resolve(result);
+    });
+    element.addEventListener("click", (event) => {
+      if (event.target === element) element.close();
+    });
+    document.body.append(element);
+    element.showModal();
+    (
+      element.querySelector("[autofocus]") ?? element.querySelector("input, textarea, button")
+    )?.focus();
+  });
 }
 
 // Returns a dialog's button row: "Cancel", followed by `more`.
 export const buttons = (close, ...more) =>
-	h("div", { class: "buttons" }, h("button", { type: "button", class: "quiet", onclick: () => close() }, "Cancel"), more);
+  h(
+    "div",
+    { class: "buttons" },
+    h("button", { type: "button", class: "quiet", onclick: () => close() }, "Cancel"),
+    more,
+  );
 
 // Shows a confirmation dialog. Resolves to true only if the `action` button was pressed.
 export const confirm = (title, paragraphs, action, { danger = true } = {}) =>
-	dialog(title, (close) => [
-		paragraphs.map((text) => (typeof text === "string" ? h("p", {}, text) : text)),
-		buttons(close, h("button", { class: danger ? "danger" : "primary", onclick: () => close(true) }, action)),
-	]);
+  dialog(title, (close) => [
+    paragraphs.map((text) => (typeof text === "string" ? h("p", {}, text) : text)),
+    buttons(
+      close,
+      h("button", { class: danger ? "danger" : "primary", onclick: () => close(true) }, action),
+    ),
+  ]);
 
 // Shows a banner at the top until it is closed or replaced by a notice with the same id.
 export function notice(id, text, kind = "info", ...more) {
-	const old = document.getElementById(`notice-${id}`);
-	if (!text) return old?.remove();
-	const element = h("div", { id: `notice-${id}`, class: `notice ${kind}`, role: kind === "error" ? "alert" : null },
-		h("span", {}, text), more,
-		h("button", { class: "quiet icon", "aria-label": "Close", onclick: () => element.remove() }, "×"));
-	if (old) { if (old.firstChild.textContent !== text) old.replaceWith(element); } else $("notices").append(element);
-	if (kind === "info") setTimeout(() => element.remove(), 8000);
+  const old = document.getElementById(`notice-${id}`);
+  if (!text) return old?.remove();
+  const element = h(
+    "div",
+    { id: `notice-${id}`, class: `notice ${kind}`, role: kind === "error" ? "alert" : null },
+    h("span", {}, text),
+    more,
+    h(
+      "button",
+      { class: "quiet icon", "aria-label": "Close", onclick: () => element.remove() },
+      "×",
+    ),
+  );
+  if (old) {
+    if (old.firstChild.textContent !== text) old.replaceWith(element);
+  } else $("notices").append(element);
+  if (kind === "info") setTimeout(() => element.remove(), 8000);
 }

@@ -11,299 +11,472 @@ import { KeyHistory } from "./history.js";
 import { Value } from "./value.js";
 
 export class Editor {
-	// `api` is V2Keys or V3Keys. `go(key)` opens another key, and `leave(key)` returns to the tree,
-	// at `key` unless that is null.
-	constructor(root, api, { go, leave, create }) {
-		Object.assign(this, { root, api, go, leave, create, node: null });
-		this.#build();
-		setInterval(() => this.#tick(), 500);
-	}
+  // `api` is V2Keys or V3Keys. `go(key)` opens another key, and `leave(key)` returns to the tree,
+  // at `key` unless that is null.
+  constructor(root, api, { go, leave, create }) {
+    Object.assign(this, { root, api, go, leave, create, node: null });
+    this.#build();
+    setInterval(() => this.#tick(), 500);
+  }
 
-	#build() {
-		const button = (text, kind, onclick, more) => h("button", { class: kind, onclick, ...more }, text);
-		this.title = h("h2", { class: "path", tabindex: "-1" });
-		this.metadata = h("dl", { class: "metadata" });
-		this.countdown = h("span", { class: "countdown", role: "timer" });
-		this.value = new Value({ edited: () => this.#edited(), save: () => this.save() });
-		this.ttl = h("input", { id: `ttl-${this.api.name}`, ...NUMBER, placeholder: "as it is", oninput: () => this.#edited() });
-		this.editButton = button("Edit", "primary writes", () => this.edit(), { title: "e" });
-		this.saveButton = button("Save", "primary writes", () => this.save(), { title: "Ctrl Enter" });
-		this.message = h("div", { class: "message", role: "status" });
-		this.conflict = h("div", { class: "conflict", role: "alert", hidden: true });
-		this.viewing = h("div", { class: "buttons" }, button("Delete", "quiet danger-text writes", () => this.remove()), h("span", { class: "grow" }), button("Copy or rename", "quiet writes", () => this.#move()), this.editButton);
-		this.editing = h("div", {}, h("div", { class: "row" }, h("label", { for: this.ttl.id }, "TTL, seconds"), this.ttl, h("span", { class: "dim" }, "0: none")),
-			h("div", { class: "buttons" }, button("Cancel", "quiet", () => this.#view()), this.saveButton));
-		this.form = h("div", { class: "value" }, this.value.element, this.conflict, this.viewing, this.editing);
-		this.table = new Directory(this.api, this.go);
-		this.whole = [button("Delete directory", "quiet danger-text writes", () => this.remove()), button("Copy or rename", "quiet writes", () => this.#move())];
-		this.directory = h("div", {}, h("div", { class: "row" }, this.whole, button("As it was", "quiet", () => showPointInTime(this.api, this.node.key)),
-			button("Import", "quiet writes", () => importFile(this.api)), button("Export", "quiet", () => exportFile(this.api, this.node.key).catch((error) => this.#showMessage(error.message, "bad"))),
-			button("New key here", "primary writes", () => this.create())), this.table.element);
-		this.card = h("div", { class: "card", hidden: true }, button("← Keys", "quiet back", () => this.leave(null)), this.title, this.metadata, this.message, this.form, this.directory);
-		this.history = new KeyHistory(this.api, this);
-		this.card.append(this.history.element);
-		this.root.append(this.card);
-	}
+  #build() {
+    const button = (text, kind, onclick, more) =>
+      h("button", { class: kind, onclick, ...more }, text);
+    this.title = h("h2", { class: "path", tabindex: "-1" });
+    this.metadata = h("dl", { class: "metadata" });
+    this.countdown = h("span", { class: "countdown", role: "timer" });
+    this.value = new Value({ edited: () => this.#edited(), save: () => this.save() });
+    this.ttl = h("input", {
+      id: `ttl-${this.api.name}`,
+      ...NUMBER,
+      placeholder: "as it is",
+      oninput: () => this.#edited(),
+    });
+    this.editButton = button("Edit", "primary writes", () => this.edit(), { title: "e" });
+    this.saveButton = button("Save", "primary writes", () => this.save(), { title: "Ctrl Enter" });
+    this.message = h("div", { class: "message", role: "status" });
+    this.conflict = h("div", { class: "conflict", role: "alert", hidden: true });
+    this.viewing = h(
+      "div",
+      { class: "buttons" },
+      button("Delete", "quiet danger-text writes", () => this.remove()),
+      h("span", { class: "grow" }),
+      button("Copy or rename", "quiet writes", () => this.#move()),
+      this.editButton,
+    );
+    this.editing = h(
+      "div",
+      {},
+      h(
+        "div",
+        { class: "row" },
+        h("label", { for: this.ttl.id }, "TTL, seconds"),
+        this.ttl,
+        h("span", { class: "dim" }, "0: none"),
+      ),
+      h(
+        "div",
+        { class: "buttons" },
+        button("Cancel", "quiet", () => this.#view()),
+        this.saveButton,
+      ),
+    );
+    this.form = h(
+      "div",
+      { class: "value" },
+      this.value.element,
+      this.conflict,
+      this.viewing,
+      this.editing,
+    );
+    this.table = new Directory(this.api, this.go);
+    this.whole = [
+      button("Delete directory", "quiet danger-text writes", () => this.remove()),
+      button("Copy or rename", "quiet writes", () => this.#move()),
+    ];
+    this.directory = h(
+      "div",
+      {},
+      h(
+        "div",
+        { class: "row" },
+        this.whole,
+        button("As it was", "quiet", () => showPointInTime(this.api, this.node.key)),
+        button("Import", "quiet writes", () => importFile(this.api)),
+        button("Export", "quiet", () =>
+          exportFile(this.api, this.node.key).catch((error) =>
+            this.#showMessage(error.message, "bad"),
+          ),
+        ),
+        button("New key here", "primary writes", () => this.create()),
+      ),
+      this.table.element,
+    );
+    this.card = h(
+      "div",
+      { class: "card", hidden: true },
+      button("← Keys", "quiet back", () => this.leave(null)),
+      this.title,
+      this.metadata,
+      this.message,
+      this.form,
+      this.directory,
+    );
+    this.history = new KeyHistory(this.api, this);
+    this.card.append(this.history.element);
+    this.root.append(this.card);
+  }
 
-	get dirty() { return this.value.editing && (this.value.changed || this.ttl.value !== ""); }
+  get dirty() {
+    return this.value.editing && (this.value.changed || this.ttl.value !== "");
+  }
 
-	#confirmLeave() { return !this.dirty || confirm("Leave the changes behind?", [`The value of ${this.api.show(this.node.key)} is not saved.`], "Leave them"); }
+  #confirmLeave() {
+    return (
+      !this.dirty ||
+      confirm(
+        "Leave the changes behind?",
+        [`The value of ${this.api.show(this.node.key)} is not saved.`],
+        "Leave them",
+      )
+    );
+  }
 
-	// Reads `key` from the server and shows it. `file` says that it is known not to be a directory.
-	// Returns false if the key cannot be shown.
-	async open(key, file = false) {
-		if (this.node && key !== this.node.key && !(await this.#confirmLeave())) return false;
-		const found = await this.#read(key, { file });
-		if (!found) return false;
-		if (key !== this.node?.key) this.#stop();
-		this.#showMessage("");
-		this.#hideConflict();
-		if (found.is === "ok") this.#show(found.node);
-		else this.#clear(key, { missing: "There is no such key.", forbidden: "You may not read this key." }[found.is] ?? found.text);
-		return found.is === "ok";
-	}
+  // Reads `key` from the server and shows it. `file` says that it is known not to be a directory.
+  // Returns false if the key cannot be shown.
+  async open(key, file = false) {
+    if (this.node && key !== this.node.key && !(await this.#confirmLeave())) return false;
+    const found = await this.#read(key, { file });
+    if (!found) return false;
+    if (key !== this.node?.key) this.#stop();
+    this.#showMessage("");
+    this.#hideConflict();
+    if (found.is === "ok") this.#show(found.node);
+    else
+      this.#clear(
+        key,
+        { missing: "There is no such key.", forbidden: "You may not read this key." }[found.is] ??
+          found.text,
+      );
+    return found.is === "ok";
+  }
 
-	async #read(key, options) {
-		try {
-			const found = await this.api.read(key, options);
-			this.offset = found.offset;
-			return found;
-		} catch (error) {
-			this.#showMessage(error.message, "bad");
-			return null;
-		}
-	}
+  async #read(key, options) {
+    try {
+      const found = await this.api.read(key, options);
+      this.offset = found.offset;
+      return found;
+    } catch (error) {
+      this.#showMessage(error.message, "bad");
+      return null;
+    }
+  }
 
-	#clear(key, text, kind = "bad") {
-		this.#stop();
-		this.node = null;
-		this.history.show(key);
-		this.card.hidden = false;
-		this.form.hidden = this.directory.hidden = true;
-		setText(this.title, this.api.show(key));
-		this.metadata.replaceChildren();
-		this.#showMessage(text, kind);
-	}
+  #clear(key, text, kind = "bad") {
+    this.#stop();
+    this.node = null;
+    this.history.show(key);
+    this.card.hidden = false;
+    this.form.hidden = this.directory.hidden = true;
+    setText(this.title, this.api.show(key));
+    this.metadata.replaceChildren();
+    this.#showMessage(text, kind);
+  }
 
-	// Closes the current key and shows the top-level listing.
-	close() {
-		this.#stop();
-		this.#showMessage("");
-		this.history.show(null);
-		this.#show(this.api.top());
-	}
+  // Closes the current key and shows the top-level listing.
+  close() {
+    this.#stop();
+    this.#showMessage("");
+    this.history.show(null);
+    this.#show(this.api.top());
+  }
 
-	#show(node) {
-		this.node = { ...node, key: node.key ?? "/" };
-		this.gone = false;
-		this.card.hidden = false;
-		setText(this.title, this.api.show(this.node.key) || "All keys");
-		this.form.hidden = Boolean(node.dir);
-		this.directory.hidden = !node.dir;
-		for (const one of this.whole) one.hidden = !this.isPart;
-		this.table.show(node.dir ? this.node.key : null);
-		if (!node.dir) {
-			this.value.show(this.node);
-			if (this.value.lossy) this.#showMessage("The value holds bytes that a text field cannot keep; saving changes them.", "warn");
-			if (node.escaped) this.#showMessage("The value is binary: \\xNN stands for a byte.");
-		}
-		this.history.show(node.dir ? null : node.key);
-		this.#renderMetadata();
-		this.#edited();
-		this.#tick();
-	}
+  #show(node) {
+    this.node = { ...node, key: node.key ?? "/" };
+    this.gone = false;
+    this.card.hidden = false;
+    setText(this.title, this.api.show(this.node.key) || "All keys");
+    this.form.hidden = Boolean(node.dir);
+    this.directory.hidden = !node.dir;
+    for (const one of this.whole) one.hidden = !this.isPart;
+    this.table.show(node.dir ? this.node.key : null);
+    if (!node.dir) {
+      this.value.show(this.node);
+      if (this.value.lossy)
+        this.#showMessage(
+          "The value holds bytes that a text field cannot keep; saving changes them.",
+          "warn",
+        );
+      if (node.escaped) this.#showMessage("The value is binary: \\xNN stands for a byte.");
+    }
+    this.history.show(node.dir ? null : node.key);
+    this.#renderMetadata();
+    this.#edited();
+    this.#tick();
+  }
 
-	// Returns whether the shown node can be deleted, which the root and a v3 prefix cannot.
-	get isPart() { return !this.node.dir || ![null, this.node.key].includes(this.api.parent(this.node.key)); }
+  // Returns whether the shown node can be deleted, which the root and a v3 prefix cannot.
+  get isPart() {
+    return !this.node.dir || ![null, this.node.key].includes(this.api.parent(this.node.key));
+  }
 
-	#renderMetadata() {
-		const { node } = this;
-		const metadata = node.dir ? [] : [["Size", bytes(node.bytes ?? new TextEncoder().encode(node.value).length)]];
-		if (node.modifiedIndex) metadata.push(["Modified", integer(node.modifiedIndex)], ["Created", integer(node.createdIndex)]);
-		if (node.version) metadata.push(["Version", integer(node.version)]);
-		this.metadata.hidden = !this.isPart;
-		this.metadata.replaceChildren(...[...metadata, ["Expires", this.countdown]].map(([name, value]) => h("div", {}, h("dt", {}, name), h("dd", {}, value))));
-	}
+  #renderMetadata() {
+    const { node } = this;
+    const metadata = node.dir
+      ? []
+      : [["Size", bytes(node.bytes ?? new TextEncoder().encode(node.value).length)]];
+    if (node.modifiedIndex)
+      metadata.push(
+        ["Modified", integer(node.modifiedIndex)],
+        ["Created", integer(node.createdIndex)],
+      );
+    if (node.version) metadata.push(["Version", integer(node.version)]);
+    this.metadata.hidden = !this.isPart;
+    this.metadata.replaceChildren(
+      ...[...metadata, ["Expires", this.countdown]].map(([name, value]) =>
+        h("div", {}, h("dt", {}, name), h("dd", {}, value)),
+      ),
+    );
+  }
 
-	#tick() {
-		if (!this.node) return;
-		const rest = left(this.node, this.offset ?? 0);
-		setText(this.countdown, this.gone ? "deleted" : rest === null ? "never" : `in ${span(rest)}`);
-		this.countdown.classList.toggle("soon", rest !== null && rest < 10);
-	}
+  #tick() {
+    if (!this.node) return;
+    const rest = left(this.node, this.offset ?? 0);
+    setText(this.countdown, this.gone ? "deleted" : rest === null ? "never" : `in ${span(rest)}`);
+    this.countdown.classList.toggle("soon", rest !== null && rest < 10);
+  }
 
-	// Updates the countdown, because keep-alives extend a lease.
-	renew({ expiration }) {
-		this.node.expiration = expiration;
-		this.#tick();
-	}
+  // Updates the countdown, because keep-alives extend a lease.
+  renew({ expiration }) {
+    this.node.expiration = expiration;
+    this.#tick();
+  }
 
-	async #move() {
-		const key = await copyOrRename(this.api, this.node);
-		if (key) this.go(key);
-	}
+  async #move() {
+    const key = await copyOrRename(this.api, this.node);
+    if (key) this.go(key);
+  }
 
-	edit() {
-		if (!this.node || this.node.dir || this.value.editing) return;
-		this.value.edit();
-		this.#edited();
-		this.value.field.focus();
-	}
+  edit() {
+    if (!this.node || this.node.dir || this.value.editing) return;
+    this.value.edit();
+    this.#edited();
+    this.value.field.focus();
+  }
 
-	#stop() {
-		this.value.stop();
-		this.ttl.value = "";
-	}
+  #stop() {
+    this.value.stop();
+    this.ttl.value = "";
+  }
 
-	// Discards the edit and shows the stored value again.
-	#view() {
-		const node = this.theirs ?? this.node;
-		this.#stop();
-		if (this.gone) return this.#edited();
-		this.#hideConflict();
-		this.#show(node);
-		return this.editButton.focus();
-	}
+  // Discards the edit and shows the stored value again.
+  #view() {
+    const node = this.theirs ?? this.node;
+    this.#stop();
+    if (this.gone) return this.#edited();
+    this.#hideConflict();
+    this.#show(node);
+    return this.editButton.focus();
+  }
 
-	#edited() {
-		this.saveButton.disabled = !this.dirty && !this.gone;
-		this.viewing.hidden = this.value.editing;
-		this.editing.hidden = !this.value.editing;
-		this.history.draw();
-	}
+  #edited() {
+    this.saveButton.disabled = !this.dirty && !this.gone;
+    this.viewing.hidden = this.value.editing;
+    this.editing.hidden = !this.value.editing;
+    this.history.draw();
+  }
 
-	#showMessage(text, kind = "") {
-		setText(this.message, text);
-		this.message.className = `message ${kind}`;
-	}
+  #showMessage(text, kind = "") {
+    setText(this.message, text);
+    this.message.className = `message ${kind}`;
+  }
 
-	// Handles a change event. The editor shows the new value unless that would lose an edit.
-	event({ action, node }) {
-		this.table.apply({ action, node });
-		if (!this.node || !this.isPart || (node.key !== this.node.key && !(this.api.parent(this.node.key) && this.node.key.startsWith(`${node.key}/`)))) return;
-		if (this.saving || node.modifiedIndex <= this.node.modifiedIndex) return;
-		const removed = ["delete", "compareAndDelete", "expire"].includes(action);
-		if (node.key !== this.node.key && !removed) return;
-		if (this.node.dir) {
-			this.node.expiration = removed ? null : node.expiration;
-			if (removed) this.#clear(this.node.key, `Gone: ${action}.`);
-			return;
-		}
-		if (removed) this.#showDeleted(action === "expire" ? "expired" : "was deleted");
-		else if (this.dirty) this.#showConflictWith(node);
-		else { this.#show(node); this.#showMessage(`Changed just now: ${action}.`); }
-	}
+  // Handles a change event. The editor shows the new value unless that would lose an edit.
+  event({ action, node }) {
+    this.table.apply({ action, node });
+    if (
+      !this.node ||
+      !this.isPart ||
+      (node.key !== this.node.key &&
+        !(this.api.parent(this.node.key) && this.node.key.startsWith(`${node.key}/`)))
+    )
+      return;
+    if (this.saving || node.modifiedIndex <= this.node.modifiedIndex) return;
+    const removed = ["delete", "compareAndDelete", "expire"].includes(action);
+    if (node.key !== this.node.key && !removed) return;
+    if (this.node.dir) {
+      this.node.expiration = removed ? null : node.expiration;
+      if (removed) this.#clear(this.node.key, `Gone: ${action}.`);
+      return;
+    }
+    if (removed) this.#showDeleted(action === "expire" ? "expired" : "was deleted");
+    else if (this.dirty) this.#showConflictWith(node);
+    else {
+      this.#show(node);
+      this.#showMessage(`Changed just now: ${action}.`);
+    }
+  }
 
-	#showDeleted(how) {
-		this.gone = true;
-		this.history.show(this.node.key);
-		this.#edited();
-		this.#tick();
-		this.#conflict([h("p", {}, `The key ${how}. What is above is not stored any more.`),
-			h("div", { class: "buttons" }, h("button", { class: "quiet", onclick: () => this.leave(this.api.parent(this.node.key)) }, "Let it go"), h("button", { class: "writes", onclick: () => { if (!this.value.editing) this.value.edit(); this.save(); } }, "Create it again"))]);
-	}
+  #showDeleted(how) {
+    this.gone = true;
+    this.history.show(this.node.key);
+    this.#edited();
+    this.#tick();
+    this.#conflict([
+      h("p", {}, `The key ${how}. What is above is not stored any more.`),
+      h(
+        "div",
+        { class: "buttons" },
+        h(
+          "button",
+          { class: "quiet", onclick: () => this.leave(this.api.parent(this.node.key)) },
+          "Let it go",
+        ),
+        h(
+          "button",
+          {
+            class: "writes",
+            onclick: () => {
+              if (!this.value.editing) this.value.edit();
+              this.save();
+            },
+          },
+          "Create it again",
+        ),
+      ),
+    ]);
+  }
 
-	// Shows a conflict between the edit and a concurrent write. Both survive until the user
-	// chooses.
-	#showConflictWith(theirs) {
-		const keep = () => { this.#hideConflict(); this.#show(theirs); this.save(); };
-		this.value.show({ ...theirs, key: this.node.key });
-		this.#conflict([
-			h("p", {}, `Another client changed this key while you edited it (${this.api.counter} ${integer(this.node.modifiedIndex)} → ${integer(theirs.modifiedIndex)}). Above is what yours changes of theirs.`),
-			h("div", { class: "buttons" }, h("button", { class: "quiet", onclick: () => this.#view() }, "Take theirs"), h("button", { class: "writes", onclick: keep }, "Save mine over it"))], theirs);
-	}
+  // Shows a conflict between the edit and a concurrent write. Both survive until the user
+  // chooses.
+  #showConflictWith(theirs) {
+    const keep = () => {
+      this.#hideConflict();
+      this.#show(theirs);
+      this.save();
+    };
+    this.value.show({ ...theirs, key: this.node.key });
+    this.#conflict(
+      [
+        h(
+          "p",
+          {},
+          `Another client changed this key while you edited it (${this.api.counter} ${integer(this.node.modifiedIndex)} → ${integer(theirs.modifiedIndex)}). Above is what yours changes of theirs.`,
+        ),
+        h(
+          "div",
+          { class: "buttons" },
+          h("button", { class: "quiet", onclick: () => this.#view() }, "Take theirs"),
+          h("button", { class: "writes", onclick: keep }, "Save mine over it"),
+        ),
+      ],
+      theirs,
+    );
+  }
 
-	#conflict(parts, theirs = null) { this.theirs = theirs; this.conflict.replaceChildren(...parts); this.conflict.hidden = false; }
-	#hideConflict() { this.theirs = null; this.conflict.hidden = true; this.conflict.replaceChildren(); }
+  #conflict(parts, theirs = null) {
+    this.theirs = theirs;
+    this.conflict.replaceChildren(...parts);
+    this.conflict.hidden = false;
+  }
+  #hideConflict() {
+    this.theirs = null;
+    this.conflict.hidden = true;
+    this.conflict.replaceChildren();
+  }
 
-	// Writes an old value back, unless the key has changed since revision `seen`.
-	async restore(old, seen) {
-		if (!(await this.#confirmLeave())) return;
-		if (!this.node) { this.#show({ ...old, lease: null, expiration: null }); this.#showDeleted("was deleted"); }
-		else this.node.modifiedIndex = seen;
-		this.value.edit(old);
-		this.ttl.value = "";
-		await this.save();
-	}
+  // Writes an old value back, unless the key has changed since revision `seen`.
+  async restore(old, seen) {
+    if (!(await this.#confirmLeave())) return;
+    if (!this.node) {
+      this.#show({ ...old, lease: null, expiration: null });
+      this.#showDeleted("was deleted");
+    } else this.node.modifiedIndex = seen;
+    this.value.edit(old);
+    this.ttl.value = "";
+    await this.save();
+  }
 
-	async save() {
-		if (!this.node || this.node.dir || this.saving || (!this.dirty && !this.gone)) return;
-		const ttl = this.ttl.value.trim();
-		if (ttl && !/^[0-9]+$/.test(ttl)) return this.#showMessage("The TTL is a whole number of seconds.", "bad");
-		await this.#write({ value: this.value.text, ttl, escaped: this.value.escaped, offset: this.offset ?? 0 });
-	}
+  async save() {
+    if (!this.node || this.node.dir || this.saving || (!this.dirty && !this.gone)) return;
+    const ttl = this.ttl.value.trim();
+    if (ttl && !/^[0-9]+$/.test(ttl))
+      return this.#showMessage("The TTL is a whole number of seconds.", "bad");
+    await this.#write({
+      value: this.value.text,
+      ttl,
+      escaped: this.value.escaped,
+      offset: this.offset ?? 0,
+    });
+  }
 
-	async #write(wanted) {
-		this.saving = true;
-		this.saveButton.disabled = true;
-		const typed = this.value.field.value;
-		try {
-			const saved = await (this.gone ? this.api.create(this.node.key, wanted) : this.api.write(this.node, wanted));
-			this.saving = false;
-			if (saved.is !== "ok") return await this.#handleRejection(saved);
-			this.offset = saved.offset;
-			this.#hideConflict();
-			// Stay in edit mode if the user typed more while the request was in flight.
-			if (this.value.field.value === typed) this.#stop();
-			this.#show(saved.node);
-			this.#showMessage(`Saved: ${this.api.counter} ${integer(saved.node.modifiedIndex)}.`, "good");
-		} catch (error) {
-			this.saving = false;
-			if (!(error instanceof Unreachable)) throw error;
-			await this.#resolveUnknownOutcome(wanted.value);
-		} finally {
-			this.saving = false;
-			this.#edited();
-		}
-		return undefined;
-	}
+  async #write(wanted) {
+    this.saving = true;
+    this.saveButton.disabled = true;
+    const typed = this.value.field.value;
+    try {
+      const saved = await (this.gone
+        ? this.api.create(this.node.key, wanted)
+        : this.api.write(this.node, wanted));
+      this.saving = false;
+      if (saved.is !== "ok") return await this.#handleRejection(saved);
+      this.offset = saved.offset;
+      this.#hideConflict();
+      // Stay in edit mode if the user typed more while the request was in flight.
+      if (this.value.field.value === typed) this.#stop();
+      this.#show(saved.node);
+      this.#showMessage(`Saved: ${this.api.counter} ${integer(saved.node.modifiedIndex)}.`, "good");
+    } catch (error) {
+      this.saving = false;
+      if (!(error instanceof Unreachable)) throw error;
+      await this.#resolveUnknownOutcome(wanted.value);
+    } finally {
+      this.saving = false;
+      this.#edited();
+    }
+    return undefined;
+  }
 
-	async #handleRejection({ is, node, text }) {
-		if (is === "forbidden") {
-			this.#showMessage("You may not write this key.", "bad");
-			if (await signIn(this.api.cluster, this.api.name)) await this.save();
-		} else if (is === "changed") {
-			this.#showMessage("Not saved: the key was changed meanwhile.", "bad");
-			if (!node.dir) { this.gone = false; this.#showConflictWith(node); }
-		} else if (is === "missing") {
-			this.#showMessage("Not saved.", "bad");
-			this.#showDeleted("was deleted");
-		} else this.#showMessage(`Not saved: ${text}`, "bad");
-	}
+  async #handleRejection({ is, node, text }) {
+    if (is === "forbidden") {
+      this.#showMessage("You may not write this key.", "bad");
+      if (await signIn(this.api.cluster, this.api.name)) await this.save();
+    } else if (is === "changed") {
+      this.#showMessage("Not saved: the key was changed meanwhile.", "bad");
+      if (!node.dir) {
+        this.gone = false;
+        this.#showConflictWith(node);
+      }
+    } else if (is === "missing") {
+      this.#showMessage("Not saved.", "bad");
+      this.#showDeleted("was deleted");
+    } else this.#showMessage(`Not saved: ${text}`, "bad");
+  }
 
-	// Handles a write without a response. Only reading the key shows whether it was applied.
-	async #resolveUnknownOutcome(value) {
-		const { key, modifiedIndex } = this.node;
-		this.#showMessage("The member did not respond. Checking whether the value was saved…", "warn");
-		const now = await this.#read(key, { sure: true });
-		if (!now) return;
-		const changed = now.is === "ok" && now.node.modifiedIndex !== modifiedIndex;
-		if (now.is === "failed") this.#showMessage(`It is not known yet whether it was saved: ${now.text}`, "bad");
-		else if (changed && now.node.value === value) {
-			this.#stop();
-			this.#show(now.node);
-			this.#showMessage("The member did not respond, but the value is saved.", "good");
-		} else if (changed) this.#showConflictWith(now.node);
-		else this.#showMessage("Not saved so far. Save again to be sure: it compares first.", "warn");
-	}
+  // Handles a write without a response. Only reading the key shows whether it was applied.
+  async #resolveUnknownOutcome(value) {
+    const { key, modifiedIndex } = this.node;
+    this.#showMessage("The member did not respond. Checking whether the value was saved…", "warn");
+    const now = await this.#read(key, { sure: true });
+    if (!now) return;
+    const changed = now.is === "ok" && now.node.modifiedIndex !== modifiedIndex;
+    if (now.is === "failed")
+      this.#showMessage(`It is not known yet whether it was saved: ${now.text}`, "bad");
+    else if (changed && now.node.value === value) {
+      this.#stop();
+      this.#show(now.node);
+      this.#showMessage("The member did not respond, but the value is saved.", "good");
+    } else if (changed) this.#showConflictWith(now.node);
+    else this.#showMessage("Not saved so far. Save again to be sure: it compares first.", "warn");
+  }
 
-	async remove() {
-		if (!this.node || !this.isPart) return;
-		const { key, dir, modifiedIndex, count } = this.node;
-		const confirmed = await confirm(`Delete ${this.api.show(key)}?`, [dir ? `The directory is deleted with its ${integer(count)} entries and everything below them.` : `The key is deleted if it is still at ${this.api.counter} ${integer(modifiedIndex)}.`], dir ? "Delete all of it" : "Delete");
-		if (!confirmed) return;
-		try {
-			const { is, node, text } = await this.api.remove(this.node);
-			if (is === "ok" || is === "missing") {
-				this.node = null;
-				if (dir) this.leave(this.api.parent(key)); else this.#clear(key, "Deleted.", "good");
-			} else if (is === "forbidden" && await signIn(this.api.cluster, this.api.name)) await this.remove();
-			else if (is === "changed") {
-				this.#show(node);
-				this.#showMessage("Not deleted: it was changed meanwhile. This is what it is now.", "bad");
-			} else this.#showMessage(`Not deleted: ${text}`, "bad");
-		} catch (error) {
-			this.#showMessage(error.message, "bad");
-		}
-	}
+  async remove() {
+    if (!this.node || !this.isPart) return;
+    const { key, dir, modifiedIndex, count } = this.node;
+    const confirmed = await confirm(
+      `Delete ${this.api.show(key)}?`,
+      [
+        dir
+          ? `The directory is deleted with its ${integer(count)} entries and everything below them.`
+          : `The key is deleted if it is still at ${this.api.counter} ${integer(modifiedIndex)}.`,
+      ],
+      dir ? "Delete all of it" : "Delete",
+    );
+    if (!confirmed) return;
+    try {
+      const { is, node, text } = await this.api.remove(this.node);
+      if (is === "ok" || is === "missing") {
+        this.node = null;
+        if (dir) this.leave(this.api.parent(key));
+        else this.#clear(key, "Deleted.", "good");
+      } else if (is === "forbidden" && (await signIn(this.api.cluster, this.api.name)))
+        await this.remove();
+      else if (is === "changed") {
+        this.#show(node);
+        this.#showMessage("Not deleted: it was changed meanwhile. This is what it is now.", "bad");
+      } else this.#showMessage(`Not deleted: ${text}`, "bad");
+    } catch (error) {
+      this.#showMessage(error.message, "bad");
+    }
+  }
 }

@@ -10,95 +10,213 @@ const MAX_SHOWN_ROWS = 200;
 const HIGHLIGHT_MS = 500;
 
 export class Events {
-	// `sources` is a list of [feed, api] pairs, where `api` is V2Keys or V3Keys.
-	constructor(root, sources) {
-		this.buffer = [];
-		this.rows = new Map();
-		this.seen = 0;
-		this.live = false;
-		this.filter = h("input", { type: "search", placeholder: "Filter by key, value or action", "aria-label": "Filter events", spellcheck: "false", oninput: () => this.draw(true) });
-		this.below = h("input", { value: "/", "aria-label": "Below this key", size: 14, ...PLAIN, oninput: () => this.draw(true) });
-		this.pauseButton = h("button", { "aria-pressed": "false", onclick: () => this.pause() }, "Pause");
-		this.count = h("span", { class: "dim", role: "status" }, "waiting for the stream");
-		this.problem = h("p", { class: "problem", hidden: true });
-		this.body = h("tbody");
-		root.append(
-			h("div", { class: "toolbar" }, this.filter,
-				h("label", {}, "Below ", this.below),
-				this.pauseButton, h("button", { class: "quiet", onclick: () => { this.buffer = []; this.draw(true); } }, "Clear"), this.count),
-			this.problem,
-			h("div", { class: "panel scroll" }, h("table", { class: "events" },
-				h("thead", {}, h("tr", {}, ["Time", "Index", "Action", "Key", "Value"].map((name) => h("th", { scope: "col" }, name)))), this.body)),
-			this.empty = h("p", { class: "empty" }, "Nothing has happened since the page was opened. Writes appear here immediately."));
-		onPress(this.body, "a", (link) => { location.hash = link.hash; });
-		const problems = new Map();
-		for (const [feed, api] of sources) {
-			feed.addEventListener("live", () => { this.live = true; this.draw(true); });
-			feed.addEventListener("events", ({ detail }) => this.#take(detail, api));
-			feed.addEventListener("gap", () => this.#take([{ action: "missed", node: { key: "", modifiedIndex: "" }, text: "Some events were missed: there were too many, or they were too old." }], api));
-			feed.addEventListener("problem", ({ detail }) => {
-				problems.set(api, detail);
-				const text = [...new Set(problems.values())].filter(Boolean).join(" ");
-				this.problem.hidden = !text;
-				setText(this.problem, text);
-			});
-		}
-	}
+  // `sources` is a list of [feed, api] pairs, where `api` is V2Keys or V3Keys.
+  constructor(root, sources) {
+    this.buffer = [];
+    this.rows = new Map();
+    this.seen = 0;
+    this.live = false;
+    this.filter = h("input", {
+      type: "search",
+      placeholder: "Filter by key, value or action",
+      "aria-label": "Filter events",
+      spellcheck: "false",
+      oninput: () => this.draw(true),
+    });
+    this.below = h("input", {
+      value: "/",
+      "aria-label": "Below this key",
+      size: 14,
+      ...PLAIN,
+      oninput: () => this.draw(true),
+    });
+    this.pauseButton = h(
+      "button",
+      { "aria-pressed": "false", onclick: () => this.pause() },
+      "Pause",
+    );
+    this.count = h("span", { class: "dim", role: "status" }, "waiting for the stream");
+    this.problem = h("p", { class: "problem", hidden: true });
+    this.body = h("tbody");
+    root.append(
+      h(
+        "div",
+        { class: "toolbar" },
+        this.filter,
+        h("label", {}, "Below ", this.below),
+        this.pauseButton,
+        h(
+          "button",
+          {
+            class: "quiet",
+            onclick: () => {
+              this.buffer = [];
+              this.draw(true);
+            },
+          },
+          "Clear",
+        ),
+        this.count,
+      ),
+      this.problem,
+      h(
+        "div",
+        { class: "panel scroll" },
+        h(
+          "table",
+          { class: "events" },
+          h(
+            "thead",
+            {},
+            h(
+              "tr",
+              {},
+              ["Time", "Index", "Action", "Key", "Value"].map((name) =>
+                h("th", { scope: "col" }, name),
+              ),
+            ),
+          ),
+          this.body,
+        ),
+      ),
+      (this.empty = h(
+        "p",
+        { class: "empty" },
+        "Nothing has happened since the page was opened. Writes appear here immediately.",
+      )),
+    );
+    onPress(this.body, "a", (link) => {
+      location.hash = link.hash;
+    });
+    const problems = new Map();
+    for (const [feed, api] of sources) {
+      feed.addEventListener("live", () => {
+        this.live = true;
+        this.draw(true);
+      });
+      feed.addEventListener("events", ({ detail }) => this.#take(detail, api));
+      feed.addEventListener("gap", () =>
+        this.#take(
+          [
+            {
+              action: "missed",
+              node: { key: "", modifiedIndex: "" },
+              text: "Some events were missed: there were too many, or they were too old.",
+            },
+          ],
+          api,
+        ),
+      );
+      feed.addEventListener("problem", ({ detail }) => {
+        problems.set(api, detail);
+        const text = [...new Set(problems.values())].filter(Boolean).join(" ");
+        this.problem.hidden = !text;
+        setText(this.problem, text);
+      });
+    }
+  }
 
-	#take(events, api) {
-		const now = Date.now();
-		for (const event of events) this.buffer.unshift({ ...event, api, key: api.show(event.node.key), at: now, number: ++this.seen });
-		this.buffer.length = Math.min(this.buffer.length, MAX_EVENTS);
-		this.draw();
-	}
+  #take(events, api) {
+    const now = Date.now();
+    for (const event of events)
+      this.buffer.unshift({
+        ...event,
+        api,
+        key: api.show(event.node.key),
+        at: now,
+        number: ++this.seen,
+      });
+    this.buffer.length = Math.min(this.buffer.length, MAX_EVENTS);
+    this.draw();
+  }
 
-	pause() {
-		this.paused = !this.paused;
-		this.pausedAt = this.seen;
-		this.pauseButton.setAttribute("aria-pressed", String(this.paused));
-		setText(this.pauseButton, this.paused ? "Resume" : "Pause");
-		this.draw(true);
-	}
+  pause() {
+    this.paused = !this.paused;
+    this.pausedAt = this.seen;
+    this.pauseButton.setAttribute("aria-pressed", String(this.paused));
+    setText(this.pauseButton, this.paused ? "Resume" : "Pause");
+    this.draw(true);
+  }
 
-	// Schedules one redraw for the next animation frame, however many events have arrived.
-	draw(force = false) {
-		this.#drawCount();
-		if ((this.paused && !force) || this.planned) return;
-		this.planned = requestAnimationFrame(() => { this.planned = null; this.#drawRows(); });
-	}
+  // Schedules one redraw for the next animation frame, however many events have arrived.
+  draw(force = false) {
+    this.#drawCount();
+    if ((this.paused && !force) || this.planned) return;
+    this.planned = requestAnimationFrame(() => {
+      this.planned = null;
+      this.#drawRows();
+    });
+  }
 
-	#drawCount() {
-		if (!this.live) return;
-		const behind = this.paused ? this.seen - this.pausedAt : 0;
-		setText(this.count, this.paused ? `paused, ${integer(behind)} new` : `${integer(this.seen)} event${this.seen === 1 ? "" : "s"}`);
-		this.empty.hidden = this.seen > 0;
-	}
+  #drawCount() {
+    if (!this.live) return;
+    const behind = this.paused ? this.seen - this.pausedAt : 0;
+    setText(
+      this.count,
+      this.paused
+        ? `paused, ${integer(behind)} new`
+        : `${integer(this.seen)} event${this.seen === 1 ? "" : "s"}`,
+    );
+    this.empty.hidden = this.seen > 0;
+  }
 
-	#drawRows() {
-		const wanted = this.filter.value.toLowerCase();
-		const until = this.paused ? this.pausedAt : Infinity;
-		const below = `/${this.below.value.replace(/^\/+|\/+$/g, "")}`;
-		const inside = ({ key, api }) => below === "/" || !key || (api.find ? key === below || key.startsWith(`${below}/`) || below.startsWith(`${key}/`) : key.startsWith(this.below.value.trim()));
-		const rows = new Map();
-		const recent = this.buffer.findIndex((event) => Date.now() - event.at > HIGHLIGHT_MS);
-		const highlight = recent >= 0 && recent < 10;
-		for (const event of this.buffer) {
-			if (event.number > until || !inside(event)) continue;
-			const { node, prevNode } = event;
-			const value = event.text ?? masked(node.key, node.value) ?? (node.dir ? "directory" : prevNode?.value !== undefined ? `was ${masked(node.key, prevNode.value)}` : "");
-			if (wanted && !`${event.action} ${event.key} ${value}`.toLowerCase().includes(wanted)) continue;
-			const row = this.rows.get(event.number) ?? this.#row(event, value);
-			row.className = highlight && Date.now() - event.at < HIGHLIGHT_MS ? "fresh" : "";
-			rows.set(event.number, row);
-			if (rows.size === MAX_SHOWN_ROWS) break;
-		}
-		this.rows = rows;
-		keep(this.body, [...rows.values()]);
-	}
+  #drawRows() {
+    const wanted = this.filter.value.toLowerCase();
+    const until = this.paused ? this.pausedAt : Infinity;
+    const below = `/${this.below.value.replace(/^\/+|\/+$/g, "")}`;
+    const inside = ({ key, api }) =>
+      below === "/" ||
+      !key ||
+      (api.find
+        ? key === below || key.startsWith(`${below}/`) || below.startsWith(`${key}/`)
+        : key.startsWith(this.below.value.trim()));
+    const rows = new Map();
+    const recent = this.buffer.findIndex((event) => Date.now() - event.at > HIGHLIGHT_MS);
+    const highlight = recent >= 0 && recent < 10;
+    for (const event of this.buffer) {
+      if (event.number > until || !inside(event)) continue;
+      const { node, prevNode } = event;
+      const value =
+        event.text ??
+        masked(node.key, node.value) ??
+        (node.dir
+          ? "directory"
+          : prevNode?.value !== undefined
+            ? `was ${masked(node.key, prevNode.value)}`
+            : "");
+      if (wanted && !`${event.action} ${event.key} ${value}`.toLowerCase().includes(wanted))
+        continue;
+      const row = this.rows.get(event.number) ?? this.#row(event, value);
+      row.className = highlight && Date.now() - event.at < HIGHLIGHT_MS ? "fresh" : "";
+      rows.set(event.number, row);
+      if (rows.size === MAX_SHOWN_ROWS) break;
+    }
+    this.rows = rows;
+    keep(this.body, [...rows.values()]);
+  }
 
-	#row(event, value) {
-		const key = event.node.key ? h("a", { href: event.api.link(event.node.key) }, event.key) : "";
-		return h("tr", {}, h("td", { class: "dim" }, clock(event.at)), h("td", { class: "number" }, String(event.node.modifiedIndex)),
-			h("td", {}, h("span", { class: `action ${event.action}` }, event.api.find ? event.action : `v3 ${event.action}`)), h("td", { class: "key-cell" }, key), h("td", { class: `value ${event.node.value === undefined ? "dim" : ""}` }, value.slice(0, 300)));
-	}
+  #row(event, value) {
+    const key = event.node.key ? h("a", { href: event.api.link(event.node.key) }, event.key) : "";
+    return h(
+      "tr",
+      {},
+      h("td", { class: "dim" }, clock(event.at)),
+      h("td", { class: "number" }, String(event.node.modifiedIndex)),
+      h(
+        "td",
+        {},
+        h(
+          "span",
+          { class: `action ${event.action}` },
+          event.api.find ? event.action : `v3 ${event.action}`,
+        ),
+      ),
+      h("td", { class: "key-cell" }, key),
+      h(
+        "td",
+        { class: `value ${event.node.value === undefined ? "dim" : ""}` },
+        value.slice(0, 300),
+      ),
+    );
+  }
 }

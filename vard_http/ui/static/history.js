@@ -16,112 +16,199 @@ const moment = (ms) => (ms ? new Date(ms).toLocaleString("sv-SE") : "an earlier 
 const author = ({ at, by }) => by || (at ? "the cluster" : "an unknown client");
 
 export class KeyHistory {
-	// `api` is V2Keys or V3Keys. `editor` shows the key and writes restored values.
-	constructor(api, editor) {
-		Object.assign(this, { api, editor, key: null, changes: [], rows: new Map() });
-		this.lease = h("p", { class: "lease", hidden: true });
-		this.list = h("ol", { class: "revisions", "aria-label": "History" });
-		this.more = h("button", { class: "quiet small", hidden: true, onclick: () => this.#load(this.changes[this.changes.length - 1].revision) }, "Older ones");
-		this.change = h("div", { class: "change", hidden: true });
-		this.element = h("section", { class: "past", hidden: true }, this.lease, h("h3", {}, "History"), this.list, this.more, this.change);
-		onPress(this.list, "li", ({ change }) => this.#choose(change));
-		setInterval(() => { if (this.element.offsetParent && !document.hidden) this.#refreshLease(); }, LEASE_REFRESH_INTERVAL_MS);
-	}
+  // `api` is V2Keys or V3Keys. `editor` shows the key and writes restored values.
+  constructor(api, editor) {
+    Object.assign(this, { api, editor, key: null, changes: [], rows: new Map() });
+    this.lease = h("p", { class: "lease", hidden: true });
+    this.list = h("ol", { class: "revisions", "aria-label": "History" });
+    this.more = h(
+      "button",
+      {
+        class: "quiet small",
+        hidden: true,
+        onclick: () => this.#load(this.changes[this.changes.length - 1].revision),
+      },
+      "Older ones",
+    );
+    this.change = h("div", { class: "change", hidden: true });
+    this.element = h(
+      "section",
+      { class: "past", hidden: true },
+      this.lease,
+      h("h3", {}, "History"),
+      this.list,
+      this.more,
+      this.change,
+    );
+    onPress(this.list, "li", ({ change }) => this.#choose(change));
+    setInterval(() => {
+      if (this.element.offsetParent && !document.hidden) this.#refreshLease();
+    }, LEASE_REFRESH_INTERVAL_MS);
+  }
 
-	// Shows the history of an existing or deleted key, or nothing if `key` is null.
-	show(key) {
-		const other = key !== this.key;
-		this.element.hidden = key === null;
-		if (other) {
-			Object.assign(this, { key, changes: [], chosen: null });
-			this.change.hidden = true;
-			this.draw();
-		}
-		if (key === null) return;
-		// The lease is refreshed periodically anyway, so do not fetch it for every change of the
-		// key.
-		if (this.known && this.known.ID === this.editor.node?.lease) this.editor.renew(this.known); else this.#refreshLease();
-		this.#load();
-	}
+  // Shows the history of an existing or deleted key, or nothing if `key` is null.
+  show(key) {
+    const other = key !== this.key;
+    this.element.hidden = key === null;
+    if (other) {
+      Object.assign(this, { key, changes: [], chosen: null });
+      this.change.hidden = true;
+      this.draw();
+    }
+    if (key === null) return;
+    // The lease is refreshed periodically anyway, so do not fetch it for every change of the
+    // key.
+    if (this.known && this.known.ID === this.editor.node?.lease) this.editor.renew(this.known);
+    else this.#refreshLease();
+    this.#load();
+  }
 
-	async #refreshLease() {
-		const { key, editor } = this;
-		const id = this.api.lease && editor.node?.lease;
-		this.lease.hidden = !id || editor.gone;
-		if (this.lease.hidden) return;
-		const lease = await this.api.lease(id).catch(() => null);
-		if (!lease || key !== this.key || editor.node?.lease !== id) return;
-		this.known = lease;
-		editor.renew(lease);
-		renderLease(this.lease, this.api, lease);
-	}
+  async #refreshLease() {
+    const { key, editor } = this;
+    const id = this.api.lease && editor.node?.lease;
+    this.lease.hidden = !id || editor.gone;
+    if (this.lease.hidden) return;
+    const lease = await this.api.lease(id).catch(() => null);
+    if (!lease || key !== this.key || editor.node?.lease !== id) return;
+    this.known = lease;
+    editor.renew(lease);
+    renderLease(this.lease, this.api, lease);
+  }
 
-	// Loads the latest changes, or those before a revision. At most one more load is queued while a
-	// request is in flight.
-	async #load(before) {
-		if (this.loading) { this.again = { before }; return; }
-		this.loading = true;
-		const { key } = this;
-		const page = await this.api.history(key, before).catch(() => null);
-		this.loading = false;
-		if (page && key === this.key) {
-			const joined = page.changes.findIndex(({ revision }) => revision === this.changes[0]?.revision);
-			if (before) this.changes.push(...page.changes);
-			else this.changes = joined < 0 ? page.changes : [...page.changes.slice(0, joined), ...this.changes];
-			if (before || joined < 0) this.more.hidden = !page.more;
-			this.draw();
-		}
-		if (this.again) setTimeout(({ before: next }) => this.#load(next), RELOAD_DELAY_MS, this.again);
-		this.again = null;
-	}
+  // Loads the latest changes, or those before a revision. At most one more load is queued while a
+  // request is in flight.
+  async #load(before) {
+    if (this.loading) {
+      this.again = { before };
+      return;
+    }
+    this.loading = true;
+    const { key } = this;
+    const page = await this.api.history(key, before).catch(() => null);
+    this.loading = false;
+    if (page && key === this.key) {
+      const joined = page.changes.findIndex(
+        ({ revision }) => revision === this.changes[0]?.revision,
+      );
+      if (before) this.changes.push(...page.changes);
+      else
+        this.changes =
+          joined < 0 ? page.changes : [...page.changes.slice(0, joined), ...this.changes];
+      if (before || joined < 0) this.more.hidden = !page.more;
+      this.draw();
+    }
+    if (this.again) setTimeout(({ before: next }) => this.#load(next), RELOAD_DELAY_MS, this.again);
+    this.again = null;
+  }
 
-	draw() {
-		const rows = new Map(this.changes.map((change) => [change.revision, this.rows.get(change.revision) ?? this.#row(change)]));
-		this.rows = rows;
-		for (const [revision, row] of rows) {
-			row.firstChild.setAttribute("aria-pressed", String(revision === this.chosen?.revision));
-			setText(row.firstChild.lastChild, this.#what(row.change));
-		}
-		keep(this.list, [...rows.values()]);
-	}
+  draw() {
+    const rows = new Map(
+      this.changes.map((change) => [
+        change.revision,
+        this.rows.get(change.revision) ?? this.#row(change),
+      ]),
+    );
+    this.rows = rows;
+    for (const [revision, row] of rows) {
+      row.firstChild.setAttribute("aria-pressed", String(revision === this.chosen?.revision));
+      setText(row.firstChild.lastChild, this.#what(row.change));
+    }
+    keep(this.list, [...rows.values()]);
+  }
 
-	#what(change) { return change.deleted ? change.action : masked(this.key, written(atob(change.value), "\n\t").slice(0, 160)); }
+  #what(change) {
+    return change.deleted
+      ? change.action
+      : masked(this.key, written(atob(change.value), "\n\t").slice(0, 160));
+  }
 
-	#row(change) {
-		const by = author(change);
-		const row = h("li", {}, h("button", { class: "quiet", title: `${moment(change.at)}, by ${by}` },
-			h("b", {}, integer(change.revision)), h("span", { class: "dim" }, moment(change.at)), h("span", { class: "dim by" }, by),
-			h("span", { class: change.deleted ? "bad" : "preview" })));
-		row.change = change;
-		return row;
-	}
+  #row(change) {
+    const by = author(change);
+    const row = h(
+      "li",
+      {},
+      h(
+        "button",
+        { class: "quiet", title: `${moment(change.at)}, by ${by}` },
+        h("b", {}, integer(change.revision)),
+        h("span", { class: "dim" }, moment(change.at)),
+        h("span", { class: "dim by" }, by),
+        h("span", { class: change.deleted ? "bad" : "preview" }),
+      ),
+    );
+    row.change = change;
+    return row;
+  }
 
-	// Shows the diff of a change or, with `withNow`, the diff from that change to the current
-	// value.
-	async #choose(change, withNow = false) {
-		this.chosen = change;
-		this.draw();
-		const { key } = this;
-		const { revision, deleted } = change;
-		const node = (one) => (one && !one.deleted ? { key, ...value(atob(one.value)), modifiedIndex: one.revision } : undefined);
-		const page = await this.api.history(key, revision + 1, true).catch(() => null);
-		if (!page?.changes.length || key !== this.key || this.chosen !== change) return;
-		const [after, before] = [node(page.changes[0]), node(page.changes[1])];
-		const old = deleted ? before : after;
-		const now = this.editor.gone ? undefined : this.editor.node;
-		const seen = this.editor.node?.modifiedIndex;
-		const hidden = [before, after, now].some((one) => one && masked(key, one.value) !== one.value);
-		const lines = withNow ? difference(old?.value, now?.value) : difference(before?.value, after?.value);
-		const toggle = (text, since) => h("button", { class: "small", "aria-pressed": String(withNow === since), onclick: () => this.#choose(change, since) }, text);
-		const title = `${deleted ? "Deleted" : `${bytes(change.bytes)} written`} at ${moment(change.at)} by ${author(change)}`;
-		const same = old && now && old.value === now.value && old.escaped === now.escaped;
-		// Restoring the latest change would do nothing, so the button undoes it instead.
-		const undo = !deleted && before && revision === now?.modifiedIndex;
-		this.change.replaceChildren(
-			h("div", { class: "head" }, h("h3", {}, title), h("div", { class: "group" }, toggle("What it changed", false), toggle("From it to now", true))),
-			hidden ? h("p", { class: "dim" }, "The value is masked: \"Show\" it first.")
-				: lines.some(([sign]) => "+-".includes(sign)) ? rendered(lines) : h("p", { class: "dim" }, "No difference."),
-			h("div", { class: "buttons" }, h("button", { class: "primary writes", disabled: !undo && (!old || same), onclick: () => this.editor.restore(undo ? before : old, seen).then(() => this.#choose(change, withNow)) }, undo ? "Undo this change" : deleted ? "Put back what was deleted" : "Put this back")));
-		this.change.hidden = false;
-	}
+  // Shows the diff of a change or, with `withNow`, the diff from that change to the current
+  // value.
+  async #choose(change, withNow = false) {
+    this.chosen = change;
+    this.draw();
+    const { key } = this;
+    const { revision, deleted } = change;
+    const node = (one) =>
+      one && !one.deleted
+        ? { key, ...value(atob(one.value)), modifiedIndex: one.revision }
+        : undefined;
+    const page = await this.api.history(key, revision + 1, true).catch(() => null);
+    if (!page?.changes.length || key !== this.key || this.chosen !== change) return;
+    const [after, before] = [node(page.changes[0]), node(page.changes[1])];
+    const old = deleted ? before : after;
+    const now = this.editor.gone ? undefined : this.editor.node;
+    const seen = this.editor.node?.modifiedIndex;
+    const hidden = [before, after, now].some((one) => one && masked(key, one.value) !== one.value);
+    const lines = withNow
+      ? difference(old?.value, now?.value)
+      : difference(before?.value, after?.value);
+    const toggle = (text, since) =>
+      h(
+        "button",
+        {
+          class: "small",
+          "aria-pressed": String(withNow === since),
+          onclick: () => this.#choose(change, since),
+        },
+        text,
+      );
+    const title = `${deleted ? "Deleted" : `${bytes(change.bytes)} written`} at ${moment(change.at)} by ${author(change)}`;
+    const same = old && now && old.value === now.value && old.escaped === now.escaped;
+    // Restoring the latest change would do nothing, so the button undoes it instead.
+    const undo = !deleted && before && revision === now?.modifiedIndex;
+    this.change.replaceChildren(
+      h(
+        "div",
+        { class: "head" },
+        h("h3", {}, title),
+        h(
+          "div",
+          { class: "group" },
+          toggle("What it changed", false),
+          toggle("From it to now", true),
+        ),
+      ),
+      hidden
+        ? h("p", { class: "dim" }, 'The value is masked: "Show" it first.')
+        : lines.some(([sign]) => "+-".includes(sign))
+          ? rendered(lines)
+          : h("p", { class: "dim" }, "No difference."),
+      h(
+        "div",
+        { class: "buttons" },
+        h(
+          "button",
+          {
+            class: "primary writes",
+            disabled: !undo && (!old || same),
+            onclick: () =>
+              this.editor
+                .restore(undo ? before : old, seen)
+                .then(() => this.#choose(change, withNow)),
+          },
+          undo ? "Undo this change" : deleted ? "Put back what was deleted" : "Put this back",
+        ),
+      ),
+    );
+    this.change.hidden = false;
+  }
 }

@@ -3,7 +3,18 @@
 
 import { signIn } from "./actions.js";
 import { reason } from "./cluster.js";
-import { NUMBER, PLAIN, buttons, dialog, h, keep, onPress, s, setAttribute, setText } from "./dom.js";
+import {
+  NUMBER,
+  PLAIN,
+  buttons,
+  dialog,
+  h,
+  keep,
+  onPress,
+  s,
+  setAttribute,
+  setText,
+} from "./dom.js";
 import { Editor } from "./editor.js";
 import { showLeases } from "./leases.js";
 import { integer, left, span } from "./measure.js";
@@ -15,307 +26,479 @@ const MAX_PAGE_SIZE = 25_000;
 const SEARCH_DELAY_MS = 250;
 
 export class Keys {
-	// `api` is V2Keys or V3Keys. The element `more` is added to the toolbar.
-	constructor(root, api, more) {
-		const { cluster, feed, tree, name } = api;
-		Object.assign(this, { api, cluster, tree });
-		this.found = null;
-		this.active = 0;
-		this.touched = new Map();
-		this.rendered = new Map();
-		this.search = h("input", { type: "search", placeholder: api.hint, "aria-label": "Search keys", ...PLAIN, oninput: () => this.#searchSoon() });
-		this.search.addEventListener("keydown", (event) => this.#searchKey(event));
-		this.values = h("input", { type: "checkbox", id: `values-${name}`, onchange: () => this.#searchSoon() });
-		this.note = h("span", { class: "dim", role: "status" });
-		this.problem = h("p", { class: "problem", hidden: true });
-		this.stale = h("p", { class: "problem", hidden: true }, "There is no leader: nothing can be written, and what is shown may be old.");
-		cluster.addEventListener("change", () => { this.stale.hidden = !cluster.respondingMembers.length || Boolean(cluster.leader); });
-		this.space = h("div", { class: "space", role: "none" });
-		this.list = h("div", { class: "tree", role: "tree", tabindex: "0", "aria-label": "Keys" }, this.space);
-		onPress(this.space, ".node", ({ row }) => { this.active = this.rows.findIndex((one) => one.key === row.key); this.#enter(row); });
-		this.list.addEventListener("scroll", () => this.#scheduleDraw());
-		this.list.addEventListener("keydown", (event) => this.#key(event));
-		this.list.addEventListener("focus", () => this.#scheduleDraw());
-		this.list.addEventListener("blur", () => this.#scheduleDraw());
-		const detail = h("div", { class: "detail panel" });
-		this.split = h("div", { class: "split" }, h("div", { class: "panel list" }, this.list), detail);
-		root.append(
-			h("div", { class: "toolbar" }, more, this.search, api.find ? h("label", { class: "check", for: `values-${name}` }, this.values, "values too") : null,
-				h("button", { class: "primary writes", onclick: () => this.create() }, "New key"), api.leases ? h("button", { class: "quiet", onclick: () => showLeases(api) }, "Leases") : null,
-				h("button", { class: "quiet narrow", onclick: () => this.split.classList.add("open") }, "Table"), this.note), this.stale, this.problem, this.split);
-		this.editor = new Editor(detail, api, { go: (key) => this.open(key), leave: (key) => this.#leave(key), create: () => this.create() });
-		feed.addEventListener("events", ({ detail: events }) => this.#applyEvents(events));
-		feed.addEventListener("gap", () => this.#reload());
-		feed.addEventListener("problem", ({ detail: text }) => { this.problem.hidden = !text; setText(this.problem, text); });
-		cluster.addEventListener("credentials", () => this.#reload());
-		new ResizeObserver(() => this.#scheduleDraw()).observe(this.list);
-		setInterval(() => { if (!root.hidden) this.#scheduleDraw(); }, 1000);
-	}
+  // `api` is V2Keys or V3Keys. The element `more` is added to the toolbar.
+  constructor(root, api, more) {
+    const { cluster, feed, tree, name } = api;
+    Object.assign(this, { api, cluster, tree });
+    this.found = null;
+    this.active = 0;
+    this.touched = new Map();
+    this.rendered = new Map();
+    this.search = h("input", {
+      type: "search",
+      placeholder: api.hint,
+      "aria-label": "Search keys",
+      ...PLAIN,
+      oninput: () => this.#searchSoon(),
+    });
+    this.search.addEventListener("keydown", (event) => this.#searchKey(event));
+    this.values = h("input", {
+      type: "checkbox",
+      id: `values-${name}`,
+      onchange: () => this.#searchSoon(),
+    });
+    this.note = h("span", { class: "dim", role: "status" });
+    this.problem = h("p", { class: "problem", hidden: true });
+    this.stale = h(
+      "p",
+      { class: "problem", hidden: true },
+      "There is no leader: nothing can be written, and what is shown may be old.",
+    );
+    cluster.addEventListener("change", () => {
+      this.stale.hidden = !cluster.respondingMembers.length || Boolean(cluster.leader);
+    });
+    this.space = h("div", { class: "space", role: "none" });
+    this.list = h(
+      "div",
+      { class: "tree", role: "tree", tabindex: "0", "aria-label": "Keys" },
+      this.space,
+    );
+    onPress(this.space, ".node", ({ row }) => {
+      this.active = this.rows.findIndex((one) => one.key === row.key);
+      this.#enter(row);
+    });
+    this.list.addEventListener("scroll", () => this.#scheduleDraw());
+    this.list.addEventListener("keydown", (event) => this.#key(event));
+    this.list.addEventListener("focus", () => this.#scheduleDraw());
+    this.list.addEventListener("blur", () => this.#scheduleDraw());
+    const detail = h("div", { class: "detail panel" });
+    this.split = h("div", { class: "split" }, h("div", { class: "panel list" }, this.list), detail);
+    root.append(
+      h(
+        "div",
+        { class: "toolbar" },
+        more,
+        this.search,
+        api.find
+          ? h("label", { class: "check", for: `values-${name}` }, this.values, "values too")
+          : null,
+        h("button", { class: "primary writes", onclick: () => this.create() }, "New key"),
+        api.leases
+          ? h("button", { class: "quiet", onclick: () => showLeases(api) }, "Leases")
+          : null,
+        h(
+          "button",
+          { class: "quiet narrow", onclick: () => this.split.classList.add("open") },
+          "Table",
+        ),
+        this.note,
+      ),
+      this.stale,
+      this.problem,
+      this.split,
+    );
+    this.editor = new Editor(detail, api, {
+      go: (key) => this.open(key),
+      leave: (key) => this.#leave(key),
+      create: () => this.create(),
+    });
+    feed.addEventListener("events", ({ detail: events }) => this.#applyEvents(events));
+    feed.addEventListener("gap", () => this.#reload());
+    feed.addEventListener("problem", ({ detail: text }) => {
+      this.problem.hidden = !text;
+      setText(this.problem, text);
+    });
+    cluster.addEventListener("credentials", () => this.#reload());
+    new ResizeObserver(() => this.#scheduleDraw()).observe(this.list);
+    setInterval(() => {
+      if (!root.hidden) this.#scheduleDraw();
+    }, 1000);
+  }
 
-	async shown() {
-		await this.cluster.ready;
-		await this.api.begin();
-		if (this.editor.card.hidden) this.editor.close();
-		this.#scheduleDraw();
-	}
+  async shown() {
+    await this.cluster.ready;
+    await this.api.begin();
+    if (this.editor.card.hidden) this.editor.close();
+    this.#scheduleDraw();
+  }
 
-	// Opens a key in the editor and reveals it in the tree.
-	async open(key) {
-		await this.shown();
-		const known = this.found?.find((node) => node.key === key) ?? this.tree.entry(key);
-		if (await this.editor.open(key, Boolean(known) && !known.dir)) {
-			this.split.classList.add("open");
-			history.replaceState(null, "", this.api.link(key));
-		} else if (!this.editor.node) this.split.classList.add("open");
-		if (this.found && !known) this.#endSearch();
-		if (this.tree.includes?.(key) === false) this.search.value = "";
-		if (!this.found) await this.api.reach(key, this.editor.node);
-		this.#activate(key);
-	}
+  // Opens a key in the editor and reveals it in the tree.
+  async open(key) {
+    await this.shown();
+    const known = this.found?.find((node) => node.key === key) ?? this.tree.entry(key);
+    if (await this.editor.open(key, Boolean(known) && !known.dir)) {
+      this.split.classList.add("open");
+      history.replaceState(null, "", this.api.link(key));
+    } else if (!this.editor.node) this.split.classList.add("open");
+    if (this.found && !known) this.#endSearch();
+    if (this.tree.includes?.(key) === false) this.search.value = "";
+    if (!this.found) await this.api.reach(key, this.editor.node);
+    this.#activate(key);
+  }
 
-	#endSearch() {
-		this.search.value = "";
-		this.found = null;
-		setText(this.note, "");
-	}
+  #endSearch() {
+    this.search.value = "";
+    this.found = null;
+    setText(this.note, "");
+  }
 
-	#leave(key) {
-		this.split.classList.remove("open");
-		if (key === null) { this.editor.close(); history.replaceState(null, "", `#${this.api.view}`); } else if (key === "/") this.editor.close();
-		else this.open(key).then(() => this.split.classList.remove("open"));
-		this.list.focus();
-		this.#reveal();
-		this.#scheduleDraw();
-	}
+  #leave(key) {
+    this.split.classList.remove("open");
+    if (key === null) {
+      this.editor.close();
+      history.replaceState(null, "", `#${this.api.view}`);
+    } else if (key === "/") this.editor.close();
+    else this.open(key).then(() => this.split.classList.remove("open"));
+    this.list.focus();
+    this.#reveal();
+    this.#scheduleDraw();
+  }
 
-	async #reload() {
-		await this.cluster.ready;
-		await this.tree.reload();
-		if (this.found) await this.#find();
-		if (this.editor.node && !this.editor.dirty) await (this.editor.isPart ? this.editor.open(this.editor.node.key) : this.editor.close());
-		this.#scheduleDraw();
-	}
+  async #reload() {
+    await this.cluster.ready;
+    await this.tree.reload();
+    if (this.found) await this.#find();
+    if (this.editor.node && !this.editor.dirty)
+      await (this.editor.isPart ? this.editor.open(this.editor.node.key) : this.editor.close());
+    this.#scheduleDraw();
+  }
 
-	// Updates or removes the search result that an event concerns.
-	#updateResults({ action, node }) {
-		const gone = ["delete", "compareAndDelete", "expire"].includes(action);
-		this.found = gone ? this.found.filter(({ key }) => !`${key}/`.startsWith(`${node.key}/`))
-			: this.found.map((one) => (one.key === node.key && !node.dir ? node : one));
-	}
+  // Updates or removes the search result that an event concerns.
+  #updateResults({ action, node }) {
+    const gone = ["delete", "compareAndDelete", "expire"].includes(action);
+    this.found = gone
+      ? this.found.filter(({ key }) => !`${key}/`.startsWith(`${node.key}/`))
+      : this.found.map((one) => (one.key === node.key && !node.dir ? node : one));
+  }
 
-	#applyEvents(events) {
-		const now = Date.now();
-		for (const event of events) {
-			if (this.tree.opened.size) this.touched.set(this.tree.apply(event), now);
-			this.editor.event(event);
-			if (this.found) this.#updateResults(event);
-		}
-		if (this.touched.size > 5000) this.touched.clear();
-		this.#scheduleDraw();
-	}
+  #applyEvents(events) {
+    const now = Date.now();
+    for (const event of events) {
+      if (this.tree.opened.size) this.touched.set(this.tree.apply(event), now);
+      this.editor.event(event);
+      if (this.found) this.#updateResults(event);
+    }
+    if (this.touched.size > 5000) this.touched.clear();
+    this.#scheduleDraw();
+  }
 
-	// The following methods implement the search.
+  // The following methods implement the search.
 
-	#searchSoon() {
-		clearTimeout(this.timer);
-		this.timer = setTimeout(() => this.#find(), SEARCH_DELAY_MS);
-	}
+  #searchSoon() {
+    clearTimeout(this.timer);
+    this.timer = setTimeout(() => this.#find(), SEARCH_DELAY_MS);
+  }
 
-	async #find() {
-		const text = this.search.value.trim();
-		this.searching?.abort();
-		if (!this.api.find) return this.tree.narrow(this.api.bytes(text)).then(() => { if (this.editor.node?.dir) this.editor.close(); this.list.scrollTop = this.active = 0; this.#scheduleDraw(); });
-		if (!text) { this.found = null; setText(this.note, ""); return this.#scheduleDraw(); }
-		this.searching = new AbortController();
-		const { signal } = this.searching;
-		setText(this.note, "searching…");
-		try {
-			const response = await this.api.find(text, this.values.checked, signal);
-			if (response.ok) {
-				this.found = response.value.nodes;
-				this.active = 0;
-				this.list.scrollTop = 0;
-				setText(this.note, `${integer(this.found.length)} found${response.value.more ? ", and there are more" : ""}`);
-			} else setText(this.note, reason(response));
-		} catch (error) {
-			if (signal.aborted) return undefined;
-			setText(this.note, error.message);
-		}
-		return this.#scheduleDraw();
-	}
+  async #find() {
+    const text = this.search.value.trim();
+    this.searching?.abort();
+    if (!this.api.find)
+      return this.tree.narrow(this.api.bytes(text)).then(() => {
+        if (this.editor.node?.dir) this.editor.close();
+        this.list.scrollTop = this.active = 0;
+        this.#scheduleDraw();
+      });
+    if (!text) {
+      this.found = null;
+      setText(this.note, "");
+      return this.#scheduleDraw();
+    }
+    this.searching = new AbortController();
+    const { signal } = this.searching;
+    setText(this.note, "searching…");
+    try {
+      const response = await this.api.find(text, this.values.checked, signal);
+      if (response.ok) {
+        this.found = response.value.nodes;
+        this.active = 0;
+        this.list.scrollTop = 0;
+        setText(
+          this.note,
+          `${integer(this.found.length)} found${response.value.more ? ", and there are more" : ""}`,
+        );
+      } else setText(this.note, reason(response));
+    } catch (error) {
+      if (signal.aborted) return undefined;
+      setText(this.note, error.message);
+    }
+    return this.#scheduleDraw();
+  }
 
-	#searchKey(event) {
-		if (event.key === "Escape") { this.search.value = ""; this.#find(); }
-		if (event.key === "ArrowDown") { event.preventDefault(); this.list.focus(); }
-		if (event.key !== "Enter") return;
-		const text = this.search.value.trim();
-		if (!text || (this.api.find && !text.startsWith("/"))) return;
-		if (this.api.find) this.#endSearch();
-		this.list.focus();
-		this.open(this.api.bytes(text));
-	}
+  #searchKey(event) {
+    if (event.key === "Escape") {
+      this.search.value = "";
+      this.#find();
+    }
+    if (event.key === "ArrowDown") {
+      event.preventDefault();
+      this.list.focus();
+    }
+    if (event.key !== "Enter") return;
+    const text = this.search.value.trim();
+    if (!text || (this.api.find && !text.startsWith("/"))) return;
+    if (this.api.find) this.#endSearch();
+    this.list.focus();
+    this.open(this.api.bytes(text));
+  }
 
-	// The following methods render the list. Only the visible rows are in the DOM.
+  // The following methods render the list. Only the visible rows are in the DOM.
 
-	#rows() {
-		if (this.found) return this.found.map((node) => ({ key: node.key, level: 1, kind: node.dir ? "dir" : "key", node }));
-		return this.tree.rows();
-	}
+  #rows() {
+    if (this.found)
+      return this.found.map((node) => ({
+        key: node.key,
+        level: 1,
+        kind: node.dir ? "dir" : "key",
+        node,
+      }));
+    return this.tree.rows();
+  }
 
-	#scheduleDraw() { this.planned ??= requestAnimationFrame(() => { this.planned = null; this.#draw(); }); }
+  #scheduleDraw() {
+    this.planned ??= requestAnimationFrame(() => {
+      this.planned = null;
+      this.#draw();
+    });
+  }
 
-	#draw() {
-		const rows = this.rows = this.#rows();
-		this.active = Math.max(0, Math.min(this.active, rows.length - 1));
-		const first = Math.max(0, Math.floor(this.list.scrollTop / ROW_HEIGHT_PX) - OVERSCAN_ROWS);
-		const last = Math.min(rows.length, Math.ceil((this.list.scrollTop + this.list.clientHeight) / ROW_HEIGHT_PX) + OVERSCAN_ROWS);
-		this.space.style.height = `${rows.length * ROW_HEIGHT_PX}px`;
-		if (this.tree.note !== undefined) setText(this.note, this.tree.note);
-		const rendered = new Map();
-		for (let i = first; i < last; i++) {
-			const name = `${rows[i].kind} ${rows[i].key}`;
-			const element = this.rendered.get(name) ?? this.#node(rows[i].kind);
-			this.#fill(element, rows[i], i, rows.length);
-			rendered.set(name, element);
-			if (["more", "problem"].includes(rows[i].kind)) this.#loadMore(rows[i].of);
-		}
-		this.rendered = rendered;
-		keep(this.space, [...rendered.values()]);
-		if (rows.length) this.list.setAttribute("aria-activedescendant", `row-${this.active}`);
-		else this.list.removeAttribute("aria-activedescendant");
-	}
+  #draw() {
+    const rows = (this.rows = this.#rows());
+    this.active = Math.max(0, Math.min(this.active, rows.length - 1));
+    const first = Math.max(0, Math.floor(this.list.scrollTop / ROW_HEIGHT_PX) - OVERSCAN_ROWS);
+    const last = Math.min(
+      rows.length,
+      Math.ceil((this.list.scrollTop + this.list.clientHeight) / ROW_HEIGHT_PX) + OVERSCAN_ROWS,
+    );
+    this.space.style.height = `${rows.length * ROW_HEIGHT_PX}px`;
+    if (this.tree.note !== undefined) setText(this.note, this.tree.note);
+    const rendered = new Map();
+    for (let i = first; i < last; i++) {
+      const name = `${rows[i].kind} ${rows[i].key}`;
+      const element = this.rendered.get(name) ?? this.#node(rows[i].kind);
+      this.#fill(element, rows[i], i, rows.length);
+      rendered.set(name, element);
+      if (["more", "problem"].includes(rows[i].kind)) this.#loadMore(rows[i].of);
+    }
+    this.rendered = rendered;
+    keep(this.space, [...rendered.values()]);
+    if (rows.length) this.list.setAttribute("aria-activedescendant", `row-${this.active}`);
+    else this.list.removeAttribute("aria-activedescendant");
+  }
 
-	#loadMore(directory) {
-		const listing = this.tree.opened.get(directory);
-		if (listing && !listing.loading && (listing.more || listing.again)) this.tree.load(directory).then(() => this.#scheduleDraw());
-	}
+  #loadMore(directory) {
+    const listing = this.tree.opened.get(directory);
+    if (listing && !listing.loading && (listing.more || listing.again))
+      this.tree.load(directory).then(() => this.#scheduleDraw());
+  }
 
-	// Loads all open directories to their last page, until the user presses another key.
-	async #loadToEnd() {
-		const token = this.reading = {};
-		for (const [directory, listing] of this.tree.opened) {
-			while (this.reading === token && listing.more) {
-				await this.tree.load(directory, MAX_PAGE_SIZE);
-				if (listing.problem) break;
-				this.active = this.#rows().length - 1;
-				this.#draw();
-				this.#reveal();
-			}
-		}
-	}
+  // Loads all open directories to their last page, until the user presses another key.
+  async #loadToEnd() {
+    const token = (this.reading = {});
+    for (const [directory, listing] of this.tree.opened) {
+      while (this.reading === token && listing.more) {
+        await this.tree.load(directory, MAX_PAGE_SIZE);
+        if (listing.problem) break;
+        this.active = this.#rows().length - 1;
+        this.#draw();
+        this.#reveal();
+      }
+    }
+  }
 
-	// Creates an empty row element, which is reused for as long as its key is visible.
-	#node(kind) {
-		const element = h("div", { role: "treeitem" });
-		if (kind !== "dir" && kind !== "key") return element;
-		const arrow = s("svg", { viewBox: "0 0 10 10", width: 10, height: 10 }, s("path", { d: "M3 1.5 7 5 3 8.5" }));
-		element.append(h("span", { class: "twist", "aria-hidden": "true" }, kind === "dir" ? arrow : null),
-			h("span", { class: "name" }), h("span", { class: kind === "dir" ? "count" : "preview" }), h("span", { class: "ttl", title: "time to live" }));
-		return element;
-	}
+  // Creates an empty row element, which is reused for as long as its key is visible.
+  #node(kind) {
+    const element = h("div", { role: "treeitem" });
+    if (kind !== "dir" && kind !== "key") return element;
+    const arrow = s(
+      "svg",
+      { viewBox: "0 0 10 10", width: 10, height: 10 },
+      s("path", { d: "M3 1.5 7 5 3 8.5" }),
+    );
+    element.append(
+      h("span", { class: "twist", "aria-hidden": "true" }, kind === "dir" ? arrow : null),
+      h("span", { class: "name" }),
+      h("span", { class: kind === "dir" ? "count" : "preview" }),
+      h("span", { class: "ttl", title: "time to live" }),
+    );
+    return element;
+  }
 
-	#fill(element, row, i, count) {
-		const { kind } = row;
-		const open = kind === "dir" && !this.found ? this.tree.isOpen(row.key) : null;
-		const fresh = Date.now() - (this.touched.get(row.key) ?? 0) < 900;
-		const chosen = this.editor.node?.key === row.key && Boolean(this.editor.node.dir) === (kind === "dir");
-		element.row = row;
-		for (const [name, value] of Object.entries({ id: `row-${i}`, "aria-level": row.level, "aria-setsize": count, "aria-posinset": i + 1, "aria-selected": chosen })) setAttribute(element, name, String(value));
-		if (open === null) element.removeAttribute("aria-expanded"); else setAttribute(element, "aria-expanded", String(open));
-		element.className = `node ${{ dir: "dir", key: "key", problem: "bad" }[kind] ?? "dim"}${i === this.active ? " active" : ""}${chosen ? " chosen" : ""}${fresh ? " fresh" : ""}`;
-		element.style.top = `${i * ROW_HEIGHT_PX}px`;
-		element.style.paddingLeft = `${row.level * 16 - 8}px`;
-		const text = { more: "more…", before: "Those before…", empty: row.of === "/" ? "No keys yet." : "empty", problem: row.text }[kind];
-		if (text !== undefined) { setText(element, text); return; }
-		const entry = row.node ?? this.tree.entry(row.key);
-		const [, name, what, ttl] = element.children;
-		const rest = left(entry, this.cluster.view?.offset ?? 0);
-		setText(name, this.found ? row.key : this.api.short(row.key));
-		setText(what, kind === "dir" ? integer(entry.count) : this.api.preview(entry));
-		setText(ttl, rest === null ? (entry.lease ? "lease" : "") : span(rest));
-		ttl.classList.toggle("soon", rest !== null && rest < 10);
-	}
+  #fill(element, row, i, count) {
+    const { kind } = row;
+    const open = kind === "dir" && !this.found ? this.tree.isOpen(row.key) : null;
+    const fresh = Date.now() - (this.touched.get(row.key) ?? 0) < 900;
+    const chosen =
+      this.editor.node?.key === row.key && Boolean(this.editor.node.dir) === (kind === "dir");
+    element.row = row;
+    for (const [name, value] of Object.entries({
+      id: `row-${i}`,
+      "aria-level": row.level,
+      "aria-setsize": count,
+      "aria-posinset": i + 1,
+      "aria-selected": chosen,
+    }))
+      setAttribute(element, name, String(value));
+    if (open === null) element.removeAttribute("aria-expanded");
+    else setAttribute(element, "aria-expanded", String(open));
+    element.className = `node ${{ dir: "dir", key: "key", problem: "bad" }[kind] ?? "dim"}${i === this.active ? " active" : ""}${chosen ? " chosen" : ""}${fresh ? " fresh" : ""}`;
+    element.style.top = `${i * ROW_HEIGHT_PX}px`;
+    element.style.paddingLeft = `${row.level * 16 - 8}px`;
+    const text = {
+      more: "more…",
+      before: "Those before…",
+      empty: row.of === "/" ? "No keys yet." : "empty",
+      problem: row.text,
+    }[kind];
+    if (text !== undefined) {
+      setText(element, text);
+      return;
+    }
+    const entry = row.node ?? this.tree.entry(row.key);
+    const [, name, what, ttl] = element.children;
+    const rest = left(entry, this.cluster.view?.offset ?? 0);
+    setText(name, this.found ? row.key : this.api.short(row.key));
+    setText(what, kind === "dir" ? integer(entry.count) : this.api.preview(entry));
+    setText(ttl, rest === null ? (entry.lease ? "lease" : "") : span(rest));
+    ttl.classList.toggle("soon", rest !== null && rest < 10);
+  }
 
-	async #enter(row) {
-		if (row.kind === "key" || this.found) return this.open(row.key);
-		if (row.kind === "before") return this.tree.reload().then(() => this.#scheduleDraw());
-		if (row.kind !== "dir") return undefined;
-		await this.#toggle(row);
-		await this.editor.open(row.key);
-		this.#scheduleDraw();
-		return undefined;
-	}
+  async #enter(row) {
+    if (row.kind === "key" || this.found) return this.open(row.key);
+    if (row.kind === "before") return this.tree.reload().then(() => this.#scheduleDraw());
+    if (row.kind !== "dir") return undefined;
+    await this.#toggle(row);
+    await this.editor.open(row.key);
+    this.#scheduleDraw();
+    return undefined;
+  }
 
-	async #toggle(row) {
-		if (this.tree.isOpen(row.key)) this.tree.close(row.key);
-		else await this.tree.load(row.key);
-		this.#scheduleDraw();
-	}
+  async #toggle(row) {
+    if (this.tree.isOpen(row.key)) this.tree.close(row.key);
+    else await this.tree.load(row.key);
+    this.#scheduleDraw();
+  }
 
-	#activate(key) {
-		const at = this.#rows().findIndex((row) => row.key === key);
-		if (at >= 0) this.active = at;
-		// The list cannot scroll until drawing has given it its height.
-		this.#draw();
-		this.#reveal();
-		this.#scheduleDraw();
-	}
+  #activate(key) {
+    const at = this.#rows().findIndex((row) => row.key === key);
+    if (at >= 0) this.active = at;
+    // The list cannot scroll until drawing has given it its height.
+    this.#draw();
+    this.#reveal();
+    this.#scheduleDraw();
+  }
 
-	#reveal() {
-		const top = this.active * ROW_HEIGHT_PX;
-		if (top < this.list.scrollTop) this.list.scrollTop = top;
-		else if (top + ROW_HEIGHT_PX > this.list.scrollTop + this.list.clientHeight) this.list.scrollTop = top + ROW_HEIGHT_PX - this.list.clientHeight;
-	}
+  #reveal() {
+    const top = this.active * ROW_HEIGHT_PX;
+    if (top < this.list.scrollTop) this.list.scrollTop = top;
+    else if (top + ROW_HEIGHT_PX > this.list.scrollTop + this.list.clientHeight)
+      this.list.scrollTop = top + ROW_HEIGHT_PX - this.list.clientHeight;
+  }
 
-	#key(event) {
-		if (event.ctrlKey || event.metaKey || event.altKey) return;
-		const row = this.rows?.[this.active];
-		this.reading = null;
-		const page = Math.max(1, Math.floor(this.list.clientHeight / ROW_HEIGHT_PX) - 1);
-		const step = { ArrowDown: 1, ArrowUp: -1, PageDown: page, PageUp: -page, Home: -Infinity, End: Infinity }[event.key];
-		if (step !== undefined) this.active = Math.max(0, Math.min(this.rows.length - 1, this.active + step));
-		else if (!row) return;
-		else if (event.key === "ArrowRight" && row.kind === "dir" && !this.found) { if (!this.tree.isOpen(row.key)) this.#toggle(row); else this.active++; }
-		else if (event.key === "ArrowLeft" && !this.found) { if (row.kind === "dir" && this.tree.isOpen(row.key)) this.#toggle(row); else this.#activate(this.api.parent(row.of ?? row.key)); }
-		else if (event.key === "Enter" || event.key === " ") this.#enter(row).then(() => { if (event.key === "Enter" && row.kind === "key" && !this.editor.form.hidden) this.editor.editButton.focus(); });
-		else return;
-		if (event.key === "End") this.#loadToEnd();
-		event.preventDefault();
-		event.stopPropagation();
-		this.#reveal();
-		this.#scheduleDraw();
-	}
+  #key(event) {
+    if (event.ctrlKey || event.metaKey || event.altKey) return;
+    const row = this.rows?.[this.active];
+    this.reading = null;
+    const page = Math.max(1, Math.floor(this.list.clientHeight / ROW_HEIGHT_PX) - 1);
+    const step = {
+      ArrowDown: 1,
+      ArrowUp: -1,
+      PageDown: page,
+      PageUp: -page,
+      Home: -Infinity,
+      End: Infinity,
+    }[event.key];
+    if (step !== undefined)
+      this.active = Math.max(0, Math.min(this.rows.length - 1, this.active + step));
+    else if (!row) return;
+    else if (event.key === "ArrowRight" && row.kind === "dir" && !this.found) {
+      if (!this.tree.isOpen(row.key)) this.#toggle(row);
+      else this.active++;
+    } else if (event.key === "ArrowLeft" && !this.found) {
+      if (row.kind === "dir" && this.tree.isOpen(row.key)) this.#toggle(row);
+      else this.#activate(this.api.parent(row.of ?? row.key));
+    } else if (event.key === "Enter" || event.key === " ")
+      this.#enter(row).then(() => {
+        if (event.key === "Enter" && row.kind === "key" && !this.editor.form.hidden)
+          this.editor.editButton.focus();
+      });
+    else return;
+    if (event.key === "End") this.#loadToEnd();
+    event.preventDefault();
+    event.stopPropagation();
+    this.#reveal();
+    this.#scheduleDraw();
+  }
 
-	async create() {
-		const made = await dialog("New key", (close) => this.#newForm(this.api.start(this.editor.node), close), { wide: true });
-		if (made) await this.open(made);
-	}
+  async create() {
+    const made = await dialog(
+      "New key",
+      (close) => this.#newForm(this.api.start(this.editor.node), close),
+      { wide: true },
+    );
+    if (made) await this.open(made);
+  }
 
-	#newForm(start, close) {
-		const key = h("input", { id: "new-key", value: start, required: true, ...PLAIN, autofocus: true });
-		const value = h("textarea", { id: "new-value", rows: 5, spellcheck: "false" });
-		const ttl = h("input", { id: "new-ttl", ...NUMBER });
-		const { api } = this;
-		const directory = h("input", { type: "checkbox", id: "new-dir", onchange: () => { value.disabled = directory.checked; } });
-		const message = h("p", { class: "message bad", role: "alert" });
-		const submit = async (event) => {
-			event?.preventDefault();
-			const name = api.bytes(key.value);
-			if (!name || (api.find && name === "/")) return setText(message, "A key needs a name.");
-			try {
-				const made = await api.create(name, { value: value.value, ttl: ttl.value.trim(), dir: directory.checked });
-				if (made.is === "ok") return close(name);
-				if (made.is === "forbidden" && await signIn(this.cluster, api.name)) return submit();
-				return setText(message, made.is === "changed" ? `${api.show(name)} exists already; nothing was written.` : made.text);
-			} catch (error) {
-				return setText(message, error.message);
-			}
-		};
-		value.addEventListener("keydown", (event) => { if (event.key === "Enter" && (event.ctrlKey || event.metaKey)) submit(event); });
-		key.addEventListener("focus", () => key.setSelectionRange(key.value.length, key.value.length));
-		return h("form", { onsubmit: submit },
-			h("label", { for: "new-key" }, "Key"), key, h("label", { for: "new-value" }, "Value"), value,
-			h("div", { class: "row" }, h("label", { for: "new-ttl" }, "TTL, seconds"), ttl, api.find ? h("label", { class: "check", for: "new-dir" }, directory, "directory") : null),
-			message, buttons(close, h("button", { class: "primary" }, "Create")));
-	}
+  #newForm(start, close) {
+    const key = h("input", {
+      id: "new-key",
+      value: start,
+      required: true,
+      ...PLAIN,
+      autofocus: true,
+    });
+    const value = h("textarea", { id: "new-value", rows: 5, spellcheck: "false" });
+    const ttl = h("input", { id: "new-ttl", ...NUMBER });
+    const { api } = this;
+    const directory = h("input", {
+      type: "checkbox",
+      id: "new-dir",
+      onchange: () => {
+        value.disabled = directory.checked;
+      },
+    });
+    const message = h("p", { class: "message bad", role: "alert" });
+    const submit = async (event) => {
+      event?.preventDefault();
+      const name = api.bytes(key.value);
+      if (!name || (api.find && name === "/")) return setText(message, "A key needs a name.");
+      try {
+        const made = await api.create(name, {
+          value: value.value,
+          ttl: ttl.value.trim(),
+          dir: directory.checked,
+        });
+        if (made.is === "ok") return close(name);
+        if (made.is === "forbidden" && (await signIn(this.cluster, api.name))) return submit();
+        return setText(
+          message,
+          made.is === "changed"
+            ? `${api.show(name)} exists already; nothing was written.`
+            : made.text,
+        );
+      } catch (error) {
+        return setText(message, error.message);
+      }
+    };
+    value.addEventListener("keydown", (event) => {
+      if (event.key === "Enter" && (event.ctrlKey || event.metaKey)) submit(event);
+    });
+    key.addEventListener("focus", () => key.setSelectionRange(key.value.length, key.value.length));
+    return h(
+      "form",
+      { onsubmit: submit },
+      h("label", { for: "new-key" }, "Key"),
+      key,
+      h("label", { for: "new-value" }, "Value"),
+      value,
+      h(
+        "div",
+        { class: "row" },
+        h("label", { for: "new-ttl" }, "TTL, seconds"),
+        ttl,
+        api.find ? h("label", { class: "check", for: "new-dir" }, directory, "directory") : null,
+      ),
+      message,
+      buttons(close, h("button", { class: "primary" }, "Create")),
+    );
+  }
 }

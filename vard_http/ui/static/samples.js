@@ -12,50 +12,75 @@ const HOUR_MS = 3_600_000;
 const coarseSlot = ({ t }) => Math.round(t / COARSE_INTERVAL_MS);
 
 export class Samples {
-	list = [];
+  list = [];
 
-	get last() { return this.list[this.list.length - 1] ?? null; }
+  get last() {
+    return this.list[this.list.length - 1] ?? null;
+  }
 
-	// Adds a status that the member reported at browser time `t`.
-	add({ seconds, fsync, ...status }, t) {
-		this.bounds = { seconds: seconds.bounds, fsync: fsync.bounds };
-		this.#add({ ...status, seconds: summed(Object.values(seconds.counts), seconds.bounds.length + 1), fsync: fsync.counts }, t);
-	}
+  // Adds a status that the member reported at browser time `t`.
+  add({ seconds, fsync, ...status }, t) {
+    this.bounds = { seconds: seconds.bounds, fsync: fsync.bounds };
+    this.#add(
+      {
+        ...status,
+        seconds: summed(Object.values(seconds.counts), seconds.bounds.length + 1),
+        fsync: fsync.counts,
+      },
+      t,
+    );
+  }
 
-	// Records a poll to which the member did not respond.
-	miss(t) { this.list.push({ t }); }
+  // Records a poll to which the member did not respond.
+  miss(t) {
+    this.list.push({ t });
+  }
 
-	// Prepends the samples that the member recorded before the page was opened. Its clock is
-	// `offset` milliseconds behind the browser's.
-	begin(recorded, offset) {
-		const polled = this.list;
-		this.list = [];
-		for (const one of recorded) {
-			const t = coarseSlot({ t: one.now + offset }) * COARSE_INTERVAL_MS;
-			if (!(t >= polled[0]?.t)) this.#add(one, t);
-		}
-		for (const { counts, t } of polled) if (counts) this.#add(counts, t); else this.miss(t);
-	}
+  // Prepends the samples that the member recorded before the page was opened. Its clock is
+  // `offset` milliseconds behind the browser's.
+  begin(recorded, offset) {
+    const polled = this.list;
+    this.list = [];
+    for (const one of recorded) {
+      const t = coarseSlot({ t: one.now + offset }) * COARSE_INTERVAL_MS;
+      if (!(t >= polled[0]?.t)) this.#add(one, t);
+    }
+    for (const { counts, t } of polled)
+      if (counts) this.#add(counts, t);
+      else this.miss(t);
+  }
 
-	#add({ now, started, commit, received, seconds, fsync }, t) {
-		const one = { t, counts: { now, started, commit, received, seconds, fsync } };
-		const recent = this.list.slice(-12).map(({ counts }) => counts).filter((counts) => counts?.started === started);
-		const before = recent[recent.length - 1];
-		if (before) {
-			const elapsed = (now - before.now) / 1000;
-			if (elapsed <= 0) return;
-			const old = recent.find((counts) => now - counts.now <= COARSE_INTERVAL_MS) ?? before;
-			one.rates = Object.fromEntries(Object.entries(received).map(([kind, n]) => [kind, Math.max(0, n - (before.received[kind] ?? 0)) / elapsed]));
-			one.rate = Object.values(one.rates).reduce((a, b) => a + b, 0);
-			one.commits = Math.max(0, commit - before.commit) / elapsed;
-			for (const [name, [p50, p99]] of Object.entries({ seconds: ["p50", "p99"], fsync: ["fsync50", "fsync99"] })) {
-				const counts = counted(one.counts[name], old[name].length ? old[name] : undefined);
-				[one[p50], one[p99]] = [0.5, 0.99].map((q) => quantile(counts, this.bounds[name], q));
-			}
-		}
-		this.list.push(one);
-		const fine = this.list.length - FINE_SAMPLES;
-		if (fine > 0 && coarseSlot(this.list[fine]) === coarseSlot(this.list[fine - 1])) this.list.splice(fine, 1);
-		while (this.list[0].t < t - HOUR_MS) this.list.shift();
-	}
+  #add({ now, started, commit, received, seconds, fsync }, t) {
+    const one = { t, counts: { now, started, commit, received, seconds, fsync } };
+    const recent = this.list
+      .slice(-12)
+      .map(({ counts }) => counts)
+      .filter((counts) => counts?.started === started);
+    const before = recent[recent.length - 1];
+    if (before) {
+      const elapsed = (now - before.now) / 1000;
+      if (elapsed <= 0) return;
+      const old = recent.find((counts) => now - counts.now <= COARSE_INTERVAL_MS) ?? before;
+      one.rates = Object.fromEntries(
+        Object.entries(received).map(([kind, n]) => [
+          kind,
+          Math.max(0, n - (before.received[kind] ?? 0)) / elapsed,
+        ]),
+      );
+      one.rate = Object.values(one.rates).reduce((a, b) => a + b, 0);
+      one.commits = Math.max(0, commit - before.commit) / elapsed;
+      for (const [name, [p50, p99]] of Object.entries({
+        seconds: ["p50", "p99"],
+        fsync: ["fsync50", "fsync99"],
+      })) {
+        const counts = counted(one.counts[name], old[name].length ? old[name] : undefined);
+        [one[p50], one[p99]] = [0.5, 0.99].map((q) => quantile(counts, this.bounds[name], q));
+      }
+    }
+    this.list.push(one);
+    const fine = this.list.length - FINE_SAMPLES;
+    if (fine > 0 && coarseSlot(this.list[fine]) === coarseSlot(this.list[fine - 1]))
+      this.list.splice(fine, 1);
+    while (this.list[0].t < t - HOUR_MS) this.list.shift();
+  }
 }

@@ -11,11 +11,13 @@ export const isSecret = (key, value) => NAME.test(key) || VALUE.test(value ?? ""
 
 // Reveals the value of a key from now on, or masks it again.
 export function reveal(key, shown = true) {
-	if (shown) revealed.add(key); else revealed.delete(key);
+  if (shown) revealed.add(key);
+  else revealed.delete(key);
 }
 
 // Returns the value, or the mask if it is a secret that has not been revealed.
-export const masked = (key, value) => (value && isSecret(key, value) && !revealed.has(key) ? MASK : value);
+export const masked = (key, value) =>
+  value && isSecret(key, value) && !revealed.has(key) ? MASK : value;
 
 // Returns the start of a value for display in a list.
 export const preview = ({ key, value }) => masked(key, value ?? "").slice(0, 160);

@@ -4,39 +4,51 @@
 
 const UTF8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 const CHUNK_BYTES = 1 << 15;
-const CHARACTER = /\\(?=x[0-9a-fA-F]{2})|[\x00-\x7f]|[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}|[^]/g;
+const CHARACTER =
+  /\\(?=x[0-9a-fA-F]{2})|[\x00-\x7f]|[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}|[^]/g;
 const HIDDEN = /[\p{C}\p{Zl}\p{Zp}]/u;
 
 // Decodes bytes as UTF-8. Returns null if they are not valid UTF-8.
 export function decoded(bytes) {
-	try { return UTF8.decode(Uint8Array.from(bytes, (one) => one.charCodeAt(0))); } catch { return null; }
+  try {
+    return UTF8.decode(Uint8Array.from(bytes, (one) => one.charCodeAt(0)));
+  } catch {
+    return null;
+  }
 }
 
 // Encodes a string as UTF-8 bytes.
 export function encoded(text) {
-	const raw = new TextEncoder().encode(text);
-	let bytes = "";
-	for (let at = 0; at < raw.length; at += CHUNK_BYTES) bytes += String.fromCharCode(...raw.subarray(at, at + CHUNK_BYTES));
-	return bytes;
+  const raw = new TextEncoder().encode(text);
+  let bytes = "";
+  for (let at = 0; at < raw.length; at += CHUNK_BYTES)
+    bytes += String.fromCharCode(...raw.subarray(at, at + CHUNK_BYTES));
+  return bytes;
 }
 
 // Returns bytes in the form that the user reads and types. The invisible characters in `spared` are
 // not escaped.
 export function written(bytes, spared = "") {
-	const text = decoded(bytes);
-	if (text !== null && !HIDDEN.test(text) && !/\\x[0-9a-f]{2}/i.test(text)) return text;
-	return bytes.replace(CHARACTER, (one) => {
-		const character = one === "\\" ? null : decoded(one);
-		if (character !== null && (spared.includes(character) || !HIDDEN.test(character))) return character;
-		return [...one].map((byte) => `\\x${byte.charCodeAt(0).toString(16).padStart(2, "0")}`).join("");
-	});
+  const text = decoded(bytes);
+  if (text !== null && !HIDDEN.test(text) && !/\\x[0-9a-f]{2}/i.test(text)) return text;
+  return bytes.replace(CHARACTER, (one) => {
+    const character = one === "\\" ? null : decoded(one);
+    if (character !== null && (spared.includes(character) || !HIDDEN.test(character)))
+      return character;
+    return [...one]
+      .map((byte) => `\\x${byte.charCodeAt(0).toString(16).padStart(2, "0")}`)
+      .join("");
+  });
 }
 
 // Reverses `written`: returns the bytes that the user typed.
-export const typed = (text) => encoded(text).replace(/\\x([0-9a-f]{2})/gi, (_, hex) => String.fromCharCode(parseInt(hex, 16)));
+export const typed = (text) =>
+  encoded(text).replace(/\\x([0-9a-f]{2})/gi, (_, hex) => String.fromCharCode(parseInt(hex, 16)));
 
 // Prepares a value for a text field. `escaped` says that it is binary and uses \xNN escapes.
 export function value(bytes) {
-	const text = decoded(bytes);
-	return text === null || /[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]/.test(text) ? { value: written(bytes, "\n\t"), escaped: true } : { value: text, escaped: false };
+  const text = decoded(bytes);
+  return text === null || /[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]/.test(text)
+    ? { value: written(bytes, "\n\t"), escaped: true }
+    : { value: text, escaped: false };
 }

@@ -11,122 +11,195 @@ import { Tree, nameOf, parentOf } from "./tree.js";
 const API = "/ui/v2/keys";
 
 function toResult(response) {
-	const { errorCode, node } = response.value;
-	const is = response.ok ? "ok" : response.status === 401 ? "forbidden" : { 100: "missing", 101: "changed", 105: "changed" }[errorCode] ?? "failed";
-	return { is, node, text: reason(response), offset: response.member.offset };
+  const { errorCode, node } = response.value;
+  const is = response.ok
+    ? "ok"
+    : response.status === 401
+      ? "forbidden"
+      : ({ 100: "missing", 101: "changed", 105: "changed" }[errorCode] ?? "failed");
+  return { is, node, text: reason(response), offset: response.member.offset };
 }
 
 export class V2Keys {
-	constructor(cluster, feed) {
-		Object.assign(this, { cluster, feed, name: "v2", view: "keys", counter: "index", hint: "Search keys, or a /path and Enter" });
-		this.tree = new Tree((target, options) => cluster.request(target, options));
-	}
+  constructor(cluster, feed) {
+    Object.assign(this, {
+      cluster,
+      feed,
+      name: "v2",
+      view: "keys",
+      counter: "index",
+      hint: "Search keys, or a /path and Enter",
+    });
+    this.tree = new Tree((target, options) => cluster.request(target, options));
+  }
 
-	begin() { return this.tree.reach("/"); }
-	link(key) { return `#keys${path(key)}`; }
-	linked(text) { return unpath(text); }
-	show(key) { return key; }
-	short(key) { return nameOf(key); }
-	preview(entry) { return preview(entry); }
-	parent(key) { return parentOf(key); }
-	bytes(text) { return `/${text.trim().replace(/^\/+|\/+$/g, "")}`; }
+  begin() {
+    return this.tree.reach("/");
+  }
+  link(key) {
+    return `#keys${path(key)}`;
+  }
+  linked(text) {
+    return unpath(text);
+  }
+  show(key) {
+    return key;
+  }
+  short(key) {
+    return nameOf(key);
+  }
+  preview(entry) {
+    return preview(entry);
+  }
+  parent(key) {
+    return parentOf(key);
+  }
+  bytes(text) {
+    return `/${text.trim().replace(/^\/+|\/+$/g, "")}`;
+  }
 
-	isIn(key, directory) { return parentOf(key) === directory; }
+  isIn(key, directory) {
+    return parentOf(key) === directory;
+  }
 
-	// Returns the node that the table shows while no key is selected.
-	top() { return this.tree.entry("/"); }
+  // Returns the node that the table shows while no key is selected.
+  top() {
+    return this.tree.entry("/");
+  }
 
-	// Returns the path that the "New key" dialog suggests while `node` is shown.
-	start(node) {
-		const at = node ? (node.dir ? node.key : parentOf(node.key)) : "/";
-		return at === "/" ? at : `${at}/`;
-	}
+  // Returns the path that the "New key" dialog suggests while `node` is shown.
+  start(node) {
+    const at = node ? (node.dir ? node.key : parentOf(node.key)) : "/";
+    return at === "/" ? at : `${at}/`;
+  }
 
-	// Loads the tree down to `key`.
-	async reach(key, node) {
-		let directory = "/";
-		for (const name of key.split("/").slice(1)) {
-			if (this.tree.entry(directory)?.dir) await this.tree.reach(directory, name);
-			directory = directory === "/" ? `/${name}` : `${directory}/${name}`;
-		}
-		if (key !== "/" && node?.dir) await this.tree.reach(key);
-	}
+  // Loads the tree down to `key`.
+  async reach(key, node) {
+    let directory = "/";
+    for (const name of key.split("/").slice(1)) {
+      if (this.tree.entry(directory)?.dir) await this.tree.reach(directory, name);
+      directory = directory === "/" ? `/${name}` : `${directory}/${name}`;
+    }
+    if (key !== "/" && node?.dir) await this.tree.reach(key);
+  }
 
-	find(text, values, signal) {
-		return this.cluster.request(`/ui/search?q=${encodeURIComponent(text)}${values ? "&values=true" : ""}`, { signal, timeout: 15_000 });
-	}
+  find(text, values, signal) {
+    return this.cluster.request(
+      `/ui/search?q=${encodeURIComponent(text)}${values ? "&values=true" : ""}`,
+      { signal, timeout: 15_000 },
+    );
+  }
 
-	// Reads a key from one member, which may be stale, or with `sure` by a quorum read. `file` says
-	// that the key is known not to be a directory.
-	async read(key, { file = false, sure = false } = {}) {
-		// Try /ui/tree first, because /v2/keys would return a directory with all its children.
-		const response = file || sure ? null : await this.cluster.request(`/ui/tree${key === "/" ? "" : path(key)}?limit=1`);
-		if (response && response.value.errorCode !== 104) return toResult(response);
-		return toResult(await this.cluster.request(`${API}${path(key)}${sure ? "?quorum=true" : ""}`));
-	}
+  // Reads a key from one member, which may be stale, or with `sure` by a quorum read. `file` says
+  // that the key is known not to be a directory.
+  async read(key, { file = false, sure = false } = {}) {
+    // Try /ui/tree first, because /v2/keys would return a directory with all its children.
+    const response =
+      file || sure
+        ? null
+        : await this.cluster.request(`/ui/tree${key === "/" ? "" : path(key)}?limit=1`);
+    if (response && response.value.errorCode !== 104) return toResult(response);
+    return toResult(await this.cluster.request(`${API}${path(key)}${sure ? "?quorum=true" : ""}`));
+  }
 
-	// Returns the page of a directory that follows the key `last`. Values may be truncated.
-	async list(key, last) {
-		const response = await this.cluster.request(`/ui/tree${key === "/" ? "" : path(key)}?limit=1000${last ? `&after=${encodeURIComponent(nameOf(last))}` : ""}`);
-		if (!response.ok) throw new Error(reason(response));
-		return response.value;
-	}
+  // Returns the page of a directory that follows the key `last`. Values may be truncated.
+  async list(key, last) {
+    const response = await this.cluster.request(
+      `/ui/tree${key === "/" ? "" : path(key)}?limit=1000${last ? `&after=${encodeURIComponent(nameOf(last))}` : ""}`,
+    );
+    if (!response.ok) throw new Error(reason(response));
+    return response.value;
+  }
 
-	// Returns a node and all its descendants, parents first, or an empty list if it does not exist.
-	async all(key) {
-		const response = await this.cluster.request(`${API}${path(key)}?recursive=true&quorum=true`, { timeout: 60_000 });
-		if (!response.ok && response.value.errorCode !== 100) throw new Error(reason(response));
-		const flat = (node) => [node, ...(node.nodes ?? []).flatMap(flat)];
-		return response.ok ? flat(response.value.node).filter((node) => node.key) : [];
-	}
+  // Returns a node and all its descendants, parents first, or an empty list if it does not exist.
+  async all(key) {
+    const response = await this.cluster.request(`${API}${path(key)}?recursive=true&quorum=true`, {
+      timeout: 60_000,
+    });
+    if (!response.ok && response.value.errorCode !== 100) throw new Error(reason(response));
+    const flat = (node) => [node, ...(node.nodes ?? []).flatMap(flat)];
+    return response.ok ? flat(response.value.node).filter((node) => node.key) : [];
+  }
 
-	// Returns the changes of a key, newest first, optionally only those before the index `before`.
-	// Values are truncated unless `whole` is set.
-	async history(key, before, whole = false) {
-		const response = await this.cluster.request("/ui/history", { method: "POST", write: false, body: { key: btoa(encoded(key)), api: 2, before, whole } });
-		return response.ok ? response.value : { changes: [], more: false };
-	}
+  // Returns the changes of a key, newest first, optionally only those before the index `before`.
+  // Values are truncated unless `whole` is set.
+  async history(key, before, whole = false) {
+    const response = await this.cluster.request("/ui/history", {
+      method: "POST",
+      write: false,
+      body: { key: btoa(encoded(key)), api: 2, before, whole },
+    });
+    return response.ok ? response.value : { changes: [], more: false };
+  }
 
-	// Returns the keys below `key` that have changed since a time ({ at }) or an index ({ then }).
-	// Each is { key, old }, where `old` is null if the key did not exist.
-	async was(key, moment) {
-		const response = await this.cluster.request("/ui/history", { method: "POST", write: false, timeout: 60_000, body: { key: btoa(encoded(key)), api: 2, below: true, ...moment } });
-		if (!response.ok) throw new Error(reason(response));
-		const text = (raw) => {
-			const found = decoded(atob(raw));
-			if (found === null) throw new Error("Some of it is binary: `vardctl restore` can put it back.");
-			return found;
-		};
-		// Hidden keys are omitted, as in `all`.
-		return response.value.keys.map((one) => ({ key: text(one.key), old: one.value === null ? null : { value: text(one.value) } }))
-			.filter((one) => !one.key.includes("/_", key.replace(/\/$/, "").length));
-	}
+  // Returns the keys below `key` that have changed since a time ({ at }) or an index ({ then }).
+  // Each is { key, old }, where `old` is null if the key did not exist.
+  async was(key, moment) {
+    const response = await this.cluster.request("/ui/history", {
+      method: "POST",
+      write: false,
+      timeout: 60_000,
+      body: { key: btoa(encoded(key)), api: 2, below: true, ...moment },
+    });
+    if (!response.ok) throw new Error(reason(response));
+    const text = (raw) => {
+      const found = decoded(atob(raw));
+      if (found === null)
+        throw new Error("Some of it is binary: `vardctl restore` can put it back.");
+      return found;
+    };
+    // Hidden keys are omitted, as in `all`.
+    return response.value.keys
+      .map((one) => ({
+        key: text(one.key),
+        old: one.value === null ? null : { value: text(one.value) },
+      }))
+      .filter((one) => !one.key.includes("/_", key.replace(/\/$/, "").length));
+  }
 
-	value() { throw new Error("Some values are binary: `vardctl load` can write them."); }
+  value() {
+    throw new Error("Some values are binary: `vardctl load` can write them.");
+  }
 
-	// Writes a value unless `node` has changed. An empty `ttl` preserves the remaining TTL.
-	write(node, { value, ttl, offset }) {
-		const rest = left(node, offset);
-		return this.#put(node.key, value, ttl || (rest === null ? "" : String(Math.max(1, Math.round(rest)))), `prevIndex=${node.modifiedIndex}`);
-	}
+  // Writes a value unless `node` has changed. An empty `ttl` preserves the remaining TTL.
+  write(node, { value, ttl, offset }) {
+    const rest = left(node, offset);
+    return this.#put(
+      node.key,
+      value,
+      ttl || (rest === null ? "" : String(Math.max(1, Math.round(rest)))),
+      `prevIndex=${node.modifiedIndex}`,
+    );
+  }
 
-	// Creates a key or a directory that does not exist yet.
-	create(key, { value, ttl, dir }) { return this.#put(key, dir ? null : value, ttl, "prevExist=false"); }
+  // Creates a key or a directory that does not exist yet.
+  create(key, { value, ttl, dir }) {
+    return this.#put(key, dir ? null : value, ttl, "prevExist=false");
+  }
 
-	async #put(key, value, ttl, condition) {
-		const form = value === null ? { dir: "true" } : { value };
-		if (ttl && ttl !== "0") form.ttl = ttl;
-		return this.#conditionalResult(key, await this.cluster.request(`${API}${path(key)}?${condition}`, { method: "PUT", form }));
-	}
+  async #put(key, value, ttl, condition) {
+    const form = value === null ? { dir: "true" } : { value };
+    if (ttl && ttl !== "0") form.ttl = ttl;
+    return this.#conditionalResult(
+      key,
+      await this.cluster.request(`${API}${path(key)}?${condition}`, { method: "PUT", form }),
+    );
+  }
 
-	async remove({ key, dir, modifiedIndex }, { recursive = true } = {}) {
-		return this.#conditionalResult(key, await this.cluster.request(`${API}${path(key)}?${dir ? `dir=true&recursive=${recursive}` : `prevIndex=${modifiedIndex}`}`, { method: "DELETE" }));
-	}
+  async remove({ key, dir, modifiedIndex }, { recursive = true } = {}) {
+    return this.#conditionalResult(
+      key,
+      await this.cluster.request(
+        `${API}${path(key)}?${dir ? `dir=true&recursive=${recursive}` : `prevIndex=${modifiedIndex}`}`,
+        { method: "DELETE" },
+      ),
+    );
+  }
 
-	async #conditionalResult(key, response) {
-		const result = toResult(response);
-		if (result.is !== "changed") return result;
-		const now = await this.read(key, { sure: true });
-		return now.is === "ok" ? { ...now, is: "changed" } : now;
-	}
+  async #conditionalResult(key, response) {
+    const result = toResult(response);
+    if (result.is !== "changed") return result;
+    const now = await this.read(key, { sure: true });
+    return now.is === "ok" ? { ...now, is: "changed" } : now;
+  }
 }

@@ -12,186 +12,291 @@ const [INVALID, DENIED, UNAUTHENTICATED] = [3, 7, 16];
 
 // Authenticates to v3 with a user name and password, and returns the response.
 export async function logIn(cluster, { user, password }) {
-	const response = await cluster.request("/ui/v3/auth/authenticate", { method: "POST", write: false, authorization: null, body: { name: user, password } });
-	cluster.token = response.ok ? response.value.token : null;
-	if (response.value.code === INVALID) response.value = { message: "Wrong name or password" };
-	return response;
+  const response = await cluster.request("/ui/v3/auth/authenticate", {
+    method: "POST",
+    write: false,
+    authorization: null,
+    body: { name: user, password },
+  });
+  cluster.token = response.ok ? response.value.token : null;
+  if (response.value.code === INVALID) response.value = { message: "Wrong name or password" };
+  return response;
 }
 
-const nodeOf = ({ key, value = "", version = 0, lease = null, mod_revision: modified, create_revision: created }) =>
-	({ key: atob(key), ...shownValue(atob(value)), version: Number(version), lease, modifiedIndex: Number(modified), createdIndex: Number(created) });
+const nodeOf = ({
+  key,
+  value = "",
+  version = 0,
+  lease = null,
+  mod_revision: modified,
+  create_revision: created,
+}) => ({
+  key: atob(key),
+  ...shownValue(atob(value)),
+  version: Number(version),
+  lease,
+  modifiedIndex: Number(modified),
+  createdIndex: Number(created),
+});
 
 // Returns whether an error means that the token has expired or predates a change of users or roles.
-const isStaleToken = ({ code, message = "" }) => code === UNAUTHENTICATED || message.includes("revision of auth store is old");
+const isStaleToken = ({ code, message = "" }) =>
+  code === UNAUTHENTICATED || message.includes("revision of auth store is old");
 
-const anonymous = ({ code, message = "" }) => code === INVALID && message.includes("user name is empty");
+const anonymous = ({ code, message = "" }) =>
+  code === INVALID && message.includes("user name is empty");
 
 function why(response) {
-	if (response.status === 404) return "The v3 API is not served as JSON here (--enable-grpc-gateway).";
-	return anonymous(response.value) ? "You may read no keys: sign in." : reason(response).replace("etcdserver: ", "");
+  if (response.status === 404)
+    return "The v3 API is not served as JSON here (--enable-grpc-gateway).";
+  return anonymous(response.value)
+    ? "You may read no keys: sign in."
+    : reason(response).replace("etcdserver: ", "");
 }
 
 function toResult(response, kv) {
-	const { code } = response.value;
-	const forbidden = code === DENIED || code === UNAUTHENTICATED || anonymous(response.value);
-	const is = !response.ok ? (forbidden ? "forbidden" : "failed") : kv ? "ok" : "missing";
-	return { is, node: kv && nodeOf(kv), text: why(response), offset: 0 };
+  const { code } = response.value;
+  const forbidden = code === DENIED || code === UNAUTHENTICATED || anonymous(response.value);
+  const is = !response.ok ? (forbidden ? "forbidden" : "failed") : kv ? "ok" : "missing";
+  return { is, node: kv && nodeOf(kv), text: why(response), offset: 0 };
 }
 
 export class V3Keys {
-	constructor(cluster) {
-		Object.assign(this, { cluster, name: "v3", view: "v3", counter: "revision", hint: "Keys that begin with…" });
-		this.feed = new Watch(this);
-		this.tree = new Range(this);
-	}
+  constructor(cluster) {
+    Object.assign(this, {
+      cluster,
+      name: "v3",
+      view: "v3",
+      counter: "revision",
+      hint: "Keys that begin with…",
+    });
+    this.feed = new Watch(this);
+    this.tree = new Range(this);
+  }
 
-	// Calls the JSON gateway. A token expires when it is idle or when members restart; the call
-	// then authenticates again and is retried.
-	async call(name, body, { write = false } = {}) {
-		const { cluster } = this;
-		const { token } = cluster;
-		const send = () => cluster.request(name === "history" ? "/ui/history" : `/ui/v3/${name}`, { method: "POST", write, body, authorization: cluster.token });
-		const response = await send();
-		if (!isStaleToken(response.value) || !token) return response;
-		await (cluster.token === token ? this.reauthenticate() : this.authenticating);
-		return send();
-	}
+  // Calls the JSON gateway. A token expires when it is idle or when members restart; the call
+  // then authenticates again and is retried.
+  async call(name, body, { write = false } = {}) {
+    const { cluster } = this;
+    const { token } = cluster;
+    const send = () =>
+      cluster.request(name === "history" ? "/ui/history" : `/ui/v3/${name}`, {
+        method: "POST",
+        write,
+        body,
+        authorization: cluster.token,
+      });
+    const response = await send();
+    if (!isStaleToken(response.value) || !token) return response;
+    await (cluster.token === token ? this.reauthenticate() : this.authenticating);
+    return send();
+  }
 
-	reauthenticate() {
-		this.cluster.token = null;
-		this.authenticating ??= (this.cluster.password === undefined ? Promise.resolve() : logIn(this.cluster, this.cluster)).catch(() => null).finally(() => { this.authenticating = null; });
-		return this.authenticating;
-	}
+  reauthenticate() {
+    this.cluster.token = null;
+    this.authenticating ??= (
+      this.cluster.password === undefined ? Promise.resolve() : logIn(this.cluster, this.cluster)
+    )
+      .catch(() => null)
+      .finally(() => {
+        this.authenticating = null;
+      });
+    return this.authenticating;
+  }
 
-	// Returns the sorted [first, end] ranges that the signed-in user may read. An end of "\0" means
-	// that the range is unbounded.
-	async readable() {
-		const found = [];
-		const user = await this.call("auth/user/get", { name: this.cluster.user ?? "" });
-		for (const role of (user.ok && user.value.roles) || []) {
-			const { perm = [] } = (await this.call("auth/role/get", { role })).value;
-			for (const { permType = "READ", key = "", range_end: end = "" } of perm) if (permType !== "WRITE") found.push([atob(key), atob(end) || `${atob(key)}\0`]);
-		}
-		return found.sort(([a], [b]) => (a < b ? -1 : 1));
-	}
+  // Returns the sorted [first, end] ranges that the signed-in user may read. An end of "\0" means
+  // that the range is unbounded.
+  async readable() {
+    const found = [];
+    const user = await this.call("auth/user/get", { name: this.cluster.user ?? "" });
+    for (const role of (user.ok && user.value.roles) || []) {
+      const { perm = [] } = (await this.call("auth/role/get", { role })).value;
+      for (const { permType = "READ", key = "", range_end: end = "" } of perm)
+        if (permType !== "WRITE") found.push([atob(key), atob(end) || `${atob(key)}\0`]);
+    }
+    return found.sort(([a], [b]) => (a < b ? -1 : 1));
+  }
 
-	node(kv) { return nodeOf(kv); }
-	why(response) { return why(response); }
+  node(kv) {
+    return nodeOf(kv);
+  }
+  why(response) {
+    return why(response);
+  }
 
-	// Returns the ranges to watch: all keys if the user may read them, or else the readable ranges.
-	async spans() {
-		const all = ["\0", "\0"];
-		const response = await this.call("kv/range", { key: btoa(all[0]), range_end: btoa(all[1]), count_only: true });
-		return response.status === 403 ? this.readable() : response.status === 404 ? [] : [all];
-	}
+  // Returns the ranges to watch: all keys if the user may read them, or else the readable ranges.
+  async spans() {
+    const all = ["\0", "\0"];
+    const response = await this.call("kv/range", {
+      key: btoa(all[0]),
+      range_end: btoa(all[1]),
+      count_only: true,
+    });
+    return response.status === 403 ? this.readable() : response.status === 404 ? [] : [all];
+  }
 
-	begin() { return this.tree.opened.size ? undefined : this.tree.narrow(""); }
-	link(key) { return `#v3/${encodeURIComponent(written(key))}`; }
-	linked(text) { return typed(decodeURIComponent(text.slice(1))); }
-	show(key) { return written(key); }
-	short(key) { return written(key); }
-	preview(entry) { return preview(entry) || `version ${entry.version}`; }
-	isIn(key, prefix) { return key.startsWith(prefix); }
-	value(bytes) { return shownValue(bytes); }
-	top() { return { key: this.tree.prefix, dir: true }; }
-	parent() { return null; }
-	bytes(text) { return typed(text); }
-	start() { return written(this.tree.prefix); }
+  begin() {
+    return this.tree.opened.size ? undefined : this.tree.narrow("");
+  }
+  link(key) {
+    return `#v3/${encodeURIComponent(written(key))}`;
+  }
+  linked(text) {
+    return typed(decodeURIComponent(text.slice(1)));
+  }
+  show(key) {
+    return written(key);
+  }
+  short(key) {
+    return written(key);
+  }
+  preview(entry) {
+    return preview(entry) || `version ${entry.version}`;
+  }
+  isIn(key, prefix) {
+    return key.startsWith(prefix);
+  }
+  value(bytes) {
+    return shownValue(bytes);
+  }
+  top() {
+    return { key: this.tree.prefix, dir: true };
+  }
+  parent() {
+    return null;
+  }
+  bytes(text) {
+    return typed(text);
+  }
+  start() {
+    return written(this.tree.prefix);
+  }
 
-	reach(key) { return this.tree.reach(key); }
+  reach(key) {
+    return this.tree.reach(key);
+  }
 
-	async read(key) {
-		this.shown = key;
-		this.since = this.tree.revision;
-		const response = await this.call("kv/range", { key: btoa(key) });
-		if (response.ok && this.shown === key) this.since = Number(response.value.header.revision);
-		return this.#withExpiration(toResult(response, response.value.kvs?.[0]));
-	}
+  async read(key) {
+    this.shown = key;
+    this.since = this.tree.revision;
+    const response = await this.call("kv/range", { key: btoa(key) });
+    if (response.ok && this.shown === key) this.since = Number(response.value.header.revision);
+    return this.#withExpiration(toResult(response, response.value.kvs?.[0]));
+  }
 
-	// Returns the page of the keys with a prefix that follows the key `last`.
-	async list(prefix, last) {
-		const [first, end] = below(prefix);
-		const response = await this.call("kv/range", { key: btoa(last ? `${last}\0` : first), range_end: btoa(end), limit: 200 });
-		if (!response.ok) throw new Error(why(response));
-		return { nodes: (response.value.kvs ?? []).map(nodeOf), more: Boolean(response.value.more) };
-	}
+  // Returns the page of the keys with a prefix that follows the key `last`.
+  async list(prefix, last) {
+    const [first, end] = below(prefix);
+    const response = await this.call("kv/range", {
+      key: btoa(last ? `${last}\0` : first),
+      range_end: btoa(end),
+      limit: 200,
+    });
+    if (!response.ok) throw new Error(why(response));
+    return { nodes: (response.value.kvs ?? []).map(nodeOf), more: Boolean(response.value.more) };
+  }
 
-	// Returns all keys with a prefix.
-	async all(prefix) {
-		const found = [];
-		for (let page = { more: true }; page.more;) {
-			page = await this.list(prefix, found[found.length - 1]?.key);
-			found.push(...page.nodes);
-		}
-		return found;
-	}
+  // Returns all keys with a prefix.
+  async all(prefix) {
+    const found = [];
+    for (let page = { more: true }; page.more;) {
+      page = await this.list(prefix, found[found.length - 1]?.key);
+      found.push(...page.nodes);
+    }
+    return found;
+  }
 
-	// Adds the expiry time of the key's lease to a result.
-	async #withExpiration(result) {
-		if (result.node?.lease) result.node.expiration = (await this.lease(result.node.lease)).expiration;
-		return result;
-	}
+  // Adds the expiry time of the key's lease to a result.
+  async #withExpiration(result) {
+    if (result.node?.lease)
+      result.node.expiration = (await this.lease(result.node.lease)).expiration;
+    return result;
+  }
 
-	// Returns a lease's expiry time, its granted TTL in seconds, and its keys. `keys` is null if
-	// the user may not read all of them.
-	async lease(ID) {
-		let response = await this.call("lease/timetolive", { ID, keys: true });
-		const all = response.ok;
-		if (!all) response = await this.call("lease/timetolive", { ID });
-		const { TTL = 0, grantedTTL = 0, keys = [] } = response.value;
-		return { ID, expiration: new Date(Date.now() + 1000 * Math.max(0, Number(TTL))).toISOString(), granted: Number(grantedTTL), keys: all ? keys.map(atob) : null };
-	}
+  // Returns a lease's expiry time, its granted TTL in seconds, and its keys. `keys` is null if
+  // the user may not read all of them.
+  async lease(ID) {
+    let response = await this.call("lease/timetolive", { ID, keys: true });
+    const all = response.ok;
+    if (!all) response = await this.call("lease/timetolive", { ID });
+    const { TTL = 0, grantedTTL = 0, keys = [] } = response.value;
+    return {
+      ID,
+      expiration: new Date(Date.now() + 1000 * Math.max(0, Number(TTL))).toISOString(),
+      granted: Number(grantedTTL),
+      keys: all ? keys.map(atob) : null,
+    };
+  }
 
-	async leases() {
-		const response = await this.call("lease/leases", {});
-		return response.ok ? (response.value.leases ?? []).map(({ ID }) => ID) : [];
-	}
+  async leases() {
+    const response = await this.call("lease/leases", {});
+    return response.ok ? (response.value.leases ?? []).map(({ ID }) => ID) : [];
+  }
 
-	// Writes a value unless `node` has changed. An empty `ttl` preserves the lease.
-	write(node, wanted) { return this.#put(node.key, wanted, node.modifiedIndex); }
+  // Writes a value unless `node` has changed. An empty `ttl` preserves the lease.
+  write(node, wanted) {
+    return this.#put(node.key, wanted, node.modifiedIndex);
+  }
 
-	// Creates a key that does not exist yet.
-	create(key, wanted) { return this.#put(key, wanted, null); }
+  // Creates a key that does not exist yet.
+  create(key, wanted) {
+    return this.#put(key, wanted, null);
+  }
 
-	async #put(key, { value, escaped, ttl, lease }, revision) {
-		const put = { key: btoa(key), value: btoa(escaped ? typed(value) : encoded(value)) };
-		if (ttl && ttl !== "0") {
-			const granted = await this.call("lease/grant", { TTL: ttl }, { write: true });
-			if (!granted.ok) return toResult(granted);
-			put.lease = granted.value.ID;
-		} else if (!ttl && revision !== null) put.ignore_lease = true;
-		else if (!ttl && lease) put.lease = lease;
-		const result = await this.#compareAndExecute(key, revision, { request_put: put });
-		if (put.lease && put.lease !== lease && result.is !== "ok") await this.call("lease/revoke", { ID: put.lease }, { write: true });
-		return result;
-	}
+  async #put(key, { value, escaped, ttl, lease }, revision) {
+    const put = { key: btoa(key), value: btoa(escaped ? typed(value) : encoded(value)) };
+    if (ttl && ttl !== "0") {
+      const granted = await this.call("lease/grant", { TTL: ttl }, { write: true });
+      if (!granted.ok) return toResult(granted);
+      put.lease = granted.value.ID;
+    } else if (!ttl && revision !== null) put.ignore_lease = true;
+    else if (!ttl && lease) put.lease = lease;
+    const result = await this.#compareAndExecute(key, revision, { request_put: put });
+    if (put.lease && put.lease !== lease && result.is !== "ok")
+      await this.call("lease/revoke", { ID: put.lease }, { write: true });
+    return result;
+  }
 
-	remove({ key, modifiedIndex }) { return this.#compareAndExecute(key, modifiedIndex, { request_delete_range: { key: btoa(key) } }); }
+  remove({ key, modifiedIndex }) {
+    return this.#compareAndExecute(key, modifiedIndex, {
+      request_delete_range: { key: btoa(key) },
+    });
+  }
 
-	// Executes one operation if the key is still at `revision` or, for null, if it does not exist.
-	async #compareAndExecute(key, revision, operation) {
-		const read = { request_range: { key: btoa(key) } };
-		const compare = revision === null ? { target: "VERSION", version: "0" } : { target: "MOD", mod_revision: String(revision) };
-		const response = await this.call("kv/txn", { compare: [{ key: btoa(key), ...compare }], success: [operation, read], failure: [read] }, { write: true });
-		if (!response.ok) return toResult(response);
-		const kv = response.value.responses[response.value.succeeded ? 1 : 0].response_range.kvs?.[0];
-		const result = await this.#withExpiration(toResult(response, kv));
-		if (!response.value.succeeded) return kv ? { ...result, is: "changed" } : result;
-		return { ...result, is: "ok" };
-	}
+  // Executes one operation if the key is still at `revision` or, for null, if it does not exist.
+  async #compareAndExecute(key, revision, operation) {
+    const read = { request_range: { key: btoa(key) } };
+    const compare =
+      revision === null
+        ? { target: "VERSION", version: "0" }
+        : { target: "MOD", mod_revision: String(revision) };
+    const response = await this.call(
+      "kv/txn",
+      { compare: [{ key: btoa(key), ...compare }], success: [operation, read], failure: [read] },
+      { write: true },
+    );
+    if (!response.ok) return toResult(response);
+    const kv = response.value.responses[response.value.succeeded ? 1 : 0].response_range.kvs?.[0];
+    const result = await this.#withExpiration(toResult(response, kv));
+    if (!response.value.succeeded) return kv ? { ...result, is: "changed" } : result;
+    return { ...result, is: "ok" };
+  }
 
-	// Returns the changes of a key, newest first, optionally only those before the revision
-	// `before`. Values are truncated unless `whole` is set.
-	async history(key, before, whole = false) {
-		const response = await this.call("history", { key: btoa(key), before, whole });
-		return response.ok ? response.value : { changes: [], more: false };
-	}
+  // Returns the changes of a key, newest first, optionally only those before the revision
+  // `before`. Values are truncated unless `whole` is set.
+  async history(key, before, whole = false) {
+    const response = await this.call("history", { key: btoa(key), before, whole });
+    return response.ok ? response.value : { changes: [], more: false };
+  }
 
-	// Does the same as V2Keys.was for the keys that begin with `prefix`.
-	async was(prefix, moment) {
-		if (!prefix) throw new Error("First type into the search how the keys begin.");
-		const response = await this.call("history", { key: btoa(prefix), below: true, ...moment });
-		if (!response.ok) throw new Error(reason(response));
-		return response.value.keys.map(({ key, value }) => ({ key: atob(key), old: value === null ? null : shownValue(atob(value)) }));
-	}
+  // Does the same as V2Keys.was for the keys that begin with `prefix`.
+  async was(prefix, moment) {
+    if (!prefix) throw new Error("First type into the search how the keys begin.");
+    const response = await this.call("history", { key: btoa(prefix), below: true, ...moment });
+    if (!response.ok) throw new Error(reason(response));
+    return response.value.keys.map(({ key, value }) => ({
+      key: atob(key),
+      old: value === null ? null : shownValue(atob(value)),
+    }));
+  }
 }

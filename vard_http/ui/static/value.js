@@ -10,71 +10,163 @@ const unixLines = (text) => text.replaceAll("\r\n", "\n").replaceAll("\r", "\n")
 
 // Copies text to the clipboard. Unlike navigator.clipboard, this also works without TLS.
 function copy(text) {
-	document.addEventListener("copy", (event) => { event.clipboardData.setData("text/plain", text); event.preventDefault(); }, { once: true });
-	document.execCommand("copy");
+  document.addEventListener(
+    "copy",
+    (event) => {
+      event.clipboardData.setData("text/plain", text);
+      event.preventDefault();
+    },
+    { once: true },
+  );
+  document.execCommand("copy");
 }
 
 export class Value {
-	// `edited()` is called when the text changes, and `save()` when the user presses Ctrl+Enter.
-	constructor({ edited, save }) {
-		this.stored = { key: "", value: "" };
-		this.editing = false;
-		this.field = h("textarea", { "aria-label": "Value", ...PLAIN, rows: 2, readonly: true, oninput: () => { this.#draw(); edited(); } });
-		this.field.addEventListener("keydown", (event) => { if (event.key === "Enter" && (event.ctrlKey || event.metaKey)) { event.preventDefault(); save(); } });
-		this.form = h("span", { class: "form", role: "status" });
-		this.formatButton = h("button", { class: "quiet small", onclick: () => { this.field.value = this.formatted; this.#draw(); edited(); } }, "Format");
-		this.mask = h("button", { class: "quiet small", onclick: () => { reveal(this.stored.key, this.hidden); this.#fill(this.stored); edited(); } });
-		this.copy = h("button", { class: "quiet small", onclick: () => { copy(this.stored.value); setText(this.copy, "Copied"); } });
-		this.changes = h("div", { class: "changes" });
-		this.element = h("div", {}, this.field, h("div", { class: "row under" }, this.form, this.formatButton, h("span", { class: "grow" }), this.mask, this.copy), this.changes);
-	}
+  // `edited()` is called when the text changes, and `save()` when the user presses Ctrl+Enter.
+  constructor({ edited, save }) {
+    this.stored = { key: "", value: "" };
+    this.editing = false;
+    this.field = h("textarea", {
+      "aria-label": "Value",
+      ...PLAIN,
+      rows: 2,
+      readonly: true,
+      oninput: () => {
+        this.#draw();
+        edited();
+      },
+    });
+    this.field.addEventListener("keydown", (event) => {
+      if (event.key === "Enter" && (event.ctrlKey || event.metaKey)) {
+        event.preventDefault();
+        save();
+      }
+    });
+    this.form = h("span", { class: "form", role: "status" });
+    this.formatButton = h(
+      "button",
+      {
+        class: "quiet small",
+        onclick: () => {
+          this.field.value = this.formatted;
+          this.#draw();
+          edited();
+        },
+      },
+      "Format",
+    );
+    this.mask = h("button", {
+      class: "quiet small",
+      onclick: () => {
+        reveal(this.stored.key, this.hidden);
+        this.#fill(this.stored);
+        edited();
+      },
+    });
+    this.copy = h("button", {
+      class: "quiet small",
+      onclick: () => {
+        copy(this.stored.value);
+        setText(this.copy, "Copied");
+      },
+    });
+    this.changes = h("div", { class: "changes" });
+    this.element = h(
+      "div",
+      {},
+      this.field,
+      h(
+        "div",
+        { class: "row under" },
+        this.form,
+        this.formatButton,
+        h("span", { class: "grow" }),
+        this.mask,
+        this.copy,
+      ),
+      this.changes,
+    );
+  }
 
-	// Shows the stored value. An edit in progress is preserved and compared with the new value.
-	show(node) {
-		const hasEdits = this.changed;
-		this.stored = node;
-		if (hasEdits) this.#draw(); else this.#fill(node);
-	}
+  // Shows the stored value. An edit in progress is preserved and compared with the new value.
+  show(node) {
+    const hasEdits = this.changed;
+    this.stored = node;
+    if (hasEdits) this.#draw();
+    else this.#fill(node);
+  }
 
-	// Starts an edit from the value of `node`, which defaults to the stored one.
-	edit(node = this.stored) {
-		this.editing = true;
-		reveal(this.stored.key);
-		this.#fill(node);
-	}
+  // Starts an edit from the value of `node`, which defaults to the stored one.
+  edit(node = this.stored) {
+    this.editing = true;
+    reveal(this.stored.key);
+    this.#fill(node);
+  }
 
-	stop() {
-		this.editing = false;
-		this.#fill(this.stored);
-	}
+  stop() {
+    this.editing = false;
+    this.#fill(this.stored);
+  }
 
-	get text() { return this.crlf ? this.field.value.replaceAll("\n", "\r\n") : this.field.value; }
-	get changed() { return this.editing && (this.field.value !== unixLines(this.stored.value) || this.escaped !== Boolean(this.stored.escaped)); }
-	get hidden() { return masked(this.stored.key, this.stored.value) !== this.stored.value; }
+  get text() {
+    return this.crlf ? this.field.value.replaceAll("\n", "\r\n") : this.field.value;
+  }
+  get changed() {
+    return (
+      this.editing &&
+      (this.field.value !== unixLines(this.stored.value) ||
+        this.escaped !== Boolean(this.stored.escaped))
+    );
+  }
+  get hidden() {
+    return masked(this.stored.key, this.stored.value) !== this.stored.value;
+  }
 
-	// Returns whether saving would alter the value. A text field holds only valid text and
-	// normalizes line endings.
-	get lossy() { return this.stored.value.includes("\ufffd") || (unixLines(this.stored.value) !== this.stored.value && !this.crlf); }
+  // Returns whether saving would alter the value. A text field holds only valid text and
+  // normalizes line endings.
+  get lossy() {
+    return (
+      this.stored.value.includes("\ufffd") ||
+      (unixLines(this.stored.value) !== this.stored.value && !this.crlf)
+    );
+  }
 
-	#fill({ value, escaped = false }) {
-		this.crlf = value.includes("\r\n") && !/(^|[^\r])\n|\r(?!\n)/.test(value);
-		this.escaped = escaped;
-		this.field.value = unixLines(this.editing ? value : masked(this.stored.key, value));
-		this.field.readOnly = !this.editing;
-		setText(this.copy, "Copy");
-		this.#draw();
-	}
+  #fill({ value, escaped = false }) {
+    this.crlf = value.includes("\r\n") && !/(^|[^\r])\n|\r(?!\n)/.test(value);
+    this.escaped = escaped;
+    this.field.value = unixLines(this.editing ? value : masked(this.stored.key, value));
+    this.field.readOnly = !this.editing;
+    setText(this.copy, "Copy");
+    this.#draw();
+  }
 
-	#draw() {
-		const { key, value } = this.stored;
-		const form = this.hidden ? null : detectFormat(key, this.field.value);
-		this.formatted = form?.formatted;
-		setText(this.form, !form ? "" : form.problem ? `${form.name}: ${form.problem}` : form.formatted === null ? form.name : `${form.name}, well-formed`);
-		this.form.className = `form ${form?.problem ? "bad" : "good"}`;
-		this.formatButton.hidden = !this.editing || !form?.formatted || form.formatted === this.field.value;
-		this.mask.hidden = this.editing || !isSecret(key, value);
-		this.copy.hidden = this.editing;
-		setText(this.mask, this.hidden ? "Show" : "Hide");
-		this.changes.replaceChildren(...(this.changed ? [h("h3", {}, "What saving changes"), rendered(difference(unixLines(value), this.field.value))] : []));
-	}
+  #draw() {
+    const { key, value } = this.stored;
+    const form = this.hidden ? null : detectFormat(key, this.field.value);
+    this.formatted = form?.formatted;
+    setText(
+      this.form,
+      !form
+        ? ""
+        : form.problem
+          ? `${form.name}: ${form.problem}`
+          : form.formatted === null
+            ? form.name
+            : `${form.name}, well-formed`,
+    );
+    this.form.className = `form ${form?.problem ? "bad" : "good"}`;
+    this.formatButton.hidden =
+      !this.editing || !form?.formatted || form.formatted === this.field.value;
+    this.mask.hidden = this.editing || !isSecret(key, value);
+    this.copy.hidden = this.editing;
+    setText(this.mask, this.hidden ? "Show" : "Hide");
+    this.changes.replaceChildren(
+      ...(this.changed
+        ? [
+            h("h3", {}, "What saving changes"),
+            rendered(difference(unixLines(value), this.field.value)),
+          ]
+        : []),
+    );
+  }
 }

@@ -2,7 +2,8 @@
 // and values. It neither validates nor changes documents with features that it does not support,
 // such as anchors and multi-line scalars.
 
-const KEY = /^("(?:[^"\\]|\\.)*"|'(?:[^']|'')*'|[^\s\-?:,[\]{}#&*!|>'"%@`](?:[^:#]|:(?=\S)|(?<=\S)#)*?|-(?=[^\s])(?:[^:#]|:(?=\S)|(?<=\S)#)*?)\s*:(?=\s|$)/;
+const KEY =
+  /^("(?:[^"\\]|\\.)*"|'(?:[^']|'')*'|[^\s\-?:,[\]{}#&*!|>'"%@`](?:[^:#]|:(?=\S)|(?<=\S)#)*?|-(?=[^\s])(?:[^:#]|:(?=\S)|(?<=\S)#)*?)\s*:(?=\s|$)/;
 const QUOTED = /^("(?:[^"\\]|\\.)*"|'(?:[^']|'')*')\s*(?:\s#.*)?$/;
 const FLAT = `(?:[^[\\]{}"'#]|"(?:[^"\\\\]|\\\\.)*"|'[^']*')*`;
 const FLOW = new RegExp(`^(?:\\[${FLAT}\\]|\\{${FLAT}\\})\\s*(?:\\s#.*)?$`);
@@ -15,89 +16,121 @@ class YamlError extends Error {}
 // Returns { problem, formatted }. `problem` is the syntax error, or empty if there is none.
 // `formatted` is the re-indented text, or null if it cannot be produced.
 export function yaml(text) {
-	try {
-		const formatted = indented(text.split("\n"));
-		return formatted === null ? UNKNOWN : { problem: "", formatted };
-	} catch (error) {
-		if (error instanceof YamlError) return { problem: error.message, formatted: null };
-		throw error;
-	}
+  try {
+    const formatted = indented(text.split("\n"));
+    return formatted === null ? UNKNOWN : { problem: "", formatted };
+  } catch (error) {
+    if (error instanceof YamlError) return { problem: error.message, formatted: null };
+    throw error;
+  }
 }
 
 function indented(lines) {
-	if (lines.some((line) => line.length > MAX_LINE_LENGTH)) return null;
-	const output = [];
-	// This is the stack of open collections, outermost first. Each has its input column, its output
-	// column (`to`), whether it is a list, and whether its last entry still lacks a value (`open`).
-	let levels = [{ column: -1, to: -2, open: true }];
-	// These comment lines get the indentation of the next entry.
-	let comments = [];
-	for (let at = 0; at < lines.length; at++) {
-		const fail = (what) => { throw new YamlError(`line ${at + 1}: ${what}`); };
-		const line = lines[at].trimEnd();
-		if (/^ *(#|$)/.test(line)) { comments.push(output.push(line) - 1); continue; }
-		if (/^(---|\.\.\.|%)/.test(line)) {
-			if (line !== "---" || output.length > comments.length) return null;
-			output.push(line);
-			continue;
-		}
-		let column = line.search(/[^ ]/);
-		if (line[column] === "\t") fail("a tab cannot indent");
-		let rest = line.slice(column);
-		let shown = "";
-		levels = levels.filter((level) => level.column <= column);
-		for (let first = true; ; first = false) {
-			const item = /^-(\s+|$)/.exec(rest);
-			let level = levels[levels.length - 1];
-			if (level.column === column && level.list && !item && levels[levels.length - 2].column === column) { levels.pop(); level = levels[levels.length - 1]; }
-			const key = item ? null : KEY.exec(rest);
-			if (level.column < column || (item && !level.list)) {
-				if (!level.open) { if (key) fail("it is indented like no line before it"); return null; }
-				level.open = false;
-				if (!item && !key) return null;
-				levels.push({ column, to: level.column === column ? level.to : level.to + 2, list: Boolean(item), keys: new Set() });
-				level = levels[levels.length - 1];
-			} else if (level.list !== Boolean(item)) fail("an item of a list begins with -");
-			if (first) {
-				shown = " ".repeat(level.to);
-				for (const one of comments) if (output[one]) output[one] = shown + output[one].trim();
-				comments = [];
-			}
-			level.open = false;
-			if (item) {
-				shown += "- ";
-				level.open = true;
-				column += item[0].length;
-				rest = rest.slice(item[0].length);
-				if (!rest || rest[0] === "#") break;
-				if (/^-(\s|$)/.test(rest) || KEY.test(rest)) continue;
-			} else {
-				if (!key) fail("a colon is missing");
-				if (level.keys.has(key[1]) && key[1] !== "<<") fail(`the key ${key[1]} is there twice`);
-				level.keys.add(key[1]);
-				shown += `${key[1]}: `;
-				rest = rest.slice(key[0].length).trimStart();
-			}
-			if (!rest || rest[0] === "#") { level.open = true; break; }
-			level.open = false;
-			if (/^[|>][+-]?(\s+#.*)?$/.test(rest)) {
-				output.push(shown + rest);
-				const inside = (one) => one.trim() === "" || one.search(/[^ ]/) > (item ? column - 1 : level.column);
-				let end = at + 1;
-				while (end < lines.length && inside(lines[end])) end++;
-				const block = lines.slice(at + 1, end);
-				const depth = block.find((one) => one.trim())?.search(/[^ ]/) ?? 0;
-				if (!depth || block.some((one) => one.slice(0, depth).trim())) return null;
-				output.push(...block.map((one) => (one.trim() || one.length > depth ? " ".repeat(level.to + 2) + one.slice(depth) : "")));
-				at = end - 1;
-				rest = null;
-			} else if (/^["']/.test(rest)) { if (!QUOTED.test(rest)) return null; }
-			else if (/^[[{]/.test(rest)) { if (!FLOW.test(rest)) return null; }
-			else if (/^[&*!|>?%@`,\]}]/.test(rest)) return null;
-			else if (/:(\s|$)/.test(rest.replace(/\s#.*/, ""))) fail("a string with a colon and a space needs quotes");
-			break;
-		}
-		if (rest !== null) output.push((shown + rest).trimEnd());
-	}
-	return output.join("\n");
+  if (lines.some((line) => line.length > MAX_LINE_LENGTH)) return null;
+  const output = [];
+  // This is the stack of open collections, outermost first. Each has its input column, its output
+  // column (`to`), whether it is a list, and whether its last entry still lacks a value (`open`).
+  let levels = [{ column: -1, to: -2, open: true }];
+  // These comment lines get the indentation of the next entry.
+  let comments = [];
+  for (let at = 0; at < lines.length; at++) {
+    const fail = (what) => {
+      throw new YamlError(`line ${at + 1}: ${what}`);
+    };
+    const line = lines[at].trimEnd();
+    if (/^ *(#|$)/.test(line)) {
+      comments.push(output.push(line) - 1);
+      continue;
+    }
+    if (/^(---|\.\.\.|%)/.test(line)) {
+      if (line !== "---" || output.length > comments.length) return null;
+      output.push(line);
+      continue;
+    }
+    let column = line.search(/[^ ]/);
+    if (line[column] === "\t") fail("a tab cannot indent");
+    let rest = line.slice(column);
+    let shown = "";
+    levels = levels.filter((level) => level.column <= column);
+    for (let first = true; ; first = false) {
+      const item = /^-(\s+|$)/.exec(rest);
+      let level = levels[levels.length - 1];
+      if (
+        level.column === column &&
+        level.list &&
+        !item &&
+        levels[levels.length - 2].column === column
+      ) {
+        levels.pop();
+        level = levels[levels.length - 1];
+      }
+      const key = item ? null : KEY.exec(rest);
+      if (level.column < column || (item && !level.list)) {
+        if (!level.open) {
+          if (key) fail("it is indented like no line before it");
+          return null;
+        }
+        level.open = false;
+        if (!item && !key) return null;
+        levels.push({
+          column,
+          to: level.column === column ? level.to : level.to + 2,
+          list: Boolean(item),
+          keys: new Set(),
+        });
+        level = levels[levels.length - 1];
+      } else if (level.list !== Boolean(item)) fail("an item of a list begins with -");
+      if (first) {
+        shown = " ".repeat(level.to);
+        for (const one of comments) if (output[one]) output[one] = shown + output[one].trim();
+        comments = [];
+      }
+      level.open = false;
+      if (item) {
+        shown += "- ";
+        level.open = true;
+        column += item[0].length;
+        rest = rest.slice(item[0].length);
+        if (!rest || rest[0] === "#") break;
+        if (/^-(\s|$)/.test(rest) || KEY.test(rest)) continue;
+      } else {
+        if (!key) fail("a colon is missing");
+        if (level.keys.has(key[1]) && key[1] !== "<<") fail(`the key ${key[1]} is there twice`);
+        level.keys.add(key[1]);
+        shown += `${key[1]}: `;
+        rest = rest.slice(key[0].length).trimStart();
+      }
+      if (!rest || rest[0] === "#") {
+        level.open = true;
+        break;
+      }
+      level.open = false;
+      if (/^[|>][+-]?(\s+#.*)?$/.test(rest)) {
+        output.push(shown + rest);
+        const inside = (one) =>
+          one.trim() === "" || one.search(/[^ ]/) > (item ? column - 1 : level.column);
+        let end = at + 1;
+        while (end < lines.length && inside(lines[end])) end++;
+        const block = lines.slice(at + 1, end);
+        const depth = block.find((one) => one.trim())?.search(/[^ ]/) ?? 0;
+        if (!depth || block.some((one) => one.slice(0, depth).trim())) return null;
+        output.push(
+          ...block.map((one) =>
+            one.trim() || one.length > depth ? " ".repeat(level.to + 2) + one.slice(depth) : "",
+          ),
+        );
+        at = end - 1;
+        rest = null;
+      } else if (/^["']/.test(rest)) {
+        if (!QUOTED.test(rest)) return null;
+      } else if (/^[[{]/.test(rest)) {
+        if (!FLOW.test(rest)) return null;
+      } else if (/^[&*!|>?%@`,\]}]/.test(rest)) return null;
+      else if (/:(\s|$)/.test(rest.replace(/\s#.*/, "")))
+        fail("a string with a colon and a space needs quotes");
+      break;
+    }
+    if (rest !== null) output.push((shown + rest).trimEnd());
+  }
+  return output.join("\n");
 }
