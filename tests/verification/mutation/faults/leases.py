@@ -36,11 +36,11 @@ def revoke_after_a_pause(patch: pytest.MonkeyPatch) -> None:
 def renew_without_a_quorum(patch: pytest.MonkeyPatch) -> None:
     """A member that believes it leads confirms keepalives without checking with a quorum."""
 
-    def answer(self, questions, done):
+    def resolve(self, requests, done):
         term = self._current_term()
-        done(None if term is None else [self._resolve_one(term, one) for one in questions])
+        done(None if term is None else [self._resolve_one(term, request) for request in requests])
 
-    patch.setattr(Lessor, "resolve", answer)
+    patch.setattr(Lessor, "resolve", resolve)
 
 
 def overlook_unapplied_revocations(patch: pytest.MonkeyPatch) -> None:

@@ -144,10 +144,10 @@ def respond_to_the_oldest_request(patch: pytest.MonkeyPatch) -> None:
 def propose_timed_out_requests(patch: pytest.MonkeyPatch) -> None:
     """Requests that have timed out are still proposed once there is a leader."""
 
-    def overdue(proposals: Proposals, before: float) -> list[PendingProposal]:
+    def pop_expired(proposals: Proposals, before: float) -> list[PendingProposal]:
         return list(proposals.pending.pop_expired(before))
 
-    patch.setattr(Proposals, "pop_expired", overdue)
+    patch.setattr(Proposals, "pop_expired", pop_expired)
 
 
 def propose_again_what_was_sent(patch: pytest.MonkeyPatch) -> None:
@@ -164,29 +164,29 @@ def expire_by_the_local_clock(patch: pytest.MonkeyPatch) -> None:
     """Each member expires keys by its own clock instead of the leader's."""
     original = ReplicaReadyHandler.apply_pending
 
-    def go_on(execution: ReplicaReadyHandler) -> None:
-        clock = execution._clock
+    def apply_pending(handler: ReplicaReadyHandler) -> None:
+        clock = handler._clock
         apply = ServerMachine.apply
 
         def expire(machine: ServerMachine, index: int, command: Command) -> object:
-            mine = Sync(clock.time_ns()) if type(command) is Sync else command
-            return apply(machine, index, mine)
+            local_command = Sync(clock.time_ns()) if type(command) is Sync else command
+            return apply(machine, index, local_command)
 
         with pytest.MonkeyPatch.context() as inner:
             inner.setattr(ServerMachine, "apply", expire)
-            original(execution)
+            original(handler)
 
-    patch.setattr(ReplicaReadyHandler, "apply_pending", go_on)
+    patch.setattr(ReplicaReadyHandler, "apply_pending", apply_pending)
 
 
 def expire_on_every_node(patch: pytest.MonkeyPatch) -> None:
     """Each member deletes expired keys locally, without a log entry."""
     original = RaftLoop._step_inputs
 
-    def take_in(loop: RaftLoop, now: float) -> None:
+    def step_inputs(loop: RaftLoop, now: float) -> None:
         original(loop, now)
         machine = loop._machine
         assert isinstance(machine, ServerMachine)
         machine.store.delete_expired(loop._clock.time_ns())
 
-    patch.setattr(RaftLoop, "_step_inputs", take_in)
+    patch.setattr(RaftLoop, "_step_inputs", step_inputs)

@@ -63,8 +63,8 @@ def lose_the_hard_state(patch: pytest.MonkeyPatch) -> None:
     """Term and vote are not written when entries are."""
     original = LogTable.append
 
-    def append(log: LogTable, entries: Sequence[Entry], hard_state: HardState | None) -> None:
-        original(log, entries, None if entries else hard_state)
+    def append(log: LogTable, entries: Sequence[Entry], hard_state: HardState | None) -> int:
+        return original(log, entries, None if entries else hard_state)
 
     patch.setattr(LogTable, "append", append)
 
@@ -91,11 +91,12 @@ def replace_what_is_committed(patch: pytest.MonkeyPatch) -> None:
     """An append may replace committed entries."""
     original = LogTable.append
 
-    def append(log: LogTable, entries: Sequence[Entry], hard_state: HardState | None) -> None:
+    def append(log: LogTable, entries: Sequence[Entry], hard_state: HardState | None) -> int:
         commit = log.commit_index
         log.commit_index = 0
-        original(log, entries, hard_state)
+        size = original(log, entries, hard_state)
         log.commit_index = log.commit_index or commit
+        return size
 
     patch.setattr(LogTable, "append", append)
 
