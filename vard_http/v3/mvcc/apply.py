@@ -73,8 +73,8 @@ class V3Applier:
         self._sweep_holds = 0
         """This counts the snapshots and hashes in progress, during which no row may be dropped."""
 
-    # The v3 services are created after the log has been replayed, so they register their listeners
-    # instead of passing them to the constructor.
+    # The v3 services are created after this applier, so they register their listeners instead of
+    # passing them to the constructor. The listeners also run while the log is replayed at startup.
 
     def set_work_listener(self, listener: Callable[[], None]) -> None:
         """Registers the callback that runs when `sweep` or `catch_up` has work to do."""

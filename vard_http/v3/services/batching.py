@@ -19,7 +19,7 @@ from vard_http.v3.services.eligibility import Eligibility
 from vard_http.v3.services.write_errors import status_of_failed_write
 
 _KEY_OVERHEAD_BYTES: Final = 256
-"""The store charges this much for each write in addition to its key and value."""
+"""The quota check adds this much to the size of each write, like `validation.added_bytes`."""
 
 _Batch = tuple[list[Put], dict[int, put_batches.Condition], list[Callback]]
 """A batch has its Puts, the conditions of the swaps by position, and a callback for each Put."""

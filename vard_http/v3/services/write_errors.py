@@ -7,7 +7,10 @@ from vard_http.v3.mvcc.errors import StatusError
 
 
 def status_of_failed_write(replica: ServerReplica, error: ReplicaError) -> StatusError:
-    """Returns DeadlineExceeded if the write failed for lack of a leader, or else Unavailable."""
+    """Returns `errors.DEADLINE` (code Unknown) if no leader is known, or else Unavailable.
+
+    A full disk is always Unavailable.
+    """
     if replica.leader == NOBODY and not isinstance(error, DiskFull):
         return errors.DEADLINE.error()
     return StatusError(errors.UNAVAILABLE, error.cause.decode())
