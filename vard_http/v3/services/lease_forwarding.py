@@ -32,10 +32,15 @@ from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.services.lessor import DENIED, UNDECIDED, LeaseQuery, Lessor
 
 PATH: Final = b"/vard/leases"
+
 RETRY_SECONDS: Final = 0.1
+"""A failed batch or an undecided query is retried after this delay."""
+
 OVERLAP_SECONDS: Final = 0.25
 """The next batch waits at most this long for the results of the previous one."""
+
 MAX_BATCH_BYTES: Final = 128 << 10
+
 MAX_PENDING_QUERIES: Final = 100_000
 """New queries are rejected while this many are waiting for a result."""
 

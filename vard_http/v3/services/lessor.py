@@ -40,10 +40,10 @@ TTL_NOT_FOUND: Final = -1
 """As in etcd, this is the remaining time of a lease that does not exist."""
 
 UNDECIDED: Final = -2
-"""This result means that it depends on unapplied entries, so the query must be repeated."""
+"""A query gets this result if it depends on unapplied entries. It must then be repeated."""
 
 DENIED: Final = -3
-"""This result means that the user may not renew the lease."""
+"""A query gets this result if the user may not renew the lease."""
 
 _NANOSECONDS_PER_SECOND: Final = 1e9
 
@@ -254,7 +254,7 @@ class Lessor:
         self._replica.confirm_quorum(confirmed)
 
     def _current_term(self) -> _Term | None:
-        """Returns None unless this member is the leader and has applied all earlier terms."""
+        """Returns None unless this member is the leader and has applied earlier terms' entries."""
         replica = self._replica
         term = self._term
         if term is not None and not (replica.is_leader and replica.term == term.number):
@@ -267,13 +267,11 @@ class Lessor:
     def _begin_term(self) -> _Term:
         replica = self._replica
         leases = replica.v3.store.leases
-        clock = LeaseClock(
-            self._monotonic_ns(), int(MAX_CLOCK_STEP_SECONDS * _NANOSECONDS_PER_SECOND)
-        )
+        max_step_ns = int(MAX_CLOCK_STEP_SECONDS * _NANOSECONDS_PER_SECOND)
+        clock = LeaseClock(self._monotonic_ns(), max_step_ns)
         # As in etcd, clients get one extra election timeout to find the new leader.
-        deadlines = Deadlines(
-            leases, 0, int(replica.settings.election_timeout * _NANOSECONDS_PER_SECOND)
-        )
+        extension_ns = int(replica.settings.election_timeout * _NANOSECONDS_PER_SECOND)
+        deadlines = Deadlines(leases, 0, extension_ns)
         leases.set_listeners(
             on_grant=lambda lease: deadlines.renew(lease, clock.read(self._monotonic_ns())),
             on_end=deadlines.forget,
