@@ -11,8 +11,8 @@ PICTURE: Final = DOCS / "images" / "speed.svg"
 BARS: Final = (
     ("v2", "write", "PUT, 64 connections"),
     ("v2", "read", "GET quorum=true, 64 connections"),
-    ("v3", "write", "v3 Put, 64 at once, h2load"),
-    ("v3", "read", "v3 linearizable Range, 64 at once, h2load"),
+    ("v3", "write", "v3 Put, 64 in flight, h2load"),
+    ("v3", "read", "v3 linearizable Range, 64 in flight, h2load"),
 )
 """Each item names the API, the operation, and the table row with the throughput of both servers."""
 

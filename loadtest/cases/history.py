@@ -8,7 +8,7 @@ from loadtest.cases.v3 import h2load
 from loadtest.results import Cell
 
 _FLAGS = {"on": (), "off": ("--history-bytes=0",)}
-_WRITES = {"v2": "PUT, 64 connections", "v3": "v3 Put, 64 at once, h2load"}
+_WRITES = {"v2": "PUT, 64 connections", "v3": "v3 Put, 64 in flight, h2load"}
 
 
 def with_and_without(bench: Bench) -> list[Cell]:

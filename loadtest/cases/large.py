@@ -165,7 +165,7 @@ CASES = (
                 False,
                 times=1.25,
             ),
-            Row("watchers-memory", "10,000 watchers: memory they take", "MiB", False),
+            Row("watchers-memory", "10,000 watchers: memory used", "MiB", False),
         ),
         watchers,
     ),
@@ -175,7 +175,9 @@ CASES = (
             Row("million-memory", "1,000,000 keys: peak memory while loading", "MiB", False),
             Row("million-pause", "1,000,000 keys: longest pause", "ms", False, limit=50),
             Row("million-restart", "1,000,000 keys: a follower, kill -9 to /health", "s", False),
-            Row("million-restart-all", "1,000,000 keys: all members, the same", "s", False),
+            Row(
+                "million-restart-all", "1,000,000 keys: all members, kill -9 to /health", "s", False
+            ),
         ),
         million,
     ),

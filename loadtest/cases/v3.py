@@ -70,11 +70,11 @@ _REQUESTS: Final[dict[str, tuple[str, Message]]] = {
 
 _MEASUREMENTS: Final = (
     (("put", 1), "Put, 1 at a time", 1.0),
-    (("put", 64), "Put, 64 at once", 0),
-    (("put", 256), "Put, 256 at once", 0),
-    (("range", 64), "linearizable Range, 64 at once", 3.0),
-    (("serializable", 64), "serializable Range, 64 at once", 3.0),
-    (("txn", 64), "Txn of a compare and a Put, 64 at once", 1.5),
+    (("put", 64), "Put, 64 in flight", 0),
+    (("put", 256), "Put, 256 in flight", 0),
+    (("range", 64), "linearizable Range, 64 in flight", 3.0),
+    (("serializable", 64), "serializable Range, 64 in flight", 3.0),
+    (("txn", 64), "Txn of a compare and a Put, 64 in flight", 1.5),
 )
 """Each item has an operation with its concurrency, a title, and the factor by which to beat etcd.
 
@@ -239,7 +239,7 @@ CASES = (
     ),
     Case(
         "v3-watchers",
-        (Row("v3-watchers", "v3, 10,000 watchers of a key: the last one is told", "ms", False),),
+        (Row("v3-watchers", "v3, 10,000 watchers of a key: all have one event", "ms", False),),
         watchers,
         "v3",
     ),

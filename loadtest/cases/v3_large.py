@@ -150,8 +150,8 @@ CASES = (
         (
             Row("v3-million-memory", "v3, 1,000,000 keys: peak memory", "MiB", False, times=2.0),
             Row("v3-million-pause", "v3, 1,000,000 keys: longest pause", "ms", False, limit=50),
-            Row("v3-million-restart", "v3, 1,000,000 keys: a follower starts again", "s", False),
-            Row("v3-million-restart-all", "v3, 1,000,000 keys: all members do", "s", False),
+            Row("v3-million-restart", "v3, 1,000,000 keys: restart of a follower", "s", False),
+            Row("v3-million-restart-all", "v3, 1,000,000 keys: restart of all members", "s", False),
         ),
         million,
         "v3",

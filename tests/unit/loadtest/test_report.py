@@ -137,7 +137,7 @@ def test_a_second_etcd_has_a_separate_table() -> None:
 
     tables = markdown(measured).split("### The v3 API beside etcd 3.5.1")
 
-    assert [line(table, "v3 Put, 64 at once, h2load")[4] for table in tables] == ["2.00", "3.00"]
+    assert [line(table, "v3 Put, 64 in flight, h2load")[4] for table in tables] == ["2.00", "3.00"]
 
 
 def test_the_markdown_page_needs_both_markers() -> None:
