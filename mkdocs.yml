@@ -70,8 +70,8 @@ nav:
       - Questions: faq.md
   - Understanding it:
       - Architecture: architecture.md
-      - How Raft works here: raft-tour.md
-      - The store of v3: v3-store.md
+      - A tour of the Raft code: raft-tour.md
+      - The v3 store: v3-store.md
       - Departures from Raft.v: raft.md
       - Verification: verification.md
       - Dependencies: dependencies.md
