@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import resource
 import signal
@@ -50,11 +51,18 @@ def disk(tmp_path: Path) -> Iterator[Path]:
 
 def fill_disk(disk: Path, free_bytes: int) -> None:
     """Grows the file "ballast" until only `free_bytes` are free."""
-    free = os.statvfs(disk)
-    with (disk / "ballast").open("ab") as ballast, contextlib.suppress(OSError):
-        os.posix_fallocate(
-            ballast.fileno(), ballast.tell(), free.f_bavail * free.f_frsize - free_bytes
-        )
+    while True:
+        stats = os.statvfs(disk)
+        excess = stats.f_bavail * stats.f_frsize - free_bytes
+        if excess <= 0:
+            return
+        with (disk / "ballast").open("ab") as ballast:
+            try:
+                os.posix_fallocate(ballast.fileno(), ballast.tell(), excess)
+            except OSError as error:
+                # If the member has taken some of the space since, nothing is allocated at all.
+                if error.errno != errno.ENOSPC:
+                    raise
 
 
 def request_key(server: Server, method: str, target: str) -> Response:

@@ -58,7 +58,7 @@ def test_a_member_with_a_hung_disk_serves_reads_times_out_writes_and_stops(
     assert (response.status, b'"errorCode":300' in response.body) == (500, True)
     assert time.monotonic() - began > MIN_REQUEST_TIMEOUT_SECONDS
     assert server.terminate() == -signal.SIGTERM
-    assert "the disk does not answer" in server.log()
+    assert "storage unresponsive; exiting" in server.log()
     server.shim.set(sync_delay_us=0)
     server.start()
     assert value_of(server, "kept") in ("1", "2")
