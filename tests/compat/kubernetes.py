@@ -1,181 +1,209 @@
-"""What Kubernetes' apiserver asks of its store, and what its caches make of the answers.
+"""This module imitates the storage layer and the watch cache of Kubernetes' apiserver.
 
-The requests are those of its storage layer (contract 9.1).
+It sends the same requests as the real apiserver (v3 contract 9.1), so tests can cover them without
+installing Kubernetes. tests/kubernetes runs the real one.
 """
 
 from __future__ import annotations
 
 import queue
 import re
+import time
 from base64 import b64decode
 from collections.abc import Iterator
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
-from tests.conformance.v3client import TIMEOUT_SECONDS, Client, Stream
+from tests.conformance.v3client import Client, Stream
 from tests.harness.processes import Server
+from tests.harness.timeouts import PATIENCE
 from tests.harness.v3 import encoded
 
-NOTIFIES: Final = "--experimental-watch-progress-notify-interval=1s"
-"""Kubernetes' own manifests have 5s."""
+PROGRESS_NOTIFY_FLAG: Final = "--experimental-watch-progress-notify-interval=1s"
+"""Kubernetes' manifests use 5s, which would slow the tests down."""
 
-COMPACTED: Final = "compact_rev_key"
+COMPACTION_KEY: Final = "compact_rev_key"
+"""Apiservers use the version of this key to agree on which of them compacts."""
+
+LIST_PAGE_SIZE: Final = 500
+INFORMER_PAGE_SIZE: Final = 10
+PROGRESS_REQUEST_INTERVAL_SECONDS: Final = 0.1
 
 Json = dict[str, Any]
-Object = tuple[str, str, int]
-"""Key, value and revision."""
 
 
-class Refused(Exception):
-    """The store's error."""
+class Object(NamedTuple):
+    """An Object is a stored Kubernetes object and the revision of its last change."""
+
+    key: str
+    value: str
+    revision: int
 
 
-def _range(prefix: str) -> Json:
+class StoreError(Exception):
+    """The store responded with an error."""
+
+
+def _prefix_range(prefix: str) -> Json:
     end = prefix[:-1] + chr(ord(prefix[-1]) + 1)
     return {"key": encoded(prefix), "range_end": encoded(end)}
 
 
-def _object(kv: Json) -> Object:
-    return _text(kv["key"]), _text(kv.get("value", "")), int(kv["mod_revision"])
+def _parse_object(kv: Json) -> Object:
+    return Object(_decode(kv["key"]), _decode(kv.get("value", "")), int(kv["mod_revision"]))
 
 
-def _text(data: str) -> str:
+def _decode(data: str) -> str:
     return b64decode(data).decode()
 
 
 class Storage:
-    """One apiserver's way to the store."""
+    """A Storage is one apiserver's connection to the store."""
 
-    def __init__(self, server: Server, timeout: float = TIMEOUT_SECONDS) -> None:
-        """`timeout` is the seconds that each request may take."""
+    def __init__(self, server: Server, timeout: float = PATIENCE) -> None:
+        """Connects to `server`. `timeout` is the deadline of each request, in seconds."""
         self.client = Client(server)
         self._timeout = timeout
-        version = self.ask("Maintenance/Status")["version"]
-        self.tells_progress = _tells_progress(version)
+        version = self.call("Maintenance/Status")["version"]
+        self.supports_progress_requests = _supports_progress_requests(version)
 
-    def ask(self, method: str, **message: Any) -> Json:
-        """Raises Refused."""
+    def call(self, method: str, **message: Any) -> Json:
+        """Calls a gRPC method and returns the response. Raises StoreError."""
         request = {"method": f"etcdserverpb.{method}", "message": message, "timeout": self._timeout}
-        answer = self.client.grpc(request)
-        if answer["code"]:
-            raise Refused(answer["details"])
-        found: Json = answer["message"]
-        return found
+        result = self.client.grpc(request)
+        if result["code"]:
+            raise StoreError(result["details"])
+        response: Json = result["message"]
+        return response
 
     def create(self, key: str, value: str, lease: str = "0") -> int:
-        """The object's revision, 0 if there is one already."""
+        """Creates an object and returns its revision, or 0 if the key already exists."""
         put = {"key": encoded(key), "value": encoded(value), "lease": lease}
         compare = {"key": encoded(key), "target": "MOD", "mod_revision": "0"}
-        answer = self.ask("KV/Txn", compare=[compare], success=[{"request_put": put}])
-        return int(answer["header"]["revision"]) if "succeeded" in answer else 0
+        response = self.call("KV/Txn", compare=[compare], success=[{"request_put": put}])
+        return int(response["header"]["revision"]) if "succeeded" in response else 0
 
     def change(self, key: str, revision: int, value: str | None) -> int | Object:
-        """Update or delete what has that revision; the new one, or what is there instead."""
-        name = {"key": encoded(key)}
-        done = (
-            {"request_delete_range": name}
-            if value is None
-            else {"request_put": {**name, "value": encoded(value)}}
-        )
-        compare = {**name, "target": "MOD", "mod_revision": str(revision)}
-        failure = [{"request_range": name}]
-        answer = self.ask("KV/Txn", compare=[compare], success=[done], failure=failure)
-        if "succeeded" in answer:
-            return int(answer["header"]["revision"])
-        return _object(answer["responses"][0]["response_range"]["kvs"][0])
+        """Updates an object that is still at `revision`, or deletes it if `value` is None.
+
+        Returns the new revision, or the current object if there is a conflict.
+        """
+        target = {"key": encoded(key)}
+        if value is None:
+            operation = {"request_delete_range": target}
+        else:
+            operation = {"request_put": {**target, "value": encoded(value)}}
+        compare = {**target, "target": "MOD", "mod_revision": str(revision)}
+        failure = [{"request_range": target}]
+        response = self.call("KV/Txn", compare=[compare], success=[operation], failure=failure)
+        if "succeeded" in response:
+            return int(response["header"]["revision"])
+        return _parse_object(response["responses"][0]["response_range"]["kvs"][0])
 
     def pages(
         self, prefix: str, limit: int, revision: int = 0
     ) -> Iterator[tuple[int, list[Object]]]:
-        """All objects by pages, each with the revision of the first one."""
-        wanted, more = _range(prefix), True
-        while more:
-            page = self.ask("KV/Range", **wanted, limit=str(limit), revision=str(revision))
+        """Yields (revision, objects) for each page. The first page fixes the revision for all."""
+        key_range = _prefix_range(prefix)
+        while True:
+            page = self.call("KV/Range", **key_range, limit=str(limit), revision=str(revision))
             revision = revision or int(page["header"]["revision"])
-            found = [_object(kv) for kv in page.get("kvs", ())]
-            yield revision, found
-            more = page.get("more", False)
-            wanted["key"] = encoded(found[-1][0] + "\0") if found else ""
+            objects = [_parse_object(kv) for kv in page.get("kvs", ())]
+            yield revision, objects
+            if not page.get("more"):
+                return
+            # Appending a zero byte gives the smallest key after the last one.
+            key_range["key"] = encoded(objects[-1].key + "\0")
 
     def all(self, prefix: str, revision: int = 0) -> dict[str, Object]:
-        """All objects by their key, now or at a revision."""
-        return {one[0]: one for _, page in self.pages(prefix, 500, revision) for one in page}
+        """Returns all objects by key, at `revision` or else at the current revision."""
+        pages = self.pages(prefix, LIST_PAGE_SIZE, revision)
+        return {item.key: item for _, page in pages for item in page}
 
     def revision(self) -> int:
-        """The newest."""
-        answer = self.ask("KV/Range", **_range("/registry/"), count_only=True)
-        return int(answer["header"]["revision"])
+        """Returns the current revision."""
+        response = self.call("KV/Range", **_prefix_range("/registry/"), count_only=True)
+        return int(response["header"]["revision"])
 
-    def compact(self, turn: int, revision: int) -> int:
-        """Compact, unless another apiserver did in this turn; the next turn."""
-        name = {"key": encoded(COMPACTED)}
-        compare = {**name, "target": "VERSION", "version": str(turn)}
-        put = {"request_put": {**name, "value": encoded(str(revision))}}
-        failure = [{"request_range": name}]
-        answer = self.ask("KV/Txn", compare=[compare], success=[put], failure=failure)
-        if "succeeded" not in answer:
-            return int(answer["responses"][0]["response_range"]["kvs"][0]["version"])
-        self.ask("KV/Compact", revision=str(revision))
-        return turn + 1
+    def compact(self, version: int, revision: int) -> int:
+        """Compacts, unless another apiserver has advanced COMPACTION_KEY beyond `version`.
+
+        Returns the version to pass next time.
+        """
+        target = {"key": encoded(COMPACTION_KEY)}
+        compare = {**target, "target": "VERSION", "version": str(version)}
+        put = {"request_put": {**target, "value": encoded(str(revision))}}
+        failure = [{"request_range": target}]
+        response = self.call("KV/Txn", compare=[compare], success=[put], failure=failure)
+        if "succeeded" not in response:
+            return int(response["responses"][0]["response_range"]["kvs"][0]["version"])
+        self.call("KV/Compact", revision=str(revision))
+        return version + 1
 
 
-def _tells_progress(version: str) -> bool:
-    """Whether the apiserver relies on requests for progress."""
+def _supports_progress_requests(version: str) -> bool:
+    """Returns whether the apiserver trusts watch progress requests on this etcd version."""
     _, minor, patch = map(int, re.findall(r"\d+", version)[:3])
     return (minor, patch) >= (5, 13) or (minor == 4 and patch >= 31)
 
 
 class Informer:
-    """Knows all objects below a prefix: it lists them, then watches from that revision on."""
+    """Caches all objects below a prefix: it lists them, and then watches from that revision."""
 
     def __init__(self, storage: Storage, prefix: str, since: int = 0) -> None:
-        """With `since` it lists nothing, but goes on from that revision."""
+        """Starts the watch. With `since`, it skips the list and resumes after that revision."""
         self._storage = storage
         self._prefix = prefix
         self.objects: dict[str, Object] = {}
         self.revision = since
         self.events: list[tuple[Object, str]] = []
-        """What it was told, each with the value from before."""
-        for revision, page in storage.pages(prefix, 10) if not since else ():
-            self.revision = revision
-            self.objects |= {found[0]: found for found in page}
+        """This holds the object and the previous value of each event received."""
+        if not since:
+            for revision, page in storage.pages(prefix, INFORMER_PAGE_SIZE):
+                self.revision = revision
+                self.objects |= {item.key: item for item in page}
         request = {"method": "etcdserverpb.Watch/Watch", "metadata": {"hasleader": "true"}}
         self._stream = Stream(storage.client.channel, request)
         options = {"prev_kv": True, "progress_notify": True, "start_revision": self.revision + 1}
-        self._stream.send({"create_request": {**_range(prefix), **options}})
-        self._take(self._stream.receive(10))
+        self._stream.send({"create_request": {**_prefix_range(prefix), **options}})
+        self._apply(self._stream.receive(PATIENCE))
 
-    def wait(self, revision: int, ask: bool = False) -> None:
-        """Take events until all up to `revision` are here, asking how far they are or not."""
-        silent = True
+    def wait(self, revision: int) -> None:
+        """Applies watch responses until the cache has reached `revision`."""
         while self.revision < revision:
-            # Asking after each response would make more of them than are taken.
-            if ask and silent:
+            self._apply(self._stream.receive(PATIENCE))
+
+    def _wait_with_progress_requests(self, revision: int) -> None:
+        deadline = time.monotonic() + PATIENCE
+        is_idle = True
+        while self.revision < revision:
+            assert time.monotonic() < deadline, f"no progress after revision {self.revision}"
+            # A request after every response would produce responses faster than they are read.
+            if is_idle:
                 self._stream.send({"progress_request": {}})
             try:
-                self._take(self._stream.receive(0.1 if ask else 10))
-                silent = False
+                self._apply(self._stream.receive(PROGRESS_REQUEST_INTERVAL_SECONDS))
+                is_idle = False
             except queue.Empty:
-                silent = True
-                assert ask, f"nothing came after revision {self.revision}"
+                is_idle = True
 
-    def _take(self, response: Json) -> None:
+    def _apply(self, response: Json) -> None:
         if "compact_revision" in response:
-            raise Refused(f"compacted: {response['compact_revision']}")
+            raise StoreError(f"compacted: {response['compact_revision']}")
         if "created" in response:
             return
         self.revision = int(response["header"]["revision"])
         for event in response.get("events", ()):
-            found = _object(event["kv"])
-            self.revision = found[2]
-            self.events.append((found, _text(event.get("prev_kv", {}).get("value", ""))))
+            item = _parse_object(event["kv"])
+            self.revision = item.revision
+            self.events.append((item, _decode(event.get("prev_kv", {}).get("value", ""))))
             if event.get("type") == "DELETE":
-                del self.objects[found[0]]
+                del self.objects[item.key]
             else:
-                self.objects[found[0]] = found
+                self.objects[item.key] = item
 
     def read(self) -> dict[str, Object]:
-        """All objects as they are now: from the cache, if the store says how new that is."""
-        if self._storage.tells_progress:
-            self.wait(self._storage.revision(), ask=True)
+        """Returns the current objects, from the cache if the store can confirm it is up to date."""
+        if self._storage.supports_progress_requests:
+            self._wait_with_progress_requests(self._storage.revision())
             return dict(self.objects)
         return self._storage.all(self._prefix)

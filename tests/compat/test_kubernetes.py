@@ -1,4 +1,4 @@
-"""Kubernetes' apiserver on etcd and on vard_http."""
+"""These tests send the requests of Kubernetes' apiserver to vard_http and to etcd."""
 
 from __future__ import annotations
 
@@ -7,58 +7,69 @@ import threading
 
 import pytest
 
-from tests.compat.kubernetes import NOTIFIES, Informer, Refused, Storage
+from tests.compat.kubernetes import PROGRESS_NOTIFY_FLAG, Informer, Storage, StoreError
 from tests.harness.processes import Server, start_server
 
 PODS = "/registry/pods/"
 EVENTS = "/registry/events/"
 
-CLAIM = "--claim-version=3.5.13"
-"""From here on it reads from its caches."""
+CLAIM_VERSION_FLAG = "--claim-version=3.5.13"
+"""From this etcd version on, the apiserver serves consistent reads from its cache."""
 
 
-def story(server: Server) -> list[object]:
-    """What two apiservers are told."""
-    first, second = Storage(server), Storage(server)
-    made = [first.create(f"{PODS}{number:02}", "new") for number in range(25)]
-    told: list[object] = [made, second.create(f"{PODS}00", "again")]
+def run_scenario(server: Server) -> list[object]:
+    """Runs two apiservers against `server`, and returns everything that they observe."""
+    first = Storage(server)
+    second = Storage(server)
+    revisions = [first.create(f"{PODS}{number:02}", "new") for number in range(25)]
+    observed: list[object] = [revisions, second.create(f"{PODS}00", "again")]
 
+    # Changes between the pages of a list must not show up in that list.
     informer = Informer(first, PODS)
     pages = first.pages(PODS, 10)
-    told.append(next(pages))
-    told.append(second.change(f"{PODS}24", made[24], "changed"))
-    told.append(second.change(f"{PODS}24", made[24], None))
-    told.append(second.change(f"{PODS}11", made[11], None))
-    told += pages
-    told.append(informer.read())
+    observed.append(next(pages))
+    observed.append(second.change(f"{PODS}24", revisions[24], "changed"))
+    observed.append(second.change(f"{PODS}24", revisions[24], None))
+    observed.append(second.change(f"{PODS}11", revisions[11], None))
+    observed += pages
+    observed.append(informer.read())
 
-    lease = first.ask("Lease/LeaseGrant", TTL="2")["ID"]
-    last = [first.create(f"{EVENTS}{number}", "", lease) for number in range(3)][-1]
-    events = Informer(second, EVENTS)
-    events.wait(last + 1)
-    told.append(events.events)
+    # Events share a lease and are deleted with it. The lease is revoked, because one that is short
+    # enough to wait for could expire before a busy machine has created them.
+    lease = first.call("Lease/LeaseGrant", TTL="3600")["ID"]
+    for number in range(3):
+        last_revision = first.create(f"{EVENTS}{number}", "", lease)
+    event_informer = Informer(second, EVENTS)
+    first.call("Lease/LeaseRevoke", ID=lease)
+    event_informer.wait(last_revision + 1)
+    observed.append(event_informer.events)
 
-    told += [first.compact(0, made[9]), second.compact(0, made[9]), second.compact(1, last)]
-    for late in (
-        lambda: Informer(first, PODS, since=made[0]).wait(last),
-        lambda: first.all(PODS, made[0]),
+    # Only one apiserver compacts in each round, and compacted revisions are no longer readable.
+    observed.append(first.compact(0, revisions[9]))
+    observed.append(second.compact(0, revisions[9]))
+    observed.append(second.compact(1, last_revision))
+    for read_compacted in (
+        lambda: Informer(first, PODS, since=revisions[0]).wait(last_revision),
+        lambda: first.all(PODS, revisions[0]),
     ):
-        with pytest.raises(Refused) as refused:
-            late()
-        told.append(str(refused.value))
+        with pytest.raises(StoreError) as caught:
+            read_compacted()
+        observed.append(str(caught.value))
+
+    # No pod has changed since, so only a progress notification can end this wait.
     informer.wait(first.revision())
-    return [*told, informer.events, informer.objects]
+    return [*observed, informer.events, informer.objects]
 
 
 @pytest.mark.etcd
-def test_it_is_told_the_same() -> None:
-    with start_server("etcd", [NOTIFIES]) as etcd:
-        expected = story(etcd)
-    with start_server("vard", [NOTIFIES, CLAIM]) as vard:
-        assert story(vard) == expected
+def test_apiserver_observes_the_same_as_on_etcd() -> None:
+    with start_server("etcd", [PROGRESS_NOTIFY_FLAG]) as etcd:
+        expected = run_scenario(etcd)
+    with start_server("vard", [PROGRESS_NOTIFY_FLAG, CLAIM_VERSION_FLAG]) as vard:
+        assert run_scenario(vard) == expected
 
 
-def test_its_cache_has_all_up_to_the_revision_that_it_is_told() -> None:
+def test_cache_is_complete_up_to_the_progress_revision() -> None:
     stop = threading.Event()
 
     def write(storage: Storage) -> None:
@@ -69,7 +80,7 @@ def test_its_cache_has_all_up_to_the_revision_that_it_is_told() -> None:
             if revision := storage.create(key, str(number)):
                 storage.change(key, revision, None if number % 2 else "changed")
 
-    with start_server("vard", [CLAIM]) as server:
+    with start_server("vard", [CLAIM_VERSION_FLAG]) as server:
         storage = Storage(server)
         informer = Informer(storage, PODS)
         writer = threading.Thread(target=write, args=(Storage(server),))

@@ -1,1 +1,1 @@
-"""Real Kubernetes on three members, under faults: `make kubernetes`."""
+"""This package runs real Kubernetes on three members and injects faults (`make kubernetes`)."""

@@ -1,4 +1,4 @@
-"""Loads a real Kubernetes control plane, breaks its store, and checks that nothing is lost."""
+"""This script loads real Kubernetes, injects faults into its store, and checks for lost writes."""
 
 from __future__ import annotations
 
@@ -14,28 +14,30 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 
-from tests.compat.kubernetes import Refused, Storage
+from tests.compat.kubernetes import Storage, StoreError
 from tests.harness.processes import StartFailed
 from tests.kubernetes import workload
-from tests.kubernetes.control_plane import WAIT_SECONDS, ControlPlane, Failure
+from tests.kubernetes.control_plane import WAIT_TIMEOUT_SECONDS, ControlPlane, Failure
 from tests.kubernetes.loopback import isolate
-from tests.kubernetes.programs import Missing, find_programs
+from tests.kubernetes.programs import ProgramsMissing, find_programs
 from tests.kubernetes.workload import Ledger, Object
 
 WRITERS = 4
-WRITES_AFTER_A_FAULT = 30
+WRITES_TO_AWAIT = 30
+"""This many writes must be acknowledged before and after each fault."""
 
 
 @contextlib.contextmanager
-def step(what: str) -> Iterator[None]:
-    print(f"{what} ...", end=" ", flush=True)
-    began = time.monotonic()
+def step(description: str) -> Iterator[None]:
+    """Prints the name of a step and how long it took."""
+    print(f"{description} ...", end=" ", flush=True)
+    started = time.monotonic()
     yield
-    print(f"{time.monotonic() - began:.1f} s", flush=True)
+    print(f"{time.monotonic() - started:.1f} s", flush=True)
 
 
-class Run:
-    """The steps of one run."""
+class Scenario:
+    """A Scenario loads the control plane, injects each fault once, and verifies the data."""
 
     def __init__(self, plane: ControlPlane, arguments: argparse.Namespace) -> None:
         self._plane = plane
@@ -43,13 +45,14 @@ class Run:
         self._ledger = Ledger(plane)
         self._writers: list[Future[None]] = []
 
-    def all_steps(self) -> None:
-        plane, arguments = self._plane, self._arguments
+    def run(self) -> None:
+        plane = self._plane
+        arguments = self._arguments
         with step("start"):
             plane.start()
             self._await_controllers("first")
         with step(f"create {arguments.objects} objects"):
-            self._load(workload.ordinary, arguments.objects)
+            self._load(workload.mixed_object, arguments.objects)
         with step(f"create {arguments.secrets_mb} MB of Secrets"):
             self._load(workload.secret, arguments.secrets_mb)
         with step("compact"), self._under_writes("compact"):
@@ -64,19 +67,19 @@ class Run:
             leader.pause()
             time.sleep(arguments.pause)
             leader.resume()
-        with step("compact, kill everything, and start until the apiserver is ready"):
+        with step("compact, kill everything, and restart"):
             self._compact()
             plane.kill()
             plane.start()
-        with step("compare with what was acknowledged"):
+        with step("verify the acknowledged writes"):
             objects = self._ledger.verify()
         with step("wait for the controllers"):
             self._await_controllers("last")
         with step("compare the members"):
-            hashed = self._equal_hash()
+            hash_summary = self._compare_hashes()
             plane.wait_ready()
         writes = len(self._ledger.acknowledged)
-        print(f"Passed: {writes} acknowledged writes, {objects} objects intact, {hashed}.")
+        print(f"Passed: {writes} acknowledged writes, {objects} objects intact, {hash_summary}.")
 
     def _load(self, make: Callable[[int], Object], count: int) -> None:
         pool = ThreadPoolExecutor(WRITERS)
@@ -89,8 +92,9 @@ class Run:
 
     @contextlib.contextmanager
     def _under_writes(self, name: str) -> Iterator[None]:
-        """Have writes go on before, during and after the block; print their longest gap."""
-        stop, first = threading.Event(), len(self._ledger.acknowledged)
+        """Keeps writing before, during and after the block, and prints the longest gap."""
+        stop = threading.Event()
+        first = len(self._ledger.acknowledged)
         pool = ThreadPoolExecutor(WRITERS)
         self._writers = [
             pool.submit(self._ledger.churn, stop, f"{name}-{number}") for number in range(WRITERS)
@@ -110,52 +114,59 @@ class Run:
 
     def _await_writes(self) -> None:
         acknowledged = self._ledger.acknowledged
-        wanted = len(acknowledged) + WRITES_AFTER_A_FAULT
+        target = len(acknowledged) + WRITES_TO_AWAIT
 
         def enough() -> bool:
             for writer in self._writers:
                 if writer.done():
-                    writer.result()
-            return len(acknowledged) >= wanted
+                    writer.result()  # This raises the writer's exception.
+            return len(acknowledged) >= target
 
         self._plane.wait(enough, "writes to be acknowledged")
 
     def _await_controllers(self, name: str) -> None:
-        """Create a Deployment, and wait for its pods: watches and the controllers' writes work."""
+        """Creates a Deployment and waits for its pods, which needs working watches and writes."""
         self._ledger.create(workload.deployment(name))
-        pods = f"app={name}"
-        self._plane.wait(lambda: len([*self._ledger.listed("Pod", pods)]) >= 2, f"pods of {pods}")
+        selector = f"app={name}"
+
+        def has_pods() -> bool:
+            pods = list(self._ledger.list_objects("Pod", selector))
+            return len(pods) >= workload.PODS_PER_DEPLOYMENT
+
+        self._plane.wait(has_pods, f"pods of {selector}")
 
     def _compact(self) -> None:
-        """Compact at the current revision; the apiserver's own compactions stay 30 s behind."""
-        store = Storage(self._plane.leader(), WAIT_SECONDS)
-        store.ask("KV/Compact", revision=str(store.revision()), physical=True)
+        """Compacts at the current revision. The apiserver's own compactions lag by 30 s."""
+        store = Storage(self._plane.leader(), WAIT_TIMEOUT_SECONDS)
+        store.call("KV/Compact", revision=str(store.revision()), physical=True)
 
-    def _equal_hash(self) -> str:
-        """Compare HashKV of one revision on all members, and check that there is no alarm."""
-        stores = [Storage(member, WAIT_SECONDS) for member in self._plane.members]
-        found: list[str] = []
+    def _compare_hashes(self) -> str:
+        """Checks that all members have the same HashKV and no alarm, and returns a summary."""
+        stores = [Storage(member, WAIT_TIMEOUT_SECONDS) for member in self._plane.members]
+        summaries: list[str] = []
 
         def compare() -> bool:
             revision = min(store.revision() for store in stores)
             try:
-                told = [one.ask("Maintenance/HashKV", revision=str(revision)) for one in stores]
-            except Refused as refusal:
-                if "compacted" in str(refusal):
+                responses = [
+                    store.call("Maintenance/HashKV", revision=str(revision)) for store in stores
+                ]
+            except StoreError as error:
+                if "compacted" in str(error):
                     return False
                 raise
-            if len({one["compact_revision"] for one in told}) > 1:
-                return False  # the apiserver has compacted meanwhile
-            hashes = [one["hash"] for one in told]
+            if len({response["compact_revision"] for response in responses}) > 1:
+                return False  # The apiserver compacted between the requests.
+            hashes = [response["hash"] for response in responses]
             if len(set(hashes)) > 1:
                 raise Failure(f"HashKV differs at revision {revision}: {hashes}")
-            found.append(f"HashKV {hashes[0]} on all members at revision {revision}")
+            summaries.append(f"HashKV {hashes[0]} on all members at revision {revision}")
             return True
 
         self._plane.wait(compare, "hashes between two compactions")
-        if alarms := stores[0].ask("Maintenance/Alarm").get("alarms"):
+        if alarms := stores[0].call("Maintenance/Alarm").get("alarms"):
             raise Failure(f"there are alarms: {alarms}")
-        return found[0]
+        return summaries[0]
 
 
 def main() -> int:
@@ -163,21 +174,25 @@ def main() -> int:
     parser.add_argument("--objects", type=int, default=5000, help="default: %(default)s")
     parser.add_argument("--secrets-mb", type=int, default=280, help="default: %(default)s")
     parser.add_argument("--pause", type=float, default=10, help="seconds; default: %(default)s")
-    parser.add_argument("--store", choices=("vard", "etcd"), default="vard", help="etcd: a control")
-    parser.add_argument("--keep-logs", action="store_true", help="also if the run passes")
+    parser.add_argument(
+        "--store", choices=("vard", "etcd"), default="vard", help="etcd gives a baseline"
+    )
+    parser.add_argument(
+        "--keep-logs", action="store_true", help="keep the logs even if the run passes"
+    )
     arguments = parser.parse_args()
     try:
         programs = find_programs()
-    except Missing as missing:
+    except ProgramsMissing as missing:
         print(missing, file=sys.stderr)
         return 2
     if not isolate():
-        print("No network namespace is allowed here: Kubernetes' sockets are only checked.")
+        print("Network namespaces are not available, so Kubernetes' sockets are only checked.")
     directory = Path(tempfile.mkdtemp(prefix="vard-http-kubernetes-"))
     try:
         with contextlib.closing(ControlPlane(arguments.store, programs, directory)) as plane:
-            Run(plane, arguments).all_steps()
-    except (Failure, Refused, StartFailed) as failure:
+            Scenario(plane, arguments).run()
+    except (Failure, StoreError, StartFailed) as failure:
         print(f"\nFailed: {failure}\nThe logs are in {directory}", file=sys.stderr)
         return 1
     if arguments.keep_logs:

@@ -1,4 +1,4 @@
-"""Three members with mutual TLS, an apiserver on them, and a controller manager."""
+"""This module runs a Kubernetes control plane: three members, apiserver and controller manager."""
 
 from __future__ import annotations
 
@@ -20,23 +20,25 @@ from tests.harness.children import die_with_parent
 from tests.harness.cluster import leader_name
 from tests.harness.ports import lease_port
 from tests.harness.processes import Endpoint, Kind, Server
-from tests.kubernetes.loopback import foreign_addresses
+from tests.kubernetes.loopback import non_loopback_addresses
 
 HOST = "127.0.0.1"
 
-WAIT_SECONDS = 300.0
-"""For anything to come about, such as an apiserver that fills its caches."""
+WAIT_TIMEOUT_SECONDS = 300.0
+"""This limits every wait, including the wait for the apiserver to fill its caches."""
 
-REQUEST_SECONDS = 70.0
-"""More than the apiserver's own limit of a minute."""
+REQUEST_TIMEOUT_SECONDS = 70.0
+"""This is longer than the apiserver's own request timeout of one minute."""
+
+POLL_INTERVAL_SECONDS = 0.2
 
 
 class Failure(Exception):
-    """The run has failed; the text says how."""
+    """A check failed or a wait timed out."""
 
 
 class Program:
-    """One of Kubernetes' programs, with its log in a file."""
+    """A Program is one Kubernetes process, which logs to a file."""
 
     def __init__(self, path: str, flags: dict[str, object], directory: Path) -> None:
         self.name = Path(path).name
@@ -45,7 +47,7 @@ class Program:
         self._process: subprocess.Popen[bytes] | None = None
 
     def start(self) -> None:
-        """Start it with an empty environment, so that it knows of no proxy and no cluster."""
+        """Starts the process with an empty environment, so it finds no proxy or other cluster."""
         with self._log.open("ab") as log:
             self._process = subprocess.Popen(
                 self._command,
@@ -57,14 +59,14 @@ class Program:
             )
 
     def check(self) -> None:
-        """Raise Failure if it has ended by itself, or uses an address other than loopback."""
+        """Raises Failure if the process has exited or uses an address other than loopback."""
         if self._process is None:
             return
         if self._process.poll() is not None:
-            last = self._log.read_text(errors="replace").splitlines()[-1:]
-            raise Failure(f"{self.name} ended with status {self._process.returncode}: {last}")
-        if foreign := foreign_addresses(self._process.pid):
-            raise Failure(f"{self.name} uses {', '.join(sorted(foreign))}")
+            last_line = self._log.read_text(errors="replace").splitlines()[-1:]
+            raise Failure(f"{self.name} exited with status {self._process.returncode}: {last_line}")
+        if addresses := non_loopback_addresses(self._process.pid):
+            raise Failure(f"{self.name} uses {', '.join(sorted(addresses))}")
 
     def kill(self) -> None:
         if self._process is not None:
@@ -74,7 +76,10 @@ class Program:
 
 
 class ControlPlane:
-    """The processes. Kubernetes and the peers use mutual TLS; the harness has a plain port."""
+    """Starts, checks and kills all processes of the control plane.
+
+    Kubernetes and the peers use mutual TLS. Each member also has a plain port for the harness.
+    """
 
     def __init__(self, kind: Kind, programs: Sequence[str], directory: Path) -> None:
         self._directory = directory
@@ -87,7 +92,7 @@ class ControlPlane:
         member_urls = [f"https://{HOST}:{port}" for port in member_ports]
         self.members = self._members(kind, member_urls)
         self.stopped: set[Server] = set(self.members)
-        """The members that are meant to be down."""
+        """These members are down on purpose."""
         apiserver, manager = programs
         self._apiserver = Program(apiserver, self._apiserver_flags(member_urls), directory)
         self._manager = Program(manager, self._manager_flags(), directory)
@@ -95,11 +100,14 @@ class ControlPlane:
     def _members(self, kind: Kind, client_urls: Sequence[str]) -> list[Server]:
         authority = self._authority
         endpoints = [Endpoint(f"n{number}") for number in (1, 2, 3)]
-        peer_urls = {one.name: one.peer_url.replace("http:", "https:") for one in endpoints}
+        peer_urls = {
+            endpoint.name: endpoint.peer_url.replace("http:", "https:") for endpoint in endpoints
+        }
         cluster = ",".join(f"{name}={url}" for name, url in peer_urls.items())
         members = []
         for endpoint, client_url in zip(endpoints, client_urls, strict=True):
-            pair, peer_url = authority.issue(endpoint.name), peer_urls[endpoint.name]
+            pair = authority.issue(endpoint.name)
+            peer_url = peer_urls[endpoint.name]
             flags = [
                 f"--listen-client-urls={client_url},{endpoint.client_url}",
                 f"--advertise-client-urls={client_url}",
@@ -118,7 +126,8 @@ class ControlPlane:
         return members
 
     def _apiserver_flags(self, member_urls: Sequence[str]) -> dict[str, object]:
-        pair, tokens = self._authority.issue("apiserver"), self._directory / "tokens.csv"
+        pair = self._authority.issue("apiserver")
+        tokens = self._directory / "tokens.csv"
         tokens.write_text(f"{self._token},admin,1,system:masters\n")
         return {
             "etcd-servers": ",".join(member_urls),
@@ -128,7 +137,7 @@ class ControlPlane:
             "etcd-compaction-interval": "30s",
             "bind-address": HOST,
             "advertise-address": HOST,
-            "endpoint-reconciler-type": "none",  # any other refuses to advertise loopback
+            "endpoint-reconciler-type": "none",  # The other types reject a loopback address.
             "secure-port": self._port,
             "tls-cert-file": pair.cert_file,
             "tls-private-key-file": pair.key_file,
@@ -137,11 +146,12 @@ class ControlPlane:
             "service-account-issuer": f"https://{HOST}:{self._port}",
             "service-account-key-file": pair.key_file,
             "service-account-signing-key-file": pair.key_file,
-            "service-cluster-ip-range": "10.96.0.0/24",  # only allocated from, never contacted
+            "service-cluster-ip-range": "10.96.0.0/24",  # It is never contacted.
         }
 
     def _manager_flags(self) -> dict[str, object]:
-        ca_file, path = self._authority.ca_file, self._directory / "kubeconfig"
+        ca_file = self._authority.ca_file
+        path = self._directory / "kubeconfig"
         cluster = {"server": f"https://{HOST}:{self._port}", "certificate-authority": ca_file}
         kubeconfig = {
             "apiVersion": "v1",
@@ -157,13 +167,13 @@ class ControlPlane:
             "secure-port": 0,
             "root-ca-file": ca_file,
             "flex-volume-plugin-dir": self._directory / "plugins",
-            # It exits when it cannot renew its lease, as it may while a member is paused.
+            # The manager exits if it cannot renew its lease, which a paused member can delay.
             "leader-elect-lease-duration": "45s",
             "leader-elect-renew-deadline": "40s",
         }
 
     def start(self) -> None:
-        """Start everything, and wait until the apiserver is ready."""
+        """Starts all processes, and waits until the apiserver is ready."""
         self.start_members(*self.members)
         self._apiserver.start()
         self.wait_ready()
@@ -173,7 +183,7 @@ class ControlPlane:
         for member in members:
             member.spawn()
         for member in members:
-            member.wait_ready(WAIT_SECONDS)
+            member.wait_ready(WAIT_TIMEOUT_SECONDS)
         self.stopped -= set(members)
 
     def kill_member(self, member: Server) -> None:
@@ -181,7 +191,7 @@ class ControlPlane:
         member.kill()
 
     def kill(self) -> None:
-        """End all processes with SIGKILL."""
+        """Kills all processes with SIGKILL."""
         self._manager.kill()
         self._apiserver.kill()
         for member in self.members:
@@ -189,7 +199,7 @@ class ControlPlane:
                 self.kill_member(member)
 
     def close(self) -> None:
-        """End everything; the members' logs are copied beside those of Kubernetes."""
+        """Kills all processes, and copies the members' logs next to Kubernetes' logs."""
         self.closed = True
         self.kill()
         for member in self.members:
@@ -201,44 +211,46 @@ class ControlPlane:
             lease.release()
 
     def check(self) -> None:
-        """Raise Failure if a process has ended by itself, or has left loopback."""
+        """Raises Failure if a process has exited unexpectedly or uses a non-loopback address."""
         for member in self.members:
             if member not in self.stopped and not member.alive:
-                last = member.log().splitlines()[-1:]
-                raise Failure(f"{member.endpoint.name} has ended: {last}")
+                last_line = member.log().splitlines()[-1:]
+                raise Failure(f"{member.endpoint.name} has exited: {last_line}")
         self._apiserver.check()
         self._manager.check()
 
     def wait(self, condition: Callable[[], object], what: str) -> None:
-        """Wait until `condition` holds. Raises Failure."""
-        deadline = time.monotonic() + WAIT_SECONDS
+        """Waits until `condition` holds. Raises Failure."""
+        deadline = time.monotonic() + WAIT_TIMEOUT_SECONDS
         while True:
             self.check()
             if condition():
                 return
             if time.monotonic() > deadline:
-                raise Failure(f"waited {WAIT_SECONDS:g} s in vain for {what}")
-            time.sleep(0.2)
+                raise Failure(f"timed out after {WAIT_TIMEOUT_SECONDS:g} s waiting for {what}")
+            time.sleep(POLL_INTERVAL_SECONDS)
 
     def wait_ready(self) -> None:
         self.wait(lambda: self.request("GET", "/readyz")[0] == 200, "the apiserver's /readyz")
 
     def leader(self) -> Server:
-        """Return the member that calls itself the leader."""
-        found: list[Server] = []
+        """Returns the member that reports itself as the leader."""
+        leaders: list[Server] = []
 
-        def look() -> bool:
-            running = (one for one in self.members if one not in self.stopped)
-            found.extend(one for one in running if leader_name(one) == one.endpoint.name)
-            return bool(found)
+        def has_leader() -> bool:
+            running = [member for member in self.members if member not in self.stopped]
+            leaders.extend(
+                member for member in running if leader_name(member) == member.endpoint.name
+            )
+            return bool(leaders)
 
-        self.wait(look, "a leader")
-        return found[0]
+        self.wait(has_leader, "a leader")
+        return leaders[0]
 
     def request(self, method: str, path: str, body: Any = None) -> tuple[int, bytes]:
-        """Ask the apiserver; the status is 0 if no response came."""
+        """Sends a request to the apiserver. The returned status is 0 if there is no response."""
         connection = http.client.HTTPSConnection(
-            HOST, self._port, timeout=REQUEST_SECONDS, context=self._tls
+            HOST, self._port, timeout=REQUEST_TIMEOUT_SECONDS, context=self._tls
         )
         headers = {"Authorization": f"Bearer {self._token}", "Content-Type": "application/json"}
         with contextlib.closing(connection):

@@ -1,4 +1,4 @@
-"""Finding kube-apiserver and kube-controller-manager, or installing them."""
+"""This module finds kube-apiserver and kube-controller-manager, or installs them."""
 
 from __future__ import annotations
 
@@ -7,37 +7,47 @@ import shutil
 import subprocess
 from pathlib import Path
 
-NAMES = ("kube-apiserver", "kube-controller-manager")
-VARIABLE = "KUBERNETES_BIN"
+PROGRAM_NAMES = ("kube-apiserver", "kube-controller-manager")
+DIRECTORY_VARIABLE = "KUBERNETES_BIN"
 PACKAGE = "kubernetes-server"
-PREFIX = Path(__file__).parents[2] / "build" / "kubernetes"
+INSTALL_PREFIX = Path(__file__).parents[2] / "build" / "kubernetes"
 
 
-class Missing(Exception):
-    """The programs are not there; the text says what to do."""
+class ProgramsMissing(Exception):
+    """The programs are not installed. The message explains how to get them."""
 
 
 def find_programs() -> list[str]:
-    """Return the paths of NAMES. Raises Missing."""
-    if given := os.environ.get(VARIABLE):
-        if found := _look_in(given):
-            return found
-        raise Missing(f"{VARIABLE} is {given}, which does not have both {' and '.join(NAMES)}")
-    if found := _look_in(None) or _look_in(str(PREFIX / "bin")):
-        return found
+    """Returns the paths of both programs. Raises ProgramsMissing."""
+    names = " and ".join(PROGRAM_NAMES)
+    if directory := os.environ.get(DIRECTORY_VARIABLE):
+        if paths := _find_in(directory):
+            return paths
+        raise ProgramsMissing(f"{DIRECTORY_VARIABLE} is {directory}, which lacks one of {names}")
+    if paths := _find_in(None) or _find_in(str(INSTALL_PREFIX / "bin")):
+        return paths
     if micromamba := shutil.which("micromamba"):
-        print(f"Installing conda-forge's {PACKAGE} into {PREFIX}", flush=True)
-        command = [micromamba, "create", "-qy", "-p", str(PREFIX), "-c", "conda-forge", PACKAGE]
+        print(f"Installing conda-forge's {PACKAGE} into {INSTALL_PREFIX}", flush=True)
+        command = [
+            micromamba,
+            "create",
+            "-qy",
+            "-p",
+            str(INSTALL_PREFIX),
+            "-c",
+            "conda-forge",
+            PACKAGE,
+        ]
         subprocess.run(command, check=False)
-        if found := _look_in(str(PREFIX / "bin")):
-            return found
-    raise Missing(
-        f"{' and '.join(NAMES)} are needed. Put them on the PATH, set {VARIABLE} to their"
-        f" directory, or install micromamba, with which this installs conda-forge's {PACKAGE}."
+        if paths := _find_in(str(INSTALL_PREFIX / "bin")):
+            return paths
+    raise ProgramsMissing(
+        f"{names} are needed. Put them on the PATH, set {DIRECTORY_VARIABLE} to their directory,"
+        f" or install micromamba, so that conda-forge's {PACKAGE} can be installed automatically."
     )
 
 
-def _look_in(directory: str | None) -> list[str]:
-    """Return the paths in `directory`, or on the PATH; none unless all are there."""
-    found = [path for name in NAMES if (path := shutil.which(name, path=directory))]
-    return [os.path.abspath(path) for path in found] if len(found) == len(NAMES) else []
+def _find_in(directory: str | None) -> list[str]:
+    """Returns the programs in `directory`, or on the PATH if it is None. It is both or neither."""
+    paths = [path for name in PROGRAM_NAMES if (path := shutil.which(name, path=directory))]
+    return [os.path.abspath(path) for path in paths] if len(paths) == len(PROGRAM_NAMES) else []

@@ -1,4 +1,4 @@
-"""The objects that are written through the apiserver, and the record of what it acknowledged."""
+"""This module writes objects through the apiserver, and verifies that none of them is lost."""
 
 from __future__ import annotations
 
@@ -14,11 +14,19 @@ from http import HTTPStatus
 from typing import Any
 from urllib.parse import quote
 
-from tests.kubernetes.control_plane import WAIT_SECONDS, ControlPlane, Failure
+from tests.kubernetes.control_plane import (
+    POLL_INTERVAL_SECONDS,
+    WAIT_TIMEOUT_SECONDS,
+    ControlPlane,
+    Failure,
+)
 
 Object = dict[str, Any]
 
 SECRET_BYTES = 1_000_000
+CONFIG_MAP_BYTES = 1500
+CHURN_INTERVAL_SECONDS = 0.02
+PODS_PER_DEPLOYMENT = 2
 LABEL = "written-by-test"
 
 PATHS = {
@@ -38,28 +46,32 @@ def _object(kind: str, name: str, **fields: Any) -> Object:
     return {"apiVersion": version, "kind": kind, "metadata": metadata, **fields}
 
 
-def _random_text(size: int) -> str:
+def _random_base64(size: int) -> str:
     return base64.b64encode(random.randbytes(size)).decode()
 
 
 def config_map(name: str) -> Object:
-    return _object("ConfigMap", name, data={"text": _random_text(1500)})
+    return _object("ConfigMap", name, data={"text": _random_base64(CONFIG_MAP_BYTES)})
 
 
 def secret(number: int) -> Object:
-    return _object("Secret", f"secret-{number}", data={"blob": _random_text(SECRET_BYTES)})
+    return _object("Secret", f"secret-{number}", data={"blob": _random_base64(SECRET_BYTES)})
 
 
 def deployment(name: str) -> Object:
-    """One for which the controller manager makes a ReplicaSet and two pods."""
+    """Returns a Deployment, for which the controller manager creates a ReplicaSet and pods."""
     labels = {"app": name}
     template = {"metadata": {"labels": labels}, "spec": _POD}
-    spec = {"replicas": 2, "selector": {"matchLabels": labels}, "template": template}
+    spec = {
+        "replicas": PODS_PER_DEPLOYMENT,
+        "selector": {"matchLabels": labels},
+        "template": template,
+    }
     return _object("Deployment", name, spec=spec)
 
 
-def ordinary(number: int) -> Object:
-    """Of a hundred objects one is a Deployment, 24 are pods, and the others ConfigMaps."""
+def mixed_object(number: int) -> Object:
+    """Returns a Deployment for 1% of the numbers, a pod for 24%, and otherwise a ConfigMap."""
     if number % 100 == 0:
         return deployment(f"deployment-{number}")
     if number % 4 == 0:
@@ -67,64 +79,72 @@ def ordinary(number: int) -> Object:
     return config_map(f"map-{number}")
 
 
-def _digest(found: Object) -> str:
-    return hashlib.sha256(json.dumps(found.get("data")).encode()).hexdigest()
+def _digest(item: Object) -> str:
+    return hashlib.sha256(json.dumps(item.get("data")).encode()).hexdigest()
 
 
 class Ledger:
-    """Repeats each write until it is acknowledged, so it knows exactly what must be stored."""
+    """A Ledger retries each write until it is acknowledged, so it knows what must be stored."""
 
     def __init__(self, plane: ControlPlane) -> None:
         self._plane = plane
         self._expected: dict[tuple[str, str], str] = {}
-        """The digest of each object's data, by its kind and name."""
+        """This maps each object's kind and name to the digest of its data."""
         self.acknowledged: list[float] = []
-        """When each write was acknowledged."""
+        """This holds the time at which each write was acknowledged."""
 
-    def create(self, new: Object) -> bool:
-        """Create an object; return whether the first attempt did it."""
-        at_once = self._write("POST", PATHS[new["kind"]], new, HTTPStatus.CONFLICT)
-        self._expected[new["kind"], new["metadata"]["name"]] = _digest(new)
-        return at_once
+    def create(self, item: Object) -> bool:
+        """Creates an object, and returns whether the first attempt succeeded."""
+        on_first_attempt = self._write("POST", PATHS[item["kind"]], item, HTTPStatus.CONFLICT)
+        self._expected[item["kind"], item["metadata"]["name"]] = _digest(item)
+        return on_first_attempt
 
-    def update(self, new: Object) -> None:
-        kind, name = new["kind"], new["metadata"]["name"]
-        self._write("PUT", f"{PATHS[kind]}/{name}", new, None)
-        self._expected[kind, name] = _digest(new)
+    def update(self, item: Object) -> None:
+        kind = item["kind"]
+        name = item["metadata"]["name"]
+        self._write("PUT", f"{PATHS[kind]}/{name}", item, None)
+        self._expected[kind, name] = _digest(item)
 
     def delete(self, kind: str, name: str) -> None:
         self._write("DELETE", f"{PATHS[kind]}/{name}", None, HTTPStatus.NOT_FOUND)
         del self._expected[kind, name]
 
-    def _write(self, method: str, path: str, body: Object | None, repeated: int | None) -> bool:
-        """`repeated` is the status that tells that an earlier attempt has succeeded."""
-        deadline, first = time.monotonic() + WAIT_SECONDS, True
+    def _write(self, method: str, path: str, body: Object | None, already_done: int | None) -> bool:
+        """Retries a write until it is acknowledged, and returns whether one attempt was enough.
+
+        On a retry, the status `already_done` means that an earlier attempt has succeeded.
+        """
+        deadline = time.monotonic() + WAIT_TIMEOUT_SECONDS
+        is_retry = False
         while True:
             status, text = self._plane.request(method, path, body)
-            if status in (HTTPStatus.OK, HTTPStatus.CREATED) or (status == repeated and not first):
+            succeeded_earlier = is_retry and status == already_done
+            if status in (HTTPStatus.OK, HTTPStatus.CREATED) or succeeded_earlier:
                 self.acknowledged.append(time.monotonic())
-                return first
-            lost = status in (HTTPStatus.NOT_FOUND, repeated)
-            if lost or self._plane.closed or time.monotonic() > deadline:
+                return not is_retry
+            # These statuses contradict an acknowledged write, so a retry must not hide them.
+            is_inconsistent = status in (HTTPStatus.NOT_FOUND, already_done)
+            if is_inconsistent or self._plane.closed or time.monotonic() > deadline:
                 raise Failure(f"{method} {path}: status {status}, {text[:300]!r}")
-            first = False
-            time.sleep(0.2)
+            is_retry = True
+            time.sleep(POLL_INTERVAL_SECONDS)
 
     def churn(self, stop: threading.Event, prefix: str) -> None:
-        """Create and update ConfigMaps, and delete every other one, until `stop` is set."""
+        """Creates and updates ConfigMaps, and deletes every other one, until `stop` is set."""
         for number in itertools.count():
-            if stop.wait(0.02):
+            if stop.wait(CHURN_INTERVAL_SECONDS):
                 return
             name = f"{prefix}-{number}"
-            at_once = self.create(config_map(name))
+            on_first_attempt = self.create(config_map(name))
             self.update(config_map(name))
             # An attempt that got no response could still create the object after its deletion.
-            if at_once and number % 2:
+            if on_first_attempt and number % 2:
                 self.delete("ConfigMap", name)
 
-    def listed(self, kind: str, selector: str) -> Iterator[Object]:
-        """Yield the objects that match a label selector, page by page."""
-        limit, token = 20 if kind == "Secret" else 1000, ""
+    def list_objects(self, kind: str, selector: str) -> Iterator[Object]:
+        """Yields the objects that match a label selector, page by page."""
+        limit = 20 if kind == "Secret" else 1000  # Each Secret has a megabyte.
+        token = ""
         while True:
             query = f"labelSelector={quote(selector)}&limit={limit}&continue={quote(token)}"
             status, text = self._plane.request("GET", f"{PATHS[kind]}?{query}")
@@ -136,22 +156,22 @@ class Ledger:
                 return
 
     def verify(self) -> int:
-        """Compare what is stored with what was acknowledged; return the number of objects."""
+        """Checks the stored objects against the acknowledged writes, and returns their number."""
         expected = self._expected
         stored = {
-            (kind, found["metadata"]["name"]): _digest(found)
+            (kind, item["metadata"]["name"]): _digest(item)
             for kind in PATHS
-            for found in self.listed(kind, LABEL)
+            for item in self.list_objects(kind, LABEL)
         }
-        wrong = {
+        common = expected.keys() & stored.keys()
+        mismatches = {
             "lost": expected.keys() - stored.keys(),
-            "back after their deletion": stored.keys() - expected.keys(),
-            "with other data": {
-                key for key in stored if expected.get(key, stored[key]) != stored[key]
-            },
+            "present after deletion": stored.keys() - expected.keys(),
+            "with wrong data": {key for key in common if stored[key] != expected[key]},
         }
-        if told := [
-            f"{len(keys)} {what}: {min(keys)}, ..." for what, keys in wrong.items() if keys
-        ]:
-            raise Failure("objects are " + "; ".join(told))
+        problems = [
+            f"{len(keys)} {label}: {min(keys)}, ..." for label, keys in mismatches.items() if keys
+        ]
+        if problems:
+            raise Failure("objects differ: " + "; ".join(problems))
         return len(stored)
