@@ -1,12 +1,14 @@
-"""Patroni keeps PostgreSQL running on a cluster of three members: `make patroni`.
+"""This script tests Patroni and PostgreSQL on a three-member cluster (`make patroni`).
 
-Three PostgreSQL nodes elect a primary; the primary is killed and another takes over; then the
-leader of the store is killed and the primary stays, renewing its lock through the new one. Each
-step is timed and has a limit. Three nodes use the v2 API and three others v3, at the same time.
-PostgreSQL refuses to run as root, so that root runs Patroni as the user `postgres`.
+Three Patroni nodes elect a primary. The primary is killed, and a replica must take over. Then the
+leader of the store is killed, and the primary must keep its lock by renewing it through the new
+leader. One Patroni cluster uses the v2 API and a second one uses v3, concurrently. The duration of
+each step is printed.
 
-With `--behind etcd` or `--behind vard` v2 is served by three gateways to such a store, and one of
-them is killed, too; with `--behind members` the store's members serve it from v3's keys.
+With `--behind etcd` or `--behind vard`, three gateways serve v2 in front of that store, and one of
+them is killed too. With `--behind members`, the members themselves emulate v2 over v3.
+
+PostgreSQL does not run as root, so root starts Patroni as the user `postgres`.
 """
 
 from __future__ import annotations
@@ -25,9 +27,9 @@ from base64 import b64decode
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from http import HTTPStatus
-from http.client import HTTPConnection
+from http.client import HTTPConnection, HTTPException
 from pathlib import Path
-from typing import Final, NamedTuple, get_args
+from typing import Final, NamedTuple, TypeVar, get_args
 
 import orjson
 import yaml
@@ -37,25 +39,36 @@ from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.gateway import Behind, v2_on_three
 from tests.harness.ports import lease_port
 from tests.harness.processes import Server
+from tests.harness.timeouts import PATIENCE
 from tests.harness.v3 import ask, encoded
 
-# Patroni takes no smaller ttl and loop_wait, and no retry_timeout greater than half of what is
-# between them: for so long a primary looks for the store before it steps down.
+# These are the smallest ttl and loop_wait that Patroni accepts, which makes the failover fast.
 TTL_SECONDS = 20
-LOOP_SECONDS = 1
-RETRY_SECONDS = 9
+LOOP_WAIT_SECONDS = 1
+RETRY_TIMEOUT_SECONDS = (TTL_SECONDS - LOOP_WAIT_SECONDS) // 2
+"""A primary steps down if it cannot reach the store for this long. Patroni allows no more."""
 
-START_LIMIT = 90.0
-FAILOVER_LIMIT = 60.0
-STORE_LIMIT = 30.0
+STEP_TIMEOUT_SECONDS = 5 * PATIENCE
+"""A step can include initdb, a base backup or the expiry of the lock."""
+
+POLL_INTERVAL_SECONDS = 0.2
+
+# A lock that has lost less than FRESH_LOCK_SECONDS of its TTL after OBSERVATION_SECONDS was
+# renewed.
+OBSERVATION_SECONDS = 5
+FRESH_LOCK_SECONDS = 3
+
+LOG_TAIL_LINES = 15
+
+T = TypeVar("T")
 
 
 class Failed(Exception):
-    """Something was not as it should be in time."""
+    """A check failed or a step timed out."""
 
 
 class Node:
-    """One Patroni process and its PostgreSQL."""
+    """A Node is one Patroni process and its PostgreSQL."""
 
     def __init__(self, name: str, directory: Path, section: str, hosts: str) -> None:
         self.name = name
@@ -70,25 +83,37 @@ class Node:
     def start(self) -> None:
         config = self._directory / "patroni.yml"
         config.write_text(yaml.safe_dump(self._config()))
-        _give_to_postgres(self._directory)
+        _chown_to_postgres(self._directory)
         with (self._directory / "log").open("ab") as log:
             self._process = subprocess.Popen(
-                [*_as_postgres(), _patroni(), str(config)],
+                [*_as_postgres(), _find_patroni(), str(config)],
                 stdout=log,
                 stderr=log,
                 cwd=self._directory,
                 start_new_session=True,
             )
 
+    def _get(self, path: str) -> tuple[int, bytes] | None:
+        """Returns the status and body from Patroni's REST API, or None if it does not respond."""
+        connection = HTTPConnection("127.0.0.1", self._rest.port, timeout=PATIENCE)
+        with contextlib.suppress(OSError, HTTPException), contextlib.closing(connection):
+            connection.request("GET", path)
+            response = connection.getresponse()
+            return response.status, response.read()
+        return None
+
     def status(self) -> dict[str, object]:
-        """What Patroni says of itself; empty without an answer."""
-        connection = HTTPConnection("127.0.0.1", self._rest.port, timeout=2)
-        with contextlib.suppress(OSError), contextlib.closing(connection):
-            connection.request("GET", "/patroni")
-            answer = connection.getresponse()
-            found: dict[str, object] = orjson.loads(answer.read())
-            return found
-        return {}
+        """Returns Patroni's status document, which is empty if Patroni does not respond."""
+        response = self._get("/patroni")
+        if response is None or not response[1]:
+            return {}
+        document: dict[str, object] = orjson.loads(response[1])
+        return document
+
+    def timeline(self) -> object:
+        """Returns PostgreSQL's timeline, which advances with every promotion. Raises Failed."""
+        # Patroni omits the timeline if its own query to PostgreSQL has just timed out.
+        return _wait_for(f"{self.name} reports its timeline", lambda: self.status().get("timeline"))
 
     def is_primary(self) -> bool:
         """Returns whether Patroni holds the leader lock and its PostgreSQL accepts writes."""
@@ -99,38 +124,46 @@ class Node:
             return False
 
     def _holds_leader_lock(self) -> bool:
-        connection = HTTPConnection("127.0.0.1", self._rest.port, timeout=2)
-        with contextlib.suppress(OSError), contextlib.closing(connection):
-            connection.request("GET", "/primary")
-            return connection.getresponse().status == HTTPStatus.OK
-        return False
+        response = self._get("/primary")
+        return response is not None and response[0] == HTTPStatus.OK
 
     def is_streaming(self) -> bool:
         return self.status().get("replication_state") == "streaming"
 
     def sql(self, statement: str) -> str:
         """Runs a statement and returns what psql prints. Raises Failed."""
-        where = f"host=127.0.0.1 port={self._postgres.port} user=postgres dbname=postgres"
-        done = subprocess.run(
-            ["psql", "-XAtq", "-d", where, "-c", statement],
-            env={**os.environ, "PGPASSWORD": "super", "PGCONNECT_TIMEOUT": "3"},
-            capture_output=True,
-            text=True,
-            timeout=30,
-        )
-        if done.returncode:
-            raise Failed(f"{self.name}: {done.stderr.strip()}")
-        return done.stdout.strip()
+        conninfo = f"host=127.0.0.1 port={self._postgres.port} user=postgres dbname=postgres"
+        try:
+            result = subprocess.run(
+                ["psql", "-XAtq", "-d", conninfo, "-c", statement],
+                env={**os.environ, "PGPASSWORD": "super"},
+                capture_output=True,
+                text=True,
+                timeout=PATIENCE,
+            )
+        except subprocess.TimeoutExpired as error:
+            raise Failed(f"{self.name}: {error}") from error
+        if result.returncode:
+            raise Failed(f"{self.name}: {result.stderr.strip()}")
+        return result.stdout.strip()
+
+    def rows(self) -> list[str]:
+        """Returns the values in the test table, or no values if the query fails."""
+        try:
+            return self.sql("SELECT value FROM writes").splitlines()
+        except Failed:
+            return []
 
     def kill(self) -> None:
-        """SIGKILL to Patroni and to all of its PostgreSQL, and waits for the end."""
+        """Kills Patroni and all PostgreSQL processes, and waits for them to exit."""
         assert self._process is not None
         with contextlib.suppress(ProcessLookupError):
             os.killpg(self._process.pid, signal.SIGKILL)
         self._process.wait()
-        while running := _working_in(self._directory / "data"):
-            for process in running:
-                _kill(process)
+        # PostgreSQL leaves Patroni's process group, but always runs in its data directory.
+        while pids := _pids_running_in(self._directory / "data"):
+            for pid in pids:
+                _kill(pid)
 
     def close(self) -> None:
         if self._process is not None:
@@ -138,14 +171,14 @@ class Node:
         self._rest.release()
         self._postgres.release()
 
-    def last_words(self) -> str:
+    def log_tail(self) -> str:
         log = self._directory / "log"
         lines = log.read_text(errors="replace").splitlines() if log.exists() else []
-        return f"--- {self.name}\n" + "\n".join(lines[-15:])
+        return f"--- {self.name}\n" + "\n".join(lines[-LOG_TAIL_LINES:])
 
     def _config(self) -> dict[str, object]:
         postgres = f"127.0.0.1:{self._postgres.port}"
-        programs = postgres_programs()
+        programs = find_postgres_bin()
         if programs is None:
             raise Failed("PostgreSQL is not installed")
         return {
@@ -159,8 +192,8 @@ class Node:
             "bootstrap": {
                 "dcs": {
                     "ttl": TTL_SECONDS,
-                    "loop_wait": LOOP_SECONDS,
-                    "retry_timeout": RETRY_SECONDS,
+                    "loop_wait": LOOP_WAIT_SECONDS,
+                    "retry_timeout": RETRY_TIMEOUT_SECONDS,
                     "maximum_lag_on_failover": 1_048_576,
                     "postgresql": {"use_pg_rewind": True},
                 },
@@ -172,8 +205,8 @@ class Node:
                 "data_dir": str(self._directory / "data"),
                 "bin_dir": str(programs),
                 "pgpass": str(self._directory / "pgpass"),
-                # A killed primary may have written what its successor never got. If it cannot
-                # be rewound, it is to begin anew: PostgreSQL's repairs are not what is tried.
+                # A killed primary may have WAL that its successor never received. If pg_rewind
+                # fails, it starts from a new base backup, as PostgreSQL is not under test.
                 "remove_data_directory_on_rewind_failure": True,
                 "remove_data_directory_on_diverged_timelines": True,
                 "authentication": {
@@ -191,191 +224,203 @@ class Node:
 
 
 class Lock(NamedTuple):
-    """What the store has of a primary's lock."""
+    """A Lock is the primary's leader key in the store. All fields are empty if there is none."""
 
-    holder: str
-    created: int
-    """The index, or revision, at which it was taken."""
-    seconds: int
-    """How long it lasts unless it is renewed."""
-
-
-def _lock_of_v2(server: Server) -> Lock:
-    node = orjson.loads(get(server, "/v2/keys/service/etcd/leader").body).get("node", {})
-    return Lock(node.get("value", ""), node.get("createdIndex", 0), node.get("ttl", 0))
+    holder: str = ""
+    created: int = 0
+    """This is the v2 index or v3 revision at which the lock was acquired."""
+    remaining_seconds: int = 0
 
 
-def _lock_of_v3(server: Server) -> Lock:
-    found = ask(server, "kv/range", key=encoded("/service/etcd3/leader"))
-    kv = found.get("kvs", [{"value": "", "create_revision": 0, "lease": 0}])[0]
-    seconds = ask(server, "lease/timetolive", ID=kv["lease"]).get("TTL", 0)
-    return Lock(b64decode(kv["value"]).decode(), int(kv["create_revision"]), int(seconds))
+def _read_v2_lock(server: Server) -> Lock | None:
+    # A follower or a gateway could serve a plain read from before the failover.
+    response = get(server, "/v2/keys/service/etcd/leader?quorum=true")
+    if response.status == HTTPStatus.NOT_FOUND:
+        return Lock()
+    if response.status != HTTPStatus.OK:
+        return None
+    node = orjson.loads(response.body)["node"]
+    return Lock(node["value"], node["createdIndex"], node.get("ttl", 0))
 
 
-LOCKS: Final = {"etcd": _lock_of_v2, "etcd3": _lock_of_v3}
-"""By the section of Patroni's configuration, which names the API that it uses."""
+def _read_v3_lock(server: Server) -> Lock | None:
+    response = ask(server, "kv/range", key=encoded("/service/etcd3/leader"))
+    if "error" in response:
+        return None
+    if "kvs" not in response:
+        return Lock()
+    kv = response["kvs"][0]
+    remaining = ask(server, "lease/timetolive", ID=kv["lease"]).get("TTL", 0)
+    return Lock(b64decode(kv["value"]).decode(), int(kv["create_revision"]), int(remaining))
 
 
-class Trial:
-    """Three Patronis whose configuration has that section."""
+LOCK_READERS: Final = {"etcd": _read_v2_lock, "etcd3": _read_v3_lock}
+"""Each key is a section of Patroni's configuration, which selects the API.
+
+A reader returns None if the store responds with an error, as it may during an election.
+"""
+
+
+class PatroniCluster:
+    """A PatroniCluster has three nodes that reach the store through the same API."""
 
     def __init__(self, section: str, directory: Path, servers: Sequence[Server]) -> None:
         self._servers = servers
         hosts = ",".join(f"127.0.0.1:{server.port}" for server in servers)
         self.nodes = [Node(f"{section}-{n}", directory, section, hosts) for n in (1, 2, 3)]
-        self._lock = LOCKS[section]
+        self._lock_reader = LOCK_READERS[section]
 
     def close(self) -> None:
         for node in self.nodes:
             node.close()
 
     def fail_over(self) -> None:
-        """A primary is elected, and another one when it is killed. Raises Failed."""
+        """Starts the nodes, kills the primary, and checks the failover. Raises Failed."""
         nodes = self.nodes
         for node in nodes:
             node.start()
-        _timed("a primary is elected", START_LIMIT, lambda: _primary(nodes) is not None)
-        _timed("both others stream", START_LIMIT, lambda: sum(n.is_streaming() for n in nodes) == 2)
-        first = _the_primary(nodes)
-        first.sql("CREATE TABLE kept (value text); INSERT INTO kept VALUES ('before')")
-        replicas = [node for node in nodes if node is not first]
-        _timed("the write is on both", 10, lambda: all(_kept(n) == "before" for n in replicas))
+        old = _wait_for("a primary is elected", lambda: _find_primary(nodes))
+        replicas = [node for node in nodes if node is not old]
+        _wait_for("both replicas stream", lambda: all(node.is_streaming() for node in replicas))
+        old.sql("CREATE TABLE writes (value text); INSERT INTO writes VALUES ('before')")
+        _wait_for(
+            "both replicas have the write",
+            lambda: all(node.rows() == ["before"] for node in replicas),
+        )
 
-        print(f"{first.name} is the primary, and is killed.")
-        first.kill()
-        _timed("another takes over", FAILOVER_LIMIT, lambda: _primary(replicas) is not None)
-        second = _the_primary(replicas)
-        _expect(_kept(second) == "before", "the new primary has what the old one had")
-        second.sql("INSERT INTO kept VALUES ('after')")
-        first.start()
-        _timed("the old one is a replica again", START_LIMIT, first.is_streaming)
-        _timed("it has the new write", 10, lambda: _kept(first) == "before\nafter")
+        print(f"Killing the primary, {old.name}.")
+        old.kill()
+        new = _wait_for("a replica takes over", lambda: _find_primary(replicas))
+        _expect(new.rows() == ["before"], "the new primary has the old primary's write")
+        new.sql("INSERT INTO writes VALUES ('after')")
+        old.start()
+        _wait_for("the old primary rejoins as a replica", old.is_streaming)
+        _wait_for("it has the new write", lambda: old.rows() == ["before", "after"])
 
     @contextlib.contextmanager
-    def staying(self) -> Iterator[None]:
-        """The primary stays and renews its lock, whatever happens in between. Raises Failed."""
-        primary, before = _the_primary(self.nodes), self._lock_now()
-        timeline = primary.status()["timeline"]
+    def expect_stable_primary(self) -> Iterator[None]:
+        """Checks that the primary survives the `with` block and renews its lock. Raises Failed."""
+        primary = _wait_for("there is a primary", lambda: _find_primary(self.nodes))
+        before = _wait_for("its lock is readable", self._read_lock)
+        _expect(before.holder == primary.name, f"{primary.name} holds {before}")
+        timeline = primary.timeline()
         yield
-        since = time.monotonic()
+        observed_since = time.monotonic()
 
-        def renewed() -> bool:
-            lock = self._lock_now()
-            _expect(lock[:2] == before[:2], f"{lock} is still {before}")
-            return time.monotonic() - since > 5 and lock.seconds > TTL_SECONDS - 3
+        def is_renewed() -> bool:
+            # The clock is read first, so that a slow read cannot count as observation time.
+            observed_seconds = time.monotonic() - observed_since
+            lock = self._read_lock()
+            if lock is None:
+                return False
+            unchanged = lock.holder == before.holder and lock.created == before.created
+            _expect(unchanged, f"{lock} is still {before}")
+            is_fresh = lock.remaining_seconds > TTL_SECONDS - FRESH_LOCK_SECONDS
+            return is_fresh and observed_seconds > OBSERVATION_SECONDS
 
-        _timed(f"{primary.name} has renewed its lock", STORE_LIMIT, renewed)
-        primary.sql("INSERT INTO kept VALUES ('still')")
-        _expect(_kept(primary).endswith("still"), "the primary takes writes")
-        _expect(primary.status()["timeline"] == timeline, "it has been the primary all the time")
+        _wait_for(f"{primary.name} has renewed its lock", is_renewed)
+        primary.sql("INSERT INTO writes VALUES ('still')")
+        _expect("still" in primary.rows(), "the primary accepts writes")
+        _expect(primary.timeline() == timeline, "the primary was never demoted")
 
-    def _lock_now(self) -> Lock:
-        return self._lock(next(server for server in self._servers if server.alive))
+    def _read_lock(self) -> Lock | None:
+        return self._lock_reader(next(server for server in self._servers if server.alive))
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Try these sections of Patroni's configuration at the same time."""
+    """Runs one Patroni cluster for each chosen API, and returns the exit status."""
     parser = argparse.ArgumentParser(prog="python -m tests.compat.patroni_failover")
     parser.add_argument("sections", nargs="*", help="etcd, etcd3, or both")
-    parser.add_argument("--behind", choices=get_args(Behind), help="of v2's clients")
+    parser.add_argument("--behind", choices=get_args(Behind), help="what emulates v2 over v3")
     options = parser.parse_args(arguments)
     started = time.monotonic()
     with contextlib.ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="vard-patroni-")))
         directory.chmod(0o755)
         if options.behind:
-            store, of_v2 = stack.enter_context(v2_on_three(options.behind))
+            store, v2_servers = stack.enter_context(v2_on_three(options.behind))
         else:
             store = stack.enter_context(running_cluster("vard", 3))
-            of_v2 = store.servers
-        trials = [
-            Trial(section, directory, of_v2 if section == "etcd" else store.servers)
-            for section in options.sections or LOCKS
+            v2_servers = store.servers
+        clusters = [
+            PatroniCluster(section, directory, v2_servers if section == "etcd" else store.servers)
+            for section in options.sections or LOCK_READERS
         ]
-        for trial in trials:
-            stack.callback(trial.close)
+        for cluster in clusters:
+            stack.callback(cluster.close)
         pool = stack.enter_context(ThreadPoolExecutor())
         try:
-            list(pool.map(Trial.fail_over, trials))
-            with contextlib.ExitStack() as staying:
-                for trial in trials:
-                    staying.enter_context(trial.staying())
-                old = _leader(store)
-                _expect(old is not None, "the store has a leader")
-                assert old is not None
-                print(f"{old.endpoint.name} leads the store, and is killed.")
-                old.kill()
-                if of_v2 is not store.servers:
-                    of_v2[0].kill()
-                _timed("it has a new leader", STORE_LIMIT, lambda: _leader(store) is not None)
+            list(pool.map(PatroniCluster.fail_over, clusters))
+            with contextlib.ExitStack() as checks:
+                for cluster in clusters:
+                    checks.enter_context(cluster.expect_stable_primary())
+                leader = _wait_for("the store has a leader", lambda: _find_leader(store))
+                print(f"Killing the leader of the store, {leader.endpoint.name}.")
+                leader.kill()
+                has_gateways = v2_servers is not store.servers
+                if has_gateways:
+                    v2_servers[0].kill()
+                _wait_for("the store has a new leader", lambda: _find_leader(store))
         except Failed as failure:
-            words = [node.last_words() for trial in trials for node in trial.nodes]
-            print(f"FAILED: {failure}", *words, sep="\n")
+            logs = [node.log_tail() for cluster in clusters for node in cluster.nodes]
+            print(f"FAILED: {failure}", *logs, sep="\n")
             return 1
-    print(f"All of it took {time.monotonic() - started:.1f} s.")
+    print(f"Passed in {time.monotonic() - started:.1f} s.")
     return 0
 
 
-def _leader(store: Cluster) -> Server | None:
-    """The running member that another one, or itself, calls the leader."""
+def _find_leader(store: Cluster) -> Server | None:
+    """Returns a running member that any member reports as the leader."""
     running = {int(member.endpoint.member_id, 16): member for member in store.alive()}
-    told = [ask(member, "maintenance/status").get("leader", 0) for member in running.values()]
-    return next((running[int(leader)] for leader in told if int(leader) in running), None)
+    for member in running.values():
+        leader_id = int(ask(member, "maintenance/status").get("leader", 0))
+        if leader_id in running:
+            return running[leader_id]
+    return None
 
 
-def _kept(node: Node) -> str:
-    try:
-        return node.sql("SELECT value FROM kept")
-    except Failed:
-        return ""
-
-
-def _primary(nodes: list[Node]) -> Node | None:
+def _find_primary(nodes: list[Node]) -> Node | None:
     return next((node for node in nodes if node.is_primary()), None)
 
 
-def _the_primary(nodes: list[Node]) -> Node:
-    primary = _primary(nodes)
-    if primary is None:
-        raise Failed("the primary has gone")
-    return primary
-
-
-def _timed(what: str, limit: float, done: Callable[[], bool]) -> None:
-    """Waits for something that can only be polled for, and prints how long. Raises Failed."""
+def _wait_for(description: str, poll: Callable[[], T | None]) -> T:
+    """Returns the first true result of `poll`, and prints how long it took. Raises Failed."""
     started = time.monotonic()
-    while not done():
-        _expect(time.monotonic() - started < limit, f"{what} within {limit:g} s")
-        time.sleep(0.2)
-    print(f"  {what}: {time.monotonic() - started:.1f} s", flush=True)
+    while not (result := poll()):
+        if time.monotonic() - started > STEP_TIMEOUT_SECONDS:
+            raise Failed(f"timed out after {STEP_TIMEOUT_SECONDS:g} s: {description}")
+        time.sleep(POLL_INTERVAL_SECONDS)
+    print(f"  {description}: {time.monotonic() - started:.1f} s", flush=True)
+    return result
 
 
-def _expect(true: bool, what: str) -> None:
-    if not true:
-        raise Failed(f"not so: {what}")
+def _expect(condition: bool, description: str) -> None:
+    if not condition:
+        raise Failed(f"expected: {description}")
 
 
 def _as_postgres() -> list[str]:
-    """For root: another user, who may nevertheless enter the directories of root's Python."""
+    """Returns the command prefix that switches from root to the user `postgres`."""
     user = "setpriv --reuid postgres --regid postgres --clear-groups"
-    rights = "--inh-caps +dac_override --ambient-caps +dac_override --"
-    return [*user.split(), *rights.split()] if os.geteuid() == 0 else []
+    # Python may be installed in a directory that only root can enter.
+    capabilities = "--inh-caps +dac_override --ambient-caps +dac_override --"
+    return [*user.split(), *capabilities.split()] if os.geteuid() == 0 else []
 
 
-def _working_in(directory: Path) -> list[int]:
-    """The processes with that working directory, oldest first: PostgreSQL's have their data's."""
-    found = []
-    for process in sorted(int(name) for name in os.listdir("/proc") if name.isdigit()):
+def _pids_running_in(directory: Path) -> list[int]:
+    """Returns the processes with this working directory, in ascending order of PID."""
+    pids = []
+    for pid in sorted(int(name) for name in os.listdir("/proc") if name.isdigit()):
         with contextlib.suppress(OSError):
-            if os.readlink(f"/proc/{process}/cwd") == str(directory):
-                found.append(process)
-    return found
+            if os.readlink(f"/proc/{pid}/cwd") == str(directory):
+                pids.append(pid)
+    return pids
 
 
-def _kill(process: int) -> None:
-    """SIGKILL to a process that need not be a child, and waits for its end."""
+def _kill(pid: int) -> None:
+    """Kills a process, which need not be a child, and waits for it to exit."""
     with contextlib.suppress(ProcessLookupError):
-        handle = os.pidfd_open(process)
+        handle = os.pidfd_open(pid)
         try:
             signal.pidfd_send_signal(handle, signal.SIGKILL)
             select.select([handle], [], [])
@@ -383,26 +428,26 @@ def _kill(process: int) -> None:
             os.close(handle)
 
 
-def _give_to_postgres(directory: Path) -> None:
+def _chown_to_postgres(directory: Path) -> None:
     if os.geteuid() == 0:
         for path in (directory, directory / "patroni.yml"):
             shutil.chown(path, "postgres", "postgres")
     directory.chmod(0o700)
 
 
-def _patroni() -> str:
-    """The `patroni` beside this interpreter, or the one on the PATH."""
+def _find_patroni() -> str:
+    """Returns the `patroni` next to this interpreter, or else the one on the PATH."""
     beside = Path(sys.executable).with_name("patroni")
-    found = str(beside) if beside.exists() else shutil.which("patroni")
-    if found is None:
+    path = str(beside) if beside.exists() else shutil.which("patroni")
+    if path is None:
         raise Failed("patroni is neither beside this Python nor on the PATH")
-    return found
+    return path
 
 
-def postgres_programs() -> Path | None:
-    """Where Debian has the programs of its newest PostgreSQL, None if it is not installed."""
-    found = sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"))
-    return found[-1].parent if found else None
+def find_postgres_bin() -> Path | None:
+    """Returns the bin directory of Debian's newest PostgreSQL, or None if none is installed."""
+    initdbs = sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"))
+    return initdbs[-1].parent if initdbs else None
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Patroni with PostgreSQL, as `make patroni` runs it."""
+"""This test runs the Patroni failover scenario, as `make patroni` does."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from tests.compat import patroni_failover
 
 
 @pytest.mark.skipif(
-    not patroni_failover.postgres_programs() and not os.environ.get("CI"),
-    reason="PostgreSQL is not installed (`make patroni` installs it); CI insists on it",
+    not patroni_failover.find_postgres_bin() and not os.environ.get("CI"),
+    reason="PostgreSQL is not installed (`make patroni` installs it); CI requires it",
 )
-def test_the_primary_fails_over_and_outlives_the_leader_of_the_store() -> None:
+def test_primary_fails_over_and_survives_a_leader_change_in_the_store() -> None:
     assert patroni_failover.main([]) == 0
