@@ -1,0 +1,1 @@
+"""These tests run real etcd clients against vard_http, mostly side by side with etcd."""

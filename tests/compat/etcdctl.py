@@ -1,35 +1,42 @@
-"""Runs etcdctl with ETCDCTL_API=2, and makes what it prints comparable between two clusters."""
+"""This module runs etcdctl with the v2 API and normalizes its output.
+
+Normalizing replaces what differs between any two clusters (IDs, ports, times and TTLs), so that
+the output for vard_http can be compared with the output for etcd.
+"""
 
 from __future__ import annotations
 
 import os
 import re
+import shlex
 import shutil
 import signal
 import subprocess
 import threading
-import time
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from tests.cluster.client import wait_until
 from tests.harness.processes import EtcdMissing, Server
 from tests.harness.timeouts import PATIENCE
 
-# etcdctl gives up after 2 s and 5 s, which a busy machine may take.
-_PATIENT = ("--timeout", "10s", "--total-timeout", "15s")
+TIMEOUT = f"{PATIENCE:g}s"
+"""This replaces etcdctl's default timeouts of 2 s and 5 s, which a busy machine can exceed."""
 
 _TIME = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d[.\d]*Z")
 _TTL = re.compile(r"(TTL: |\"ttl\":|<nil> )\d{3}\b")
 _ID = re.compile(r"\b[0-9a-f]{12,16}\b")
-# Where an id begins with 0, etcdctl prints a blank instead.
-_PADDING = re.compile(r"(?<=\w ) +(?=<id)")
+# etcdctl pads an ID with spaces in place of leading zeros.
+_ID_PADDING = re.compile(r"(?<=\w ) +(?=<id)")
 
 
 @dataclass(frozen=True)
 class Command:
-    """One command line; `any_order` if etcd gives its lines in random order.
+    """A Command is one command line and its input.
 
-    `{id:NAME}`, `{client:NAME}` and `{peer:NAME}` in an argument stand for what the cluster has.
+    In an argument, `{id:NAME}`, `{client:NAME}` and `{peer:NAME}` expand to the ID and the URLs of
+    the member NAME, and `{endpoints}` expands to the client's endpoints. Set `any_order` if etcd
+    prints the lines in random order.
     """
 
     arguments: tuple[str, ...]
@@ -41,33 +48,43 @@ class Command:
 
 
 @dataclass(frozen=True)
-class Watching:
-    """A command that waits for events, and the commands that cause them.
+class Watch:
+    """A Watch is a command that waits for events, plus the commands that trigger those events.
 
-    It ends by itself, or is interrupted as soon as it has printed the line `until`.
+    If `until` is set, the command is interrupted after it prints that line. Otherwise it must exit
+    by itself.
     """
 
-    watch: Command
-    causes: tuple[Command, ...] = ()
+    command: Command
+    triggers: tuple[Command, ...] = ()
     until: str | None = None
 
     def __str__(self) -> str:
-        return str(self.watch)
+        return str(self.command)
+
+
+Step = Command | Watch
 
 
 @dataclass(frozen=True)
 class Outcome:
-    """What a command left behind, normalised."""
+    """An Outcome holds the exit status and the normalized output lines of a command."""
 
     status: int
     stdout: tuple[str, ...]
     stderr: tuple[str, ...]
 
 
-class Etcdctl:
-    """etcdctl as a client of one cluster; `endpoints` are those of all members by default.
+def ctl(line: str, stdin: str = "", *, any_order: bool = False) -> Command:
+    """Parses a command line that uses shell quoting."""
+    return Command(tuple(shlex.split(line)), stdin, any_order)
 
-    `launcher` is a command that runs the one which follows it.
+
+class Etcdctl:
+    """Runs etcdctl against one cluster.
+
+    `endpoints` defaults to the client URLs of all members. `launcher` is a command prefix, such as
+    `unshare`, that starts etcdctl.
     """
 
     def __init__(
@@ -78,10 +95,14 @@ class Etcdctl:
     ) -> None:
         self.servers = servers
         self._launcher = launcher
-        self.endpoints = endpoints or ",".join(each.endpoint.client_url for each in servers)
+        self.endpoints = endpoints or ",".join(server.endpoint.client_url for server in servers)
+
+    def run_step(self, step: Step) -> Outcome:
+        """Runs either a command or a watch."""
+        return self.run(step) if isinstance(step, Command) else self.run_watch(step)
 
     def run(self, command: Command) -> Outcome:
-        """Runs a command to its end."""
+        """Runs a command until it exits."""
         with self.start(command) as process:
             try:
                 stdout, stderr = process.communicate(command.stdin, PATIENCE)
@@ -89,27 +110,33 @@ class Etcdctl:
                 process.kill()
         return self._outcome(command, process.returncode, stdout, stderr)
 
-    def follow(self, watching: Watching) -> Outcome:
-        """Runs a watch, causes the events once it is registered, and waits for its end."""
-        if watching.causes:
-            self._wait_watchers(0)
-        with self.start(watching.watch) as process:
-            deadline = threading.Timer(PATIENCE, process.kill)
-            deadline.start()
+    def run_watch(self, watch: Watch) -> Outcome:
+        """Starts a watch, runs its triggers once it is registered, and waits for it to exit."""
+        if watch.triggers:
+            # The watcher of an earlier step must not be mistaken for this one.
+            wait_until(lambda: self._count_watchers() == 0, "earlier watchers are gone")
+        with self.start(watch.command) as process:
+
+            def is_watching_or_done() -> bool:
+                return self._count_watchers() == 1 or process.poll() is not None
+
+            watchdog = threading.Timer(PATIENCE, process.kill)
+            watchdog.start()
             try:
-                for cause in watching.causes:
-                    # Each time: the index that is shown with an event is that of the asking.
-                    self._wait_watchers(1, process)
-                    self.run(cause)
-                stdout = _read_until(process, watching.until)
+                for trigger in watch.triggers:
+                    # etcdctl sends a new request after each event, and prints the store's index at
+                    # the time of that request. Waiting before every trigger makes it reproducible.
+                    wait_until(is_watching_or_done, f"{watch} is registered")
+                    self.run(trigger)
+                stdout = "" if watch.until is None else _interrupt_after(process, watch.until)
                 rest, stderr = process.communicate(timeout=PATIENCE)
             finally:
-                deadline.cancel()
+                watchdog.cancel()
                 process.kill()
-        return self._outcome(watching.watch, process.returncode, stdout + rest, stderr)
+        return self._outcome(watch.command, process.returncode, stdout + rest, stderr)
 
     def start(self, command: Command) -> subprocess.Popen[str]:
-        """Runs a command that its caller ends; bytes that are no text are surrogates."""
+        """Starts a command, which the caller must stop. Invalid UTF-8 is read as surrogates."""
         return subprocess.Popen(
             [*self._launcher, *self._program(), *self.arguments(command)],
             env=self._environment(),
@@ -127,8 +154,9 @@ class Etcdctl:
         return [path]
 
     def arguments(self, command: Command) -> list[str]:
-        """What follows the program's name."""
-        return [*_PATIENT, *map(self._filled, command.arguments)]
+        """Returns the arguments that follow the program's name, with placeholders expanded."""
+        timeouts = ["--timeout", TIMEOUT, "--total-timeout", TIMEOUT]
+        return [*timeouts, *map(self._expand, command.arguments)]
 
     def _environment(self) -> dict[str, str]:
         return {
@@ -137,69 +165,62 @@ class Etcdctl:
             "ETCDCTL_ENDPOINTS": self.endpoints,
         }
 
-    def _filled(self, argument: str) -> str:
+    def _expand(self, argument: str) -> str:
         if "{endpoints}" in argument:
             return argument.replace("{endpoints}", self.endpoints)
         for server in self.servers:
-            own = server.endpoint
-            argument = argument.replace(f"{{id:{own.name}}}", own.member_id)
-            argument = argument.replace(f"{{client:{own.name}}}", own.client_url)
-            argument = argument.replace(f"{{peer:{own.name}}}", own.peer_url)
+            endpoint = server.endpoint
+            argument = argument.replace(f"{{id:{endpoint.name}}}", endpoint.member_id)
+            argument = argument.replace(f"{{client:{endpoint.name}}}", endpoint.client_url)
+            argument = argument.replace(f"{{peer:{endpoint.name}}}", endpoint.peer_url)
         return argument
 
-    def _wait_watchers(self, count: int, unless_ended: subprocess.Popen[str] | None = None) -> None:
-        deadline = time.monotonic() + PATIENCE
-        while _watchers(self.servers[0]) != count:
-            if unless_ended is not None and unless_ended.poll() is not None:
-                return
-            if time.monotonic() > deadline:
-                raise TimeoutError(f"there were never {count} watchers")
-            time.sleep(0.005)
+    def _count_watchers(self) -> int:
+        with self.servers[0].connect() as connection:
+            body = connection.request("GET", "/v2/stats/store").body
+        match = re.search(rb'"watchers":(\d+)', body)
+        assert match is not None
+        return int(match[1])
 
     def _outcome(self, command: Command, status: int, stdout: str, stderr: str) -> Outcome:
-        out = self._normalised(stdout).splitlines(keepends=True)
-        err = self._normalised(stderr).splitlines(keepends=True)
+        out = self._normalize(stdout).splitlines(keepends=True)
+        err = self._normalize(stderr).splitlines(keepends=True)
         if command.any_order:
-            out, err = sorted(map(_sorted_list, out)), sorted(map(_sorted_list, err))
+            out = sorted(map(_sort_initial_cluster, out))
+            err = sorted(map(_sort_initial_cluster, err))
         return Outcome(status, tuple(out), tuple(err))
 
-    def _normalised(self, text: str) -> str:
+    def _normalize(self, text: str) -> str:
         text = text.replace(self.endpoints, "<endpoints>")
         for endpoint in (server.endpoint for server in self.servers):
-            for own, name in (
+            for actual, placeholder in (
                 (endpoint.client_url, f"<client of {endpoint.name}>"),
                 (endpoint.peer_url, f"<peer of {endpoint.name}>"),
                 (endpoint.client_url.removeprefix("http://"), f"<address of {endpoint.name}>"),
                 (endpoint.member_id, f"<id of {endpoint.name}>"),
             ):
-                text = text.replace(own, name)
-        text = _ID.sub("<id>", _TTL.sub(r"\1<ttl>", _TIME.sub("<time>", text)))
-        return _PADDING.sub("", text)
+                text = text.replace(actual, placeholder)
+        text = _TIME.sub("<time>", text)
+        text = _TTL.sub(r"\1<ttl>", text)
+        text = _ID.sub("<id>", text)
+        return _ID_PADDING.sub("", text)
 
 
-def _sorted_list(line: str) -> str:
-    """With the members of ETCD_INITIAL_CLUSTER="a=…,b=…" in order."""
-    name, quote, rest = line.partition('="')
-    return name + quote + ",".join(sorted(rest.rstrip('"\n').split(","))) if quote else line
+def _sort_initial_cluster(line: str) -> str:
+    """Sorts the members in a line such as ETCD_INITIAL_CLUSTER="b=…,a=…"."""
+    name, quote, members = line.partition('="')
+    if not quote:
+        return line
+    return name + quote + ",".join(sorted(members.rstrip('"\n').split(",")))
 
 
-def _watchers(server: Server) -> int:
-    with server.connect() as connection:
-        body = connection.request("GET", "/v2/stats/store").body
-    found = re.search(rb'"watchers":(\d+)', body)
-    assert found is not None
-    return int(found[1])
-
-
-def _read_until(process: subprocess.Popen[str], line: str | None) -> str:
-    """What it printed up to that line, whereupon it is interrupted; nothing without a line."""
+def _interrupt_after(process: subprocess.Popen[str], last_line: str) -> str:
+    """Reads stdout up to `last_line`, sends SIGINT, and returns what was read."""
     assert process.stdout is not None
-    if line is None:
-        return ""
-    printed = ""
-    for each in process.stdout:
-        printed += each
-        if each.rstrip("\n") == line:
+    output = ""
+    for line in process.stdout:
+        output += line
+        if line.rstrip("\n") == last_line:
             process.send_signal(signal.SIGINT)
-            return printed
-    raise AssertionError(f"it never printed {line!r}, but {printed!r}")
+            return output
+    raise AssertionError(f"expected the line {last_line!r}, got {output!r}")

@@ -1,23 +1,17 @@
-"""The command lines of etcdctl's v2 client: every subcommand with every flag (contract 18)."""
+"""This module lists command lines that cover every subcommand and flag of etcdctl's v2 API.
+
+The steps of a table run in order on a new cluster, so later steps depend on earlier ones.
+test_etcdctl_coverage.py checks that nothing is missing. See v2 contract 18.
+"""
 
 from __future__ import annotations
 
-import shlex
-
-from tests.compat.etcdctl import Command, Watching
-
-Step = Command | Watching
+from tests.compat.etcdctl import TIMEOUT, Step, Watch, ctl
 
 UNREACHABLE = "http://127.0.0.1:1"
 
-
-def ctl(line: str, stdin: str = "", *, any_order: bool = False) -> Command:
-    """A command line in shell quoting, and what is typed at its prompt."""
-    return Command(tuple(shlex.split(line)), stdin, any_order)
-
-
 KEYS: list[Step] = [
-    # set, get and the three ways of output
+    # set, get and the three output formats
     ctl("get none"),
     ctl("set foo bar"),
     ctl("set foo 'two words & <more>'"),
@@ -141,7 +135,7 @@ KEYS: list[Step] = [
     ctl("rm /"),
     ctl("rm -r /"),
     ctl("rm"),
-    # what every command takes
+    # global flags
     ctl("--debug set foo bar"),
     ctl("--debug set --ttl 900 --swap-with-value bar foo baz"),
     ctl("--debug get foo"),
@@ -158,7 +152,7 @@ KEYS: list[Step] = [
     ctl("--debug user list"),
     ctl("--no-sync get foo"),
     ctl("--debug --no-sync get foo"),
-    ctl("--timeout 3s --total-timeout 4s get foo"),
+    ctl(f"--timeout {TIMEOUT} --total-timeout {TIMEOUT} get foo"),
     ctl("-u guest:none get foo"),
     ctl("--username guest get foo", "secret\n"),
     ctl("--endpoints {endpoints} get foo"),
@@ -183,49 +177,49 @@ WATCHES: list[Step] = [
     ctl("set w one"),
     ctl("set w two"),
     ctl("set wd/x three"),
-    Watching(ctl("watch --after-index 3 w")),
-    Watching(ctl("watch --after-index 4 w")),
-    Watching(ctl("-o extended watch --after-index 4 w")),
-    Watching(ctl("-o json watch --after-index 4 w")),
-    Watching(ctl("watch --recursive --after-index 5 wd")),
-    Watching(ctl("-o extended watch -r --after-index 5 /")),
-    Watching(ctl("--debug watch --after-index 4 w")),
-    Watching(ctl("watch w"), (ctl("set w live"),)),
-    Watching(ctl("-o extended watch w"), (ctl("set --ttl 900 w live"),)),
-    Watching(ctl("-o json watch w"), (ctl("update w again"),)),
-    Watching(ctl("watch w"), (ctl("rm w"),)),
-    Watching(ctl("-o extended watch not/yet"), (ctl("mk not/yet 1"),)),
-    Watching(
+    Watch(ctl("watch --after-index 3 w")),
+    Watch(ctl("watch --after-index 4 w")),
+    Watch(ctl("-o extended watch --after-index 4 w")),
+    Watch(ctl("-o json watch --after-index 4 w")),
+    Watch(ctl("watch --recursive --after-index 5 wd")),
+    Watch(ctl("-o extended watch -r --after-index 5 /")),
+    Watch(ctl("--debug watch --after-index 4 w")),
+    Watch(ctl("watch w"), (ctl("set w live"),)),
+    Watch(ctl("-o extended watch w"), (ctl("set --ttl 900 w live"),)),
+    Watch(ctl("-o json watch w"), (ctl("update w again"),)),
+    Watch(ctl("watch w"), (ctl("rm w"),)),
+    Watch(ctl("-o extended watch not/yet"), (ctl("mk not/yet 1"),)),
+    Watch(
         ctl("-o json watch wd"),
         (ctl("set wd/x 1"), ctl("rm -r wd"), ctl("set wd file"), ctl("rm wd")),
     ),
-    Watching(ctl("-o extended watch --recursive wd"), (ctl("set wd/y 1"),)),
-    Watching(ctl("watch --recursive wd"), (ctl("mkdir wd/sub"), ctl("set wd/sub/x 1"))),
-    # It sees the expiry, so that this cannot come between the indexes below.
-    Watching(
+    Watch(ctl("-o extended watch --recursive wd"), (ctl("set wd/y 1"),)),
+    Watch(ctl("watch --recursive wd"), (ctl("mkdir wd/sub"), ctl("set wd/sub/x 1"))),
+    # Waiting for the expiry keeps it from shifting the indexes of later steps.
+    Watch(
         ctl("exec-watch sh -c 'echo $ETCD_WATCH_ACTION' brief"),
         (ctl("set --ttl 1 brief x"),),
         until="expire",
     ),
     ctl("set gone x"),
-    Watching(
+    Watch(
         ctl("watch --forever f"),
         (ctl("set f 1"), ctl("set other 2"), ctl("set f 3"), ctl("set f last")),
         until="last",
     ),
-    Watching(
+    Watch(
         ctl("-o extended watch -f -r fd"),
         (ctl("set fd/a 1"), ctl("rm fd/a"), ctl("mkdir fd/b"), ctl("set fd/c last")),
         until="last",
     ),
-    Watching(ctl("watch --forever --after-index 3 w"), until="PrevNode.Value: again"),
-    Watching(ctl("watch -f f"), (ctl("set f 1"), ctl("set f last")), until="last"),
-    Watching(
+    Watch(ctl("watch --forever --after-index 3 w"), until="PrevNode.Value: again"),
+    Watch(ctl("watch -f f"), (ctl("set f 1"), ctl("set f last")), until="last"),
+    Watch(
         ctl("exec-watch sh -c 'echo $ETCD_WATCH_ACTION $ETCD_WATCH_VALUE' e"),
         (ctl("set e here"),),
         until="set here",
     ),
-    Watching(
+    Watch(
         ctl(
             "exec-watch --recursive sh -c "
             "'echo $ETCD_WATCH_ACTION $ETCD_WATCH_KEY $ETCD_WATCH_MODIFIED_INDEX' ed"
@@ -233,10 +227,8 @@ WATCHES: list[Step] = [
         (ctl("set ed/x here"),),
         until="set /ed/x 33",
     ),
-    Watching(ctl("exec-watch --after-index 25 sh -c 'echo $ETCD_WATCH_ACTION' e"), until="set"),
-    Watching(
-        ctl("exec-watch -r sh -c 'echo $ETCD_WATCH_VALUE' ed"), (ctl("set ed/x 2"),), until="2"
-    ),
+    Watch(ctl("exec-watch --after-index 25 sh -c 'echo $ETCD_WATCH_ACTION' e"), until="set"),
+    Watch(ctl("exec-watch -r sh -c 'echo $ETCD_WATCH_VALUE' ed"), (ctl("set ed/x 2"),), until="2"),
     ctl("exec-watch e"),
     ctl("watch"),
 ]
@@ -317,7 +309,7 @@ AUTH: list[Step] = [
     ctl("ls"),
     ctl("set /new 1"),
     ctl("--no-sync get /r/x"),
-    Watching(ctl("-u bob:other watch /r/x"), (ctl("-u root:pw set /r/x 3"),)),
+    Watch(ctl("-u bob:other watch /r/x"), (ctl("-u root:pw set /r/x 3"),)),
     ctl("-u bob:other watch /none"),
     ctl("-u root:pw user revoke bob --roles readers"),
     ctl("-u bob:other get /r/x"),
@@ -351,8 +343,8 @@ MEMBER: list[Step] = [
     ctl("member list"),
     ctl("--debug member list"),
     ctl("cluster-health"),
-    Watching(ctl("cluster-health --forever"), until="next check after 10 second..."),
-    Watching(ctl("cluster-health -f"), until="next check after 10 second..."),
+    Watch(ctl("cluster-health --forever"), until="next check after 10 second..."),
+    Watch(ctl("cluster-health -f"), until="next check after 10 second..."),
     ctl("member"),
     ctl("member --help"),
     ctl("member -h"),
@@ -371,15 +363,45 @@ MEMBER: list[Step] = [
     ctl("member remove '{id:default}'"),
 ]
 
-# Without --no-sync, it might ask a member that has not heard of the change yet.
-_N1 = "--no-sync --endpoints {client:n1}"
+# Without --no-sync, etcdctl might pick a member that has not applied the last change yet.
+_ONLY_N1 = "--no-sync --endpoints {client:n1}"
 
-OF_THREE = [
+THREE_MEMBERS = [
     ctl("cluster-health", any_order=True),
-    ctl(f"{_N1} member add n4 http://127.0.0.1:7", any_order=True),
-    # One of n4's again may be refused for its id instead: that is made of URL and second.
-    ctl(f"{_N1} member add n5 '{{peer:n2}}'"),
+    ctl(f"{_ONLY_N1} member add n4 http://127.0.0.1:7", any_order=True),
+    # Repeating n4's URL could fail with a duplicate ID instead, because an ID is derived from the
+    # URL and the current second.
+    ctl(f"{_ONLY_N1} member add n5 '{{peer:n2}}'"),
     ctl("--endpoints {client:n1} cluster-health", any_order=True),
-    ctl(f"--debug {_N1} member remove '{{id:n3}}'", any_order=True),
-    ctl(f"{_N1} member remove '{{id:n3}}'"),
+    ctl(f"--debug {_ONLY_N1} member remove '{{id:n3}}'", any_order=True),
+    ctl(f"{_ONLY_N1} member remove '{{id:n3}}'"),
 ]
+
+_CERTIFICATES = "--ca-file {ca} --cert-file {cert} --key-file {key}"
+
+TLS = [
+    ("--ca-file {ca} set foo bar", 4),
+    (f"{_CERTIFICATES} set foo bar", 0),
+    (f"{_CERTIFICATES} get foo", 0),
+    (f"{_CERTIFICATES} cluster-health", 0),
+    (f"{_CERTIFICATES} member list", 0),
+    (f"{_CERTIFICATES} --no-sync ls", 0),
+    ("--ca-file {ca} --cert-file {cert} get foo", 1),
+    ("--cert-file {cert} --key-file {key} get foo", 4),
+    ("--ca-file {ca}.missing get foo", 1),
+]
+"""Each line has its expected exit status. `https.client_files` supplies the file names."""
+
+DNS = [
+    (ctl("-D store.test --insecure-discovery set foo bar"), 0),
+    (ctl("--discovery-srv store.test --insecure-discovery get foo"), 0),
+    (ctl("-D store.test --insecure-discovery --no-sync ls"), 0),
+    (ctl("-D none.test --insecure-discovery get foo"), 1),
+]
+"""Each command has its expected exit status. dns_discovery.py serves the domain store.test."""
+
+BACKUP = "backup --data-dir {data} --backup-dir {backup}"
+BACKUP_WITH_SEPARATE_WAL = (
+    "backup --data-dir {data} --wal-dir {data}/member/wal "
+    "--backup-dir {backup} --backup-wal-dir {wal} --with-v3"
+)

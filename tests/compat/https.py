@@ -1,4 +1,4 @@
-"""One member of either kind that wants certificates of its clients."""
+"""This module runs one etcd or vard_http member that requires client certificates."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from tests.harness.processes import Endpoint, Kind, Server
 
 
 class HttpsServer(Server):
-    """A member that advertises a TLS port, and has a plain one for the harness."""
+    """An HttpsServer advertises a TLS port, and also listens on a plain port for the harness."""
 
     def __init__(self, kind: Kind, flags: Sequence[str]) -> None:
         endpoint = Endpoint()
-        self._tls = lease_port()
+        self._tls_lease = lease_port()
         urls = (
             f"--listen-client-urls={endpoint.client_url},{self.https_url}",
             f"--advertise-client-urls={self.https_url}",
@@ -24,20 +24,20 @@ class HttpsServer(Server):
 
     @property
     def https_port(self) -> int:
-        return self._tls.port
+        return self._tls_lease.port
 
     @property
     def https_url(self) -> str:
-        return f"https://127.0.0.1:{self._tls.port}"
+        return f"https://127.0.0.1:{self._tls_lease.port}"
 
     def close(self) -> None:
         super().close()
-        self._tls.release()
+        self._tls_lease.release()
 
 
 @contextmanager
 def https_server(kind: Kind, authority: Authority) -> Iterator[HttpsServer]:
-    """A member for the length of a `with` block, with certificates of this authority."""
+    """Runs a member that trusts `authority` for the duration of a `with` block."""
     flags = [
         *authority.client_flags(authority.issue(kind, "127.0.0.1")),
         f"--trusted-ca-file={authority.ca_file}",
@@ -47,3 +47,9 @@ def https_server(kind: Kind, authority: Authority) -> Iterator[HttpsServer]:
     with server:
         server.start()
         yield server
+
+
+def client_files(authority: Authority) -> dict[str, str]:
+    """Issues a client certificate, and returns the paths for `{ca}`, `{cert}` and `{key}`."""
+    client = authority.issue("client")
+    return {"ca": authority.ca_file, "cert": str(client.cert_file), "key": str(client.key_file)}

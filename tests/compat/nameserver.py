@@ -1,4 +1,4 @@
-"""A name server on loopback that knows a few records."""
+"""This module runs a small DNS server on loopback, for the tests of SRV discovery."""
 
 from __future__ import annotations
 
@@ -14,19 +14,19 @@ import dns.rdatatype
 import dns.rrset
 
 Records = Mapping[str, tuple[str, str]]
-"""Type and text of one record by its name, such as `("SRV", "1 1 2379 localhost.")`."""
+"""Maps a name to the type and data of its record, such as `("SRV", "1 1 2379 localhost.")`."""
 
 
 @contextmanager
 def name_server(records: Records, address: tuple[str, int] = ("127.0.0.1", 0)) -> Iterator[int]:
-    """Answers at that address for the length of a `with` block, which gets the UDP port."""
+    """Serves `records` for the duration of a `with` block, and yields the UDP port."""
 
     class Handler(socketserver.DatagramRequestHandler):
         def handle(self) -> None:
-            self.wfile.write(_answer(self.rfile.read(), records))
+            self.wfile.write(_build_response(self.rfile.read(), records))
 
     with socketserver.UDPServer(address, Handler) as server:
-        thread = threading.Thread(target=server.serve_forever, args=(0.01,))
+        thread = threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.01})
         thread.start()
         try:
             yield server.server_address[1]
@@ -35,14 +35,14 @@ def name_server(records: Records, address: tuple[str, int] = ("127.0.0.1", 0)) -
             thread.join()
 
 
-def _answer(query: bytes, records: Records) -> bytes:
-    asked = dns.message.from_wire(query)
-    answer = dns.message.make_response(asked)
-    answer.flags |= dns.flags.RA
-    (question,) = asked.question
+def _build_response(query: bytes, records: Records) -> bytes:
+    request = dns.message.from_wire(query)
+    response = dns.message.make_response(request)
+    response.flags |= dns.flags.RA
+    (question,) = request.question
     kind, text = records.get(str(question.name), (None, ""))
     if kind is None:
-        answer.set_rcode(dns.rcode.NXDOMAIN)
+        response.set_rcode(dns.rcode.NXDOMAIN)
     elif kind == dns.rdatatype.to_text(question.rdtype):
-        answer.answer.append(dns.rrset.from_text(question.name, 60, "IN", kind, text))
-    return answer.to_wire()
+        response.answer.append(dns.rrset.from_text(question.name, 60, "IN", kind, text))
+    return response.to_wire()

@@ -1,71 +1,80 @@
-// node-etcd: NODE_PATH=node_modules node node_etcd.js 127.0.0.1:2379
+// This program checks the methods of node-etcd against a server. test_node_etcd.py runs it.
+// Usage: NODE_PATH=node_modules node node_etcd.js 127.0.0.1:2379
 const assert = require("assert").strict;
 const Etcd = require("node-etcd");
 
+const KEY_NOT_FOUND = 100;
+const COMPARE_FAILED = 101;
+const DIRECTORY_NOT_EMPTY = 108;
+
 const etcd = new Etcd(process.argv[2]);
 
-/** The body of an answer; an error of etcd's has its errorCode. */
-function ask(method, ...parameters) {
-	return new Promise((done, failed) => {
-		etcd[method](...parameters, (error, body) => (error ? failed(error) : done(body)));
+/** Calls a client method and resolves to the response body. etcd's errors have an errorCode. */
+function call(method, ...parameters) {
+	return new Promise((resolve, reject) => {
+		etcd[method](...parameters, (error, body) => (error ? reject(error) : resolve(body)));
 	});
 }
 
-async function refused(code, method, ...parameters) {
-	await assert.rejects(ask(method, ...parameters), { errorCode: code });
+async function expectError(code, method, ...parameters) {
+	await assert.rejects(call(method, ...parameters), { errorCode: code });
 }
 
 async function keys() {
-	assert.equal((await ask("set", "/a", "1")).node.value, "1");
-	assert.equal((await ask("get", "a")).node.value, "1");
-	assert.equal((await ask("set", "a", "2", { prevValue: "1" })).prevNode.value, "1");
-	assert.equal((await ask("compareAndSwap", "a", "3", "2")).action, "compareAndSwap");
-	await refused(101, "testAndSet", "a", "4", "2");
-	await refused(101, "compareAndDelete", "a", "2");
-	assert.equal((await ask("testAndDelete", "a", "3")).action, "compareAndDelete");
-	await refused(100, "get", "a");
-	assert.equal((await ask("set", "a", "x", { ttl: 100 })).node.ttl, 100);
-	assert.equal((await ask("raw", "PUT", "v2/keys/a", "raw", {})).node.value, "raw");
-	assert.equal((await ask("del", "a")).action, "delete");
+	assert.equal((await call("set", "/a", "1")).node.value, "1");
+	assert.equal((await call("get", "a")).node.value, "1");
+	assert.equal((await call("set", "a", "2", { prevValue: "1" })).prevNode.value, "1");
+	assert.equal((await call("compareAndSwap", "a", "3", "2")).action, "compareAndSwap");
+	await expectError(COMPARE_FAILED, "testAndSet", "a", "4", "2");
+	await expectError(COMPARE_FAILED, "compareAndDelete", "a", "2");
+	assert.equal((await call("testAndDelete", "a", "3")).action, "compareAndDelete");
+	await expectError(KEY_NOT_FOUND, "get", "a");
+	// The response has the remaining TTL, and a busy machine may have used some of it.
+	const { ttl } = (await call("set", "a", "x", { ttl: 1000 })).node;
+	assert(ttl > 900 && ttl <= 1000);
+	assert.equal((await call("raw", "PUT", "v2/keys/a", "raw", {})).node.value, "raw");
+	assert.equal((await call("del", "a")).action, "delete");
 }
 
 async function directories() {
-	assert.equal((await ask("mkdir", "d")).node.dir, true);
-	const [one, two] = [await ask("create", "d", "1"), await ask("post", "d", "2")];
-	assert(one.node.key < two.node.key);
-	const listed = await ask("get", "d", { recursive: true, sorted: true });
+	assert.equal((await call("mkdir", "d")).node.dir, true);
+	const first = await call("create", "d", "1");
+	const second = await call("post", "d", "2");
+	assert(first.node.key < second.node.key);
+	const listed = await call("get", "d", { recursive: true, sorted: true });
 	assert.deepEqual(listed.node.nodes.map((node) => node.value), ["1", "2"]);
-	await refused(108, "rmdir", "d");
-	await ask("rmdir", "d", { recursive: true });
-	await refused(100, "get", "d");
+	await expectError(DIRECTORY_NOT_EMPTY, "rmdir", "d");
+	await call("rmdir", "d", { recursive: true });
+	await expectError(KEY_NOT_FOUND, "get", "d");
 }
 
-/** The watcher asks again after each change, from the index after it. */
+/** A watcher sends a new request after each event, starting at the next index. */
 async function watches() {
-	const first = (await ask("set", "w", "1")).node.modifiedIndex;
-	assert.equal((await ask("watchIndex", "w", first)).node.value, "1");
-	const next = ask("watch", "w/below", { recursive: true });
+	const first = (await call("set", "w", "1")).node.modifiedIndex;
+	assert.equal((await call("watchIndex", "w", first)).node.value, "1");
+	const next = call("watch", "w/below", { recursive: true });
 	const watcher = etcd.watcher("w", first);
-	const seen = new Promise((done, failed) => {
+	const seen = new Promise((resolve, reject) => {
 		const values = [];
-		watcher.on("error", failed);
+		watcher.on("error", reject);
 		watcher.on("change", (event) => values.push(event.node.value));
-		watcher.on("delete", () => done(values));
+		watcher.on("delete", () => resolve(values));
 	});
-	for (const value of ["2", "3"]) await ask("set", "w", value);
-	await ask("del", "w");
+	for (const value of ["2", "3"]) await call("set", "w", value);
+	await call("del", "w");
 	assert.deepEqual(await seen, ["1", "2", "3", undefined]);
 	watcher.stop();
-	const writing = setInterval(() => etcd.set("w/below/k", "x"), 50);
+	// Nothing signals when the watch is registered, so keep writing until it fires.
+	const writer = setInterval(() => etcd.set("w/below/k", "x"), 50);
 	assert.equal((await next).node.key, "/w/below/k");
-	clearInterval(writing);
+	clearInterval(writer);
 }
 
 async function server() {
-	assert.match((await ask("version")).etcdserver, /^3/);
-	const { id, state } = await ask("selfStats");
+	assert.match((await call("version")).etcdserver, /^3/);
+	const { id, state } = await call("selfStats");
 	assert.equal(state, "StateLeader");
-	assert.equal((await ask("leaderStats")).leader, id);
+	assert.equal((await call("leaderStats")).leader, id);
 }
 
 function synchronous() {
@@ -77,8 +86,8 @@ function synchronous() {
 }
 
 async function main() {
-	for (const part of [keys, directories, watches, server, synchronous]) await part();
-	console.log("all is as it should be");
+	for (const check of [keys, directories, watches, server, synchronous]) await check();
+	console.log("all checks passed");
 	process.exit(0);
 }
 

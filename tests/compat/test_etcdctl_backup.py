@@ -1,4 +1,4 @@
-"""`etcdctl backup`, which asks no server but reads a data directory of etcd's format."""
+"""These tests cover `etcdctl backup`, which reads an etcd data directory and needs no server."""
 
 from __future__ import annotations
 
@@ -8,48 +8,41 @@ import pytest
 
 from tests.cluster.client import value_of, write
 from tests.cluster.transfers import cluster_created_by, only, run
-from tests.compat.etcdctl import Command, Etcdctl
-from tests.compat.etcdctl_commands import ctl
+from tests.compat.etcdctl import Command, Etcdctl, ctl
+from tests.compat.etcdctl_commands import BACKUP, BACKUP_WITH_SEPARATE_WAL
 from tests.harness.processes import start_server
 from tests.unit.backup.support import files
 
 pytestmark = pytest.mark.etcd
 
-WHOLE = ctl("backup --data-dir {data} --backup-dir {backup}")
-APART = ctl(
-    "backup --data-dir {data} --wal-dir {data}/member/wal "
-    "--backup-dir {backup} --backup-wal-dir {wal} --with-v3"
-)
-COMMANDS = [WHOLE, APART]
+
+def _backup_command(line: str, data: Path, output: Path) -> Command:
+    """Returns a command that reads `data` and writes to `backup` and `wal` below `output`."""
+    return ctl(line.format(data=data, backup=output / "backup", wal=output / "wal"))
 
 
-def filled(command: Command, data: Path, directory: Path) -> Command:
-    """With the directory to read, and two in `directory` to write."""
-    named = {"data": data, "backup": directory / "backup", "wal": directory / "wal"}
-    return Command(tuple(argument.format(**named) for argument in command.arguments))
-
-
-def test_a_backup_of_etcd_is_imported(tmp_path: Path) -> None:
-    whole, apart = tmp_path / "whole", tmp_path / "apart"
+def test_backup_of_etcd_can_be_imported(tmp_path: Path) -> None:
+    plain = tmp_path / "plain"
+    split = tmp_path / "split"
     with start_server("etcd") as etcd:
         write(etcd, "k", "1")
         etcd.terminate()
-        for command, made in ((WHOLE, whole), (APART, apart)):
-            made.mkdir()
-            command = filled(command, etcd.directory / "data", made)
+        for line, output in ((BACKUP, plain), (BACKUP_WITH_SEPARATE_WAL, split)):
+            output.mkdir()
+            command = _backup_command(line, etcd.directory / "data", output)
             assert Etcdctl([etcd]).run(command).status == 0
-    run("import", "--data-dir", apart / "backup", "--wal-dir", apart / "wal", "--into", whole / "n")
-    with cluster_created_by(1, "import", "--data-dir", whole / "backup") as new:
+    run("import", "--data-dir", split / "backup", "--wal-dir", split / "wal", "--into", plain / "n")
+    with cluster_created_by(1, "import", "--data-dir", plain / "backup") as new:
         assert value_of(only(new), "k") == "1"
 
 
-def test_our_data_is_not_in_etcds_format_and_stays_as_it_is(tmp_path: Path) -> None:
+def test_backup_fails_on_a_vard_http_directory_and_leaves_it_unchanged(tmp_path: Path) -> None:
     with start_server("vard") as server:
         write(server, "k", "1")
         server.terminate()
         data = server.directory / "data"
         before = files(data)
-        outcome = Etcdctl([server]).run(filled(WHOLE, data, tmp_path))
+        outcome = Etcdctl([server]).run(_backup_command(BACKUP, data, tmp_path))
         assert outcome.status == 1
         assert outcome.stderr[0].endswith(f"open {data}/member/snap: no such file or directory\n")
         assert files(data) == before

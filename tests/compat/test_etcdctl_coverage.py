@@ -1,6 +1,6 @@
-"""Whether every subcommand and flag that etcdctl's help names is in the tables of commands.
+"""This test checks that the command tables use every subcommand and flag in etcdctl's help.
 
-Of v3's, `--help` is left out: it is how this test asks.
+v3's `--help` is exempt, because this test itself uses it for every subcommand.
 """
 
 from __future__ import annotations
@@ -9,113 +9,103 @@ import re
 
 import pytest
 
-from tests.compat import (
-    test_etcdctl_backup,
-    test_etcdctl_dns,
-    test_etcdctl_tls,
-    test_etcdctl_v3_connections,
-    test_etcdctl_v3_files,
-    test_etcdctl_v3_users,
-)
-from tests.compat.etcdctl import Command, Etcdctl, Watching
-from tests.compat.etcdctl_commands import (
-    AUTH,
-    KEYS,
-    MEMBER,
-    OF_THREE,
-    UNREACHABLE,
-    WATCHES,
-    ctl,
-)
+from tests.compat import etcdctl_commands as v2
+from tests.compat import etcdctl_v3_commands as v3
+from tests.compat.etcdctl import Command, Etcdctl, Watch, ctl
+from tests.compat.etcdctl_commands import UNREACHABLE
 from tests.compat.etcdctl_v3 import EtcdctlV3
-from tests.compat.etcdctl_v3_commands import OF_THREE as OF_THREE_V3
-from tests.compat.etcdctl_v3_commands import STEPS
 
 pytestmark = pytest.mark.etcd
 
-Path = tuple[str, ...]
-"""A subcommand, such as ("user", "add"); etcdctl itself is ()."""
+Subcommand = tuple[str, ...]
+"""An example is ("user", "add"). The empty tuple stands for etcdctl itself."""
 
-Flags = dict[Path, dict[str, bool]]
-"""The flags of every subcommand, and whether a value follows them."""
+Flags = dict[Subcommand, dict[str, bool]]
+"""Maps each subcommand to its flags, and each flag to whether it takes a value."""
 
-_STEPS = (
-    *(*KEYS, *WATCHES, *AUTH, *MEMBER, *OF_THREE),
-    *test_etcdctl_backup.COMMANDS,
-    *(command for command, _ in test_etcdctl_dns.COMMANDS),
-    *(ctl(line) for line, _ in test_etcdctl_tls.COMMANDS),
+V2_STEPS = (
+    *(*v2.KEYS, *v2.WATCHES, *v2.AUTH, *v2.MEMBER, *v2.THREE_MEMBERS),
+    *map(ctl, (v2.BACKUP, v2.BACKUP_WITH_SEPARATE_WAL)),
+    *(command for command, _ in v2.DNS),
+    *(ctl(line) for line, _ in v2.TLS),
 )
-_CONNECTED = (*test_etcdctl_v3_connections.OVER_TLS, *test_etcdctl_v3_connections.BY_DNS)
-_STEPS_V3 = (
-    Command(tuple(EtcdctlV3([], UNREACHABLE).arguments(Command(())))),  # before each
-    *(*STEPS, *OF_THREE_V3, *test_etcdctl_v3_users.COMMANDS),
-    *(ctl(line) for line, _ in _CONNECTED),
-    *(ctl(line) for line in test_etcdctl_v3_files.COMMANDS),
+V3_STEPS = (
+    # EtcdctlV3 adds these flags to every command.
+    Command(tuple(EtcdctlV3([], UNREACHABLE).arguments(Command(())))),
+    *(*v3.STEPS, *v3.THREE_MEMBERS, *v3.AUTH),
+    *(ctl(line) for line, _ in (*v3.TLS, *v3.DNS, *v3.MIRRORS)),
+    *map(ctl, (*v3.SNAPSHOTS, *v3.MIGRATIONS, v3.TLS_MIRROR, *v3.CHECKS)),
 )
 
 
-def documented(path: Path = ()) -> Flags:
-    """What the help of a subcommand, and of those below it, names."""
-    lines = Etcdctl([], UNREACHABLE).run(Command((*path, "--help"))).stdout
-    flags: dict[str, bool] = {}
-    found: Flags = {path: flags}
+def parse_v2_help(subcommand: Subcommand = ()) -> Flags:
+    """Returns the flags in the help of a v2 subcommand and of all subcommands below it."""
+    lines = Etcdctl([], UNREACHABLE).run(Command((*subcommand, "--help"))).stdout
+    flags: Flags = {subcommand: {}}
     section = ""
     for line in lines:
         if not line.startswith(" "):
             section = line.strip()
         elif "OPTIONS" in section and line.strip():
-            for flag, value in re.findall(r"(--?[\w-]+)( \w+)?(?=, |  |$)", _left(line)):
-                flags[flag] = bool(value)
+            for flag, value in re.findall(r"(--?[\w-]+)( \w+)?(?=, |  |$)", _first_column(line)):
+                flags[subcommand][flag] = bool(value)
         elif section == "COMMANDS:" and line.strip():
-            for name in _left(line).split(", "):
-                found |= {(*path, name): {}} if name in ("help", "h") else documented((*path, name))
-    return found
+            for name in _first_column(line).split(", "):
+                child = (*subcommand, name)
+                flags |= {child: {}} if name in ("help", "h") else parse_v2_help(child)
+    return flags
 
 
-def _left(line: str) -> str:
-    """The column that names things."""
+def _first_column(line: str) -> str:
     return re.split(r"\s{2,}", line.strip())[0]
 
 
-def documented_v3(path: Path = ()) -> Flags:
-    """The same of etcdctl with the v3 API, whose help names all subcommands at once."""
-    text = "".join(EtcdctlV3([], UNREACHABLE).run(Command((*path, "--help"))).stdout)
+def parse_v3_help(subcommand: Subcommand = ()) -> Flags:
+    """Does the same for v3, whose top-level help already lists all nested subcommands."""
+    text = "".join(EtcdctlV3([], UNREACHABLE).run(Command((*subcommand, "--help"))).stdout)
+    flags: Flags = {subcommand: {}}
     options = text.partition("\nOPTIONS:\n")[2].partition("\n\n")[0]
-    named = re.findall(r"(?:(-\w), )?(--[\w-]+)(\[?)=", options)
-    flags = {flag: not choice for *names, choice in named for flag in names if flag}
-    found = {path: {flag: value for flag, value in flags.items() if flag not in ("-h", "--help")}}
+    # A boolean flag is printed as `--flag[=false]`, and any other as `--flag=default`.
+    for short, long, bracket in re.findall(r"(?:(-\w), )?(--[\w-]+)(\[?)=", options):
+        for flag in {short, long} - {"", "-h", "--help"}:
+            flags[subcommand][flag] = not bracket
     commands = text.partition("\nCOMMANDS:\n")[2].partition("\n\n")[0]
     for name in re.findall(r"^\t([a-z -]+)\t", commands, re.MULTILINE):
-        group, *_ = below = tuple(name.split())
-        found |= {(group,): {}, **(documented_v3(below) if not path else {})}
-    return found
+        child = tuple(name.split())
+        flags[child[:1]] = {}
+        if not subcommand:
+            flags |= parse_v3_help(child)
+    return flags
 
 
-def given(command: Command, known: Flags) -> set[tuple[Path, str]]:
-    """The subcommands of a command line, each with "", and its flags; etcdctl's own may follow."""
-    path: Path = ()
-    found = {(path, "")}
+def used_by(command: Command, known: Flags) -> set[tuple[Subcommand, str]]:
+    """Returns the (subcommand, flag) pairs in a command. The flag "" marks a subcommand itself."""
+    subcommand: Subcommand = ()
+    used = {(subcommand, "")}
     arguments = iter(command.arguments)
     for argument in arguments:
         flag, equals, _ = argument.partition("=")
         if argument == "--":
             break
-        owner = path if flag in known[path] else ()
+        # A global flag may come after the subcommand.
+        owner = subcommand if flag in known[subcommand] else ()
         if flag in known[owner]:
-            found.add((owner, flag))
-            if known[owner][flag] and not equals:
+            used.add((owner, flag))
+            takes_value = known[owner][flag]
+            if takes_value and not equals:
                 next(arguments, None)
-        elif (*path, argument) in known:
-            path = (*path, argument)
-            found.add((path, ""))
-    return found
+        elif (*subcommand, argument) in known:
+            subcommand = (*subcommand, argument)
+            used.add((subcommand, ""))
+    return used
 
 
 @pytest.mark.parametrize("api", [2, 3])
-def test_every_subcommand_and_flag_is_tried(api: int) -> None:
-    known, steps = (documented(), _STEPS) if api == 2 else (documented_v3(), _STEPS_V3)
-    everything = {(path, flag) for path, flags in known.items() for flag in ("", *flags)}
-    commands = [step.watch if isinstance(step, Watching) else step for step in steps]
-    tried = {each for command in commands for each in given(command, known)}
-    assert sorted(" ".join((*path, flag)) for path, flag in everything - tried) == []
-    assert len(everything) > 100
+def test_every_subcommand_and_flag_is_used(api: int) -> None:
+    known = parse_v2_help() if api == 2 else parse_v3_help()
+    steps = V2_STEPS if api == 2 else V3_STEPS
+    documented = {(name, flag) for name, flags in known.items() for flag in ("", *flags)}
+    commands = [step.command if isinstance(step, Watch) else step for step in steps]
+    used = {pair for command in commands for pair in used_by(command, known)}
+    assert sorted(" ".join((*name, flag)) for name, flag in documented - used) == []
+    assert len(documented) > 100

@@ -1,4 +1,4 @@
-"""etcdctl with certificates, on vard_http and on etcd."""
+"""These tests compare etcdctl's v2 certificate flags on vard_http and on etcd."""
 
 from __future__ import annotations
 
@@ -9,27 +9,12 @@ from dataclasses import replace
 import pytest
 
 from tests.cluster.secure import Authority
-from tests.compat.etcdctl import Etcdctl, Outcome
-from tests.compat.etcdctl_commands import ctl
-from tests.compat.https import HttpsServer, https_server
-from tests.harness.processes import Kind
+from tests.compat.comparison import KINDS, assert_same_outcome
+from tests.compat.etcdctl import Etcdctl, Outcome, ctl
+from tests.compat.etcdctl_commands import TLS
+from tests.compat.https import client_files, https_server
 
 pytestmark = pytest.mark.etcd
-
-KINDS: tuple[Kind, Kind] = ("vard", "etcd")
-SHOWN = "--ca-file {ca} --cert-file {cert} --key-file {key}"
-
-COMMANDS = [
-    ("--ca-file {ca} set foo bar", 4),
-    (f"{SHOWN} set foo bar", 0),
-    (f"{SHOWN} get foo", 0),
-    (f"{SHOWN} cluster-health", 0),
-    (f"{SHOWN} member list", 0),
-    (f"{SHOWN} --no-sync ls", 0),
-    ("--ca-file {ca} --cert-file {cert} get foo", 1),
-    ("--cert-file {cert} --key-file {key} get foo", 4),
-    ("--ca-file {ca}.missing get foo", 1),
-]
 
 
 @pytest.fixture(scope="module")
@@ -39,38 +24,32 @@ def authority(tmp_path_factory: pytest.TempPathFactory) -> Authority:
 
 @pytest.fixture(scope="module")
 def files(authority: Authority) -> dict[str, str]:
-    client = authority.issue("client")
-    return {
-        "{ca}": authority.ca_file,
-        "{cert}": str(client.cert_file),
-        "{key}": str(client.key_file),
-    }
+    return client_files(authority)
 
 
 @pytest.fixture(scope="module")
-def servers(authority: Authority) -> Iterator[list[HttpsServer]]:
+def etcdctls(authority: Authority) -> Iterator[list[Etcdctl]]:
     with ExitStack() as stack:
-        yield [stack.enter_context(https_server(kind, authority)) for kind in KINDS]
+        servers = [stack.enter_context(https_server(kind, authority)) for kind in KINDS]
+        yield [Etcdctl([server], server.https_url) for server in servers]
 
 
-@pytest.mark.parametrize(("line", "status"), COMMANDS)
-def test_certificates(
-    servers: list[HttpsServer], files: dict[str, str], line: str, status: int
+@pytest.mark.parametrize(("line", "status"), TLS)
+def test_tls_flags_match_etcd(
+    etcdctls: list[Etcdctl], files: dict[str, str], line: str, status: int
 ) -> None:
-    for placeholder, file in files.items():
-        line = line.replace(placeholder, file)
-    vard, etcd = (Etcdctl([server], server.https_url).run(ctl(line)) for server in servers)
-    assert _told_alike(vard) == _told_alike(etcd)
-    assert vard.status == status
+    assert_same_outcome(etcdctls, ctl(line.format(**files)), _normalize_tls_alert, status=status)
 
 
-def _told_alike(outcome: Outcome) -> Outcome:
-    """Asked for a certificate, OpenSSL says what is missing; the Go of etcd 3.4 calls it bad.
-
-    Whether etcdctl hears of it before or after its request is chance, and shows.
-    """
-    changes = {"tls: certificate required": "tls: bad certificate", "readLoopPeekFailLocked: ": ""}
-    said = outcome.stderr
-    for old, new in changes.items():
-        said = tuple(line.replace(old, new) for line in said)
-    return replace(outcome, stderr=said)
+def _normalize_tls_alert(outcome: Outcome) -> Outcome:
+    """Removes two differences in the error for a missing client certificate."""
+    replacements = {
+        # OpenSSL and the Go version of etcd 3.4 send different alerts.
+        "tls: certificate required": "tls: bad certificate",
+        # This prefix depends on whether the alert arrives before or after etcdctl's request.
+        "readLoopPeekFailLocked: ": "",
+    }
+    stderr = outcome.stderr
+    for old, new in replacements.items():
+        stderr = tuple(line.replace(old, new) for line in stderr)
+    return replace(outcome, stderr=stderr)

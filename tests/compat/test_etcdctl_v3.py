@@ -1,85 +1,64 @@
-"""etcdctl's v3 client on vard_http and on etcd: what it prints must be equal.
+"""These tests run etcdctl's v3 commands on vard_http and on etcd, and compare the output.
 
-The commands run in order on one fresh cluster of each kind. Ids, ports, sizes and times are taken
-out.
+The commands run in order on one new cluster of each kind. IDs, ports, sizes and times are
+normalized before the comparison.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import ExitStack
 
 import pytest
 
-from tests.cluster.client import wait_until
 from tests.cluster.membership import NO_RECONFIG_CHECK
-from tests.compat.etcdctl import Command, Outcome
-from tests.compat.etcdctl_commands import Step, ctl
+from tests.compat.comparison import STABLE_LEADER, assert_same_outcome, cluster_pair
+from tests.compat.etcdctl import Outcome, Step, Watch, ctl
 from tests.compat.etcdctl_v3 import EtcdctlV3
-from tests.compat.etcdctl_v3_commands import OF_THREE, STEPS
+from tests.compat.etcdctl_v3_commands import STEPS, THREE_MEMBERS, txn
 from tests.harness.cluster import running_cluster
 from tests.harness.processes import start_server
 
 pytestmark = pytest.mark.etcd
 
-Pair = tuple[EtcdctlV3, EtcdctlV3]
-CALM = ["--heartbeat-interval=300", "--election-timeout=3000"]
-"""No elections on a busy machine."""
-READING = ("get", "endpoint", "member list", "lease list", "alarm list")
-"""What may be asked again, as a member of several hears late of what another one was told."""
+THREE_MEMBER_FLAGS = (*STABLE_LEADER, NO_RECONFIG_CHECK)
+"""By default etcd rejects a new member until the others have been connected for five seconds."""
+
+READ_ONLY = ("get", "endpoint", "member list", "lease list", "alarm list")
+"""These commands are safe to repeat if a follower has not applied the last change yet."""
 
 
 @pytest.fixture(scope="module", params=[1, 3])
-def pair(request: pytest.FixtureRequest) -> Iterator[Pair]:
-    """Clients of a fresh cluster of each kind.
-
-    Of several members etcd's take no other before they have been connected for five seconds.
-    """
-    flags = CALM if request.param == 1 else [*CALM, NO_RECONFIG_CHECK]
-    with ExitStack() as stack:
-        clusters = (
-            stack.enter_context(running_cluster(kind, request.param, flags))
-            for kind in ("vard", "etcd")
-        )
-        vard, etcd = (EtcdctlV3(cluster.servers) for cluster in clusters)
-        yield vard, etcd
-
-
-def both(pair: Pair, step: Step) -> list[Outcome]:
-    return [each.run(step) if isinstance(step, Command) else each.follow(step) for each in pair]
+def etcdctls(request: pytest.FixtureRequest) -> Iterator[list[EtcdctlV3]]:
+    """Yields a client for a new cluster of each kind."""
+    size = request.param
+    with cluster_pair(size, STABLE_LEADER if size == 1 else THREE_MEMBER_FLAGS) as clusters:
+        yield [EtcdctlV3(cluster.servers) for cluster in clusters]
 
 
 @pytest.mark.parametrize("step", STEPS, ids=str)
-def test_command(pair: Pair, step: Step) -> None:
-    vard, etcd = both(pair, step)
-    if vard != etcd and len(pair[0].servers) > 1 and str(step).startswith(READING):
-        wait_until(lambda: len(set(both(pair, step))) == 1, str(step))
-    else:
-        assert vard == etcd
+def test_command_matches_etcd(etcdctls: list[EtcdctlV3], step: Step) -> None:
+    has_followers = len(etcdctls[0].servers) > 1
+    assert_same_outcome(etcdctls, step, retry=has_followers and str(step).startswith(READ_ONLY))
 
 
-def test_commands_that_need_several_members() -> None:
-    with ExitStack() as stack:
-        clusters = [
-            stack.enter_context(running_cluster(kind, 3, [*CALM, NO_RECONFIG_CHECK]))
-            for kind in ("vard", "etcd")
-        ]
-        vard, etcd = (EtcdctlV3(cluster.servers) for cluster in clusters)
-        for step in OF_THREE:
-            outcomes = both((vard, etcd), step)
-            assert outcomes[0] == outcomes[1], str(step)
+def test_leader_transfer_and_member_changes_match_etcd() -> None:
+    with cluster_pair(3, THREE_MEMBER_FLAGS) as clusters:
+        etcdctls = [EtcdctlV3(cluster.servers) for cluster in clusters]
+        for step in THREE_MEMBERS:
+            assert_same_outcome(etcdctls, step)
 
 
-def test_a_member_answers_who_had_it_removed() -> None:
-    """Not compared: an etcd often stops before it has answered."""
-    with running_cluster("vard", 3, [*CALM, NO_RECONFIG_CHECK]) as cluster:
+def test_member_responds_to_its_own_removal() -> None:
+    """This is not compared with etcd, which often stops before it has responded."""
+    with running_cluster("vard", 3, THREE_MEMBER_FLAGS) as cluster:
         server = cluster.servers[0]
-        removed = EtcdctlV3([server]).run(ctl(f"member remove {{id:{server.endpoint.name}}}"))
-        assert (removed.status, removed.stderr) == (0, ())
+        outcome = EtcdctlV3([server]).run(ctl(f"member remove {{id:{server.endpoint.name}}}"))
+        assert (outcome.status, outcome.stderr) == (0, ())
 
 
-def test_commands_do_what_they_say() -> None:
-    """Equal output alone would not show that anything worked."""
+@pytest.mark.smoke
+def test_lease_put_get_and_delete_work() -> None:
+    """Equal output alone would not show that any command succeeded."""
     with start_server("vard") as server:
         etcdctl = EtcdctlV3([server])
         granted = etcdctl.run(ctl("lease grant 600"))
@@ -88,3 +67,13 @@ def test_commands_do_what_they_say() -> None:
         assert etcdctl.run(ctl("get foo")) == Outcome(0, ("foo\n", "bar\n"), ())
         assert etcdctl.run(ctl("del foo")) == Outcome(0, ("1\n",), ())
         assert etcdctl.run(ctl("get foo")) == Outcome(0, (), ())
+
+
+@pytest.mark.smoke
+def test_txn_and_watch_work() -> None:
+    with start_server("vard") as server:
+        etcdctl = EtcdctlV3([server])
+        created = etcdctl.run(txn('create("foo") = "0"', "put foo bar"))
+        assert created == Outcome(0, ("SUCCESS\n", "\n", "OK\n"), ())
+        watched = etcdctl.run_watch(Watch(ctl("watch foo --rev 1"), until="bar"))
+        assert watched.stdout == ("PUT\n", "foo\n", "bar\n")

@@ -1,4 +1,4 @@
-"""What etcdctl's v3 client does with files, between two clusters, or for minutes."""
+"""These tests cover etcdctl's v3 commands snapshot, migrate, defrag, make-mirror and check."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ import pytest
 from tests.cluster.client import wait_until, write
 from tests.cluster.secure import Authority
 from tests.cluster.transfers import cluster_created_by, only
-from tests.compat.etcdctl import Outcome
-from tests.compat.etcdctl_commands import ctl
+from tests.compat.comparison import KINDS
+from tests.compat.etcdctl import Outcome, ctl
 from tests.compat.etcdctl_v3 import EtcdctlV3
-from tests.compat.https import https_server
-from tests.compat.test_etcdctl_dns import KINDS
+from tests.compat.etcdctl_v3_commands import CHECKS, MIGRATIONS, MIRRORS, SNAPSHOTS, TLS_MIRROR
+from tests.compat.https import client_files, https_server
 from tests.harness.processes import Kind, Server, start_server
 from tests.harness.timeouts import PATIENCE
 from tests.harness.v3 import get, put
@@ -24,81 +24,56 @@ from tests.unit.backup.support import files
 
 pytestmark = pytest.mark.etcd
 
-SNAPSHOTS = (
-    "snapshot save {made}/s.db",
-    "snapshot status {made}/s.db",
-    "snapshot status {made}/s.db -w json",
-    "snapshot status {made}/none",
-    "snapshot restore {made}/s.db --data-dir {made}/plain",
-    "snapshot restore {made}/s.db --data-dir {made}/plain",
-    "snapshot restore {made}/s.db --skip-hash-check --data-dir {data} --wal-dir {made}/wal "
-    "--name {name} --initial-cluster {name}={peer} --initial-advertise-peer-urls {peer} "
-    "--initial-cluster-token etcd-cluster",
-    "defrag --data-dir {data}",
-)
-MIGRATIONS = (
-    "migrate --data-dir {data} --wal-dir {data}/member/wal --no-ttl",
-    "migrate --data-dir {data} --transformer=/bin/true",
-)
-MIRRORS = (
-    ("make-mirror --prefix a/ {target}", "a/1"),
-    ("make-mirror --prefix a/ --dest-prefix b/ {target}", "b/1"),
-    ("make-mirror --prefix a/ --no-dest-prefix {target}", "1"),
-)
-SECURE_MIRROR = (
-    "make-mirror --dest-insecure-transport=false --dest-cacert {ca} --dest-cert {cert} "
-    "--dest-key {key} {target}"
-)
-CHECKS = (
-    "check datascale --load=s --prefix=/scale/ --auto-compact --auto-defrag",
-    "check perf --load=s --prefix=/perf/ --auto-compact --auto-defrag",
-)
-COMMANDS = (*SNAPSHOTS, *MIGRATIONS, *(line for line, _ in MIRRORS), SECURE_MIRROR, *CHECKS)
+
+def _normalize(outcome: Outcome, directory: Path) -> tuple[int, str]:
+    """Returns the status and stdout without paths, hashes and sizes. stderr has timestamps."""
+    stdout = "".join(outcome.stdout).replace(str(directory), "<directory>")
+    stdout = re.sub(r'^[0-9a-f]{1,8}, |"(?:hash|totalSize)":\d+', "<file specific>", stdout)
+    return outcome.status, stdout
 
 
-def _told(outcome: Outcome, directory: Path) -> tuple[int, str]:
-    """Status and stdout; on stderr are times."""
-    text = "".join(outcome.stdout).replace(str(directory), "<directory>")
-    return outcome.status, re.sub(
-        r'^[0-9a-f]{1,8}, |"(?:hash|totalSize)":\d+', "<of this file>", text
-    )
+def _save_and_restore(kind: Kind, directory: Path) -> Iterator[object]:
+    """Restores a snapshot of a `kind` member into etcd.
 
-
-def _snapshots(kind: Kind, made: Path) -> Iterator[object]:
-    """What the commands tell of a member of this kind, and what an etcd then has."""
-    made.mkdir()
+    Yields the outcome of each command, and finally the value that the restored etcd returns.
+    """
+    directory.mkdir()
     with start_server(kind) as server, Server("etcd") as etcd:
         put(server, "a", "1")
-        own, data = etcd.endpoint, etcd.directory / "data"
-        named = {"made": made, "data": data, "name": own.name, "peer": own.peer_url}
+        placeholders = {
+            "directory": directory,
+            "data": etcd.directory / "data",
+            "name": etcd.endpoint.name,
+            "peer": etcd.endpoint.peer_url,
+        }
         etcdctl = EtcdctlV3([server])
         for line in SNAPSHOTS:
-            yield _told(etcdctl.run(ctl(line.format(**named))), made)
-        etcd.extra_flags = (f"--wal-dir={made}/wal",)
+            yield _normalize(etcdctl.run(ctl(line.format(**placeholders))), directory)
+        etcd.extra_flags = (f"--wal-dir={directory}/wal",)
         etcd.start()
         yield get(etcd, "a")
 
 
-def test_snapshots(tmp_path: Path) -> None:
-    vard, etcd = (list(_snapshots(kind, tmp_path / kind)) for kind in KINDS)
+def test_snapshot_commands_match_etcd(tmp_path: Path) -> None:
+    vard, etcd = (list(_save_and_restore(kind, tmp_path / kind)) for kind in KINDS)
     assert vard == etcd
     assert vard[-1] == "1"
 
 
-def test_what_etcdctl_migrates_from_v2_to_v3_in_etcds_directory_is_imported() -> None:
+def test_etcd_directory_can_be_imported_after_migrate() -> None:
     with start_server("etcd") as etcd:
         write(etcd, "a", "1")
         write(etcd, "brief", "2", ttl=600)
         etcd.terminate()
         data = etcd.directory / "data"
-        for line, status in zip(MIGRATIONS, (0, 0), strict=True):
-            assert EtcdctlV3([etcd]).run(ctl(line.format(data=data))).status == status
+        for line in MIGRATIONS:
+            assert EtcdctlV3([etcd]).run(ctl(line.format(data=data))).status == 0
         with cluster_created_by(1, "import", "--data-dir", data) as new:
             assert get(only(new), "/a") == "1"
             assert get(only(new), "/brief") is None
 
 
-def test_our_data_is_not_in_etcds_format_and_stays_as_it_is() -> None:
+def test_offline_commands_fail_on_a_vard_http_directory_and_leave_it_unchanged() -> None:
     with start_server("vard") as server:
         server.terminate()
         data = server.directory / "data"
@@ -110,39 +85,38 @@ def test_our_data_is_not_in_etcds_format_and_stays_as_it_is() -> None:
         assert files(data) == before
 
 
-def _mirror(source: Server, target: Server, line: str, key: str) -> None:
-    """Run the command until what was there, and what comes then, is at `key`."""
+def _check_mirror(source: Server, target: Server, line: str, key: str) -> None:
+    """Checks that `line` copies both the existing value and a later update to `key`."""
     put(source, "a/1", "old")
     with EtcdctlV3([source]).start(ctl(line)) as process:
         try:
-            for value in ("old", "new"):
-                put(source, "a/1", value)
-                wait_until(lambda value=value: get(target, key) == value, line)  # type: ignore[misc]  # mypy cannot type the default
+            wait_until(lambda: get(target, key) == "old", line)
+            put(source, "a/1", "new")
+            wait_until(lambda: get(target, key) == "new", line)
         finally:
             process.kill()
 
 
 @pytest.mark.parametrize(("source", "target"), [("vard", "etcd"), ("etcd", "vard")])
-def test_mirrors(source: Kind, target: Kind, tmp_path: Path) -> None:
+def test_make_mirror_copies_keys(source: Kind, target: Kind, tmp_path: Path) -> None:
     authority = Authority(tmp_path)
-    client = authority.issue("client")
-    named = {"ca": authority.ca_file, "cert": client.cert_file, "key": client.key_file}
-    with start_server(source) as old, https_server(target, authority) as new:
+    with start_server(source) as origin, https_server(target, authority) as mirror:
         for line, key in MIRRORS:
-            _mirror(old, new, line.format(target=new.endpoint.client_url), key)
-        put(new, "a/1", "other")
-        _mirror(old, new, SECURE_MIRROR.format(target=new.https_url, **named), "a/1")
+            _check_mirror(origin, mirror, line.format(target=mirror.endpoint.client_url), key)
+        put(mirror, "a/1", "other")
+        line = TLS_MIRROR.format(target=mirror.https_url, **client_files(authority))
+        _check_mirror(origin, mirror, line, "a/1")
 
 
 @pytest.mark.skipif(
     "ETCDCTL_CHECKS" not in os.environ,
-    reason="they write for a minute, and judge the machine; ETCDCTL_CHECKS=1 runs them",
+    reason="these benchmarks take a minute and depend on the machine; set ETCDCTL_CHECKS=1",
 )
 @pytest.mark.parametrize("line", CHECKS)
-def test_checks(line: str) -> None:
+def test_check_commands_pass(line: str) -> None:
     for kind in KINDS:
         with start_server(kind) as server, EtcdctlV3([server]).start(ctl(line)) as process:
-            said, _ = process.communicate(timeout=3 * PATIENCE)
-            assert process.returncode == 0, said
-            assert "PASS" in said
-            assert "FAIL" not in said
+            output, _ = process.communicate(timeout=3 * PATIENCE)
+            assert process.returncode == 0, output
+            assert "PASS" in output
+            assert "FAIL" not in output

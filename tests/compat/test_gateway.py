@@ -1,8 +1,9 @@
-"""The scenarios of etcdctl and python-etcd on v3's keys: through a gateway, or with --v2-data.
+"""These tests run etcdctl and python-etcd on v2 emulated over v3, by a gateway or by --v2-data.
 
-Of etcdctl's command lines some are chosen; `ETCDCTL_STEPS=all pytest tests/compat/test_gateway.py`
-runs all. What it should print is what it prints of vard_http's own v2, which test_etcdctl.py
-compares with etcd 3.4: the etcd behind may be another.
+etcdctl's output is compared with its output for vard_http's native v2 store, because the etcd
+behind the gateway may be any version. test_etcdctl.py compares the native store with etcd 3.4.
+
+Only every sixth step runs. `ETCDCTL_STEPS=all pytest tests/compat/test_gateway.py` runs them all.
 """
 
 from __future__ import annotations
@@ -14,27 +15,23 @@ from typing import Final
 
 import pytest
 
-from tests.compat import test_python_etcd
-from tests.compat.etcdctl import Command, Etcdctl
-from tests.compat.etcdctl_commands import KEYS, WATCHES, Step
-from tests.compat.test_python_etcd import client as client
+from tests.compat.comparison import assert_same_outcome
+from tests.compat.etcdctl import Etcdctl, Outcome, Step
+from tests.compat.etcdctl_commands import KEYS, WATCHES
+from tests.compat.python_etcd_scenarios import PythonEtcdScenarios
 from tests.harness.gateway import v2_on_v3
 from tests.harness.processes import Server, start_server
 
-LEFT_OUT: Final = {
-    "test_machines_leader_members_and_statistics": "the members are the gateways",
-    "test_users_roles_and_keys_under_auth": "users are changed by v3",
-    "test_an_index_that_history_has_lost": "takes a thousand writes",
-}
-"""Of python-etcd's scenarios, and why."""
+_NOT_COMPARABLE: Final = re.compile("member|cluster-health|_MODIFIED_INDEX")
+"""These steps print member names, or an index that advances differently over v3."""
 
-STEPS: Final = slice(None, None, 1 if os.environ.get("ETCDCTL_STEPS") == "all" else 6)
+_CREATED_INDEX: Final = re.compile(r"(Created-Index: |\"createdIndex\":)\d+")
+"""Over v3, a key keeps its created index when its value is replaced."""
 
-_OTHERS: Final = re.compile("member|cluster-health|_MODIFIED_INDEX")
-"""What tells the names of members, or an index whose gaps are others."""
-
-_CREATED: Final = re.compile(r"(Created-Index: |\"createdIndex\":)\d+")
-"""It stays when a file is replaced."""
+_STRIDE: Final = 1 if os.environ.get("ETCDCTL_STEPS") == "all" else 6
+STEPS: Final = [step for step in (*KEYS, *WATCHES) if not _NOT_COMPARABLE.search(str(step))][
+    ::_STRIDE
+]
 
 
 @pytest.fixture(
@@ -47,26 +44,20 @@ def server(request: pytest.FixtureRequest) -> Iterator[Server]:
 
 @pytest.fixture(scope="module")
 def etcdctls(server: Server) -> Iterator[tuple[Etcdctl, Etcdctl]]:
-    with start_server("vard") as own:
-        yield Etcdctl([server]), Etcdctl([own])
+    with start_server("vard") as native:
+        yield Etcdctl([server]), Etcdctl([native])
 
 
-@pytest.mark.parametrize(
-    "step", [step for step in (*KEYS, *WATCHES) if not _OTHERS.search(str(step))][STEPS], ids=str
-)
-def test_etcdctl_prints_what_it_prints_of_v2_in_its_own_store(
+def _without_created_index(outcome: Outcome) -> str:
+    return _CREATED_INDEX.sub("", repr(outcome))
+
+
+@pytest.mark.parametrize("step", STEPS, ids=str)
+def test_etcdctl_output_matches_the_native_v2_store(
     etcdctls: tuple[Etcdctl, Etcdctl], step: Step
 ) -> None:
-    outcomes = [
-        one.run(step) if isinstance(step, Command) else one.follow(step) for one in etcdctls
-    ]
-    through, own = (_CREATED.sub("", repr(outcome)) for outcome in outcomes)
-    assert through == own
+    assert_same_outcome(etcdctls, step, _without_created_index)
 
 
-# These leave other keys behind, so they come last.
-globals().update(
-    (name, test)
-    for name, test in vars(test_python_etcd).items()
-    if name.startswith("test_") and name not in LEFT_OUT
-)
+class TestPythonEtcd(PythonEtcdScenarios):
+    """These tests come last, because their writes would disturb the comparison above."""

@@ -1,4 +1,4 @@
-"""node-etcd, Node's client of the v2 API, on a member, on etcd and through a gateway."""
+"""This test runs node-etcd, a v2 client for Node, on vard_http, on etcd and through a gateway."""
 
 from __future__ import annotations
 
@@ -19,17 +19,17 @@ PROGRAM = Path(__file__).with_name("node_etcd.js")
 
 pytestmark = pytest.mark.skipif(
     not (shutil.which("node") and shutil.which("npm")) and not os.environ.get("CI"),
-    reason="node and npm are not installed (Debian's nodejs and npm); CI insists on them",
+    reason="node and npm are not installed (Debian's nodejs and npm); CI requires them",
 )
 
 
 @pytest.fixture(scope="module")
 def modules(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Where Node finds node-etcd. Its scripts would only compile what it brings with it."""
+    """Installs node-etcd. Its install scripts are skipped, as they only rebuild shipped files."""
     directory = tmp_path_factory.mktemp("node")
     command = ["npm", "install", "--ignore-scripts", "--no-audit", "--no-fund", "node-etcd@7.0.0"]
-    done = subprocess.run(command, cwd=directory, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stderr
+    result = subprocess.run(command, cwd=directory, capture_output=True, text=True, check=False)
+    assert result.returncode == 0, result.stderr
     return directory / "node_modules"
 
 
@@ -46,8 +46,8 @@ def server(request: pytest.FixtureRequest) -> Iterator[Server]:
         yield server
 
 
-def test_its_methods_do_what_they_say(server: Server, modules: Path) -> None:
-    done = subprocess.run(
+def test_node_etcd_methods_work(server: Server, modules: Path) -> None:
+    result = subprocess.run(
         ["node", str(PROGRAM), f"127.0.0.1:{server.port}"],
         env={**os.environ, "NODE_PATH": str(modules)},
         capture_output=True,
@@ -55,4 +55,4 @@ def test_its_methods_do_what_they_say(server: Server, modules: Path) -> None:
         timeout=PATIENCE,
         check=False,
     )
-    assert done.returncode == 0, done.stderr
+    assert result.returncode == 0, result.stderr

@@ -1,4 +1,4 @@
-"""How python-etcd finds servers, proves who it is, and fails."""
+"""These tests cover python-etcd's discovery, failover and TLS on vard_http and on etcd."""
 
 from __future__ import annotations
 
@@ -12,18 +12,20 @@ import etcd
 import pytest
 
 from tests.cluster.secure import Authority
+from tests.compat.comparison import STABLE_LEADER
 from tests.compat.https import HttpsServer, https_server
 from tests.compat.nameserver import name_server
 from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.ports import lease_port
 from tests.harness.processes import Kind, Server
+from tests.harness.timeouts import PATIENCE
 
 KINDS = ["vard", pytest.param("etcd", marks=pytest.mark.etcd)]
 
 
 @pytest.fixture(scope="module", params=KINDS)
 def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
-    with running_cluster(request.param, 3) as cluster:
+    with running_cluster(request.param, 3, STABLE_LEADER) as cluster:
         yield cluster
 
 
@@ -40,25 +42,25 @@ def urls(cluster: Cluster) -> set[str]:
     return {server.endpoint.client_url for server in cluster.servers}
 
 
-def test_what_a_client_says_of_itself(first: Server) -> None:
+def test_client_exposes_its_settings(first: Server) -> None:
     client = etcd.Client(
         host="127.0.0.1",
         port=first.port,
         version_prefix="/v2",
-        read_timeout=7,
+        read_timeout=77,
         allow_redirect=False,
         per_host_pool_size=2,
         lock_prefix="/locks",
     )
     assert (client.host, client.port, client.protocol) == ("127.0.0.1", first.port, "http")
     assert client.base_uri == first.endpoint.client_url
-    assert (client.read_timeout, client.allow_redirect) == (7, False)
+    assert (client.read_timeout, client.allow_redirect) == (77, False)
     assert (client.key_endpoint, client.lock_prefix) == ("/v2/keys", "/locks")
-    with etcd.Lock(client, "trial") as lock:
-        assert lock.lock_key.startswith("/locks/trial/")
+    with etcd.Lock(client, "job") as lock:
+        assert lock.lock_key.startswith("/locks/job/")
 
 
-def test_members_their_leader_and_statistics(cluster: Cluster) -> None:
+def test_every_member_reports_members_and_leader(cluster: Cluster) -> None:
     clients = [etcd.Client(port=server.port) for server in cluster.servers]
     leader = cluster.leader()
     for client in clients:
@@ -72,13 +74,13 @@ def test_members_their_leader_and_statistics(cluster: Cluster) -> None:
                 client.leader_stats  # noqa: B018
 
 
-def test_a_list_of_hosts_wants_leave_to_go_on(cluster: Cluster) -> None:
+def test_several_hosts_require_allow_reconnect(cluster: Cluster) -> None:
     with pytest.raises(etcd.EtcdException, match="reconnection not allowed"):
         etcd.Client(host=hosts(cluster))
 
 
 @pytest.mark.parametrize("use_proxies", [False, True])
-def test_a_host_that_is_silent_is_left_out(cluster: Cluster, use_proxies: bool) -> None:
+def test_unreachable_host_is_skipped(cluster: Cluster, use_proxies: bool) -> None:
     closed = lease_port()
     known = (("127.0.0.1", closed.port), *hosts(cluster)[:2])
     client = etcd.Client(host=known, allow_reconnect=True, use_proxies=use_proxies)
@@ -88,7 +90,7 @@ def test_a_host_that_is_silent_is_left_out(cluster: Cluster, use_proxies: bool) 
     closed.release()
 
 
-def test_no_server_at_all() -> None:
+def test_client_fails_if_no_host_is_reachable() -> None:
     closed = lease_port()
     with pytest.raises(etcd.EtcdConnectionFailed):
         etcd.Client(port=closed.port).read("/k")
@@ -101,7 +103,7 @@ def test_no_server_at_all() -> None:
 
 
 @pytest.mark.filterwarnings("ignore:please use dns.resolver.resolve")
-def test_servers_from_dns(first: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_hosts_are_discovered_in_dns(first: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     records = {"_etcd._tcp.store.test.": ("SRV", f"1 1 {first.port} localhost.")}
     resolver = dns.resolver.Resolver(configure=False)
     resolver.nameservers = ["127.0.0.1"]
@@ -113,41 +115,41 @@ def test_servers_from_dns(first: Server, monkeypatch: pytest.MonkeyPatch) -> Non
     assert client.write("/k", "1").value == "1"
 
 
-def test_a_cluster_that_is_not_the_expected_one(first: Server) -> None:
+def test_unexpected_cluster_id_raises_once(first: Server) -> None:
     client = etcd.Client(port=first.port)
     client.write("/k", "1")
-    known = client.expected_cluster_id
-    assert etcd.Client(port=first.port, expected_cluster_id=known).read("/k").value == "1"
-    stranger = etcd.Client(port=first.port, expected_cluster_id="cdf818194e3a8c32")
+    cluster_id = client.expected_cluster_id
+    assert etcd.Client(port=first.port, expected_cluster_id=cluster_id).read("/k").value == "1"
+    mismatched = etcd.Client(port=first.port, expected_cluster_id="cdf818194e3a8c32")
     with pytest.raises(etcd.EtcdClusterIdChanged):
-        stranger.read("/k")
-    assert stranger.read("/k").value == "1"
+        mismatched.read("/k")
+    assert mismatched.read("/k").value == "1"
 
 
-def test_reads_and_watches_go_on_at_another_member(cluster: Cluster) -> None:
+def test_reads_and_watches_fail_over_to_another_member(cluster: Cluster) -> None:
     first, second, third = cluster.servers
     writer = etcd.Client(port=third.port)
     index = writer.write("/w", "0").modifiedIndex
     known = (("127.0.0.1", first.port), ("127.0.0.1", second.port))
     reader, watcher = (etcd.Client(host=known, allow_reconnect=True) for _ in range(2))
     values: list[str] = []
-    told = threading.Event()
+    event_received = threading.Event()
 
-    def follow() -> None:
+    def watch() -> None:
         for event in islice(watcher.eternal_watch("/w", index=index), 2):
             values.append(event.value)
-            told.set()
+            event_received.set()
 
-    watching = threading.Thread(target=follow)
-    watching.start()
-    assert told.wait(20)
+    thread = threading.Thread(target=watch)
+    thread.start()
+    assert event_received.wait(PATIENCE)
     first.kill()
     try:
         cluster.leader()
         assert reader.read("/w", quorum=True).value == "0"
         assert reader.base_uri != first.endpoint.client_url
         writer.write("/w", "1")
-        watching.join(20)
+        thread.join(PATIENCE)
         assert values == ["0", "1"]
     finally:
         first.start()
@@ -159,43 +161,44 @@ def authority(tmp_path_factory: pytest.TempPathFactory) -> Authority:
 
 
 @pytest.fixture(scope="module", params=KINDS)
-def secured(request: pytest.FixtureRequest, authority: Authority) -> Iterator[HttpsServer]:
+def tls_server(request: pytest.FixtureRequest, authority: Authority) -> Iterator[HttpsServer]:
     kind: Kind = request.param
     with https_server(kind, authority) as server:
         yield server
 
 
-def test_certificates_as_one_file_and_as_two(
-    secured: HttpsServer, authority: Authority, tmp_path: Path
+def test_certificate_and_key_work_as_one_file_or_two(
+    tls_server: HttpsServer, authority: Authority, tmp_path: Path
 ) -> None:
     pair = authority.issue("client")
-    both = tmp_path / "both.pem"
-    both.write_bytes(Path(pair.cert_file).read_bytes() + Path(pair.key_file).read_bytes())
-    for cert in ((pair.cert_file, pair.key_file), str(both)):
+    combined = tmp_path / "combined.pem"
+    combined.write_bytes(Path(pair.cert_file).read_bytes() + Path(pair.key_file).read_bytes())
+    for cert in ((pair.cert_file, pair.key_file), str(combined)):
         client = etcd.Client(
-            port=secured.https_port,
+            port=tls_server.https_port,
             protocol="https",
             cert=cert,
             ca_cert=authority.ca_file,
             allow_reconnect=True,
         )
         assert client.write("/k", "1").value == "1"
-        assert client.machines == [secured.https_url]
+        assert client.machines == [tls_server.https_url]
         assert client.protocol == "https"
 
 
-def test_certificates_that_are_missing_or_strange(
-    secured: HttpsServer, authority: Authority, tmp_path: Path
+def test_missing_or_untrusted_certificates_fail(
+    tls_server: HttpsServer, authority: Authority, tmp_path: Path
 ) -> None:
-    stranger = Authority(tmp_path, "stranger")
-    own, others = authority.issue("client"), stranger.issue("client")
+    other_authority = Authority(tmp_path, "other")
+    trusted = authority.issue("client")
+    untrusted = other_authority.issue("client")
     for cert, ca_cert in (
         (None, authority.ca_file),
-        ((others.cert_file, others.key_file), authority.ca_file),
-        ((own.cert_file, own.key_file), stranger.ca_file),
+        ((untrusted.cert_file, untrusted.key_file), authority.ca_file),
+        ((trusted.cert_file, trusted.key_file), other_authority.ca_file),
     ):
         client = etcd.Client(
-            port=secured.https_port, protocol="https", cert=cert, ca_cert=ca_cert, read_timeout=5
+            port=tls_server.https_port, protocol="https", cert=cert, ca_cert=ca_cert
         )
         with pytest.raises(etcd.EtcdConnectionFailed):
             client.read("/")

@@ -8,28 +8,23 @@ from __future__ import annotations
 
 import subprocess
 import sys
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack
+from collections.abc import Iterator
+from contextlib import closing
 
 import pytest
 
-from tests.cluster.client import wait_until
 from tests.cluster.membership import NO_RECONFIG_CHECK
-from tests.compat.etcdctl import Command, Etcdctl, Outcome, Watching
-from tests.compat.etcdctl_commands import (
-    AUTH,
-    KEYS,
-    MEMBER,
-    OF_THREE,
-    UNREACHABLE,
-    WATCHES,
-    Step,
-    ctl,
+from tests.compat.comparison import (
+    STABLE_LEADER,
+    ServerPairs,
+    assert_same_outcome,
+    cluster_pair,
+    table_steps,
 )
+from tests.compat.etcdctl import Etcdctl, Outcome, Step, Watch, ctl
+from tests.compat.etcdctl_commands import AUTH, KEYS, MEMBER, THREE_MEMBERS, UNREACHABLE, WATCHES
 from tests.ctl.vardctl import Vardctl, VardctlProcess, comparable
-from tests.harness.cluster import running_cluster
 from tests.harness.processes import start_server
-from tests.harness.timeouts import PATIENCE
 
 pytestmark = pytest.mark.etcd
 
@@ -94,7 +89,7 @@ ON_ETCD: list[Step] = [
     ctl("ls --sort --recursive -p"),
     ctl("-o json ls --sort"),
     ctl("rm --with-index 1 foo"),
-    Watching(ctl("watch --recursive /"), (ctl("update foo new"),)),
+    Watch(ctl("watch --recursive /"), (ctl("update foo new"),)),
     ctl("member list"),
     ctl("cluster-health"),
     ctl("member update '{id:default}' http://127.0.0.1:7"),
@@ -110,71 +105,38 @@ ON_ETCD: list[Step] = [
 
 
 @pytest.fixture(scope="module")
-def pair_for() -> Iterator[Callable[[str], tuple[Etcdctl, Etcdctl]]]:
-    """Yields a function that returns etcdctl and vardctl for a table, each with its own member."""
-    pairs: dict[str, tuple[Etcdctl, Etcdctl]] = {}
-    with ExitStack() as stack:
-
-        def pair(table: str) -> tuple[Etcdctl, Etcdctl]:
-            if table not in pairs:
-                theirs, ours = (stack.enter_context(start_server("vard")) for _ in range(2))
-                pairs[table] = Etcdctl([theirs]), Vardctl([ours])
-            return pairs[table]
-
-        yield pair
+def servers() -> Iterator[ServerPairs]:
+    with closing(ServerPairs(("vard", "vard"))) as pairs:
+        yield pairs
 
 
-def _outcomes(clients: Sequence[Etcdctl], step: Step) -> list[Outcome]:
-    return [
-        comparable(client.run(step) if isinstance(step, Command) else client.follow(step))
-        for client in clients
-    ]
-
-
-@pytest.mark.parametrize(
-    ("table", "step"),
-    [(table, step) for table, steps in TABLES.items() for step in steps],
-    ids=str,
-)
-def test_command_matches_etcdctl(
-    pair_for: Callable[[str], tuple[Etcdctl, Etcdctl]], table: str, step: Step
-) -> None:
-    etcdctl, vardctl = _outcomes(pair_for(table), step)
-    assert vardctl == etcdctl
-
-
-def _agree(clients: Sequence[Etcdctl], command: Command) -> bool:
-    """Returns whether both clients print the same. They can differ while members detect a death."""
-    etcdctl, vardctl = _outcomes(clients, command)
-    return vardctl == etcdctl
+@pytest.mark.parametrize(("table", "step"), table_steps(TABLES), ids=str)
+def test_command_matches_etcdctl(servers: ServerPairs, table: str, step: Step) -> None:
+    theirs, ours = servers.for_table(table)
+    assert_same_outcome((Etcdctl([theirs]), Vardctl([ours])), step, comparable)
 
 
 def test_commands_match_etcdctl_against_etcd() -> None:
     with start_server("etcd") as theirs, start_server("etcd") as ours:
         for step in ON_ETCD:
-            etcdctl, vardctl = _outcomes((Etcdctl([theirs]), Vardctl([ours])), step)
-            assert vardctl == etcdctl, step
+            assert_same_outcome((Etcdctl([theirs]), Vardctl([ours])), step, comparable)
 
 
 def test_commands_match_etcdctl_on_three_members_and_after_a_kill() -> None:
-    with (
-        running_cluster("vard", 3, [NO_RECONFIG_CHECK]) as theirs,
-        running_cluster("vard", 3, [NO_RECONFIG_CHECK]) as ours,
-    ):
+    with cluster_pair(3, [*STABLE_LEADER, NO_RECONFIG_CHECK], ("vard", "vard")) as (theirs, ours):
         clients = Etcdctl(theirs.servers), Vardctl(ours.servers)
-        for command in OF_THREE:
-            etcdctl, vardctl = _outcomes(clients, command)
-            assert vardctl == etcdctl, command
+        for command in THREE_MEMBERS:
+            assert_same_outcome(clients, command, comparable)
         ours.servers[1].kill()
-        same = Etcdctl(ours.servers), Vardctl(ours.servers)
+        clients = Etcdctl(ours.servers), Vardctl(ours.servers)
         for command in (ctl("get none"), ctl("cluster-health", any_order=True)):
-            wait_until(lambda command=command: _agree(same, command), str(command), PATIENCE)
+            # The output can differ until the other members have detected the death.
+            assert_same_outcome(clients, command, comparable, retry=True)
 
 
-def test_subprocess_reads_arguments_stdin_and_environment(
-    pair_for: Callable[[str], tuple[Etcdctl, Etcdctl]],
-) -> None:
-    vardctl = VardctlProcess(pair_for("watches")[1].servers)
+def test_subprocess_reads_arguments_stdin_and_environment(servers: ServerPairs) -> None:
+    _, ours = servers.for_table("watches")
+    vardctl = VardctlProcess([ours])
     assert vardctl.run(ctl("set piped", "grüße\n")) == Outcome(0, ("grüße\n", "\n"), ())
     failed = vardctl.run(ctl("get none"))
     assert (failed.status, failed.stdout) == (4, ())

@@ -7,10 +7,10 @@ from collections.abc import Iterator
 import pytest
 
 from tests.cluster.secure import Authority
-from tests.compat.etcdctl import Etcdctl, Outcome
-from tests.compat.etcdctl_commands import ctl
-from tests.compat.https import HttpsServer, https_server
-from tests.compat.test_etcdctl_tls import COMMANDS
+from tests.compat.comparison import assert_same_outcome
+from tests.compat.etcdctl import Etcdctl, Outcome, ctl
+from tests.compat.etcdctl_commands import TLS
+from tests.compat.https import HttpsServer, client_files, https_server
 from tests.ctl.in_process import run_with_environment
 from tests.ctl.vardctl import Vardctl
 
@@ -24,8 +24,7 @@ def authority(tmp_path_factory: pytest.TempPathFactory) -> Authority:
 
 @pytest.fixture(scope="module")
 def files(authority: Authority) -> dict[str, str]:
-    client = authority.issue("client")
-    return {"ca": authority.ca_file, "cert": str(client.cert_file), "key": str(client.key_file)}
+    return client_files(authority)
 
 
 @pytest.fixture(scope="module")
@@ -34,16 +33,12 @@ def server(authority: Authority) -> Iterator[HttpsServer]:
         yield running
 
 
-@pytest.mark.parametrize(("line", "status"), COMMANDS)
+@pytest.mark.parametrize(("line", "status"), TLS)
 def test_tls_flags_match_etcdctl(
     server: HttpsServer, files: dict[str, str], line: str, status: int
 ) -> None:
-    command = ctl(line.format(**files))
-    etcdctl, vardctl = (
-        client([server], server.https_url).run(command) for client in (Etcdctl, Vardctl)
-    )
-    assert _comparable(vardctl) == _comparable(etcdctl)
-    assert vardctl.status == status
+    clients = [client([server], server.https_url) for client in (Vardctl, Etcdctl)]
+    assert_same_outcome(clients, ctl(line.format(**files)), _comparable, status=status)
 
 
 def _comparable(outcome: Outcome) -> tuple[int, tuple[str, ...], tuple[str, ...]]:

@@ -1,0 +1,1 @@
+"""This package runs etcd's own Go integration tests against server processes."""

@@ -1,4 +1,5 @@
-// What stands before a member's peer port, and loses what members say that are cut off.
+// This file has a TCP proxy for a member's peer port. It simulates a network partition by dropping
+// the traffic to and from chosen members.
 package integration
 
 import (
@@ -11,6 +12,8 @@ import (
 	"sync"
 )
 
+// links proxies the peer connections to one member. off marks the partitioned peers, and open maps
+// each connection to the peer that opened it.
 type links struct {
 	to       string
 	listener net.Listener
@@ -19,7 +22,7 @@ type links struct {
 	open     map[net.Conn]types.ID
 }
 
-// newLinks passes what comes to l on to the port `to`.
+// newLinks forwards the connections that l accepts to the address `to`.
 func newLinks(l net.Listener, to string) *links {
 	s := &links{to: to, listener: l, off: map[types.ID]bool{}, open: map[net.Conn]types.ID{}}
 	go func() {
@@ -34,7 +37,8 @@ func newLinks(l net.Listener, to string) *links {
 	return s
 }
 
-// cut loses from now on what member id says here, or lets it begin anew.
+// cut starts or stops dropping the traffic of member id. Stopping closes that member's connections,
+// because they have lost bytes.
 func (s *links) cut(id types.ID, off bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -55,6 +59,7 @@ func (s *links) close() {
 	}
 }
 
+// serve proxies one connection. The header of its first request identifies the peer.
 func (s *links) serve(in net.Conn) {
 	defer in.Close()
 	out, err := net.Dial("tcp", s.to)
@@ -78,14 +83,14 @@ func (s *links) serve(in net.Conn) {
 	}()
 	go func() {
 		defer in.Close()
-		s.pass(in, out, from, nil)
+		s.forward(in, out, from, nil)
 	}()
-	s.pass(out, in, from, head.Bytes())
+	s.forward(out, in, from, head.Bytes())
 }
 
-// pass writes first, and then what comes from src, until either ends.
-func (s *links) pass(dst, src net.Conn, from types.ID, first []byte) {
-	part := make([]byte, 32*1024)
+// forward writes first to dst, and then copies from src until either connection closes.
+func (s *links) forward(dst, src net.Conn, from types.ID, first []byte) {
+	buffer := make([]byte, 32*1024)
 	for {
 		s.mu.Lock()
 		off := s.off[from]
@@ -95,10 +100,10 @@ func (s *links) pass(dst, src net.Conn, from types.ID, first []byte) {
 				return
 			}
 		}
-		n, err := src.Read(part)
+		n, err := src.Read(buffer)
 		if err != nil {
 			return
 		}
-		first = part[:n]
+		first = buffer[:n]
 	}
 }

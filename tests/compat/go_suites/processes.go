@@ -1,4 +1,4 @@
-// Server processes in place of the servers that etcd's cluster.go embeds.
+// This file replaces the embedded servers of etcd's cluster.go with server processes.
 package integration
 
 import (
@@ -22,7 +22,7 @@ import (
 	"time"
 )
 
-// process has those methods of an EtcdServer that the tests call.
+// process stands in for an EtcdServer, and implements the methods that the tests call.
 type process struct {
 	Cfg    etcdserver.ServerConfig
 	member *member
@@ -32,7 +32,7 @@ type process struct {
 	links  *links
 }
 
-// newLocalListener takes a port that no outgoing connection gets.
+// newLocalListener picks a port below the ephemeral range, so no outgoing connection can take it.
 func newLocalListener(t testing.TB) net.Listener {
 	for {
 		count := atomic.AddInt64(&localListenCount, 1)
@@ -52,7 +52,7 @@ func NewListenerWithAddr(t testing.TB, addr string) net.Listener {
 	return l
 }
 
-// listenGRPC puts a bridge before the client port, whose connections the tests cut.
+// listenGRPC puts a bridge in front of the client port, so that tests can drop connections.
 func (m *member) listenGRPC() (err error) {
 	host := "localhost:"
 	if m.useIP {
@@ -126,7 +126,7 @@ func (m *member) flags() []string {
 	return append(flags, tlsFlags("peer-", m.PeerTLSInfo)...)
 }
 
-// Launch starts the process; it may not serve yet when this returns.
+// Launch starts the process and does not wait until it is ready.
 func (m *member) Launch() error {
 	p := &process{Cfg: m.ServerConfig, member: m, ended: make(chan struct{})}
 	if m.s != nil {
@@ -159,14 +159,14 @@ func (m *member) Launch() error {
 	return nil
 }
 
-// Close ends the process, as HardStop does without a word to the others.
+// Close kills the process. Like HardStop, it does not notify the other members.
 func (m *member) Close() {
 	if m.grpcBridge != nil {
 		m.grpcBridge.Close()
 		m.grpcBridge = nil
 	}
-	if m.s.id == 0 { // the tests may ask when it is gone
-		m.s.id = m.s.ask("/v2/stats/self")
+	if m.s.id == 0 { // Tests may need the ID after the process has exited.
+		m.s.id = m.s.fetchID("/v2/stats/self")
 	}
 	m.s.cmd.Process.Kill()
 	<-m.s.ended
@@ -175,10 +175,10 @@ func (m *member) Close() {
 	}
 }
 
-// launched has every member of this test as a key.
+// launched is the set of all members that this test has started.
 var launched sync.Map
 
-// Pause cuts a member off from all others; as in etcd, it still answers its clients.
+// Pause partitions a member from all others. As in etcd, it still serves its clients.
 func (m *member) Pause()  { m.cut(true, m.others()) }
 func (m *member) Resume() { m.cut(false, m.others()) }
 
@@ -208,8 +208,8 @@ func (c *cluster) waitVersion() {
 	}
 }
 
-// ask gives the id in an answer of the member itself; 0 if there is none.
-func (p *process) ask(path string) types.ID {
+// fetchID returns the id field of the member's response to GET path, or 0 if there is none.
+func (p *process) fetchID(path string) types.ID {
 	var info transport.TLSInfo
 	if p.member.ClientTLSInfo != nil {
 		info = *p.member.ClientTLSInfo
@@ -225,22 +225,22 @@ func (p *process) ask(path string) types.ID {
 		return 0
 	}
 	defer resp.Body.Close()
-	var answer struct{ ID string }
-	json.NewDecoder(resp.Body).Decode(&answer)
-	id, _ := types.IDFromString(answer.ID)
+	var body struct{ ID string }
+	json.NewDecoder(resp.Body).Decode(&body)
+	id, _ := types.IDFromString(body.ID)
 	return id
 }
 
-// ID waits until the member says who it is.
+// ID waits until the member reports its ID.
 func (p *process) ID() types.ID {
 	for ; p.id == 0; time.Sleep(tickDuration) {
-		p.id = p.ask("/v2/stats/self")
+		p.id = p.fetchID("/v2/stats/self")
 	}
 	return p.id
 }
 
 func (p *process) Lead() uint64                { return uint64(p.Leader()) }
-func (p *process) Leader() types.ID            { return p.ask("/v2/members/leader") }
+func (p *process) Leader() types.ID            { return p.fetchID("/v2/members/leader") }
 func (p *process) StopNotify() <-chan struct{} { return p.ended }
 
 func (p *process) ReadyNotify() <-chan struct{} {
@@ -263,5 +263,5 @@ func (p *process) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb.AlarmRespo
 	return pb.NewMaintenanceClient(client.ActiveConnection()).Alarm(ctx, r)
 }
 
-// TransferLeadership is no request; the tests that call it are left out.
-func (p *process) TransferLeadership() error { return fmt.Errorf("not asked of a process") }
+// TransferLeadership has no RPC, so the tests that call it are excluded.
+func (p *process) TransferLeadership() error { return fmt.Errorf("not supported by a process") }

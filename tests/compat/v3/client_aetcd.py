@@ -1,4 +1,7 @@
-"""Python's aetcd: python client_aetcd.py 127.0.0.1:2379"""
+"""This program exercises Python's aetcd.
+
+It prints the results, which v3_clients.py compares. Usage: python client_aetcd.py 127.0.0.1:2379
+"""
 
 import asyncio
 import sys

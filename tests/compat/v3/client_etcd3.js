@@ -1,14 +1,15 @@
-// Node's etcd3: NODE_PATH=node_modules node client_etcd3.js 127.0.0.1:2379
+// This program exercises Node's etcd3 and prints the results, which v3_clients.py compares.
+// Usage: NODE_PATH=node_modules node client_etcd3.js 127.0.0.1:2379
 const { Etcd3 } = require("etcd3");
 
 async function main() {
 	const client = new Etcd3({ hosts: `http://${process.argv[2]}` });
 	const watcher = await client.watch().prefix("").create();
-	const seen = new Promise((done) => {
+	const seen = new Promise((resolve) => {
 		const events = [];
-		watcher.on("data", (answer) => {
-			for (const { type, kv } of answer.events) events.push(`${type} ${kv.key} ${kv.mod_revision}`);
-			if (events.length >= 4) done(events);
+		watcher.on("data", (response) => {
+			for (const { type, kv } of response.events) events.push(`${type} ${kv.key} ${kv.mod_revision}`);
+			if (events.length >= 4) resolve(events);
 		});
 	});
 	await client.put("a").value("1");

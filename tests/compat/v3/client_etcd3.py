@@ -1,4 +1,7 @@
-"""Python's etcd3: python client_etcd3.py 127.0.0.1:2379"""
+"""This program exercises Python's etcd3.
+
+It prints the results, which v3_clients.py compares. Usage: python client_etcd3.py 127.0.0.1:2379
+"""
 
 import sys
 
@@ -19,7 +22,7 @@ print("txn", succeeded, len(responses))
 
 lease = client.lease(60)
 client.put("c", "4", lease)
-print("lease", [answer.TTL for answer in lease.refresh()], lease.granted_ttl, lease.keys)
+print("lease", [response.TTL for response in lease.refresh()], lease.granted_ttl, lease.keys)
 print("get", [(value, kv.key, kv.version, kv.mod_revision) for value, kv in client.get_all()])
 lease.revoke()
 

@@ -1,4 +1,7 @@
-"""Rust's etcd-client by way of Python's etcd-client-py: python client_rust.py 127.0.0.1:2379"""
+"""This program exercises Rust's etcd-client through its Python binding, etcd-client-py.
+
+It prints the results, which v3_clients.py compares. Usage: python client_rust.py 127.0.0.1:2379
+"""
 
 import asyncio
 import sys
@@ -17,14 +20,14 @@ async def main() -> None:
             await etcd.put(b"a", b"1")
             txn = Txn().when([Compare.version(b"a", CompareOp.EQUAL, 1)])
             txn = txn.and_then([TxnOp.put(b"b", b"2"), TxnOp.delete(b"a")])
-            done: bool = (await etcd.txn(txn.or_else([TxnOp.get(b"a")]))).succeeded()
-            return done
+            succeeded: bool = (await etcd.txn(txn.or_else([TxnOp.get(b"a")]))).succeeded()
+            return succeeded
 
-        writing = asyncio.create_task(write())
+        writer = asyncio.create_task(write())
         for _ in range(3):
             event = await anext(watch)
             print("watch", event.event, bytes(event.key), bytes(event.value))
-        print("txn", await writing)
+        print("txn", await writer)
         print("get", [(bytes(key), bytes(value)) for key, value in await etcd.get_prefix(b"")])
     async with client.with_lock(EtcdLockOption(lock_name=b"lock")):
         print("lock")

@@ -1,0 +1,5 @@
+"""This module makes pytest explain failed assertions in the shared python-etcd tests."""
+
+import pytest
+
+pytest.register_assert_rewrite("tests.compat.python_etcd_scenarios")
