@@ -21,7 +21,7 @@ from playwright.sync_api import Browser, Page
 
 from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.processes import Server, ServerDied
-from tests.harness.wire import FORM, Connection, ConnectionEnded, Deadline
+from tests.harness.wire import FORM, Connection, ConnectionEnded, ReadTimeout
 from tests.ui.browser import open_page, running_browser
 from tests.ui.steps import call_v3, edit, open_v3, put_v3
 
@@ -157,7 +157,7 @@ def background_load(cluster: Cluster) -> Iterator[None]:
 def run_client(server: Server, stop: threading.Event, seed: int) -> None:
     """Simulates a service that reads settings and registers itself. It reconnects after errors."""
     rng = random.Random(seed)
-    connection_errors = (OSError, ConnectionEnded, Deadline, ServerDied)
+    connection_errors = (OSError, ConnectionEnded, ReadTimeout, ServerDied)
     while not stop.wait(0.2):
         with contextlib.suppress(*connection_errors), server.connect() as connection:
             while not stop.wait(rng.uniform(0.005, 0.02)):

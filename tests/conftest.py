@@ -6,6 +6,7 @@ Two markers, both assigned here by folder, make four groups that run one after a
 - `slow` tests are left out of `make test`. A test that is marked `smoke` is never slow.
 """
 
+import gc
 import os
 import signal
 import sys
@@ -35,6 +36,18 @@ def pytest_configure():
     # the tests could not interrupt them.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    # Collection creates millions of objects that live until the end. Without this, every full
+    # garbage collection would scan them and stall the running test.
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
 
 
 @pytest.hookimpl(tryfirst=True)  # before `-m` deselects tests

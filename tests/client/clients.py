@@ -11,7 +11,7 @@ import inspect
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Literal, cast
 
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.client import AsyncClient, Client, v3
 
 ClientKind = Literal["blocking", "asynchronous"]
@@ -62,7 +62,7 @@ def open_client(
 ) -> Iterator[Client]:
     """Opens a v2 client of either kind. The async one is wrapped so that its methods block."""
     kinds = {"blocking": Client, "asynchronous": AsyncClient}
-    options.setdefault("timeout", PATIENCE)
+    options.setdefault("timeout", TIMEOUT_SECONDS)
     with _entered(kinds[client_kind](endpoints, **options)) as client:
         yield cast(Client, client)
 
@@ -73,7 +73,7 @@ def open_v3_client(
 ) -> Iterator[v3.Client]:
     """Opens a v3 client of either kind, as `open_client` does."""
     kinds = {"blocking": v3.Client, "asynchronous": v3.AsyncClient}
-    options.setdefault("timeout", PATIENCE)
+    options.setdefault("timeout", TIMEOUT_SECONDS)
     with _entered(kinds[client_kind](endpoints, **options)) as client:
         yield cast(v3.Client, client)
 

@@ -8,14 +8,14 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.harness.processes import Server
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.client import Client, EventIndexCleared, Result, Resync
 
 
 @pytest.fixture(scope="session")
 def cleared_index(server: Server) -> Iterator[int]:
     """Yields an index that has dropped out of the server's history of 1000 events."""
-    with Client(server.endpoint.client_url, timeout=PATIENCE) as client:
+    with Client(server.endpoint.client_url, timeout=TIMEOUT_SECONDS) as client:
         index = client.get("/").etcd_index
         with ThreadPoolExecutor(16) as pool:  # concurrent writes share their fsyncs
             list(pool.map(lambda number: client.set("/aged", number), range(1001)))

@@ -12,7 +12,7 @@ import pytest
 
 from tests.client.clients import ClientKind, open_client
 from tests.harness.processes import Server
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.client import AsyncClient, Client, Leader
 
 HOLDER = """
@@ -37,7 +37,7 @@ def test_the_lock_is_acquired_after_its_holder_is_killed(server: Server) -> None
         lock = client.lock("killed", ttl=2)
         assert not lock.acquire(timeout=2.5)  # it is being refreshed
         holder.send_signal(signal.SIGKILL)
-        assert lock.acquire(timeout=PATIENCE)
+        assert lock.acquire(timeout=TIMEOUT_SECONDS)
         assert lock.held
         assert lock.fencing_index > holder_index
         lock.release()
@@ -66,7 +66,7 @@ def test_a_lock_is_mutually_exclusive(server: Server) -> None:
 def test_a_lock_whose_key_is_deleted_is_lost(server: Server) -> None:
     with Client(server.endpoint.client_url) as client, client.lock("lost", ttl=3) as lock:
         client.delete(lock.key)
-        assert lock.lost.wait(PATIENCE)
+        assert lock.lost.wait(TIMEOUT_SECONDS)
         assert not lock.held
         assert "deleted" in lock.reason
 
@@ -74,7 +74,7 @@ def test_a_lock_whose_key_is_deleted_is_lost(server: Server) -> None:
 async def test_an_asynchronous_lock_whose_key_is_deleted_is_lost(server: Server) -> None:
     async with AsyncClient(server.endpoint.client_url) as client, client.lock("l", ttl=3) as lock:
         await client.delete(lock.key)
-        async with asyncio.timeout(PATIENCE):
+        async with asyncio.timeout(TIMEOUT_SECONDS):
             await lock.lost.wait()
         assert not lock.held
 
@@ -93,7 +93,7 @@ async def wait_for_queue_length(client: AsyncClient, length: int) -> None:
     directory = "/_locks/cancelled"
     queue = await client.get(directory)
     async with (
-        asyncio.timeout(PATIENCE),
+        asyncio.timeout(TIMEOUT_SECONDS),
         client.watch(directory, recursive=True, after_index=queue.etcd_index) as watch,
     ):
         while len(queue.node.nodes) != length:
@@ -139,7 +139,7 @@ def test_an_election_has_one_leader_at_a_time(client: Client) -> None:
 
 async def test_an_async_observer_sees_each_leader(server: Server) -> None:
     url = server.endpoint.client_url
-    async with AsyncClient(url) as client, asyncio.timeout(PATIENCE):
+    async with AsyncClient(url) as client, asyncio.timeout(TIMEOUT_SECONDS):
         leaders = client.election("seen", ttl=5).observe()
         assert await anext(leaders) is None
         for name in ("a", "b"):

@@ -13,7 +13,7 @@ from tests.client.clients import ClientKind, open_client
 from tests.client.cutting_proxy import CuttingProxy, cutting_proxy
 from tests.harness.ports import lease_port
 from tests.harness.processes import Server, start_server
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.client import AsyncClient, Client, ClusterUnavailable, OutcomeUnknown
 
 
@@ -81,7 +81,7 @@ def test_an_idle_connection_that_the_server_closed_is_not_reused(proxy: CuttingP
         for value in "abc":
             proxy.closed.clear()
             client.set("k", value)
-            assert proxy.closed.wait(PATIENCE)
+            assert proxy.closed.wait(TIMEOUT_SECONDS)
     assert proxy.seen == ["PUT"] * 3
 
 
@@ -120,7 +120,7 @@ async def test_a_connection_closed_while_the_loop_was_blocked_is_not_reused(
         for value in "abc":
             proxy.closed.clear()
             await client.set("k", value)
-            assert proxy.closed.wait(PATIENCE)  # this blocks the event loop
+            assert proxy.closed.wait(TIMEOUT_SECONDS)  # this blocks the event loop
     assert proxy.seen == ["PUT"] * 3
 
 
@@ -143,7 +143,7 @@ def test_after_a_timeout_a_write_is_unknown_and_a_read_fails_over(
         with open_client(client_kind, mute, timeout=0.2) as client, pytest.raises(OutcomeUnknown):
             client.set("k", "1")
         # The timeout also applies to the real server, so allow it more time if it needs that.
-        for timeout in (0.2, 2.0, PATIENCE):
+        for timeout in (0.2, 2.0, TIMEOUT_SECONDS):
             with (
                 open_client(
                     client_kind, [mute, vard.endpoint.client_url], timeout=timeout

@@ -16,7 +16,7 @@ import pytest
 
 from tests.client.clients import ClientKind, open_client
 from tests.harness.processes import Server
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.client import AsyncClient, Client, ClusterUnavailable, sync, v3
 
 IMPORTS = """
@@ -44,7 +44,7 @@ def test_a_client_works_in_both_processes_after_a_fork(server: Server) -> None:
             target=client.set, args=("/forked", "1")
         )
         child.start()
-        child.join(PATIENCE)
+        child.join(TIMEOUT_SECONDS)
         assert child.exitcode == 0
         assert client.get("/forked").node.value == "1"
         client.delete("/forked")
@@ -79,7 +79,7 @@ def test_an_interruption_at_the_start_of_a_call_leaves_no_task(
     async def call() -> None:
         events.append("begun")
         try:
-            await asyncio.sleep(PATIENCE)
+            await asyncio.sleep(TIMEOUT_SECONDS)
         finally:
             events.append("ended")
 
@@ -101,7 +101,7 @@ def test_a_signal_delivered_to_the_loop_thread_interrupts_a_call() -> None:
     async def call() -> None:
         await asyncio.sleep(0.05)  # so that the caller waits by then
         signal.pthread_kill(threading.get_ident(), signal.SIGINT)
-        slept.append(await asyncio.sleep(PATIENCE, True))
+        slept.append(await asyncio.sleep(TIMEOUT_SECONDS, True))
 
     with pytest.raises(KeyboardInterrupt):
         sync.wait_for(call())

@@ -13,10 +13,10 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from tests.harness.http1 import MalformedResponse, Response
 from tests.harness.processes import Server
-from tests.harness.timeouts import PATIENCE
-from tests.harness.wire import FORM, Connection, ConnectionEnded, Deadline, Incoming
+from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.wire import FORM, Connection, ConnectionEnded, Incoming, ReadTimeout
 
-CONNECTION_ERRORS = (OSError, ConnectionEnded, Deadline, MalformedResponse)
+CONNECTION_ERRORS = (OSError, ConnectionEnded, ReadTimeout, MalformedResponse)
 """One of these is raised when a client gets no complete response."""
 
 FIRST_POLL_INTERVAL_SECONDS = 0.005
@@ -84,7 +84,7 @@ def list_keys(server: Server, directory: str = "") -> dict[str, tuple[str, int]]
     return keys
 
 
-def read_events(watch: Incoming, count: int, timeout: float = PATIENCE) -> list[Any]:
+def read_events(watch: Incoming, count: int, timeout: float = TIMEOUT_SECONDS) -> list[Any]:
     """Waits for the first `count` events of a watch, and returns them."""
     deadline = time.monotonic() + timeout
     while event_count(watch) < count:
@@ -130,7 +130,7 @@ def applied_state(server: Server) -> AppliedState:
     return msgspec.json.decode(response.body, type=AppliedState)
 
 
-def wait_converged(servers: Sequence[Server], timeout: float = PATIENCE) -> AppliedState:
+def wait_converged(servers: Sequence[Server], timeout: float = TIMEOUT_SECONDS) -> AppliedState:
     """Waits until all members have applied the same entries, and asserts equal states."""
     states: list[AppliedState] = []
 
@@ -143,7 +143,9 @@ def wait_converged(servers: Sequence[Server], timeout: float = PATIENCE) -> Appl
     return states[0]
 
 
-def wait_until(condition: Callable[[], object], what: str, timeout: float = PATIENCE) -> None:
+def wait_until(
+    condition: Callable[[], object], what: str, timeout: float = TIMEOUT_SECONDS
+) -> None:
     """Polls until `condition` is true. `what` describes it in the failure message."""
     deadline = time.monotonic() + timeout
     interval = FIRST_POLL_INTERVAL_SECONDS
@@ -162,7 +164,7 @@ def write_with_retry(server: Server, key: str, value: str = "1") -> None:
         try:
             with Connection(server.port, timeout) as connection:
                 return put(connection, key, value).status in (200, 201)
-        except Deadline:
+        except ReadTimeout:
             # A write that was forwarded to a dying leader is lost, so the first attempts give up
             # early. The machine may also just be slow, so each attempt waits longer.
             timeout *= 2

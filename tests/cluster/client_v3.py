@@ -10,8 +10,8 @@ import orjson
 
 from tests.cluster.client import wait_until
 from tests.harness.processes import Server
-from tests.harness.timeouts import PATIENCE
-from tests.harness.v3 import ask, encoded
+from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.v3 import post_v3, to_base64
 
 GRPC_UNAVAILABLE = 14
 """A request that times out, or is interrupted by an election, fails with this status code."""
@@ -25,7 +25,7 @@ def call_with_retry(server: Server, path: str, **message: Any) -> dict[str, Any]
     responses = []
 
     def available() -> bool:
-        responses.append(ask(server, path, **message))
+        responses.append(post_v3(server, path, **message))
         return responses[-1].get("code") != GRPC_UNAVAILABLE
 
     wait_until(available, f"{path} is available")
@@ -34,11 +34,11 @@ def call_with_retry(server: Server, path: str, **message: Any) -> dict[str, Any]
 
 def watch_changes(server: Server, first: int, last: int) -> list[Change]:
     """Watches all keys from revision `first`, and returns the puts up to revision `last`."""
-    all_keys = {"key": encoded("\0"), "range_end": encoded("\0")}
+    all_keys = {"key": to_base64("\0"), "range_end": to_base64("\0")}
     request = {"create_request": {**all_keys, "start_revision": first}}
     url = f"{server.endpoint.client_url}/v3/watch"
     changes: list[Change] = []
-    with urllib.request.urlopen(url, orjson.dumps(request), timeout=PATIENCE) as lines:
+    with urllib.request.urlopen(url, orjson.dumps(request), timeout=TIMEOUT_SECONDS) as lines:
         for line in lines:
             result = orjson.loads(line)["result"]
             assert not result.get("canceled"), result

@@ -7,13 +7,16 @@ import subprocess
 from pathlib import Path
 
 from tests.harness.processes import etcd_release
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 
 
 def etcdctl(*arguments: object) -> str:
     """Runs etcdctl with the v3 API and returns its stdout."""
     return _run(
-        "etcdctl", f"--dial-timeout={PATIENCE}s", f"--command-timeout={PATIENCE}s", *arguments
+        "etcdctl",
+        f"--dial-timeout={TIMEOUT_SECONDS}s",
+        f"--command-timeout={TIMEOUT_SECONDS}s",
+        *arguments,
     )
 
 

@@ -15,7 +15,7 @@ from tests.cluster.client import CONNECTION_ERRORS, list_keys, wait_until
 from tests.cluster.failover_client import AutoSyncClient, FailoverClient
 from tests.harness.http1 import Response
 from tests.harness.processes import Server
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.wire import FORM, request_bytes
 
 WRITE_TIMEOUT_SECONDS = 2.0
@@ -133,7 +133,7 @@ class Load(msgspec.Struct):
             for key, result in list(writer.acknowledged.items())
         }
 
-    def wait_for(self, more: int, timeout: float = PATIENCE) -> None:
+    def wait_for(self, more: int, timeout: float = TIMEOUT_SECONDS) -> None:
         """Waits until every client has completed `more` further requests."""
         goals = [(client, client.done + more) for client in self.clients]
 
@@ -190,10 +190,10 @@ def failover_load(servers: Sequence[Server]) -> Iterator[Load]:
     ports = [server.port for server in servers]
     clients = [[*ports[number:], *ports[:number]] for number in range(len(ports))]
     writers = [
-        Writer(f"failover-{number}", AutoSyncClient(known, PATIENCE))
+        Writer(f"failover-{number}", AutoSyncClient(known, TIMEOUT_SECONDS))
         for number, known in enumerate(clients)
     ]
-    readers = [Reader(AutoSyncClient(known, PATIENCE), writers) for known in clients]
+    readers = [Reader(AutoSyncClient(known, TIMEOUT_SECONDS), writers) for known in clients]
     with _running(Load(writers, readers)) as load:
         yield load
 

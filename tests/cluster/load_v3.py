@@ -21,7 +21,7 @@ from tests.cluster.failover_client import REQUESTS_PER_SYNC
 from tests.cluster.load import REQUEST_INTERVAL_SECONDS
 from tests.conformance.v3client import types_of
 from tests.harness.processes import Server
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.v3.pb.messages import (
     Event,
     KeyValue,
@@ -75,7 +75,7 @@ class Client:
         self._calls += 1
         if self._calls % REQUESTS_PER_SYNC == 0:
             self.sync()
-        (response,) = self.stream(method, request, PATIENCE)
+        (response,) = self.stream(method, request, TIMEOUT_SECONDS)
         return response
 
     def stream(self, method: str, request: Message, timeout: float | None) -> Iterator[Any]:
@@ -264,7 +264,7 @@ def failover_load_v3(servers: Sequence[Server]) -> Iterator[Load]:
         finally:
             stop_watching.set()
         for thread in watching:
-            thread.join(PATIENCE)
+            thread.join(TIMEOUT_SECONDS)
 
 
 def _start_threads(clients: Sequence[Client], stop: threading.Event) -> list[threading.Thread]:

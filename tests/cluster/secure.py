@@ -13,7 +13,7 @@ import trustme
 
 from tests.harness.ports import lease_port
 from tests.harness.processes import Endpoint, Server
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.wire import FORM
 from tests.unit.net.tls.support import CertificateFiles, issue
 
@@ -115,7 +115,9 @@ def secure_peers(flags: Sequence[Sequence[str]]) -> Iterator[list[Server]]:
 
 def https_status(port: int, context: ssl.SSLContext, method: str, target: str, **form: str) -> int:
     """Sends a request on a new TLS connection and returns the response status."""
-    connection = http.client.HTTPSConnection("127.0.0.1", port, timeout=PATIENCE, context=context)
+    connection = http.client.HTTPSConnection(
+        "127.0.0.1", port, timeout=TIMEOUT_SECONDS, context=context
+    )
     body = urlencode(form) or None
     try:
         connection.request(method, target, body, {"Content-Type": FORM} if body else {})
@@ -129,5 +131,5 @@ def https_status(port: int, context: ssl.SSLContext, method: str, target: str, *
 def server_certificate(port: int) -> bytes:
     """Returns the certificate that a TLS port presents, in DER encoding."""
     return ssl.PEM_cert_to_DER_cert(
-        ssl.get_server_certificate(("127.0.0.1", port), timeout=PATIENCE)
+        ssl.get_server_certificate(("127.0.0.1", port), timeout=TIMEOUT_SECONDS)
     )

@@ -20,8 +20,8 @@ import pytest
 
 from tests.harness.processes import Server, start_server
 from tests.harness.tables import tables
-from tests.harness.timeouts import PATIENCE
-from tests.harness.v3 import ask, log_in, put
+from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.v3 import log_in, post_v3, put
 from vard_http.v3.pb import administration as admin
 from vard_http.v3.pb import messages as pb
 from vard_http.v3.pb.jsonpb import to_json
@@ -217,7 +217,9 @@ def basic(user: str) -> str:
 def send(server: Server, method: str, target: str, body: str, authorization: str):
     """Returns the status and, for a POST, the first line of the body, because streams never end."""
     headers = {"X-Vard-UI": "1"} | ({"Authorization": authorization} if authorization else {})
-    with closing(http.client.HTTPConnection("127.0.0.1", server.port, PATIENCE)) as connection:
+    with closing(
+        http.client.HTTPConnection("127.0.0.1", server.port, TIMEOUT_SECONDS)
+    ) as connection:
         connection.request(method, target, body, headers)
         response = connection.getresponse()
         return response.status, response.readline() if method == "POST" else b""
@@ -237,13 +239,13 @@ def enable_v2_auth(server: Server) -> None:
 
 def enable_v3_auth(server: Server) -> None:
     """Enables v3 auth. `v3admin` is root in v3 only."""
-    ask(server, "lease/grant", ID=LEASE, TTL=3600)
+    post_v3(server, "lease/grant", ID=LEASE, TTL=3600)
     put(server, KEY.decode(), "v", lease=LEASE)
     for user in ("root", "norole", "v3admin"):
-        ask(server, "auth/user/add", name=user, password=user)
+        post_v3(server, "auth/user/add", name=user, password=user)
     for user in ("root", "v3admin"):
-        ask(server, "auth/user/grant", user=user, role="root")
-    assert "error" not in ask(server, "auth/enable")
+        post_v3(server, "auth/user/grant", user=user, role="root")
+    assert "error" not in post_v3(server, "auth/enable")
 
 
 @pytest.fixture(
@@ -350,7 +352,7 @@ def test_a_request_may_combine_different_root_users_of_v2_and_v3(
 def call(channel: grpc.Channel, rpc: str, request: Message, token: str) -> bytes:
     """Returns the first response, or the error message if the call fails."""
     metadata = [("token", token)] if token else []
-    responses = channel.unary_stream(f"/{rpc}")(encode(request), PATIENCE, metadata)
+    responses = channel.unary_stream(f"/{rpc}")(encode(request), TIMEOUT_SECONDS, metadata)
     try:
         return next(responses)
     except grpc.RpcError as error:

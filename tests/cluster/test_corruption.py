@@ -15,7 +15,7 @@ from tests.cluster.etcd_tools import etcdctl
 from tests.cluster.membership import NO_RECONFIG_CHECK
 from tests.ctl.in_process import run
 from tests.harness.processes import Server
-from tests.harness.v3 import ask, encoded, get, put
+from tests.harness.v3 import get, post_v3, put, to_base64
 from vard_http.storage import open_storage
 
 pytestmark = pytest.mark.etcd
@@ -42,7 +42,7 @@ def test_the_corrupt_alarm_names_the_member_and_clears_after_a_rebuild() -> None
         healthy, broken, _ = leader_first(cluster)
         name = broken.endpoint.name
         put(broken, "deleted", "old")
-        ask(broken, "kv/deleterange", key=encoded("deleted"))
+        post_v3(broken, "kv/deleterange", key=to_base64("deleted"))
         for _ in range(3):
             put(broken, "large", "x" * (1 << 20))  # flushes the earlier rows to disk
         broken.terminate()
@@ -50,8 +50,8 @@ def test_the_corrupt_alarm_names_the_member_and_clears_after_a_rebuild() -> None
         broken.start()
         assert (get(healthy, "deleted"), get(broken, "deleted")) == (None, "old")
 
-        wait_until(lambda: "alarms" in ask(healthy, "maintenance/alarm"), "the alarm")
-        assert "corrupt cluster" in ask(healthy, "kv/put", key=encoded("k"))["error"]
+        wait_until(lambda: "alarms" in post_v3(healthy, "maintenance/alarm"), "the alarm")
+        assert "corrupt cluster" in post_v3(healthy, "kv/put", key=to_base64("k"))["error"]
         (finding,) = data_findings(healthy)
         assert (finding["level"], finding["member"]) == ("fail", name)
 
@@ -68,7 +68,7 @@ def test_the_corrupt_alarm_names_the_member_and_clears_after_a_rebuild() -> None
         etcdctl("--endpoints", healthy.endpoint.client_url, *disarm[1:])
 
         wait_until(lambda: "3 of 3 members equal" in str(data_findings(healthy)), "a comparison")
-        assert "alarms" not in ask(healthy, "maintenance/alarm")
+        assert "alarms" not in post_v3(healthy, "maintenance/alarm")
         assert get(broken, "deleted") is None
         put(broken, "k", "writable again")
 

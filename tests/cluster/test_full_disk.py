@@ -127,7 +127,9 @@ def test_a_member_with_a_full_disk_serves_reads_restarts_and_recovers(disk: Path
             v3.put(server, f"k{number}", VALUE)
         fill_disk(disk, 0)
         assert b"no space left on the disk of this member" in write_until_rejected(server).body
-        assert "no space left" in v3.ask(server, "kv/deleterange", key=v3.encoded("k0"))["error"]
+        assert (
+            "no space left" in v3.post_v3(server, "kv/deleterange", key=v3.to_base64("k0"))["error"]
+        )
         assert get(server, "/health").status == 503
         assert server.log().count("the disk is full") == 1
         for stop in (server.terminate, server.kill, None):
@@ -154,14 +156,14 @@ def test_a_leader_with_a_full_disk_steps_down_and_catches_up_later(disk: Path) -
         full.extra_flags = (f"--data-dir={disk}/data",)
         cluster.start()
         target = int(full.endpoint.member_id, 16)
-        v3.ask(cluster.leader(), "maintenance/transfer-leadership", targetID=str(target))
+        v3.post_v3(cluster.leader(), "maintenance/transfer-leadership", targetID=str(target))
         write_with_retry(full, "before", "1")
         fill_disk(disk, 0)
         assert b"no space left" in write_until_rejected(full).body
         write_with_retry(others[0], "during", "outage")
         assert value_of(full, "before") == "1"
-        assert "no space left" in v3.ask(full, "kv/range", key=v3.encoded("k"))["error"]
-        assert "no space left" in v3.ask(full, "kv/deleterange", key=v3.encoded("k"))["error"]
+        assert "no space left" in v3.post_v3(full, "kv/range", key=v3.to_base64("k"))["error"]
+        assert "no space left" in v3.post_v3(full, "kv/deleterange", key=v3.to_base64("k"))["error"]
         (disk / "ballast").unlink()
         wait_converged(cluster.servers)
         assert value_of(full, "during", quorum=True) == "outage"

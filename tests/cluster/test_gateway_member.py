@@ -58,9 +58,11 @@ def test_an_invalid_v2_data_value_is_rejected(text: str) -> None:
 
 def test_a_large_change_decoded_off_the_event_loop_stays_in_order() -> None:
     with start_server("vard", [V2_ON_V3, "--max-txn-ops=3000"]) as server:
-        puts = [{"request_put": {"key": v3.encoded(f"/legacy/d/{n}")}} for n in range(3000)]
-        v3.ask(server, "kv/txn", success=puts)
+        puts = [{"request_put": {"key": v3.to_base64(f"/legacy/d/{n}")}} for n in range(3000)]
+        v3.post_v3(server, "kv/txn", success=puts)
         assert value_of(server, "d/2999", quorum=True) == ""
-        v3.ask(server, "kv/deleterange", key=v3.encoded("/legacy/d/"), range_end=v3.encoded("/m"))
+        v3.post_v3(
+            server, "kv/deleterange", key=v3.to_base64("/legacy/d/"), range_end=v3.to_base64("/m")
+        )
         write(server, "d/1", "after")
         assert list_keys(server).keys() == {"d/1"}

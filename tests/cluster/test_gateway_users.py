@@ -61,16 +61,16 @@ def servers(
 
 def _add_users_and_keys(server: Server) -> None:
     for role, (kind, key, end) in ROLES.items():
-        v3.ask(server, "auth/role/add", name=role)
-        perm = {"permType": kind, "key": v3.encoded(key), "range_end": v3.encoded(end)}
-        v3.ask(server, "auth/role/grant", name=role, perm=perm)
+        v3.post_v3(server, "auth/role/add", name=role)
+        perm = {"permType": kind, "key": v3.to_base64(key), "range_end": v3.to_base64(end)}
+        v3.post_v3(server, "auth/role/grant", name=role, perm=perm)
     for user, roles in USERS.items():
-        v3.ask(server, "auth/user/add", name=user, password=user)
+        v3.post_v3(server, "auth/user/add", name=user, password=user)
         for role in roles:
-            v3.ask(server, "auth/user/grant", user=user, role=role)
+            v3.post_v3(server, "auth/user/grant", user=user, role=role)
     for key in ("app/x", "one", "public", "other"):
         v3.put(server, f"{PREFIX}/{key}", "1")
-    assert "error" not in v3.ask(server, "auth/enable")
+    assert "error" not in v3.post_v3(server, "auth/enable")
 
 
 def send(server: Server, method: str, key: str, user: str = "", password: str = "") -> Response:
@@ -143,7 +143,7 @@ def test_changing_a_password_invalidates_the_old_one(servers: Pair) -> None:
     v3_server, v2_server = servers
     token = v3.log_in(v3_server, "root")
     assert send(v2_server, "GET", "one", "bob").status == 200
-    v3.ask(v3_server, "auth/user/changepw", token=token, name="bob", password="new")
+    v3.post_v3(v3_server, "auth/user/changepw", token=token, name="bob", password="new")
     assert send(v2_server, "GET", "one", "bob", "new").status == 200
     wait_until(
         lambda: send(v2_server, "GET", "one", "bob").status == 401, "the old password expires"

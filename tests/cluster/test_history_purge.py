@@ -27,7 +27,7 @@ def overwrite_in_both_apis(server: Server, key: str, old: str) -> int:
     for value in (old, "new"):
         write(server, key.lstrip("/"), value)
         revision = v3.put(server, key, value)
-    assert "error" not in v3.ask(server, "kv/compaction", revision=revision, physical=True)
+    assert "error" not in v3.post_v3(server, "kv/compaction", revision=revision, physical=True)
     return revision - 1
 
 
@@ -116,7 +116,7 @@ def test_purge_needs_confirmation_and_root_and_does_not_shadow_a_key_named_purge
                     connection.request("POST", "/vard/history/purge", headers, body).status
                     == status
                 )
-        v3.protect(server)
+        v3.enable_auth(server)
         for credentials in ([], ["--username=u:u"]):
             assert (
                 "Insufficient credentials"

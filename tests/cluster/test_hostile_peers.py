@@ -10,7 +10,7 @@ import pytest
 
 from tests.cluster.client import peer_port, value_of, wait_until, write
 from tests.harness.processes import Server, start_server
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.wire import Connection, request_bytes
 
 TLS_HELLO = bytes.fromhex("16030100c8010000c40303") + bytes(range(193))
@@ -141,7 +141,7 @@ def test_a_wrong_cluster_or_member_id_gets_412_and_is_logged_once(
 def test_a_rejected_member_logs_the_reason_once_and_retries(server: Server) -> None:
     rejection = send_to_peer_port(server, handshake("1", "1"))
     with socket.create_server(("127.0.0.1", 0)) as listener, Server("vard") as caller:
-        listener.settimeout(PATIENCE)
+        listener.settimeout(TIMEOUT_SECONDS)
         add_absent_peer(caller, listener.getsockname()[1])
         caller.spawn()
         rejections = 0

@@ -10,7 +10,7 @@ import msgspec
 
 from tests.cluster.client import CONNECTION_ERRORS, etcd_index, get, list_keys, put
 from tests.harness.processes import Server, start_server
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.wire import Connection
 
 CYCLES = 15
@@ -79,7 +79,7 @@ def kill_amid_writes(server: Server, clients: list[Client]) -> None:
     for thread in threads:
         thread.start()
     for _ in range(WRITES_BEFORE_A_KILL):
-        assert progress.acquire(timeout=PATIENCE)
+        assert progress.acquire(timeout=TIMEOUT_SECONDS)
     server.kill()
     for thread in threads:
         thread.join()

@@ -6,7 +6,7 @@ from tests.cluster.client import applied_state, wait_converged, write
 from tests.cluster.clusters import leader_first
 from tests.cluster.load import writing
 from tests.harness.cluster import running_cluster
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 
 WRITES = 16
 TEN_MB = "x" * 10_000_000
@@ -25,7 +25,7 @@ def test_a_follower_catches_up_on_large_writes_under_load() -> None:
         with writing(present, 1) as load:
             lagging.spawn()
             # It is ready once it has applied its own startup entry, which follows the backlog.
-            lagging.wait_ready(5 * PATIENCE)
+            lagging.wait_ready(5 * TIMEOUT_SECONDS)
             load.wait_for(5)
         wait_converged(cluster.servers)
         load.assert_no_write_lost(cluster.servers)

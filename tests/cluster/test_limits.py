@@ -188,7 +188,7 @@ def test_a_watch_with_16_mib_unread_gets_no_further_events() -> None:
 def test_max_request_bytes_can_raise_the_v3_limit_to_10_mib() -> None:
     with start_server("vard", [f"--max-request-bytes={10 << 20}"]) as server:
         v3.put(server, "k", "v" * (3 << 20))
-        rejected = v3.ask(server, "kv/put", key="aw==", value=v3.encoded("v" * (10 << 20)))
+        rejected = v3.post_v3(server, "kv/put", key="aw==", value=v3.to_base64("v" * (10 << 20)))
         assert rejected["error"] == "etcdserver: request is too large"
 
 

@@ -18,8 +18,8 @@ from tests.cluster.migration_guide import guide_commands
 from tests.cluster.transfers import run
 from tests.harness.cluster import running_cluster
 from tests.harness.processes import Endpoint, Server, start_server
-from tests.harness.timeouts import PATIENCE
-from tests.harness.v3 import add_users, ask, encoded, get, put
+from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.v3 import add_users, get, post_v3, put, to_base64
 
 pytestmark = pytest.mark.etcd
 
@@ -36,7 +36,7 @@ def run_command(command: str, substitutions: dict[str, str]) -> None:
         subprocess.run(vardctl, check=True)
     else:
         environment = {**os.environ, **dict([variables.strip().split("=")])}
-        environment["ETCDCTL_DIAL_TIMEOUT"] = f"{PATIENCE}s"
+        environment["ETCDCTL_DIAL_TIMEOUT"] = f"{TIMEOUT_SECONDS}s"
         subprocess.run([program, *shlex.split(arguments)], env=environment, check=True)
 
 
@@ -63,7 +63,7 @@ def fill(server: Server) -> None:
     """Creates v2 keys, a hidden key, a v3 key with a lease, and v3 users."""
     write(server, "app/port", "1", ttl=6000)
     write(server, "_myapp/lock", "2")
-    ask(server, "lease/grant", ID="7", TTL="6000")
+    post_v3(server, "lease/grant", ID="7", TTL="6000")
     put(server, "port", "3", lease="7")
     add_users(server)
 
@@ -73,7 +73,7 @@ def assert_migrated(server: Server) -> None:
     assert value_of(server, "app/port") == "1"
     assert value_of(server, "_myapp/lock") == "2"
     assert get(server, "port") == "3"
-    assert ask(server, "kv/lease/timetolive", ID="7", keys=True)["keys"] == [encoded("port")]
+    assert post_v3(server, "kv/lease/timetolive", ID="7", keys=True)["keys"] == [to_base64("port")]
 
 
 def test_a_stopped_etcd_with_v2_and_v3_data_migrates_to_vard_and_back(tmp_path: Path) -> None:
@@ -98,7 +98,7 @@ def test_a_stopped_etcd_with_v2_and_v3_data_migrates_to_vard_and_back(tmp_path: 
         for server in new:
             server.wait_ready()
             assert_migrated(server)
-        assert ask(new[0], "auth/user/get", name="u")["roles"] == ["r"]
+        assert post_v3(new[0], "auth/user/get", name="u")["roles"] == ["r"]
 
         back = stack.enter_context(Server("etcd"))
         substitutions = {
@@ -112,7 +112,7 @@ def test_a_stopped_etcd_with_v2_and_v3_data_migrates_to_vard_and_back(tmp_path: 
         back.start()
         run_command(copy, substitutions)
         assert_migrated(back)
-        assert ask(back, "auth/user/get", name="u")["roles"] == ["r"]
+        assert post_v3(back, "auth/user/get", name="u")["roles"] == ["r"]
 
 
 def test_a_running_etcd_with_v2_and_v3_data_migrates_to_vard_and_back() -> None:

@@ -26,7 +26,7 @@ from tests.cluster.migration_guide import guide_commands
 from tests.harness.gateway import running_gateways
 from tests.harness.http1 import Response
 from tests.harness.processes import Server, start_server
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 
 KEYS = int(os.environ.get("MOVED_KEYS", "200"))
 CLIENTS = 4
@@ -120,7 +120,7 @@ class MoveProcess:
 
     def wait_for(self, index: int) -> None:
         """Waits until the command reports that it has copied everything up to `index`."""
-        deadline = time.monotonic() + PATIENCE + KEYS / 50
+        deadline = time.monotonic() + TIMEOUT_SECONDS + KEYS / 50
         while int(([0, *re.findall(r"up to index (\d+);", self.output)])[-1]) < index:
             assert time.monotonic() < deadline, self.output[-1000:]
             try:
@@ -179,7 +179,7 @@ def test_active_clients_migrate_to_a_gateway_and_back_without_losing_a_write() -
                     )
                     for line, server in ((move, v2), (mark, source))
                 ]
-                curl = [*shlex.split(command_lines[1]), "--max-time", str(PATIENCE)]
+                curl = [*shlex.split(command_lines[1]), "--max-time", str(TIMEOUT_SECONDS)]
                 begun = time.monotonic()
                 done = sum(writer.writes for writer in writers)
                 with running_move(command_lines[0]) as running:

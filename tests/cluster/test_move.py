@@ -13,7 +13,7 @@ from tests.cluster.client import value_of, wait_until, write
 from tests.cluster.transfers import run, spawn, tree
 from tests.harness import v3
 from tests.harness.processes import Server, start_server
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.backup import TransferError
 from vard_http.backup.copy_v2 import V2Copier
 from vard_http.backup.follow import ChangedPaths
@@ -54,7 +54,7 @@ def test_all_kinds_of_nodes_move_into_an_etcd_with_users_and_back(old: Server) -
     for key in ("too-large", "for-one-transaction"):
         write(old, key, "x" * 900_000)
     with start_server("etcd") as new:
-        v3.protect(new)
+        v3.enable_auth(new)
         urls = ("--from", old.endpoint.client_url, "--to", new.endpoint.client_url)
         assert "authentication failed" in run(
             "move", *urls, "--prefix=/p", "--to-user=root:x", status=1
@@ -89,8 +89,8 @@ class TimeoutClient(Client):
 
 def test_a_key_is_still_copied_after_a_write_to_it_timed_out(old: Server) -> None:
     with start_server("etcd") as new:
-        target = TimeoutClient(new.endpoint.client_url, timeout=PATIENCE)
-        source = Client(old.endpoint.client_url, timeout=PATIENCE)
+        target = TimeoutClient(new.endpoint.client_url, timeout=TIMEOUT_SECONDS)
+        source = Client(old.endpoint.client_url, timeout=TIMEOUT_SECONDS)
         copier = V2Copier(source, target, (), lambda *_: None)
         write(old, "k", "first")
         copier.copy_paths({b"/"})
@@ -120,9 +120,9 @@ def test_missed_events_mark_the_whole_tree_as_changed_and_watching_resumes(old: 
         for _ in range(1001):
             connection.request("PUT", "/v2/keys/often")
     with closing(
-        ChangedPaths(LaggingClient(old.endpoint.client_url, timeout=PATIENCE), ())
+        ChangedPaths(LaggingClient(old.endpoint.client_url, timeout=TIMEOUT_SECONDS), ())
     ) as changes:
         assert changes.take(0) == {b"/"}
         wait_until(lambda: changes.take(0) == {b"/"}, "the gap is detected")
         index = write(old, "after", "1")
-        assert (changes.take(PATIENCE), changes.index) == ({b"/after"}, index)
+        assert (changes.take(TIMEOUT_SECONDS), changes.index) == ({b"/after"}, index)

@@ -20,7 +20,7 @@ from tests.cluster.secure import Authority, https_status
 from tests.harness.cluster import Cluster
 from tests.harness.ports import lease_port
 from tests.harness.processes import Kind, Server, start_server
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.wire import Connection
 
 WRITES = 20
@@ -170,7 +170,7 @@ def test_systemd_is_notified_of_readiness_and_shutdown(
     monkeypatch.setenv("NOTIFY_SOCKET", path)
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
         systemd.bind(path)
-        systemd.settimeout(PATIENCE)
+        systemd.settimeout(TIMEOUT_SECONDS)
         with start_server("vard") as server:
             assert systemd.recv(100) == b"STATUS=waiting for a quorum of the members"
             assert systemd.recv(100) == b"READY=1\nSTATUS=serving clients"
@@ -188,7 +188,7 @@ def test_a_running_member_pings_the_systemd_watchdog(
     monkeypatch.setenv("WATCHDOG_USEC", "100000")
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
         systemd.bind(path)
-        systemd.settimeout(PATIENCE)
+        systemd.settimeout(TIMEOUT_SECONDS)
         with start_server("vard"):
             while systemd.recv(100) != b"READY=1\nSTATUS=serving clients":
                 pass

@@ -56,8 +56,8 @@ def test_a_member_writes_compacts_defragments_and_restarts() -> None:
                 assert put(connection, f"k{number % 50}", "v" * 4000).status < 300
         for number in range(1200):
             revision = v3.put(server, f"k{number % 600}", "v" * 2000)
-        assert "error" not in v3.ask(server, "kv/compaction", revision=revision, physical=True)
-        assert v3.ask(server, "maintenance/defragment") == {}
+        assert "error" not in v3.post_v3(server, "kv/compaction", revision=revision, physical=True)
+        assert v3.post_v3(server, "maintenance/defragment") == {}
         v3.put(server, "last", "1")
         server.restart()
         assert (v3.get(server, "last"), value_of(server, "k0")) == ("1", "v" * 4000)

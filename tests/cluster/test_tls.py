@@ -25,7 +25,7 @@ from tests.cluster.secure import (
     server_certificate,
 )
 from tests.harness.processes import Kind, Server, start_server
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.wire import Connection, request_bytes
 from vard_http.net.tls.server import REJECTION_LOG_PERIOD_SECONDS
 
@@ -278,7 +278,7 @@ def test_etcdctl_works_over_tls(authority: Authority) -> None:
     with secure_server(*flags) as server:
         url = f"https://127.0.0.1:{server.tls_port}"
         command = ["etcdctl", "--no-sync", f"--endpoints={url}", f"--ca-file={authority.ca_file}"]
-        command += [f"--timeout={PATIENCE}s", f"--total-timeout={PATIENCE}s"]
+        command += [f"--timeout={TIMEOUT_SECONDS}s", f"--total-timeout={TIMEOUT_SECONDS}s"]
         command += [f"--cert-file={alice.cert_file}", f"--key-file={alice.key_file}"]
         for arguments in (["set", "/a", "hello"], ["get", "/a"]):
             result = subprocess.run(
@@ -286,7 +286,7 @@ def test_etcdctl_works_over_tls(authority: Authority) -> None:
                 env={"ETCDCTL_API": "2"},
                 capture_output=True,
                 text=True,
-                timeout=PATIENCE,
+                timeout=TIMEOUT_SECONDS,
                 check=False,
             )
             assert (result.returncode, result.stdout.strip()) == (0, "hello"), result.stderr

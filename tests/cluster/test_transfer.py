@@ -38,7 +38,7 @@ from tests.cluster.transfers import (
 )
 from tests.harness.cluster import running_cluster
 from tests.harness.processes import Server, start_server
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.wire import FORM
 from tests.unit.backup.support import files
 from vard_http.backup.archive import read_backup
@@ -309,7 +309,7 @@ def test_changes_to_the_source_during_an_import_are_copied(server: Server, targe
         gone = next(key for key in list_keys(target) if key != imported)
         connection.request("DELETE", f"/v2/keys/{gone}", {})
     process.send_signal(signal.SIGCONT)
-    _, output = process.communicate(timeout=PATIENCE)
+    _, output = process.communicate(timeout=TIMEOUT_SECONDS)
     assert process.returncode == 0, output
     assert value_of(target, imported) == "after"
     assert value_of(target, gone) is None

@@ -26,10 +26,11 @@ from tests.cluster.transfers import (
     run,
     tree,
 )
+from tests.harness import v3
 from tests.harness.cluster import running_cluster
 from tests.harness.gateway import running_gateways
 from tests.harness.processes import Server, start_server
-from tests.harness.v3 import add_users, ask, encoded, log_in, protect, put
+from tests.harness.v3 import add_users, log_in, post_v3, put, to_base64
 from tests.harness.v3 import get as get_v3
 from tests.unit.backup.support import files
 
@@ -170,14 +171,16 @@ def test_v3_keys_are_imported_with_their_leases_and_exported_back() -> None:
         etcd.spawn()
         ready = "ready to serve client requests"
         wait_until(lambda: etcd.log().count(ready) == 2, "etcd serves without v2")
-        ask(etcd, "lease/grant", ID="7", TTL="600")
+        post_v3(etcd, "lease/grant", ID="7", TTL="600")
         for number in range(250):
             put(etcd, f"k{number}", "v" * number)
         put(etcd, "leased", "1", lease="7")
         output = import_keys(etcd, vard)
         assert "serve the v2 API only with --enable-v2" in output
         assert "has all 251 keys" in output
-        assert ask(vard, "kv/lease/timetolive", ID="7", keys=True)["keys"] == [encoded("leased")]
+        assert post_v3(vard, "kv/lease/timetolive", ID="7", keys=True)["keys"] == [
+            to_base64("leased")
+        ]
         put(vard, "k7", "changed")
         assert "1 keys are different" in import_keys(etcd, vard, status=1)
         put(vard, "new", "1")
@@ -209,12 +212,15 @@ def test_v3_keys_are_imported_from_an_etcd_with_an_empty_v2_store() -> None:
 
 def test_v3_users_are_imported_with_their_passwords() -> None:
     with start_server("etcd") as etcd, start_server("vard") as vard:
-        protect(etcd)
+        v3.enable_auth(etcd)
         root = log_in(etcd, "root")
-        ask(etcd, "auth/user/add", token=root, name="named", options={"no_password": True})
-        for bounds in ({"key": encoded("b")}, {"key": encoded("b"), "range_end": encoded("c")}):
+        post_v3(etcd, "auth/user/add", token=root, name="named", options={"no_password": True})
+        for bounds in (
+            {"key": to_base64("b")},
+            {"key": to_base64("b"), "range_end": to_base64("c")},
+        ):
             permission = {**bounds, "permType": "WRITE"}
-            ask(etcd, "auth/role/grant", token=root, name="r", perm=permission)
+            post_v3(etcd, "auth/role/grant", token=root, name="r", perm=permission)
         for _ in range(2):
             output = import_keys(etcd, vard, "--from-user", "root:root")
             assert "has all 5 users and roles" in output
@@ -222,32 +228,36 @@ def test_v3_users_are_imported_with_their_passwords() -> None:
         for path, message in paths:
             source_result, target_result = (
                 {
-                    **ask(server, f"auth/{path}", token=log_in(server, "root"), **message),
+                    **post_v3(server, f"auth/{path}", token=log_in(server, "root"), **message),
                     "header": 0,
                 }
                 for server in (etcd, vard)
             )
             assert source_result == target_result
-        assert "error" not in ask(vard, "kv/put", token=log_in(vard, "u"), key=encoded("a"))
-        assert "user name is empty" in ask(vard, "kv/put", key=encoded("a"))["error"]
-        rejected = ask(vard, "auth/authenticate", name="named", password="")
+        assert "error" not in post_v3(vard, "kv/put", token=log_in(vard, "u"), key=to_base64("a"))
+        assert "user name is empty" in post_v3(vard, "kv/put", key=to_base64("a"))["error"]
+        rejected = post_v3(vard, "auth/authenticate", name="named", password="")
         assert "no password user" in rejected["error"]
         for user in ("u", "root"):
-            ask(etcd, "auth/user/changepw", token=log_in(etcd, "root"), name=user, password="new")
+            post_v3(
+                etcd, "auth/user/changepw", token=log_in(etcd, "root"), name=user, password="new"
+            )
         users = ("--from-user", "root:new", "--to-user", "root:root")
         import_keys(etcd, vard, *users)
         assert log_in(vard, "u")
         import_keys(etcd, vard, *users, "--overwrite")
-        assert "token" in ask(vard, "auth/authenticate", name="u", password="new")
+        assert "token" in post_v3(vard, "auth/authenticate", name="u", password="new")
 
 
 def test_a_password_hash_that_is_too_costly_is_reported(tmp_path: Path) -> None:
     with Server("etcd", extra_flags=("--bcrypt-cost=15",)) as etcd, start_server("vard") as vard:
         etcd.start()
         put(etcd, "k", "1")
-        ask(etcd, "auth/user/add", name="u", password="u")
+        post_v3(etcd, "auth/user/add", name="u", password="u")
         # etcd hashes the password as it applies the request, which can outlast its timeout.
-        wait_until(lambda: "error" not in ask(etcd, "auth/user/get", name="u"), "the user exists")
+        wait_until(
+            lambda: "error" not in post_v3(etcd, "auth/user/get", name="u"), "the user exists"
+        )
         assert "u: the password was not copied" in import_keys(etcd, vard)
         assert "the password" not in import_keys(etcd, vard)
         assert "u: the password was not copied" in import_keys(etcd, vard, "--overwrite")
@@ -261,11 +271,11 @@ def test_extra_permissions_in_the_target_are_only_removed_with_overwrite() -> No
     with start_server("vard") as source, start_server("vard") as target:
         for server in (source, target):
             add_users(server)
-        ask(source, "auth/user/add", name="new", password="x")
-        ask(source, "auth/user/grant", user="new", role="r")
-        ask(target, "auth/role/grant", name="r", perm={"key": encoded("z")})
+        post_v3(source, "auth/user/add", name="new", password="x")
+        post_v3(source, "auth/user/grant", user="new", role="r")
+        post_v3(target, "auth/role/grant", name="r", perm={"key": to_base64("z")})
         assert "role r: with more rights" in import_keys(source, target, status=1)
-        assert ask(target, "auth/user/get", name="new")["roles"] == ["r"]
-        assert len(ask(target, "auth/role/get", role="r")["perm"]) == 2
+        assert post_v3(target, "auth/user/get", name="new")["roles"] == ["r"]
+        assert len(post_v3(target, "auth/role/get", role="r")["perm"]) == 2
         import_keys(source, target, "--overwrite")
-        assert len(ask(target, "auth/role/get", role="r")["perm"]) == 1
+        assert len(post_v3(target, "auth/role/get", role="r")["perm"]) == 1

@@ -17,7 +17,7 @@ import pytest
 from tests.cluster.client import value_of, wait_until
 from tests.cluster.secure import Authority
 from tests.harness.processes import Kind, Server
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.wire import FORM, request_bytes
 
 SOCKET_NAME = "localhost:1"
@@ -45,7 +45,7 @@ class UnixSocketServer(Server):
 def exchange(path: Path, requests: Sequence[bytes], secure: ssl.SSLContext | None = None) -> bytes:
     """Sends the requests and returns all responses. The last request must close the connection."""
     with socket.socket(socket.AF_UNIX) as plain:
-        plain.settimeout(PATIENCE)
+        plain.settimeout(TIMEOUT_SECONDS)
         plain.connect(str(path))
         stream = secure.wrap_socket(plain, server_hostname="127.0.0.1") if secure else plain
         for request in requests:

@@ -16,7 +16,7 @@ from tests.cluster.load import fill
 from tests.cluster.transfers import cluster_created_by, run
 from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.processes import Server, start_server
-from tests.harness.v3 import ask, encoded, get, put
+from tests.harness.v3 import get, post_v3, put, to_base64
 from vard_http.replica.settings import CATCH_UP_ENTRIES
 
 SNAPSHOT_COUNT = 500
@@ -68,7 +68,7 @@ def test_a_read_interrupted_by_an_election_fails_with_leader_changed(cluster: Cl
     put(follower, "a", "1")
     leader.pause()
     try:
-        response = ask(follower, "kv/range", key=encoded("a"))
+        response = post_v3(follower, "kv/range", key=to_base64("a"))
         assert response.get("error") == "etcdserver: leader changed", response
         assert get(follower, "a") == "1"
     finally:
@@ -78,28 +78,28 @@ def test_a_read_interrupted_by_an_election_fails_with_leader_changed(cluster: Cl
 def test_a_snapshot_carries_keys_history_and_leases_to_a_lagging_follower(cluster: Cluster) -> None:
     leader, lagging, _ = leader_first(cluster)
     lagging.kill()
-    ask(leader, "lease/grant", ID="7", TTL="600")
+    post_v3(leader, "lease/grant", ID="7", TTL="600")
     first = put(leader, "leased", "1", lease="7")
     operations = [
-        {"request_put": {"key": encoded(f"k{number}"), "value": encoded("v" * 50)}}
+        {"request_put": {"key": to_base64(f"k{number}"), "value": to_base64("v" * 50)}}
         for number in range(100)
     ]
 
     def commit(_: int) -> int:
-        return int(ask(leader, "kv/txn", success=operations[:1])["header"]["revision"])
+        return int(post_v3(leader, "kv/txn", success=operations[:1])["header"]["revision"])
 
     with ThreadPoolExecutor(16) as clients:
         last = max(clients.map(commit, range(SNAPSHOT_COUNT)))
     # Pipelined v2 writes are the cheapest way to push those entries out of the log.
     fill(leader, "filler", CATCH_UP_ENTRIES + 2 * SNAPSHOT_COUNT)
-    ask(leader, "kv/txn", success=operations)
+    post_v3(leader, "kv/txn", success=operations)
     put(leader, "leased", "2", lease="7")
     lagging.start()
     wait_until(lambda: "snapshot installed" in lagging.log(), "a snapshot is installed")
     wait_converged(cluster.servers)
     assert get(lagging, "leased", revision=str(first), serializable=True) == "1"
     assert get(lagging, "k0", revision=str(last), serializable=True) == "v" * 50
-    assert ask(lagging, "lease/leases")["leases"] == [{"ID": "7"}]
+    assert post_v3(lagging, "lease/leases")["leases"] == [{"ID": "7"}]
     lagging.restart()
     wait_converged(cluster.servers)
     assert get(lagging, "leased", serializable=True) == "2"
@@ -111,13 +111,13 @@ def test_a_key_is_deleted_when_its_lease_expires() -> None:
         started = time.monotonic()
 
         def put_with_new_lease() -> bool:
-            lease = ask(server, "lease/grant", TTL=LEASE_TTL_SECONDS)["ID"]
-            return "error" not in ask(server, "kv/put", key=encoded("held"), lease=lease)
+            lease = post_v3(server, "lease/grant", TTL=LEASE_TTL_SECONDS)["ID"]
+            return "error" not in post_v3(server, "kv/put", key=to_base64("held"), lease=lease)
 
         wait_until(put_with_new_lease, "the key is attached before the lease expires")
         wait_until(lambda: get(server, "held") is None, "the lease expires")
         assert time.monotonic() - started >= LEASE_TTL_SECONDS
-        assert "leases" not in ask(server, "lease/leases")
+        assert "leases" not in post_v3(server, "lease/leases")
 
 
 def keep_alive_beyond_ttl(server: Server, lease: int) -> bool:
@@ -129,13 +129,13 @@ def keep_alive_beyond_ttl(server: Server, lease: int) -> bool:
     renewed_at = time.monotonic()
     end = renewed_at + 2 * LEASE_TTL_SECONDS
     call_with_retry(server, "lease/grant", ID=lease, TTL=ttl)
-    call_with_retry(server, "kv/put", key=encoded("held"), lease=lease)
+    call_with_retry(server, "kv/put", key=to_base64("held"), lease=lease)
     while renewed_at < end:
         time.sleep(0.2)
         sent_at = time.monotonic()
-        renewal = ask(server, "lease/keepalive", ID=lease).get("result", {})
+        renewal = post_v3(server, "lease/keepalive", ID=lease).get("result", {})
         status = call_with_retry(server, "lease/timetolive", ID=lease)
-        held = call_with_retry(server, "kv/range", key=encoded("held"))
+        held = call_with_retry(server, "kv/range", key=to_base64("held"))
         if time.monotonic() - renewed_at >= LEASE_TTL_SECONDS:
             return False
         assert (renewal["TTL"], status["grantedTTL"], held["count"]) == (ttl, ttl, "1")
@@ -155,11 +155,11 @@ def test_a_follower_renews_a_lease_and_reports_its_ttl() -> None:
             return keep_alive_beyond_ttl(follower, lease)
 
         def key_is_deleted() -> bool:
-            return "kvs" not in call_with_retry(follower, "kv/range", key=encoded("held"))
+            return "kvs" not in call_with_retry(follower, "kv/range", key=to_base64("held"))
 
         wait_until(outlives_ttl, "a lease is kept alive")
         wait_until(key_is_deleted, "the lease expires")
-        assert "TTL" not in ask(follower, "lease/keepalive", ID=lease)["result"]
+        assert "TTL" not in post_v3(follower, "lease/keepalive", ID=lease)["result"]
 
 
 def test_a_new_leader_resets_leases_to_their_full_ttl() -> None:
@@ -175,7 +175,7 @@ def test_a_new_leader_resets_leases_to_their_full_ttl() -> None:
         killed_at = time.monotonic()
         cluster.leader().kill()
         follower = cluster.alive()[0]
-        call_with_retry(follower, "kv/put", key=encoded("after"))
+        call_with_retry(follower, "kv/put", key=to_base64("after"))
         # Only the time since the election counts, and the remaining TTL is rounded down.
         assert remaining() >= ttl - (time.monotonic() - killed_at) - 1
 
@@ -183,7 +183,7 @@ def test_a_new_leader_resets_leases_to_their_full_ttl() -> None:
 @pytest.mark.smoke
 def test_a_backup_holds_keys_with_their_history_and_leases(tmp_path: Path) -> None:
     with start_server("vard") as old:
-        ask(old, "lease/grant", ID="9", TTL="600")
+        post_v3(old, "lease/grant", ID="9", TTL="600")
         first = put(old, "a", "1", lease="9")
         put(old, "a", "2", lease="9")
         run("backup", "--endpoint", old.endpoint.client_url, tmp_path / "running")
@@ -194,8 +194,8 @@ def test_a_backup_holds_keys_with_their_history_and_leases(tmp_path: Path) -> No
             (server,) = new.servers
             assert get(server, "a") == "2"
             assert get(server, "a", revision=str(first)) == "1"
-            held = ask(server, "lease/timetolive", ID="9", keys=True)
-            assert held["keys"] == [encoded("a")]
+            held = post_v3(server, "lease/timetolive", ID="9", keys=True)
+            assert held["keys"] == [to_base64("a")]
             assert put(server, "b", "1") == first + 2
 
 

@@ -9,18 +9,18 @@ from __future__ import annotations
 from tests.cluster.client import get, wait_until
 from tests.cluster.clusters import leader_first, stable_cluster
 from tests.harness.processes import start_server
-from tests.harness.v3 import ask, encoded, put
+from tests.harness.v3 import post_v3, put, to_base64
 from vard_http.net.http2 import PREFACE
 from vard_http.net.http2_frames import GOAWAY, PING, frame
 
-KEY = encoded("k")
+KEY = to_base64("k")
 
 
 def test_a_transaction_has_no_more_operations_than_max_txn_ops() -> None:
     operation = {"request_range": {"key": KEY}}
     with start_server("vard", ["--max-txn-ops=2"]) as server:
-        assert ask(server, "kv/txn", success=[operation] * 2)["succeeded"]
-        assert "too many operations" in ask(server, "kv/txn", success=[operation] * 3)["error"]
+        assert post_v3(server, "kv/txn", success=[operation] * 2)["succeeded"]
+        assert "too many operations" in post_v3(server, "kv/txn", success=[operation] * 3)["error"]
 
 
 def test_without_the_gateway_there_is_nothing_below_v3() -> None:
@@ -33,26 +33,26 @@ def test_without_the_gateway_there_is_nothing_below_v3() -> None:
 
 def test_the_claimed_version_is_reported() -> None:
     with start_server("vard", ["--claim-version=3.5.13"]) as server:
-        assert ask(server, "maintenance/status")["version"] == "3.5.13"
+        assert post_v3(server, "maintenance/status")["version"] == "3.5.13"
         assert b'"etcdserver":"3.5.13"' in get(server, "/version").body
 
 
 def test_a_write_beyond_the_quota_raises_an_alarm_that_lasts_until_disarmed() -> None:
     with start_server("vard", ["--quota-backend-bytes=100000"]) as server:
         put(server, "k", "v" * 60_000)
-        assert ask(server, "maintenance/alarm") == {}
-        rejected = ask(server, "kv/put", key=encoded("l"), value=encoded("v" * 60_000))
+        assert post_v3(server, "maintenance/alarm") == {}
+        rejected = post_v3(server, "kv/put", key=to_base64("l"), value=to_base64("v" * 60_000))
         assert rejected["error"] == "etcdserver: mvcc: database space exceeded"
-        (alarm,) = ask(server, "maintenance/alarm")["alarms"]
+        (alarm,) = post_v3(server, "maintenance/alarm")["alarms"]
         assert alarm["alarm"] == "NOSPACE"
-        header = ask(server, "kv/deleterange", key=KEY)["header"]
+        header = post_v3(server, "kv/deleterange", key=KEY)["header"]
         assert header["member_id"] == alarm["memberID"]
-        ask(server, "kv/compaction", revision=header["revision"])
+        post_v3(server, "kv/compaction", revision=header["revision"])
         with server.connect() as connection:
             assert connection.request("GET", "/health").status == 503
-        assert ask(server, "kv/put", key=encoded("l"))["error"] == rejected["error"]
-        ask(server, "maintenance/alarm", action="DEACTIVATE", **alarm)
-        assert "error" not in ask(server, "kv/put", key=encoded("l"))
+        assert post_v3(server, "kv/put", key=to_base64("l"))["error"] == rejected["error"]
+        post_v3(server, "maintenance/alarm", action="DEACTIVATE", **alarm)
+        assert "error" not in post_v3(server, "kv/put", key=to_base64("l"))
 
 
 def test_a_follower_that_exceeds_its_own_quota_stops_writes_on_all_members() -> None:
@@ -61,8 +61,8 @@ def test_a_follower_that_exceeds_its_own_quota_stops_writes_on_all_members() -> 
         small.extra_flags = (*small.extra_flags, "--quota-backend-bytes=50000")
         small.restart()
         put(large, "k", "v" * 60_000)
-        wait_until(lambda: "alarms" in ask(large, "maintenance/alarm"), "there is an alarm")
-        rejected = ask(large, "kv/put", key=encoded("l"))
+        wait_until(lambda: "alarms" in post_v3(large, "maintenance/alarm"), "there is an alarm")
+        rejected = post_v3(large, "kv/put", key=to_base64("l"))
         assert rejected["error"] == "etcdserver: mvcc: database space exceeded"
 
 
@@ -72,7 +72,7 @@ def test_history_is_compacted_after_auto_compaction_retention() -> None:
 
         def first_write_is_compacted() -> bool:
             put(server, "k", "v")
-            return "compacted" in ask(server, "kv/range", key=KEY, revision=2).get("error", "")
+            return "compacted" in post_v3(server, "kv/range", key=KEY, revision=2).get("error", "")
 
         wait_until(first_write_is_compacted, "the first revision is compacted")
 

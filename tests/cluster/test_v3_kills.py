@@ -8,7 +8,7 @@ from base64 import b64decode
 from tests.cluster.client import wait_converged
 from tests.cluster.client_v3 import Change, call_with_retry, watch_changes
 from tests.harness.cluster import running_cluster
-from tests.harness.v3 import encoded
+from tests.harness.v3 import to_base64
 
 ROUNDS = 3
 WRITES_PER_ROUND = 120
@@ -31,7 +31,7 @@ def test_members_stay_consistent_through_kills_compactions_and_snapshots() -> No
                 server = others[number % 2]
                 key = f"k{rng.randrange(30)}"
                 value = str(len(acknowledged))
-                put = call_with_retry(server, "kv/put", key=encoded(key), value=encoded(value))
+                put = call_with_retry(server, "kv/put", key=to_base64(key), value=to_base64(value))
                 acknowledged.append((int(put["header"]["revision"]), key, value))
                 if number == WRITES_PER_ROUND // 2:
                     compacted = acknowledged[-WRITES_PER_ROUND // 3][0]
@@ -51,7 +51,9 @@ def test_members_stay_consistent_through_kills_compactions_and_snapshots() -> No
         wait_converged(cluster.servers)
         newest = {key: value for _, key, value in acknowledged}
         for server in cluster.servers:
-            stored = call_with_retry(server, "kv/range", key=encoded("k"), range_end=encoded("l"))
+            stored = call_with_retry(
+                server, "kv/range", key=to_base64("k"), range_end=to_base64("l")
+            )
             kvs = {
                 b64decode(kv["key"]).decode(): b64decode(kv["value"]).decode()
                 for kv in stored["kvs"]

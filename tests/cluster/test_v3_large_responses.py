@@ -13,7 +13,7 @@ import pytest
 from tests.cluster.process_stats import memory_bytes
 from tests.harness.processes import start_server
 from tests.harness.rpc import Rpc
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.v3.pb import messages as pb
 from vard_http.v3.pb.jsonpb import to_json
 from vard_http.v3.pb.protobuf import decode, encode
@@ -54,7 +54,9 @@ def test_a_range_larger_than_the_client_memory_limit_is_streamed(server):
 
 def test_a_half_closed_json_client_gets_the_whole_response(server):
     request = pb.RangeRequest(key=RANGE.key, range_end=RANGE.range_end, limit=30)
-    with closing(HTTPConnection("127.0.0.1", server.port, timeout=5 * PATIENCE)) as connection:
+    with closing(
+        HTTPConnection("127.0.0.1", server.port, timeout=5 * TIMEOUT_SECONDS)
+    ) as connection:
         connection.request("POST", "/v3/kv/range", to_json(request))
         response = connection.getresponse()
         connection.sock.shutdown(socket.SHUT_WR)
@@ -62,7 +64,9 @@ def test_a_half_closed_json_client_gets_the_whole_response(server):
 
 
 def test_a_json_client_that_disconnects_mid_response_does_not_block_compaction(server):
-    with closing(HTTPConnection("127.0.0.1", server.port, timeout=5 * PATIENCE)) as connection:
+    with closing(
+        HTTPConnection("127.0.0.1", server.port, timeout=5 * TIMEOUT_SECONDS)
+    ) as connection:
         connection.request("POST", "/v3/kv/range", to_json(RANGE))
         connection.getresponse()
     with Rpc(server) as rpc:

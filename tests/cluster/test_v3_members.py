@@ -11,7 +11,7 @@ from tests.cluster.load_v3 import failover_load_v3
 from tests.cluster.membership import NO_RECONFIG_CHECK, dynamic_cluster, joining_server
 from tests.harness.cluster import running_cluster
 from tests.harness.processes import Endpoint, Server
-from tests.harness.v3 import ask, encoded, get, put
+from tests.harness.v3 import get, post_v3, put, to_base64
 
 
 def change_members_v3(server: Server, path: str, **message: Any) -> dict[str, Any]:
@@ -19,7 +19,7 @@ def change_members_v3(server: Server, path: str, **message: Any) -> dict[str, An
     responses: list[dict[str, Any]] = []
 
     def done() -> bool:
-        responses.append(ask(server, path, **message))
+        responses.append(post_v3(server, path, **message))
         return "error" not in responses[-1]
 
     wait_until(done, path)
@@ -37,34 +37,34 @@ def test_a_learner_reads_until_it_is_promoted_and_then_votes() -> None:
         assert added["isLearner"]
         put(first, "a", "1")  # a learner does not count towards the quorum
 
-        rejected = ask(first, "cluster/member/promote", ID=added["ID"])
+        rejected = post_v3(first, "cluster/member/promote", ID=added["ID"])
         assert rejected["error"].endswith("member which is in sync with leader")
 
         second = cluster.start(joining_server(first, endpoint))
         wait_until(lambda: get(second, "a", serializable=True) == "1", "the learner has the key")
-        assert ask(second, "maintenance/status")["isLearner"]
-        rejected = ask(second, "kv/range", key=encoded("a"))
+        assert post_v3(second, "maintenance/status")["isLearner"]
+        rejected = post_v3(second, "kv/range", key=to_base64("a"))
         assert rejected["error"] == "etcdserver: rpc not supported for learner"
         first.restart()  # it stays a learner across an election
-        assert ask(second, "maintenance/status")["isLearner"]
+        assert post_v3(second, "maintenance/status")["isLearner"]
 
         members = change_members_v3(first, "cluster/member/promote", ID=added["ID"])["members"]
         assert not any("isLearner" in member for member in members)
         wait_until(
-            lambda: "error" not in ask(second, "kv/range", key=encoded("a")), "it is a voter"
+            lambda: "error" not in post_v3(second, "kv/range", key=to_base64("a")), "it is a voter"
         )
-        rejected = ask(first, "cluster/member/promote", ID=added["ID"])
+        rejected = post_v3(first, "cluster/member/promote", ID=added["ID"])
         assert rejected["error"] == "etcdserver: can only promote a learner member"
 
 
 def test_leadership_moves_to_the_member_that_is_named() -> None:
     with stable_cluster() as cluster:
         leader, follower, _ = leader_first(cluster)
-        target = ask(follower, "maintenance/status")["header"]["member_id"]
-        rejected = ask(follower, "maintenance/transfer-leadership", targetID=target)
+        target = post_v3(follower, "maintenance/status")["header"]["member_id"]
+        rejected = post_v3(follower, "maintenance/transfer-leadership", targetID=target)
         assert rejected["error"] == "etcdserver: not leader"
-        assert ask(leader, "maintenance/transfer-leadership", targetID=target) == {}
-        assert ask(leader, "maintenance/status")["leader"] == target
+        assert post_v3(leader, "maintenance/transfer-leadership", targetID=target) == {}
+        assert post_v3(leader, "maintenance/status")["leader"] == target
 
 
 def test_clients_are_unaffected_while_each_member_is_replaced() -> None:
@@ -74,7 +74,7 @@ def test_clients_are_unaffected_while_each_member_is_replaced() -> None:
         with failover_load_v3(initial.servers) as load:
             load.wait_for(REQUESTS_PER_SYNC)
             for number, server in enumerate(list(initial.servers), 4):
-                old = ask(server, "maintenance/status")["header"]["member_id"]
+                old = post_v3(server, "maintenance/status")["header"]["member_id"]
                 new = cluster.join(f"n{number}", [NO_RECONFIG_CHECK], through=server)
                 change_members_v3(new, "cluster/member/remove", ID=old)
                 assert server.wait_end() == 0

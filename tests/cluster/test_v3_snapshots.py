@@ -12,7 +12,7 @@ import pytest
 from tests.cluster.etcd_tools import etcdctl, restore_snapshot
 from tests.cluster.transfers import cluster_created_by, import_keys, only
 from tests.harness.processes import Server, etcd_release, start_server
-from tests.harness.v3 import add_users, ask, encoded, get, log_in, put
+from tests.harness.v3 import add_users, get, log_in, post_v3, put, to_base64
 from tests.unit.backup.etcd_files import write_file
 
 pytestmark = pytest.mark.etcd
@@ -29,17 +29,17 @@ def fill(server: Server) -> int:
     Returns the revision at which the large value was written.
     """
     for lease in ("1", "2"):
-        ask(server, "lease/grant", ID=lease, TTL="6000")
+        post_v3(server, "lease/grant", ID=lease, TTL="6000")
     for value in ("old", "newer", "newest"):
         for first in range(0, KEYS, 100):
             puts = [
-                {"key": encoded(f"k{number}"), "value": encoded(value), "lease": number % 3}
+                {"key": to_base64(f"k{number}"), "value": to_base64(value), "lease": number % 3}
                 for number in range(first, first + 100)
             ]
-            ask(server, "kv/txn", success=[{"request_put": put} for put in puts])
-    ask(server, "kv/deleterange", key=encoded("k5"))
+            post_v3(server, "kv/txn", success=[{"request_put": put} for put in puts])
+    post_v3(server, "kv/deleterange", key=to_base64("k5"))
     middle = put(server, "large", "x" * 300_000)
-    ask(server, "kv/compaction", revision=str(middle - KEYS // 100 - 2))
+    post_v3(server, "kv/compaction", revision=str(middle - KEYS // 100 - 2))
     put(server, "large", "small")
     add_users(server)
     return middle
@@ -47,9 +47,9 @@ def fill(server: Server) -> int:
 
 def content(server: Server, revision: int) -> list[Any]:
     """Returns the keys now and at `revision`, the keys of each lease, the users and the KV hash."""
-    ranges = [ask(server, "kv/range", **ALL, revision=str(at))["kvs"] for at in (0, revision)]
-    held = [ask(server, "lease/timetolive", ID=lease, keys=True)["keys"] for lease in (1, 2)]
-    users = [ask(server, "auth/user/get", name=name)["roles"] for name in ("root", "u")]
+    ranges = [post_v3(server, "kv/range", **ALL, revision=str(at))["kvs"] for at in (0, revision)]
+    held = [post_v3(server, "lease/timetolive", ID=lease, keys=True)["keys"] for lease in (1, 2)]
+    users = [post_v3(server, "auth/user/get", name=name)["roles"] for name in ("root", "u")]
     endpoint = ("--endpoints", server.endpoint.client_url)
     (hashed,) = json.loads(etcdctl(*endpoint, "endpoint", "hashkv", "--write-out=json"))
     hashes = [hashed["HashKV"][name] for name in ("hash", "compact_revision")]
@@ -71,10 +71,10 @@ def test_etcd_restores_a_snapshot_saved_from_vard(tmp_path: Path) -> None:
         assert content(etcd, middle) == expected
         assert put(etcd, "new", "1") == middle + 2
         assert get(etcd, "new") == "1"
-        assert "error" not in ask(etcd, "auth/enable")
+        assert "error" not in post_v3(etcd, "auth/enable")
         token = log_in(etcd, "u")
-        assert "error" not in ask(etcd, "kv/put", token=token, key=encoded("a"))
-        assert "error" in ask(etcd, "kv/put", token=token, key=encoded("b"))
+        assert "error" not in post_v3(etcd, "kv/put", token=token, key=to_base64("a"))
+        assert "error" in post_v3(etcd, "kv/put", token=token, key=to_base64("b"))
 
 
 def test_vard_restores_a_snapshot_saved_from_etcd(tmp_path: Path) -> None:
@@ -104,5 +104,5 @@ def test_a_key_whose_lease_is_missing_in_etcd_is_imported(tmp_path: Path) -> Non
         restore_snapshot(write_file(tmp_path / "saved.db"), etcd.directory / "data")
         etcd.start()
         assert "1 key has a lease that the source lacks: orphan" in import_keys(etcd, vard)
-        left = ask(vard, "lease/timetolive", ID=0xAB, keys=True)
-        assert (left["grantedTTL"], left["keys"]) == ("3600", [encoded("orphan")])
+        left = post_v3(vard, "lease/timetolive", ID=0xAB, keys=True)
+        assert (left["grantedTTL"], left["keys"]) == ("3600", [to_base64("orphan")])

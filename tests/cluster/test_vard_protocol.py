@@ -21,8 +21,8 @@ from tests.cluster.transfers import cluster_created_by, only, run
 from tests.harness.cluster import Cluster
 from tests.harness.ports import PortLease, lease_port
 from tests.harness.processes import Server, start_server
-from tests.harness.timeouts import PATIENCE
-from tests.harness.vard import VardClient, ask_leader
+from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.vard import VardClient, send_to_leader
 from tests.harness.wire import ConnectionEnded
 
 
@@ -82,14 +82,14 @@ def fast_failover() -> Iterator[VardCluster]:
 def test_both_protocols_see_the_same_keys(single: VardCluster) -> None:
     server = only(single)
     with VardClient(single.ports[0]) as client:
-        assert client.ask("0 PUT both/a 1 -") == "Response 0 both/a 1 -"
+        assert client.request("0 PUT both/a 1 -") == "Response 0 both/a 1 -"
         assert value_of(server, "both/a") == "1"
         write(server, "both/a", "2")
-        assert client.ask("1 CAS both/a 2 3") == "Response 1 both/a 3 2"
+        assert client.request("1 CAS both/a 2 3") == "Response 1 both/a 3 2"
         write(server, "both/a", "two words")
-        assert client.ask("2 GET both/a - -").startswith("Error 2 both/a: ")
-        assert client.ask("3 PUT both x -").startswith("Error 3 both: ")
-        assert client.ask("4 GET both - -") == "Response 4 both - -"
+        assert client.request("2 GET both/a - -").startswith("Error 2 both/a: ")
+        assert client.request("3 PUT both x -").startswith("Error 3 both: ")
+        assert client.request("4 GET both - -") == "Response 4 both - -"
     event = get(server, "/v2/keys/both?wait=true&recursive=true&waitIndex=4").body
     assert event.startswith(b'{"action":"set","node":{"key":"/both/a","value":"1"')
 
@@ -98,7 +98,7 @@ def test_a_retry_gets_the_same_response_after_restarts_and_snapshots(single: Var
     server = only(single)
     (port,) = single.ports
     client = uuid.uuid4().hex
-    first = ask_leader([port], client, "7 CAS once - 1")
+    first = send_to_leader([port], client, "7 CAS once - 1")
     assert first == "Response 7 once 1 -"
     for number in range(2):
         if number == 1:
@@ -107,13 +107,13 @@ def test_a_retry_gets_the_same_response_after_restarts_and_snapshots(single: Var
             wait_until(lambda: "snapshot taken" in server.log(), "a snapshot")
         server.restart()
         write(server, "once", f"other{number}")
-        assert ask_leader([port], client, "7 CAS once - 1") == first
+        assert send_to_leader([port], client, "7 CAS once - 1") == first
         assert value_of(server, "once") == f"other{number}"
 
 
 def test_a_backup_includes_the_cached_responses(single: VardCluster, tmp_path: Path) -> None:
     client = uuid.uuid4().hex
-    first = ask_leader(single.ports, client, "3 PUT backed x -")
+    first = send_to_leader(single.ports, client, "3 PUT backed x -")
     write(only(single), "backed", "later")
     run("backup", "--endpoint", only(single).endpoint.client_url, tmp_path / "backup")
     with cluster_created_by(1, "restore", tmp_path / "backup") as restored:
@@ -121,7 +121,7 @@ def test_a_backup_includes_the_cached_responses(single: VardCluster, tmp_path: P
         lease = lease_port()
         server.extra_flags = (f"--listen-vard-urls=tcp://127.0.0.1:{lease.port}",)
         server.restart()
-        assert ask_leader([lease.port], client, "3 PUT backed x -") == first
+        assert send_to_leader([lease.port], client, "3 PUT backed x -") == first
         assert value_of(server, "backed") == "later"
         lease.release()
 
@@ -131,7 +131,7 @@ def test_followers_respond_not_leader(three: VardCluster) -> None:
     leader = three.leader()
     for server in three.servers:
         with VardClient(three.port_of(server)) as client:
-            response = client.ask("5 GET a - -")
+            response = client.request("5 GET a - -")
         assert response == ("Response 5 a - -" if server is leader else "NotLeader 5")
 
 
@@ -140,7 +140,7 @@ def test_exactly_one_concurrent_compare_and_swap_wins(three: VardCluster) -> Non
 
     def race(number: int) -> list[str]:
         with VardClient(port) as client:
-            return [client.ask(f"{n} CAS race{n} - w{number}") for n in range(20)]
+            return [client.request(f"{n} CAS race{n} - w{number}") for n in range(20)]
 
     with ThreadPoolExecutor(8) as executor:
         responses = list(executor.map(race, range(8)))
@@ -165,7 +165,7 @@ def test_increments_are_exact_though_leaders_are_killed(fast_failover: VardClust
         number = 0
         while not stop.is_set():
             old = f"v{number}" if number else "-"
-            response = ask_leader(
+            response = send_to_leader(
                 fast_failover.ports, client, f"{number} CAS {name} {old} v{number + 1}"
             )
             if response != f"Response {number} {name} v{number + 1} {old}":
@@ -199,7 +199,7 @@ def test_a_retry_on_a_new_leader_is_not_applied_again(three: VardCluster) -> Non
         lost.send("9 CAS onceonly - x")
         wait_until(lambda: value_of(leader, "onceonly") == "x", "the write")
     leader.kill()
-    assert ask_leader(three.ports, client, "9 CAS onceonly - x") == "Response 9 onceonly x -"
+    assert send_to_leader(three.ports, client, "9 CAS onceonly - x") == "Response 9 onceonly x -"
     leader.start()
     wait_converged(three.servers)
 
@@ -207,11 +207,13 @@ def test_a_retry_on_a_new_leader_is_not_applied_again(three: VardCluster) -> Non
 def test_a_deposed_leader_responds_not_leader_when_it_resumes(three: VardCluster) -> None:
     leader = three.leader()
     with VardClient(three.port_of(leader)) as client:
-        assert client.ask("0 PUT asleep 0 -") == "Response 0 asleep 0 -"
+        assert client.request("0 PUT asleep 0 -") == "Response 0 asleep 0 -"
         leader.pause()
         client.send("1 PUT asleep 1 -")
         others = [server for server in three.servers if server is not leader]
-        retry = ask_leader([three.port_of(each) for each in others], client.client, "2 GET a - -")
+        retry = send_to_leader(
+            [three.port_of(each) for each in others], client.client, "2 GET a - -"
+        )
         assert retry == "Response 2 a - -"
         leader.resume()
         assert client.read() == "NotLeader 1"
@@ -244,7 +246,7 @@ def test_garbage_closes_its_connection_and_nothing_else(single: VardCluster) -> 
     with VardClient(port) as bystander:
         for data in garbage():
             for reset in (False, True):
-                with socket.create_connection(("127.0.0.1", port), PATIENCE) as sender:
+                with socket.create_connection(("127.0.0.1", port), TIMEOUT_SECONDS) as sender:
                     with contextlib.suppress(ConnectionError):
                         sender.sendall(data)
                     if reset:
@@ -254,7 +256,7 @@ def test_garbage_closes_its_connection_and_nothing_else(single: VardCluster) -> 
                         with contextlib.suppress(ConnectionError):
                             while sender.recv(1 << 16):
                                 pass
-        assert bystander.ask("1 GET a - -") == "Response 1 a - -"
+        assert bystander.request("1 GET a - -") == "Response 1 a - -"
     assert only(single).alive
 
 
@@ -263,7 +265,7 @@ def test_a_client_that_never_reads_uses_little_memory(single: VardCluster) -> No
     (port,) = single.ports
     value = "x" * 60_000
     with VardClient(port) as client:
-        assert client.ask(f"0 PUT large {value} -") == f"Response 0 large {value} -"
+        assert client.request(f"0 PUT large {value} -") == f"Response 0 large {value} -"
     before = memory_bytes(server)
     with VardClient(port) as stalled:
         request = b"".join(frame(b"%d GET large - -" % number) for number in range(20_000))
@@ -271,7 +273,7 @@ def test_a_client_that_never_reads_uses_little_memory(single: VardCluster) -> No
         with pytest.raises(TimeoutError):
             stalled.socket.sendall(request * 20)
         with VardClient(port) as other:
-            assert other.ask("0 GET none - -") == "Response 0 none - -"
+            assert other.request("0 GET none - -") == "Response 0 none - -"
     assert memory_bytes(server) - before < 64 << 20
 
 
@@ -282,7 +284,7 @@ def test_the_vard_port_uses_the_client_tls_settings(tmp_path: Path) -> None:
     flags = [f"--listen-vard-urls=tls://127.0.0.1:{lease.port}", *authority.client_flags(pair)]
     with start_server("vard", flags):
         with VardClient(lease.port, tls=authority.client()) as client:
-            assert client.ask("0 PUT a x -") == "Response 0 a x -"
+            assert client.request("0 PUT a x -") == "Response 0 a x -"
         with VardClient(lease.port) as plain, pytest.raises(ConnectionEnded):
-            plain.ask("0 GET a - -")
+            plain.request("0 GET a - -")
     lease.release()

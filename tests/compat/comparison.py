@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from tests.compat.etcdctl import Etcdctl, Outcome, Step
 from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.processes import Kind, Server, start_server
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 
 KINDS: tuple[Kind, Kind] = ("vard", "etcd")
 
@@ -73,7 +73,7 @@ def assert_same_outcome(
     """
     # `/health` gives its quorum read only one second, which a busy machine can exceed.
     retry = retry or "cluster-health" in str(step)
-    deadline = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + TIMEOUT_SECONDS
     while True:
         first, second = (client.run_step(step) for client in clients)
         if normalize(first) == normalize(second) and status in (None, first.status):

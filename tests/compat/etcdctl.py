@@ -18,9 +18,9 @@ from dataclasses import dataclass
 
 from tests.cluster.client import wait_until
 from tests.harness.processes import EtcdMissing, Server
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 
-TIMEOUT = f"{PATIENCE:g}s"
+TIMEOUT = f"{TIMEOUT_SECONDS:g}s"
 """This replaces etcdctl's default timeouts of 2 s and 5 s, which a busy machine can exceed."""
 
 _TIME = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d[.\d]*Z")
@@ -105,7 +105,7 @@ class Etcdctl:
         """Runs a command until it exits."""
         with self.start(command) as process:
             try:
-                stdout, stderr = process.communicate(command.stdin, PATIENCE)
+                stdout, stderr = process.communicate(command.stdin, TIMEOUT_SECONDS)
             finally:
                 process.kill()
         return self._outcome(command, process.returncode, stdout, stderr)
@@ -120,7 +120,7 @@ class Etcdctl:
             def is_watching_or_done() -> bool:
                 return self._count_watchers() == 1 or process.poll() is not None
 
-            watchdog = threading.Timer(PATIENCE, process.kill)
+            watchdog = threading.Timer(TIMEOUT_SECONDS, process.kill)
             watchdog.start()
             try:
                 for trigger in watch.triggers:
@@ -129,7 +129,7 @@ class Etcdctl:
                     wait_until(is_watching_or_done, f"{watch} is registered")
                     self.run(trigger)
                 stdout = "" if watch.until is None else _interrupt_after(process, watch.until)
-                rest, stderr = process.communicate(timeout=PATIENCE)
+                rest, stderr = process.communicate(timeout=TIMEOUT_SECONDS)
             finally:
                 watchdog.cancel()
                 process.kill()

@@ -8,7 +8,7 @@ import time
 
 from tests.compat.etcdctl import TIMEOUT, Command, Etcdctl, Outcome
 from tests.harness.cluster import leader_name
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 
 _VARINT = r"[^\x00-\x7f]+[\x00-\x7f]"
 # These patterns match output that differs between any two clusters.
@@ -59,7 +59,7 @@ class EtcdctlV3(Etcdctl):
         return super()._expand(argument.replace("{added}", self._added_id))
 
     def _wait_for_leader(self) -> str:
-        deadline = time.monotonic() + PATIENCE
+        deadline = time.monotonic() + TIMEOUT_SECONDS
         while (name := leader_name(self.servers[0])) is None:
             assert time.monotonic() < deadline, "the cluster has no leader"
             time.sleep(0.02)

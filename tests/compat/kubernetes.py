@@ -15,8 +15,8 @@ from typing import Any, Final, NamedTuple
 
 from tests.conformance.v3client import Client, Stream
 from tests.harness.processes import Server
-from tests.harness.timeouts import PATIENCE
-from tests.harness.v3 import encoded
+from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.v3 import to_base64
 
 PROGRESS_NOTIFY_FLAG: Final = "--experimental-watch-progress-notify-interval=1s"
 """Kubernetes' manifests use 5s, which would slow the tests down."""
@@ -45,7 +45,7 @@ class StoreError(Exception):
 
 def _prefix_range(prefix: str) -> Json:
     end = prefix[:-1] + chr(ord(prefix[-1]) + 1)
-    return {"key": encoded(prefix), "range_end": encoded(end)}
+    return {"key": to_base64(prefix), "range_end": to_base64(end)}
 
 
 def _parse_object(kv: Json) -> Object:
@@ -59,7 +59,7 @@ def _decode(data: str) -> str:
 class Storage:
     """A Storage is one apiserver's connection to the store."""
 
-    def __init__(self, server: Server, timeout: float = PATIENCE) -> None:
+    def __init__(self, server: Server, timeout: float = TIMEOUT_SECONDS) -> None:
         """Connects to `server`. `timeout` is the deadline of each request, in seconds."""
         self.client = Client(server)
         self._timeout = timeout
@@ -77,8 +77,8 @@ class Storage:
 
     def create(self, key: str, value: str, lease: str = "0") -> int:
         """Creates an object and returns its revision, or 0 if the key already exists."""
-        put = {"key": encoded(key), "value": encoded(value), "lease": lease}
-        compare = {"key": encoded(key), "target": "MOD", "mod_revision": "0"}
+        put = {"key": to_base64(key), "value": to_base64(value), "lease": lease}
+        compare = {"key": to_base64(key), "target": "MOD", "mod_revision": "0"}
         response = self.call("KV/Txn", compare=[compare], success=[{"request_put": put}])
         return int(response["header"]["revision"]) if "succeeded" in response else 0
 
@@ -87,11 +87,11 @@ class Storage:
 
         Returns the new revision, or the current object if there is a conflict.
         """
-        target = {"key": encoded(key)}
+        target = {"key": to_base64(key)}
         if value is None:
             operation = {"request_delete_range": target}
         else:
-            operation = {"request_put": {**target, "value": encoded(value)}}
+            operation = {"request_put": {**target, "value": to_base64(value)}}
         compare = {**target, "target": "MOD", "mod_revision": str(revision)}
         failure = [{"request_range": target}]
         response = self.call("KV/Txn", compare=[compare], success=[operation], failure=failure)
@@ -112,7 +112,7 @@ class Storage:
             if not page.get("more"):
                 return
             # Appending a zero byte gives the smallest key after the last one.
-            key_range["key"] = encoded(objects[-1].key + "\0")
+            key_range["key"] = to_base64(objects[-1].key + "\0")
 
     def all(self, prefix: str, revision: int = 0) -> dict[str, Object]:
         """Returns all objects by key, at `revision` or else at the current revision."""
@@ -129,9 +129,9 @@ class Storage:
 
         Returns the version to pass next time.
         """
-        target = {"key": encoded(COMPACTION_KEY)}
+        target = {"key": to_base64(COMPACTION_KEY)}
         compare = {**target, "target": "VERSION", "version": str(version)}
-        put = {"request_put": {**target, "value": encoded(str(revision))}}
+        put = {"request_put": {**target, "value": to_base64(str(revision))}}
         failure = [{"request_range": target}]
         response = self.call("KV/Txn", compare=[compare], success=[put], failure=failure)
         if "succeeded" not in response:
@@ -165,15 +165,15 @@ class Informer:
         self._stream = Stream(storage.client.channel, request)
         options = {"prev_kv": True, "progress_notify": True, "start_revision": self.revision + 1}
         self._stream.send({"create_request": {**_prefix_range(prefix), **options}})
-        self._apply(self._stream.receive(PATIENCE))
+        self._apply(self._stream.receive(TIMEOUT_SECONDS))
 
     def wait(self, revision: int) -> None:
         """Applies watch responses until the cache has reached `revision`."""
         while self.revision < revision:
-            self._apply(self._stream.receive(PATIENCE))
+            self._apply(self._stream.receive(TIMEOUT_SECONDS))
 
     def _wait_with_progress_requests(self, revision: int) -> None:
-        deadline = time.monotonic() + PATIENCE
+        deadline = time.monotonic() + TIMEOUT_SECONDS
         is_idle = True
         while self.revision < revision:
             assert time.monotonic() < deadline, f"no progress after revision {self.revision}"

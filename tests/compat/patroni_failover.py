@@ -36,11 +36,11 @@ import yaml
 
 from tests.cluster.client import get
 from tests.harness.cluster import Cluster, running_cluster
-from tests.harness.gateway import Behind, v2_on_three
+from tests.harness.gateway import Upstream, v2_on_three
 from tests.harness.ports import lease_port
 from tests.harness.processes import Server
-from tests.harness.timeouts import PATIENCE
-from tests.harness.v3 import ask, encoded
+from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.v3 import post_v3, to_base64
 
 # These are the smallest ttl and loop_wait that Patroni accepts, which makes the failover fast.
 TTL_SECONDS = 20
@@ -48,7 +48,7 @@ LOOP_WAIT_SECONDS = 1
 RETRY_TIMEOUT_SECONDS = (TTL_SECONDS - LOOP_WAIT_SECONDS) // 2
 """A primary steps down if it cannot reach the store for this long. Patroni allows no more."""
 
-STEP_TIMEOUT_SECONDS = 5 * PATIENCE
+STEP_TIMEOUT_SECONDS = 5 * TIMEOUT_SECONDS
 """A step can include initdb, a base backup or the expiry of the lock."""
 
 POLL_INTERVAL_SECONDS = 0.2
@@ -95,7 +95,7 @@ class Node:
 
     def _get(self, path: str) -> tuple[int, bytes] | None:
         """Returns the status and body from Patroni's REST API, or None if it does not respond."""
-        connection = HTTPConnection("127.0.0.1", self._rest.port, timeout=PATIENCE)
+        connection = HTTPConnection("127.0.0.1", self._rest.port, timeout=TIMEOUT_SECONDS)
         with contextlib.suppress(OSError, HTTPException), contextlib.closing(connection):
             connection.request("GET", path)
             response = connection.getresponse()
@@ -139,7 +139,7 @@ class Node:
                 env={**os.environ, "PGPASSWORD": "super"},
                 capture_output=True,
                 text=True,
-                timeout=PATIENCE,
+                timeout=TIMEOUT_SECONDS,
             )
         except subprocess.TimeoutExpired as error:
             raise Failed(f"{self.name}: {error}") from error
@@ -244,13 +244,13 @@ def _read_v2_lock(server: Server) -> Lock | None:
 
 
 def _read_v3_lock(server: Server) -> Lock | None:
-    response = ask(server, "kv/range", key=encoded("/service/etcd3/leader"))
+    response = post_v3(server, "kv/range", key=to_base64("/service/etcd3/leader"))
     if "error" in response:
         return None
     if "kvs" not in response:
         return Lock()
     kv = response["kvs"][0]
-    remaining = ask(server, "lease/timetolive", ID=kv["lease"]).get("TTL", 0)
+    remaining = post_v3(server, "lease/timetolive", ID=kv["lease"]).get("TTL", 0)
     return Lock(b64decode(kv["value"]).decode(), int(kv["create_revision"]), int(remaining))
 
 
@@ -331,7 +331,7 @@ def main(arguments: Sequence[str]) -> int:
     """Runs one Patroni cluster for each chosen API, and returns the exit status."""
     parser = argparse.ArgumentParser(prog="python -m tests.compat.patroni_failover")
     parser.add_argument("sections", nargs="*", help="etcd, etcd3, or both")
-    parser.add_argument("--behind", choices=get_args(Behind), help="what emulates v2 over v3")
+    parser.add_argument("--behind", choices=get_args(Upstream), help="what emulates v2 over v3")
     options = parser.parse_args(arguments)
     started = time.monotonic()
     with contextlib.ExitStack() as stack:
@@ -373,7 +373,7 @@ def _find_leader(store: Cluster) -> Server | None:
     """Returns a running member that any member reports as the leader."""
     running = {int(member.endpoint.member_id, 16): member for member in store.alive()}
     for member in running.values():
-        leader_id = int(ask(member, "maintenance/status").get("leader", 0))
+        leader_id = int(post_v3(member, "maintenance/status").get("leader", 0))
         if leader_id in running:
             return running[leader_id]
     return None

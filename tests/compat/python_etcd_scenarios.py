@@ -15,12 +15,12 @@ import etcd.auth
 import pytest
 
 from tests.harness.processes import Server
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 
 
 def _is_remainder_of(remaining: int, ttl: int) -> bool:
     """Allows for the time that passes between setting a TTL and reporting it."""
-    return ttl - PATIENCE <= remaining <= ttl
+    return ttl - TIMEOUT_SECONDS <= remaining <= ttl
 
 
 class PythonEtcdScenarios:
@@ -181,8 +181,10 @@ class PythonEtcdScenarios:
     def test_watches_replay_history_and_time_out(self, client: Any) -> None:
         first = client.write("/w/a", "1").modifiedIndex
         client.write("/w/b", "2")
-        assert client.watch("/w", index=first, recursive=True, timeout=PATIENCE).value == "1"
-        later = client.read("/w", wait=True, waitIndex=first + 1, recursive=True, timeout=PATIENCE)
+        assert client.watch("/w", index=first, recursive=True, timeout=TIMEOUT_SECONDS).value == "1"
+        later = client.read(
+            "/w", wait=True, waitIndex=first + 1, recursive=True, timeout=TIMEOUT_SECONDS
+        )
         assert later.value == "2"
         events = islice(client.eternal_watch("/w", index=first, recursive=True), 2)
         assert [event.value for event in events] == ["1", "2"]
@@ -191,7 +193,7 @@ class PythonEtcdScenarios:
 
     def test_an_expiry_ends_a_watch(self, client: Any) -> None:
         written = client.write("/w", "1", ttl=1)
-        event = client.watch("/w", index=written.modifiedIndex + 1, timeout=PATIENCE)
+        event = client.watch("/w", index=written.modifiedIndex + 1, timeout=TIMEOUT_SECONDS)
         assert event.action == "expire"
 
     def test_lock_is_exclusive_and_passes_to_a_waiter(self, client: Any, server: Server) -> None:
@@ -201,10 +203,10 @@ class PythonEtcdScenarios:
         assert holder.acquire(lock_ttl=1000)
         assert holder.is_acquired
         assert not waiter.acquire(blocking=False)
-        thread = threading.Thread(target=waiter.acquire, kwargs={"timeout": PATIENCE})
+        thread = threading.Thread(target=waiter.acquire, kwargs={"timeout": TIMEOUT_SECONDS})
         thread.start()
         holder.release()
-        thread.join(PATIENCE)
+        thread.join(TIMEOUT_SECONDS)
         assert waiter.is_acquired
         waiter.release()
         with etcd.Lock(client, "job") as held:
@@ -232,5 +234,5 @@ class PythonEtcdScenarios:
         client.delete(waiter.lock_key)
         # acquire() calls this method to wait for the lock.
         with pytest.raises(etcd.EtcdLockExpired):
-            waiter._acquired(timeout=PATIENCE)
+            waiter._acquired(timeout=TIMEOUT_SECONDS)
         holder.release()

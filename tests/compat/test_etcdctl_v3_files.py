@@ -18,7 +18,7 @@ from tests.compat.etcdctl_v3 import EtcdctlV3
 from tests.compat.etcdctl_v3_commands import CHECKS, MIGRATIONS, MIRRORS, SNAPSHOTS, TLS_MIRROR
 from tests.compat.https import client_files, https_server
 from tests.harness.processes import Kind, Server, start_server
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.v3 import get, put
 from tests.unit.backup.support import files
 
@@ -116,7 +116,7 @@ def test_make_mirror_copies_keys(source: Kind, target: Kind, tmp_path: Path) -> 
 def test_check_commands_pass(line: str) -> None:
     for kind in KINDS:
         with start_server(kind) as server, EtcdctlV3([server]).start(ctl(line)) as process:
-            output, _ = process.communicate(timeout=3 * PATIENCE)
+            output, _ = process.communicate(timeout=3 * TIMEOUT_SECONDS)
             assert process.returncode == 0, output
             assert "PASS" in output
             assert "FAIL" not in output

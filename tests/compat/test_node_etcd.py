@@ -13,7 +13,7 @@ import pytest
 
 from tests.harness.gateway import v2_on_v3
 from tests.harness.processes import Server, start_server
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 
 PROGRAM = Path(__file__).with_name("node_etcd.js")
 
@@ -52,7 +52,7 @@ def test_node_etcd_methods_work(server: Server, modules: Path) -> None:
         env={**os.environ, "NODE_PATH": str(modules)},
         capture_output=True,
         text=True,
-        timeout=PATIENCE,
+        timeout=TIMEOUT_SECONDS,
         check=False,
     )
     assert result.returncode == 0, result.stderr

@@ -14,7 +14,7 @@ import pytest
 
 from tests.compat.python_etcd_scenarios import PythonEtcdScenarios
 from tests.harness.processes import Server, start_server
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 
 
 @pytest.fixture(scope="module", params=["vard", pytest.param("etcd", marks=pytest.mark.etcd)])
@@ -35,7 +35,7 @@ class TestPythonEtcd(PythonEtcdScenarios):
         for number in range(1001):
             client.write("/w", number)
         with pytest.raises(etcd.EtcdEventIndexCleared):
-            client.watch("/w", index=first, timeout=PATIENCE)
+            client.watch("/w", index=first, timeout=TIMEOUT_SECONDS)
 
     def test_machines_leader_members_and_statistics(self, client: Any, server: Server) -> None:
         assert client.machines == [server.endpoint.client_url]

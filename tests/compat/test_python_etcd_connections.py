@@ -18,7 +18,7 @@ from tests.compat.nameserver import name_server
 from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.ports import lease_port
 from tests.harness.processes import Kind, Server
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 
 KINDS = ["vard", pytest.param("etcd", marks=pytest.mark.etcd)]
 
@@ -142,14 +142,14 @@ def test_reads_and_watches_fail_over_to_another_member(cluster: Cluster) -> None
 
     thread = threading.Thread(target=watch)
     thread.start()
-    assert event_received.wait(PATIENCE)
+    assert event_received.wait(TIMEOUT_SECONDS)
     first.kill()
     try:
         cluster.leader()
         assert reader.read("/w", quorum=True).value == "0"
         assert reader.base_uri != first.endpoint.client_url
         writer.write("/w", "1")
-        thread.join(PATIENCE)
+        thread.join(TIMEOUT_SECONDS)
         assert values == ["0", "1"]
     finally:
         first.start()

@@ -18,7 +18,7 @@ from tests.conformance.shrink import SHRINK_TIMEOUT_SECONDS, shrink
 from tests.conformance.side import Side
 from tests.conformance.steps import Step
 from tests.harness.processes import Kind, Server, start_server
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 
 
 def compare(
@@ -52,7 +52,9 @@ def _shrink_on_fresh_servers(found: Difference, left: Kind, right: Kind) -> Diff
     return shrink(found, replay)
 
 
-def _start_pair(left: Kind, right: Kind, skip: frozenset[str], timeout: float = PATIENCE) -> Runner:
+def _start_pair(
+    left: Kind, right: Kind, skip: frozenset[str], timeout: float = TIMEOUT_SECONDS
+) -> Runner:
     first: Server = start_server(left)
     try:
         second = start_server(right)

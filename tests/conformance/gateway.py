@@ -14,7 +14,7 @@ from tests.harness import v3
 from tests.harness.gateway import PREFIX, Gateway
 from tests.harness.processes import Kind, Server, start_server
 from tests.harness.readiness import is_ready
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.config import load
 from vard_http.server.commands import read_gateway_options
 from vard_http.server.gateway import UpstreamConfig, run_gateway
@@ -27,7 +27,7 @@ V3Call = tuple[str, dict[str, Any]]
 def _keys(pattern: str) -> dict[str, str]:
     key = PREFIX + pattern.removesuffix("*")
     end = key[:-1] + "0" if pattern.endswith("/*") else ""
-    return {"key": v3.encoded(key), "range_end": v3.encoded(end)}
+    return {"key": v3.to_base64(key), "range_end": v3.to_base64(end)}
 
 
 def _grant(role: str, kind: str, pattern: str) -> V3Call:
@@ -77,7 +77,9 @@ def replay_through_gateway(scenario: Scenario, kind: Kind) -> list[Mismatch]:
     with (
         start_server(kind, ["--enable-v2=false", "--bcrypt-cost=4"]) as etcd,
         Gateway([etcd.endpoint.client_url]) as gateway,
-        patch.multiple(upstream, SYNC_PUT_DELAY_SECONDS=PATIENCE, PROBE_INTERVAL_SECONDS=0.2),
+        patch.multiple(
+            upstream, SYNC_PUT_DELAY_SECONDS=TIMEOUT_SECONDS, PROBE_INTERVAL_SECONDS=0.2
+        ),
         patch.object(users, "IDENTITY_CACHE_SECONDS", 0),
     ):
         for _ in range(2):
@@ -100,10 +102,12 @@ def _apply_v3_auth_calls(scenario: Scenario, etcd: Server, gateway: Server, step
         return
 
     def root_token() -> str:
-        return str(v3.ask(etcd, "auth/authenticate", name="root", password="rp").get("token", ""))
+        return str(
+            v3.post_v3(etcd, "auth/authenticate", name="root", password="rp").get("token", "")
+        )
 
     for path, message in V3_AUTH_CALLS[scenario.name][step.step]:
-        response = v3.ask(etcd, f"auth/{path}", token=root_token(), **message)
+        response = v3.post_v3(etcd, f"auth/{path}", token=root_token(), **message)
         assert "error" not in response, response
     later = next(later_step for later_step in scenario.steps[step.step :] if _index(later_step))
     token = root_token()

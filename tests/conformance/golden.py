@@ -15,12 +15,12 @@ import msgspec
 from tests.conformance.comparison import Placeholders, describe_difference
 from tests.harness.http1 import Head, MalformedResponse, Response
 from tests.harness.processes import Server, start_server
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.wire import (
     Connection,
     ConnectionEnded,
-    Deadline,
     Incoming,
+    ReadTimeout,
     open_watch,
     request_bytes,
 )
@@ -159,7 +159,7 @@ class _Replay:
             time.sleep(step.delay_ms / 1000)
             try:
                 problem = self._open(step) if step.is_async else self._exchange(step)
-            except (ConnectionEnded, Deadline, MalformedResponse) as error:
+            except (ConnectionEnded, ReadTimeout, MalformedResponse) as error:
                 problem = f"  no response: {error!r}"
                 self._reconnect()
             if problem is not None:
@@ -235,7 +235,7 @@ class _Replay:
                 return f"  finished: expected {watch.step.finished}, got {watch.incoming.finished}"
             return self._difference(watch.step, watch.incoming.body, "bytes")
 
-        deadline = time.monotonic() + PATIENCE
+        deadline = time.monotonic() + TIMEOUT_SECONDS
         while difference() is not None and time.monotonic() < deadline:
             watch.incoming.pump(0.02)
             if watch.incoming.finished:

@@ -28,7 +28,7 @@ from tests.conformance.steps import (
     bytes_sent,
 )
 from tests.harness.http1 import Response
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.wire import request_bytes
 
 WATCH_QUIET_SECONDS = 0.03
@@ -75,7 +75,7 @@ class Runner:
     skip: frozenset[str] = frozenset()
     observed: ObservedState = field(default_factory=ObservedState)
     watches: list[OpenWatch] = field(default_factory=list)
-    timeout: float = PATIENCE
+    timeout: float = TIMEOUT_SECONDS
     """Watches and watcher counts have this many seconds to become equal."""
 
     def run(self, seed: int, count: int) -> Difference | None:

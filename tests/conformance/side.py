@@ -15,7 +15,7 @@ from tests.conformance.steps import (
 )
 from tests.harness.http1 import Head, MalformedResponse, Response
 from tests.harness.processes import Server
-from tests.harness.wire import Connection, ConnectionEnded, Deadline, Incoming, request_bytes
+from tests.harness.wire import Connection, ConnectionEnded, Incoming, ReadTimeout, request_bytes
 
 # A server that neither responds nor closes for this long is assumed to wait for more input.
 _QUIET_SECONDS = 0.2
@@ -109,7 +109,7 @@ class Side:
                 connection.send(step.body)
             try:
                 response = incoming.wait_end()
-            except (ConnectionEnded, Deadline, MalformedResponse) as error:
+            except (ConnectionEnded, ReadTimeout, MalformedResponse) as error:
                 return (_no_response(error),)
             return (response, _probe(connection))
 
@@ -127,7 +127,7 @@ class Side:
             connection.half_close()
             try:
                 return received + connection.read_to_end()
-            except Deadline as error:
+            except ReadTimeout as error:
                 return b"(never closed) " + str(error).encode()
 
     def open_watch(self, step: OpenWatch) -> Received:
@@ -137,7 +137,7 @@ class Side:
         incoming = Incoming(connection, "GET")
         try:
             head: Head = incoming.wait_head()
-        except (ConnectionEnded, Deadline, MalformedResponse) as error:
+        except (ConnectionEnded, ReadTimeout, MalformedResponse) as error:
             return _no_response(error)
         self._watches.append(incoming)
         return Response(head, incoming.parser.framing, b"")
@@ -159,7 +159,7 @@ class Side:
 def _read(connection: Connection, method: str) -> Received:
     try:
         return connection.read(method)
-    except (ConnectionEnded, Deadline, MalformedResponse) as error:
+    except (ConnectionEnded, ReadTimeout, MalformedResponse) as error:
         return _no_response(error)
 
 
@@ -178,5 +178,5 @@ def _probe(connection: Connection) -> Received:
 
 
 def _no_response(error: Exception) -> NoResponse:
-    why = {ConnectionEnded: "closed", Deadline: "silent"}.get(type(error), "malformed")
+    why = {ConnectionEnded: "closed", ReadTimeout: "silent"}.get(type(error), "malformed")
     return NoResponse(why, str(error))

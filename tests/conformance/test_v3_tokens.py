@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from tests.harness.processes import Server, start_server
-from tests.harness.v3 import ask, encoded, log_in, protect
+from tests.harness.v3 import enable_auth, log_in, post_v3, to_base64
 from vard_http.config import ConfigError, load
 from vard_http.v3.services.tokens import make_tokens
 
@@ -34,15 +34,15 @@ def write_keys(folder: Path, method: str) -> list[str]:
 def errors_for_tokens(server: Server, token: str, old: str) -> Iterator[Any]:
     """Yields the errors for a valid token, an outdated one and several malformed ones."""
     for path, message in (
-        ("kv/range", {"key": encoded("a")}),
-        ("kv/put", {"key": encoded("b")}),
-        ("kv/txn", {"success": [{"request_put": {"key": encoded("a")}}]}),
+        ("kv/range", {"key": to_base64("a")}),
+        ("kv/put", {"key": to_base64("b")}),
+        ("kv/txn", {"success": [{"request_put": {"key": to_base64("a")}}]}),
         ("lease/revoke", {"ID": 3}),
         ("auth/user/get", {"name": "u"}),
         ("auth/user/list", {}),
     ):
         for candidate in (token, old, token[:-9] + "A" * 9, "x.y", "W1tb.x.y"):
-            yield path, ask(server, path, token=candidate, **message).get("error")
+            yield path, post_v3(server, path, token=candidate, **message).get("error")
 
 
 @pytest.mark.parametrize("method", ["RS256", "PS512", "ES384", "HS512"])
@@ -50,10 +50,10 @@ def test_each_server_accepts_the_others_tokens(method: str, tmp_path: Path) -> N
     flags = [f"--auth-token=jwt,{','.join(write_keys(tmp_path, method))},ttl=1h", "--bcrypt-cost=4"]
     with start_server("etcd", flags) as etcd, start_server("vard", flags) as vard:
         for server in (etcd, vard):
-            protect(server)
+            enable_auth(server)
         first = {server: (log_in(server, "u"), log_in(server, "root")) for server in (etcd, vard)}
         for server in (etcd, vard):
-            ask(server, "auth/role/add", token=first[server][1], name="new")
+            post_v3(server, "auth/role/add", token=first[server][1], name="new")
         for name, old in zip(("u", "root"), first[etcd], strict=True):
             results = [
                 list(errors_for_tokens(server, log_in(signer, name), old))

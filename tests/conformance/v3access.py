@@ -19,10 +19,11 @@ from contextlib import ExitStack
 from typing import Any, Final
 
 from tests.conformance.differential import parse_seeds
-from tests.conformance.v3client import TIMEOUT_SECONDS, Client, Stream
+from tests.conformance.v3client import Client, Stream
 from tests.conformance.v3differential import IDENTITY_FIELDS
 from tests.conformance.v3golden import equal
 from tests.harness.processes import Kind, start_server
+from tests.harness.timeouts import TIMEOUT_SECONDS
 
 Json = Any
 

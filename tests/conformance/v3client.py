@@ -18,7 +18,7 @@ from typing import Any, Final
 import grpc
 
 from tests.harness.processes import Server
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.v3.pb import administration, messages
 from vard_http.v3.pb.jsonpb import from_json, read_value, to_json
 from vard_http.v3.pb.protobuf import Message, decode, encode
@@ -26,7 +26,6 @@ from vard_http.v3.pb.protobuf import Message, decode, encode
 # Otherwise grpcio starts its threads in the forked children that become servers.
 os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "0"
 
-TIMEOUT_SECONDS: Final = PATIENCE
 COMPARED_HEADERS: Final = (
     "Content-Type",
     "Trailer",

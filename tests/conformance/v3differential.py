@@ -29,11 +29,11 @@ from typing import Any, Final, NamedTuple
 
 from tests.conformance.differential import parse_seeds
 from tests.conformance.shrink import SHRINK_TIMEOUT_SECONDS, shrink
-from tests.conformance.v3client import TIMEOUT_SECONDS, Client, Stream
+from tests.conformance.v3client import Client, Stream
 from tests.conformance.v3generator import LEASES, PATHS, WATCH, Step, generate
 from tests.conformance.v3golden import equal
 from tests.harness.processes import Kind, start_server
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 
 Json = Any
 
@@ -136,7 +136,7 @@ class _Side:
             assert isinstance(stream, Stream)
             stream.send(json.loads(text))
             stream.send(barrier)
-        while self._take(number, PATIENCE) != marker:
+        while self._take(number, TIMEOUT_SECONDS) != marker:
             pass
 
     def _take(self, number: int, timeout: float) -> str:
@@ -175,7 +175,7 @@ class _Side:
 class Pair:
     """Drives two servers that are in the same state."""
 
-    def __init__(self, left: Kind, right: Kind, timeout: float = PATIENCE) -> None:
+    def __init__(self, left: Kind, right: Kind, timeout: float = TIMEOUT_SECONDS) -> None:
         self._timeout = timeout
         """The watchers of both servers have this many seconds to receive the same events."""
         with ExitStack() as stack:

@@ -14,7 +14,7 @@ import time
 from collections.abc import Iterator, Sequence
 
 from tests.harness.processes import Server
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 
 
 class Process:
@@ -42,7 +42,7 @@ class Process:
         """Returns the next line of its standard output."""
         assert self._process.stdout is not None
         while b"\n" not in self._unread:
-            ready, _, _ = select.select([self._process.stdout], [], [], PATIENCE)
+            ready, _, _ = select.select([self._process.stdout], [], [], TIMEOUT_SECONDS)
             chunk = os.read(self._process.stdout.fileno(), 4096) if ready else b""
             if not chunk:
                 raise AssertionError(f"no line, but {self._unread!r}; {self.kill()}")
@@ -60,7 +60,7 @@ class Process:
 
     def end(self) -> tuple[int, str]:
         """Waits for the process to exit, and returns its status and standard error."""
-        _, err = self._process.communicate(timeout=PATIENCE)
+        _, err = self._process.communicate(timeout=TIMEOUT_SECONDS)
         return self._process.returncode, err.decode()
 
     def kill(self) -> tuple[int, str]:
@@ -93,7 +93,7 @@ def vardctl(
 
 def wait_until_gone(pid: int) -> None:
     """Waits for a process that is not our child to exit. Raises TimeoutError."""
-    deadline = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + TIMEOUT_SECONDS
     try:
         descriptor = os.pidfd_open(pid)
     except ProcessLookupError:
@@ -132,7 +132,7 @@ class PtyProcess:
 
     def wait_for_line(self, pattern: str) -> str:
         """Reads until a line matches `pattern`, and returns that line."""
-        deadline = time.monotonic() + PATIENCE
+        deadline = time.monotonic() + TIMEOUT_SECONDS
         while not (match := re.search(f"^{pattern}\r?$", self.output, re.MULTILINE)):
             if not select.select([self._master], [], [], max(0, deadline - time.monotonic()))[0]:
                 raise AssertionError(f"no {pattern} in {self.output!r}")

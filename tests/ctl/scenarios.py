@@ -16,7 +16,7 @@ from typing import Final
 
 from tests.harness.cluster import running_cluster
 from tests.harness.processes import Server, start_server
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.client import Client
 
 TERMINAL_COLUMNS: Final = 100
@@ -60,7 +60,11 @@ class Terminal:
 
     def _run(self, *command: str) -> str:
         result = subprocess.run(
-            [*self._tmux, *command], capture_output=True, text=True, timeout=PATIENCE, check=True
+            [*self._tmux, *command],
+            capture_output=True,
+            text=True,
+            timeout=TIMEOUT_SECONDS,
+            check=True,
         )
         return result.stdout
 

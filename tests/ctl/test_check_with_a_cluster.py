@@ -13,7 +13,7 @@ from tests.cluster.client import wait_until
 from tests.ctl.in_process import RunResult, run, run_with_environment
 from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.processes import Server, start_server
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.client import Client, ClientError
 
 LOAD_SENSITIVE_CHECKS = {"disk", "leader", "term"}
@@ -31,7 +31,7 @@ def environment(cluster: Cluster) -> dict[str, str]:
     return {"VARDCTL_ENDPOINTS": urls, "PATH": os.environ["PATH"], "TERM": "xterm"}
 
 
-def check(cluster: Cluster, *arguments: str, timeout: float = PATIENCE) -> RunResult:
+def check(cluster: Cluster, *arguments: str, timeout: float = TIMEOUT_SECONDS) -> RunResult:
     """Runs `vardctl check` with all members as endpoints."""
     timeouts = ["--timeout", f"{timeout}s", "--total-timeout", f"{10 * timeout}s"]
     return run_with_environment([*timeouts, "check", *arguments], environment(cluster))

@@ -12,7 +12,7 @@ import pytest
 from click.shell_completion import BashComplete
 
 from tests.harness.processes import Server, start_server
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.client import Client
 from vard_http.ctl.main import vardctl
 
@@ -48,7 +48,7 @@ def test_commands_flags_and_keys_are_completed(
     member: Server, line: str, expected: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("VARDCTL_ENDPOINTS", member.endpoint.client_url)
-    monkeypatch.setattr("vard_http.ctl.completion.COMPLETION_TIMEOUT_SECONDS", PATIENCE)
+    monkeypatch.setattr("vard_http.ctl.completion.COMPLETION_TIMEOUT_SECONDS", TIMEOUT_SECONDS)
     *args, incomplete = line.split(" ")
     bash = BashComplete(vardctl, {}, "vardctl", "_VARDCTL_COMPLETE")
     assert [item.value for item in bash.get_completions(args, incomplete)] == expected
@@ -70,7 +70,7 @@ def test_bash_completion_script_works(member: Server, tmp_path: Path) -> None:
             "VARDCTL_ENDPOINTS": member.endpoint.client_url,
         },
         capture_output=True,
-        timeout=PATIENCE,
+        timeout=TIMEOUT_SECONDS,
         check=True,
     )
     assert (result.stdout, result.stderr) == (b"/dir/one /dir/two\n", b"")

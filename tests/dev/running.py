@@ -14,10 +14,10 @@ import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 
 ROOT = Path(__file__).parents[2]
-TIMEOUT_SECONDS = 2 * PATIENCE
+DEV_TIMEOUT_SECONDS = 2 * TIMEOUT_SECONDS
 FLAGS = ("--election-timeout", "500", "--heartbeat-interval", "50")
 
 
@@ -56,7 +56,7 @@ class Dev:
 
     def wait_for(self, pattern: str) -> re.Match[str]:
         """Returns the match of the next line that starts with `pattern`. Raises LineNotFound."""
-        deadline = time.monotonic() + TIMEOUT_SECONDS
+        deadline = time.monotonic() + DEV_TIMEOUT_SECONDS
         while True:
             try:
                 line = self._lines.get(timeout=max(deadline - time.monotonic(), 0))
@@ -84,12 +84,12 @@ class Dev:
     def end(self) -> int:
         """Sends `quit` and returns the exit status."""
         self.send("quit")
-        return self.process.wait(TIMEOUT_SECONDS)
+        return self.process.wait(DEV_TIMEOUT_SECONDS)
 
     def close(self) -> None:
         if self.process.poll() is None:
             self.process.send_signal(signal.SIGTERM)
-            self.process.wait(TIMEOUT_SECONDS)
+            self.process.wait(DEV_TIMEOUT_SECONDS)
 
 
 @contextlib.contextmanager
@@ -114,7 +114,7 @@ def is_alive(pid: int) -> bool:
 
 
 def wait_gone(pids: Sequence[int]) -> None:
-    deadline = time.monotonic() + TIMEOUT_SECONDS
+    deadline = time.monotonic() + DEV_TIMEOUT_SECONDS
     while any(is_alive(pid) for pid in pids):
         assert time.monotonic() < deadline, f"still there: {pids}"
         time.sleep(0.01)

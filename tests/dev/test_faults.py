@@ -7,8 +7,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.dev.running import TIMEOUT_SECONDS, Dev, running
-from tests.harness.wire import FORM, Connection, Deadline
+from tests.dev.running import DEV_TIMEOUT_SECONDS, Dev, running
+from tests.harness.wire import FORM, Connection, ReadTimeout
 
 
 @pytest.fixture(scope="module")
@@ -28,7 +28,7 @@ def leader(dev: Dev, ports: dict[int, int]) -> int:
     return dev.leader()
 
 
-def put(port: int, seconds: float = TIMEOUT_SECONDS) -> int:
+def put(port: int, seconds: float = DEV_TIMEOUT_SECONDS) -> int:
     """Returns the status of a write. Raises Deadline without a response within `seconds`."""
     with Connection(port, timeout=seconds) as connection:
         return connection.request("PUT", "/v2/keys/k", {"Content-Type": FORM}, b"value=1").status
@@ -68,7 +68,7 @@ def test_a_partitioned_leader_acknowledges_nothing_and_follows_when_healed(
     dev.wait_for(f"node{leader} cut off from node")
     new = int(dev.wait_for(rf"leader node{leader} -> node(\d)")[1])
     assert put(ports[new]) in (200, 201)
-    with pytest.raises(Deadline):
+    with pytest.raises(ReadTimeout):
         put(ports[leader], seconds=0.5)
     assert raft(ports[leader])["raftState"] != "StateLeader"
     dev.send(f"heal {leader}")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import signal
 from pathlib import Path
 
-from tests.dev.running import TIMEOUT_SECONDS, Dev, is_alive, running, wait_gone
+from tests.dev.running import DEV_TIMEOUT_SECONDS, Dev, is_alive, running, wait_gone
 from tests.harness.wire import FORM, Connection
 from tests.unit.dev.support import private_base_port
 
@@ -31,7 +31,7 @@ def test_a_signal_stops_the_cluster_but_closing_stdin_does_not(tmp_path: Path) -
         dev.process.stdin.close()
         nodes = pids(dev)
         dev.process.send_signal(signal.SIGHUP)
-        assert dev.process.wait(TIMEOUT_SECONDS) == 0
+        assert dev.process.wait(DEV_TIMEOUT_SECONDS) == 0
         assert not [pid for pid in nodes if is_alive(pid)]
         assert not list(tmp_path.iterdir())
 
@@ -71,5 +71,5 @@ def test_a_failed_start_stops_the_cluster_and_shows_the_reason(tmp_path: Path) -
     with running(tmp_path, ["--nodes", "2"], ["--election-timeout", "1"]) as dev:
         dev.wait_for(r"node\d ended by itself, with status 1")
         dev.wait_for(r"  .*election-timeout")
-        assert dev.process.wait(TIMEOUT_SECONDS) == 1
+        assert dev.process.wait(DEV_TIMEOUT_SECONDS) == 1
         assert not list(tmp_path.iterdir())

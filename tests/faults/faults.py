@@ -18,7 +18,7 @@ from tests.faults.http import Connection, NoResponse, NotSent, parsed, send_requ
 from tests.faults.members import Member
 from tests.faults.shim import Policy
 from tests.faults.testbed import RecoveryFailed, Testbed, member_request, state_of
-from tests.harness.v3 import encoded
+from tests.harness.v3 import to_base64
 from vard_http.dev.links import Cut, Link, Rule
 
 REPLACE_SECONDS: Final = 60.0
@@ -170,11 +170,11 @@ class CompactAndRestart(MemberFault):
         prefix = f"/compacted/{testbed.rng.getrandbits(32):x}/"
         port = self.target.port
         puts = [
-            {"request_put": {"key": encoded(f"{prefix}{number}"), "value": encoded("x" * 2000)}}
+            {"request_put": {"key": to_base64(f"{prefix}{number}"), "value": to_base64("x" * 2000)}}
             for number in range(100)
         ]
         # Watchers of /v3/ must reach the last revision, so the last writes go there.
-        marker = {"key": encoded("/v3/compacted")}
+        marker = {"key": to_base64("/v3/compacted")}
         try:
             for _ in range(15):
                 await send_request(port, "POST", "/v3/kv/txn", 10, {"success": puts})

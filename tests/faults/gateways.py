@@ -24,9 +24,9 @@ from tests.faults.locks import LOCK, LockClient
 from tests.faults.register import Request, Result
 from tests.faults.watching import Watcher, retained_events
 from tests.faults.workload import Client, ClientContext, RegisterClient, UniqueWriteClient
-from tests.harness.gateway import PREFIX, Behind, v2_on_three
+from tests.harness.gateway import PREFIX, Upstream, v2_on_three
 from tests.harness.processes import Server
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 
 DIRECTORIES: Final = ("registers", "kept", "queues", "locks")
 TTL_TOLERANCE_SECONDS: Final = 3
@@ -43,7 +43,7 @@ class SameRegisters(v3.Registers):
         return await super().attempt(f"{PREFIX[1:]}/{key}", request)
 
 
-def run(behind: Behind, seconds: float, seed: int, pause: float = 0.02) -> list[Verdict]:
+def run(behind: Upstream, seconds: float, seed: int, pause: float = 0.02) -> list[Verdict]:
     """Kills processes for `seconds` and returns the verdicts. See ClientContext for `pause`."""
     with v2_on_three(behind) as (cluster, gateways):
         return asyncio.run(_run_workload(cluster.servers, gateways, seconds, seed, pause))
@@ -140,7 +140,7 @@ async def _kill(groups: Sequence[Sequence[Server]], seconds: float, rng: random.
 
 async def _wait_healthy(server: Server) -> None:
     """Waits until the server can serve a linearizable read."""
-    async with asyncio.timeout(PATIENCE):
+    async with asyncio.timeout(TIMEOUT_SECONDS):
         while True:
             try:
                 if (await send_request(server.port, "GET", "/health")).status == 200:
@@ -152,7 +152,7 @@ async def _wait_healthy(server: Server) -> None:
 
 async def _wait_for_watchers(watchers: Sequence[Watcher], last: dict[str, int]) -> list[str]:
     """Returns the watchers that do not reach their directory's last event in time."""
-    deadline = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + TIMEOUT_SECONDS
     while late := [
         f"{watcher.seen.watcher} is stuck at {watcher.seen.reached}"
         for watcher in watchers
@@ -186,7 +186,7 @@ async def _wrong_ttls(gateways: Sequence[Server], started: float, written: float
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.faults.gateways", description=__doc__)
     parser.formatter_class = argparse.RawDescriptionHelpFormatter
-    parser.add_argument("--behind", default="etcd", choices=get_args(Behind))
+    parser.add_argument("--behind", default="etcd", choices=get_args(Upstream))
     parser.add_argument("--seconds", type=float, default=60.0, help="length of the kill phase")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 31))
     options = parser.parse_args()

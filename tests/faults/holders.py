@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from tests.faults.history import Hold
 from tests.faults.http import Connection
 from tests.faults.workload import Client, ClientContext
-from tests.harness.v3 import encoded
+from tests.harness.v3 import to_base64
 
 TTL: Final = 3
 """The leases last this many seconds."""
@@ -27,7 +27,7 @@ class _Contender(Client):
 
     def __init__(self, role: str, member: str, context: ClientContext, seed: int) -> None:
         super().__init__(f"{role} {member}", context, seed)
-        self._key = encoded(f"/v3/held/{member}")
+        self._key = to_base64(f"/v3/held/{member}")
         self._holds = context.history.long_holds.setdefault(member, [])
 
     async def _acquire(self) -> int | None:

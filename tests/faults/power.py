@@ -27,7 +27,7 @@ from tests.faults.http import Connection, NoResponse, NotSent, parsed, send_requ
 from tests.faults.members import Member, create_members
 from tests.faults.shim import MISSING, Policy, compiled
 from tests.faults.testbed import leader_known
-from tests.harness.v3 import encoded
+from tests.harness.v3 import to_base64
 
 CLIENTS: Final = 4
 KEYS: Final = 30
@@ -90,7 +90,7 @@ class Writer:
         value = f"{self._count} " + "x" * self._rng.choice((10, 500, 9000))
         self.doubtful.setdefault(key, set()).add(value)
         if self._v3:
-            fields = {"key": encoded(key), "value": encoded(value)}
+            fields = {"key": to_base64(key), "value": to_base64(value)}
             response = await self._connection.request("POST", "/v3/kv/put", fields)
         else:
             response = await self._connection.request("PUT", f"/v2/keys{key}", {"value": value})

@@ -20,7 +20,7 @@ from tests.faults.checks import (
 from tests.faults.history import Event, Hold, Record, UniqueWrite, WatchLog
 from tests.faults.register import Kind, Request, Result, State
 from tests.faults.v3 import revisions
-from tests.harness.v3 import encoded
+from tests.harness.v3 import to_base64
 from tests.verification.linearizability import Operation
 
 
@@ -184,7 +184,7 @@ def test_watchers_see_everything_once_and_in_order(
 
 def test_a_v3_revision_must_arrive_in_one_response() -> None:
     first, second = (
-        {"kv": {"key": encoded(f"/v3/{name}"), "mod_revision": "7"}, "type": "DELETE"}
+        {"kv": {"key": to_base64(f"/v3/{name}"), "mod_revision": "7"}, "type": "DELETE"}
         for name in "ab"
     )
     for responses, outcome in (

@@ -14,8 +14,8 @@ import pytest
 
 from tests.faults.members import create_members
 from tests.faults.shim import MISSING, Policy, Shim, compiled
-from tests.harness.timeouts import PATIENCE
-from tests.harness.v3 import ask
+from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.v3 import post_v3
 
 BLOCK = 512
 
@@ -47,7 +47,7 @@ def run(shim: Shim, tmp_path: Path, *statements: str) -> tuple[int, str]:
         ]
     )
     command = ["env", *shim.environment(), sys.executable, "-c", program]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE)
+    done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
     return done.returncode, done.stdout + done.stderr
 
 
@@ -162,7 +162,7 @@ def test_a_wall_clock_jump_expires_no_lease() -> None:
     (member,) = create_members(1, library)
     with member:
         member.start()
-        ask(member, "lease/grant", ID="7", TTL="3000")
+        post_v3(member, "lease/grant", ID="7", TTL="3000")
         assert member.shim is not None
         member.shim.set(clock_offset_ns=3600 * 10**9)
-        assert int(ask(member, "lease/timetolive", ID="7")["TTL"]) > 1500
+        assert int(post_v3(member, "lease/timetolive", ID="7")["TTL"]) > 1500

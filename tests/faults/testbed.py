@@ -14,7 +14,7 @@ from typing import Any, Final
 from tests.faults.http import NoResponse, NotSent, parsed, send_request
 from tests.faults.members import FLAGS, Member, create_members
 from tests.harness.http1 import Response, ResponseParser
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.wire import request_bytes
 from vard_http.dev.links import Link, LinkProxy
 
@@ -130,7 +130,7 @@ async def member_request(port: int, method: str, path: str, peer_url: str = "") 
     """Sends a request to the members API. Raises OSError, TimeoutError or EOFError."""
     body = json.dumps({"peerURLs": [peer_url]}).encode() if peer_url else None
     headers = {"Content-Type": "application/json", "Connection": "close"}
-    async with asyncio.timeout(PATIENCE):
+    async with asyncio.timeout(TIMEOUT_SECONDS):
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
         try:
             writer.write(request_bytes(method, f"/v2/members{path}", headers, body))

@@ -22,7 +22,7 @@ from tests.faults.register import Kind, Request, Result
 from tests.faults.watching import IDLE_TIMEOUT_SECONDS, Watcher
 from tests.faults.workload import Client, ClientContext, RegisterClient
 from tests.harness.http1 import Response
-from tests.harness.v3 import encoded
+from tests.harness.v3 import to_base64
 from vard_http.v3.pb.administration import HashKVRequest, HashKVResponse
 from vard_http.v3.pb.protobuf import decode, encode
 
@@ -36,11 +36,11 @@ Json = dict[str, Any]
 
 def range_below(directory: str) -> Json:
     """Returns the range of keys that start with `directory`, which must end with a slash."""
-    return {"key": encoded(directory), "range_end": encoded(directory[:-1] + "0")}
+    return {"key": to_base64(directory), "range_end": to_base64(directory[:-1] + "0")}
 
 
 def _put(key: str, value: str, **more: object) -> Json:
-    return {"request_put": {"key": encoded(key), "value": encoded(value), **more}}
+    return {"request_put": {"key": to_base64(key), "value": to_base64(value), **more}}
 
 
 class Registers(RegisterClient):
@@ -49,7 +49,7 @@ class Registers(RegisterClient):
     directory = "v3/registers"
 
     async def attempt(self, key: str, request: Request) -> Result | None:
-        name = {"key": encoded(f"/{key}")}
+        name = {"key": to_base64(f"/{key}")}
         read = {"request_range": {**name, "serializable": not self.context.quorum_reads}}
         if request.kind == "read":
             chosen = read
@@ -68,7 +68,7 @@ def _conditions(request: Request) -> Iterator[Json]:
     elif request.kind == "cas_index":
         yield {"target": "MOD", "mod_revision": request.expected_index}
     elif request.expected:
-        yield {"target": "VALUE", "value": encoded(request.expected)}
+        yield {"target": "VALUE", "value": to_base64(request.expected)}
 
 
 def _parse_result(kind: Kind, response_json: Json) -> Result:
@@ -145,7 +145,7 @@ class Locks(Client):
             return
         lease = granted["ID"]
         holds = self.context.history.holds
-        free = {"key": encoded(LOCK), "target": "CREATE", "create_revision": 0}
+        free = {"key": to_base64(LOCK), "target": "CREATE", "create_revision": 0}
         taken = await self.call("kv/txn", compare=[free], success=[_put(LOCK, lease, lease=lease)])
         if taken and "succeeded" in taken:
             position = len(holds)

@@ -10,7 +10,7 @@ import json
 from loadtest.procfs import resident_mib
 from tests.cluster.client import put
 from tests.harness.processes import start_server
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.wire import Incoming, open_watch
 from vard_http.net.memory import DEFAULT_BUDGET_BYTES
 
@@ -51,7 +51,7 @@ def test_slow_watchers_get_a_gapless_prefix_and_a_fast_watcher_gets_every_event(
 def read_events(watch: Incoming, count: int) -> None:
     """Reads until `count` events have been received."""
     while received(watch) < count:
-        assert watch.pump(PATIENCE), f"the watch ended after {received(watch)} events"
+        assert watch.pump(TIMEOUT_SECONDS), f"the watch ended after {received(watch)} events"
 
 
 def received(watch: Incoming) -> int:

@@ -15,8 +15,8 @@ from tests.harness.processes import (
     Server,
     StartFailed,
 )
-from tests.harness.timeouts import PATIENCE
-from tests.harness.wire import Connection, ConnectionEnded, Deadline
+from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.wire import Connection, ConnectionEnded, ReadTimeout
 
 
 class NoLeader(RuntimeError):
@@ -40,7 +40,7 @@ class Cluster:
             for endpoint in endpoints
         ]
 
-    def start(self, timeout: float = PATIENCE) -> None:
+    def start(self, timeout: float = TIMEOUT_SECONDS) -> None:
         """Starts all members and waits until each serves. Raises StartFailed."""
         for server in self.servers:
             server.spawn()
@@ -54,7 +54,7 @@ class Cluster:
     def alive(self) -> list[Server]:
         return [server for server in self.servers if server.alive]
 
-    def leader(self, timeout: float = PATIENCE) -> Server:
+    def leader(self, timeout: float = TIMEOUT_SECONDS) -> Server:
         """Returns the member that reports itself as the leader.
 
         Raises NoLeader. A paused member counts as one that knows no leader.
@@ -92,7 +92,7 @@ def leader_name(server: Server) -> str | None:
             response = connection.request("GET", "/v2/members/leader")
             if response.status == 404:
                 return _leader_by_v3(connection)
-    except (OSError, ConnectionEnded, Deadline, MalformedResponse):
+    except (OSError, ConnectionEnded, ReadTimeout, MalformedResponse):
         return None
     if response.status != 200:
         return None

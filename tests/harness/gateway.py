@@ -13,7 +13,7 @@ from tests.harness.v3 import put
 
 PREFIX = "/legacy"
 
-Behind = Literal["etcd", "vard", "members"]
+Upstream = Literal["etcd", "vard", "members"]
 """The v3 store is an "etcd" or a "vard" behind `vard-http gateway`, or that of the "members"
 themselves, which run with --v2-data.
 """
@@ -56,7 +56,7 @@ def running_gateway(kind: Kind) -> Iterator[Gateway]:
 
 
 @contextmanager
-def v2_on_v3(behind: Behind) -> Iterator[Server]:
+def v2_on_v3(behind: Upstream) -> Iterator[Server]:
     """Runs one v2 server on a new v3 store. Its first write gets index 4."""
     if behind != "members":
         with running_gateway(behind) as gateway:
@@ -70,7 +70,7 @@ def v2_on_v3(behind: Behind) -> Iterator[Server]:
 
 
 @contextmanager
-def v2_on_three(behind: Behind) -> Iterator[tuple[Cluster, Sequence[Server]]]:
+def v2_on_three(behind: Upstream) -> Iterator[tuple[Cluster, Sequence[Server]]]:
     """Runs three members, and yields them with the three servers that provide their v2 API."""
     flags = [V2_DATA] if behind == "members" else ["--enable-v2=false"]
     with ExitStack() as stack:

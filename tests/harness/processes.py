@@ -22,7 +22,7 @@ from tests.harness.children import die_with_parent
 from tests.harness.fork_server import ForkedProcess
 from tests.harness.ports import PortLease, lease_port
 from tests.harness.readiness import is_ready
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.wire import Connection
 
 Kind = Literal["etcd", "vard"]
@@ -191,13 +191,13 @@ class Server:
                 )
         _LIVE.add(self)
 
-    def start(self, timeout: float = PATIENCE) -> None:
+    def start(self, timeout: float = TIMEOUT_SECONDS) -> None:
         """Starts the process and waits until it serves. Raises StartFailed."""
         fresh = not (self.directory / "data").exists()
         self.spawn()
         self.wait_ready(timeout, fresh=fresh)
 
-    def wait_ready(self, timeout: float = PATIENCE, *, fresh: bool = False) -> None:
+    def wait_ready(self, timeout: float = TIMEOUT_SECONDS, *, fresh: bool = False) -> None:
         """Waits for a leader and, if `fresh`, until the members have published themselves."""
         deadline = time.monotonic() + timeout
         while not is_ready(self.port, self.members, fresh=fresh):
@@ -212,7 +212,7 @@ class Server:
         self.signal(signal.SIGKILL)
         self.wait_end()
 
-    def terminate(self, timeout: float = PATIENCE) -> int:
+    def terminate(self, timeout: float = TIMEOUT_SECONDS) -> int:
         """Sends SIGTERM and returns the exit status."""
         self.signal(signal.SIGTERM)
         return self.wait_end(timeout)
@@ -233,11 +233,11 @@ class Server:
         """Sends a signal without waiting."""
         self._running().send_signal(number)
 
-    def wait_end(self, timeout: float = PATIENCE) -> int:
+    def wait_end(self, timeout: float = TIMEOUT_SECONDS) -> int:
         """Waits for the process to exit, and returns its status or the negated signal number."""
         return self._running().wait(timeout)
 
-    def restart(self, timeout: float = PATIENCE) -> None:
+    def restart(self, timeout: float = TIMEOUT_SECONDS) -> None:
         """Kills the process if it runs and starts it again on the same data."""
         if self.alive:
             self.kill()

@@ -6,7 +6,7 @@ import json
 from typing import Any
 
 from tests.harness.http1 import MalformedResponse, Response
-from tests.harness.wire import Connection, ConnectionEnded, Deadline
+from tests.harness.wire import Connection, ConnectionEnded, ReadTimeout
 
 
 def is_ready(port: int, members: int, *, fresh: bool) -> bool:
@@ -25,7 +25,7 @@ def is_ready(port: int, members: int, *, fresh: bool) -> bool:
             if leader == 404:
                 return _index(connection) >= (2 * members + 1 if fresh else 1)
             return leader == 200 and (not fresh or _has_settled(connection, members))
-    except (OSError, ConnectionEnded, Deadline, MalformedResponse):
+    except (OSError, ConnectionEnded, ReadTimeout, MalformedResponse):
         return False
 
 

@@ -2,7 +2,7 @@
 
 import grpc
 
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.v3.pb.protobuf import decode, encode
 
 _OPTIONS = (("grpc.max_receive_message_length", -1), ("grpc.use_local_subchannel_pool", 1))
@@ -24,7 +24,7 @@ class Rpc:
     def start(self, method, request):
         """Begin a call of a method such as "KV/Put"; return a future of its encoded response."""
         call = self.channel.unary_unary(f"/etcdserverpb.{method}")
-        return call.future(encode(request), 5 * PATIENCE, self.metadata, wait_for_ready=True)
+        return call.future(encode(request), 5 * TIMEOUT_SECONDS, self.metadata, wait_for_ready=True)
 
     def call(self, method, request, response_type):
         return decode(response_type, self.start(method, request).result())

@@ -16,7 +16,7 @@ import tempfile
 from typing import NamedTuple
 
 from tests.harness.processes import Endpoint
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 
 
 class Tables(NamedTuple):
@@ -40,7 +40,7 @@ def tables() -> Tables:
                 "listen-peer-urls": endpoint.peer_url,
             }
             command = [sys.executable, "-m", __name__, *(f"--{k}={v}" for k, v in flags.items())]
-            child = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE)
+            child = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
     finally:
         endpoint.release()
     assert child.returncode == 0, child.stderr

@@ -13,8 +13,8 @@ import pytest
 from tests.harness.cluster import running_cluster
 from tests.harness.ports import lease_port
 from tests.harness.processes import EtcdMissing, Server, StartFailed, start_server
-from tests.harness.timeouts import PATIENCE
-from tests.harness.wire import FORM, Deadline
+from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.wire import FORM, ReadTimeout
 
 ROOT = Path(__file__).parents[2]
 
@@ -55,7 +55,7 @@ def test_a_paused_server_keeps_silent_until_it_is_resumed() -> None:
     with start_server("etcd") as server, server.connect() as connection:
         server.pause()
         connection.send(b"GET /v2/keys HTTP/1.1\r\nHost: h\r\n\r\n")
-        with pytest.raises(Deadline):
+        with pytest.raises(ReadTimeout):
             connection.read("GET", timeout=0.2)
         server.resume()
         assert connection.read("GET").status == 200
@@ -99,7 +99,7 @@ def test_no_server_outlives_a_killed_test_run(kind: str, tmp_path: Path) -> None
         text=True,
     )
     pid = int(run.stdout)
-    deadline = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + TIMEOUT_SECONDS
     while _is_running(pid) and time.monotonic() < deadline:
         time.sleep(0.01)
     assert not _is_running(pid)

@@ -10,12 +10,12 @@ import orjson
 from tests.harness.processes import Server
 
 
-def encoded(text: str) -> str:
+def to_base64(text: str) -> str:
     """Returns the text in base64, which is how the gateway represents bytes."""
     return b64encode(text.encode()).decode()
 
 
-def ask(server: Server, path: str, *, token: str = "", **message: Any) -> dict[str, Any]:
+def post_v3(server: Server, path: str, *, token: str = "", **message: Any) -> dict[str, Any]:
     """Posts `message` to /v3/`path` and returns the decoded response."""
     headers = {"Authorization": token} if token else None
     with server.connect() as connection:
@@ -28,14 +28,14 @@ def ask(server: Server, path: str, *, token: str = "", **message: Any) -> dict[s
 
 def put(server: Server, key: str, value: str, **more: Any) -> int:
     """Sets a key and returns the new revision."""
-    result = ask(server, "kv/put", key=encoded(key), value=encoded(value), **more)
+    result = post_v3(server, "kv/put", key=to_base64(key), value=to_base64(value), **more)
     assert "error" not in result, result
     return int(result["header"]["revision"])
 
 
 def get(server: Server, key: str, **more: Any) -> str | None:
     """Returns the value of a key, or None if the key does not exist."""
-    result = ask(server, "kv/range", key=encoded(key), **more)
+    result = post_v3(server, "kv/range", key=to_base64(key), **more)
     assert "error" not in result, result
     return b64decode(result["kvs"][0].get("value", "")).decode() if "kvs" in result else None
 
@@ -43,18 +43,20 @@ def get(server: Server, key: str, **more: Any) -> str | None:
 def add_users(server: Server) -> None:
     """Adds root and the user u, which may read and write the key a. Each password is the name."""
     for user, role in (("root", "root"), ("u", "r")):
-        ask(server, "auth/user/add", name=user, password=user)
-        ask(server, "auth/role/add", name=role)
-        ask(server, "auth/user/grant", user=user, role=role)
-    ask(server, "auth/role/grant", name="r", perm={"key": encoded("a"), "permType": "READWRITE"})
+        post_v3(server, "auth/user/add", name=user, password=user)
+        post_v3(server, "auth/role/add", name=role)
+        post_v3(server, "auth/user/grant", user=user, role=role)
+    post_v3(
+        server, "auth/role/grant", name="r", perm={"key": to_base64("a"), "permType": "READWRITE"}
+    )
 
 
-def protect(server: Server) -> None:
+def enable_auth(server: Server) -> None:
     """Adds the users of `add_users` and enables authentication."""
     add_users(server)
-    assert "error" not in ask(server, "auth/enable")
+    assert "error" not in post_v3(server, "auth/enable")
 
 
 def log_in(server: Server, user: str) -> str:
     """Authenticates a user of `add_users` and returns the token."""
-    return str(ask(server, "auth/authenticate", name=user, password=user)["token"])
+    return str(post_v3(server, "auth/authenticate", name=user, password=user)["token"])

@@ -9,7 +9,7 @@ import time
 import uuid
 from collections.abc import Sequence
 
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.wire import ConnectionEnded
 
 
@@ -21,7 +21,7 @@ class VardClient:
         port: int,
         client: str | None = None,
         *,
-        timeout: float = PATIENCE,
+        timeout: float = TIMEOUT_SECONDS,
         tls: ssl.SSLContext | None = None,
     ) -> None:
         self.client = client or uuid.uuid4().hex
@@ -50,7 +50,7 @@ class VardClient:
         """Returns the next response. Raises ConnectionEnded or TimeoutError."""
         return self._exactly(int.from_bytes(self._exactly(4), "little")).decode()
 
-    def ask(self, text: str) -> str:
+    def request(self, text: str) -> str:
         """Sends a request and returns the response."""
         self.send(text)
         return self.read()
@@ -68,15 +68,17 @@ class VardClient:
         return data
 
 
-def ask_leader(ports: Sequence[int], client: str, text: str, patience: float = PATIENCE) -> str:
+def send_to_leader(
+    ports: Sequence[int], client: str, text: str, timeout: float = TIMEOUT_SECONDS
+) -> str:
     """Sends a request to each port in a loop until the leader responds, and returns the
     response."""
-    deadline = time.monotonic() + patience
+    deadline = time.monotonic() + timeout
     while True:
         for port in ports:
             try:
                 with VardClient(port, client, timeout=2.0) as connection:
-                    response = connection.ask(text)
+                    response = connection.request(text)
             except (OSError, ConnectionEnded):
                 continue
             if not response.startswith("NotLeader "):

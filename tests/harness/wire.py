@@ -8,7 +8,7 @@ import time
 from collections.abc import Mapping
 
 from tests.harness.http1 import Head, MalformedResponse, Response, ResponseParser
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 
 FORM = "application/x-www-form-urlencoded"
 
@@ -17,7 +17,7 @@ class ConnectionEnded(Exception):
     """The server closed the connection before the response was complete."""
 
 
-class Deadline(Exception):
+class ReadTimeout(Exception):
     """The expected bytes did not arrive before the timeout."""
 
 
@@ -49,7 +49,7 @@ def request_bytes(
 class Connection:
     """A Connection is one TCP connection to 127.0.0.1:port. Responses are read in order."""
 
-    def __init__(self, port: int, timeout: float = PATIENCE) -> None:
+    def __init__(self, port: int, timeout: float = TIMEOUT_SECONDS) -> None:
         self.timeout = timeout
         self.closed_by_server = False
         self._socket = socket.create_connection(("127.0.0.1", port), timeout)
@@ -103,7 +103,7 @@ class Connection:
         while not self.closed_by_server:
             piece = self.receive(deadline - time.monotonic())
             if piece is None:
-                raise Deadline(f"still open after {data[-200:]!r}")
+                raise ReadTimeout(f"still open after {data[-200:]!r}")
             data += piece
         return data
 
@@ -183,7 +183,7 @@ class Incoming:
         if self.parser.at_eof:
             raise ConnectionEnded(self.parser.describe())
         if not self.pump(deadline - time.monotonic()) and time.monotonic() >= deadline:
-            raise Deadline(self.parser.describe())
+            raise ReadTimeout(self.parser.describe())
 
     def _feed(self, data: bytes) -> None:
         if data:
@@ -195,7 +195,7 @@ class Incoming:
         return time.monotonic() + (self.connection.timeout if timeout is None else timeout)
 
 
-def open_watch(port: int, target: str | bytes, timeout: float = PATIENCE) -> Incoming:
+def open_watch(port: int, target: str | bytes, timeout: float = TIMEOUT_SECONDS) -> Incoming:
     """Sends a GET on a new connection and returns once the response head has arrived."""
     connection = Connection(port, timeout)
     connection.send(request_bytes("GET", target))
@@ -208,9 +208,9 @@ __all__ = [
     "FORM",
     "Connection",
     "ConnectionEnded",
-    "Deadline",
     "Incoming",
     "MalformedResponse",
+    "ReadTimeout",
     "Response",
     "open_watch",
     "request_bytes",

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness.stores import digest, dump, load
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.known_bugs.crashes import Crashes, after_restart
 from tests.unit.raft.support import drain_ready, entries, leader
 from tests.unit.replica.support import (
@@ -177,7 +177,7 @@ class StuckDisk:
         append = storage.append
 
         def slowly(batch: Sequence[Entry], hard_state: HardState | None) -> None:
-            self.go.wait(PATIENCE)
+            self.go.wait(TIMEOUT_SECONDS)
             append(batch, hard_state)
 
         patch.setattr(storage, "append", slowly)

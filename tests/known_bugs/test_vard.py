@@ -23,7 +23,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.fuzz.http_connection import drive
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.wire import FORM, request_bytes
 from tests.known_bugs.crashes import Crashes, after_restart, values
 from tests.known_bugs.members import GET, send_raw, single_member, write
@@ -170,7 +170,7 @@ async def test_v6_a_large_packet_crashes_the_server() -> None:
         await one.send_probe(2)
         await two.received.get()
         one.transport.send([(2, large)])
-        assert await asyncio.wait_for(two.received.get(), PATIENCE) == (1, large)
+        assert await asyncio.wait_for(two.received.get(), TIMEOUT_SECONDS) == (1, large)
 
 
 async def test_v7_after_a_failed_send_nothing_is_sent_any_more() -> None:
@@ -187,7 +187,7 @@ async def test_v7_after_a_failed_send_nothing_is_sent_any_more() -> None:
         for _ in range(2 * MAX_BUFFER_BYTES // MIB):
             one.transport.send([(2, chunk)])
         assert peer.lost_messages > 0
-        async with asyncio.timeout(PATIENCE):
+        async with asyncio.timeout(TIMEOUT_SECONDS):
             message: AnyMessage = chunk
             while message == chunk:
                 await one.send_probe(2)

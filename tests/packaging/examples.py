@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from tests.harness.processes import Server
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 
 _PROMPT = re.compile(r"( +)\$ (curl .*)")
 _VARIABLE_PARTS = (
@@ -61,7 +61,7 @@ def find_examples(text: str) -> Iterator[Example]:
 def run_example(example: Example, server: Server) -> str:
     """Runs the command against `server`, and returns its output as if that had etcd's ports."""
     command = example.command.replace("127.0.0.1:2379", f"127.0.0.1:{server.port}")
-    command = command.replace("curl ", f"curl -sS --max-time {PATIENCE} ", 1)
+    command = command.replace("curl ", f"curl -sS --max-time {TIMEOUT_SECONDS} ", 1)
     result = subprocess.run(["sh", "-c", command], capture_output=True, text=True, check=True)
     output = result.stdout.replace("\r\n", "\n").rstrip("\n")
     output = output.replace(server.endpoint.client_url, "http://127.0.0.1:2379")

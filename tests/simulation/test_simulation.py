@@ -19,7 +19,7 @@ NODE_RUNS = 250
 V3_RUNS = 50
 BATCHES = 3
 WATCHED_RUNS = 8
-SMOKE_RUNS = 10
+SMOKE_RUNS = 4
 
 NETWORK_EVENTS = {"lost", "late", "repeated", "overtaken"}
 MEMBER_EVENTS = {

@@ -12,7 +12,7 @@ from typing import Any, Final
 import pytest
 from playwright.sync_api import Browser, ConsoleMessage, Locator, Page, expect, sync_playwright
 
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 
 FLAGS: Final = (
     "--no-sandbox",
@@ -23,7 +23,7 @@ FLAGS: Final = (
     "--disable-component-update",
     "--disable-sync",
 )
-TIMEOUT_MS: Final = 1000 * PATIENCE
+TIMEOUT_MS: Final = 1000 * TIMEOUT_SECONDS
 
 # Chromium logs this for dead members and rejected writes, which the tests cause on purpose.
 _IGNORED_MESSAGE: Final = "Failed to load resource"

@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from tests.harness.processes import Server
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.client.v3 import Client, Conflict, KeyValue
 
 pytestmark = pytest.mark.smoke
@@ -116,7 +116,7 @@ def test_revoking_a_lease_deletes_its_keys(client: Client) -> None:
 
 def test_the_client_logs_in_again_when_its_token_is_stale(server: Server) -> None:
     url = server.endpoint.client_url
-    with Client(url, timeout=PATIENCE) as anonymous:
+    with Client(url, timeout=TIMEOUT_SECONDS) as anonymous:
         for path, message in (
             ("user/add", {"name": "root", "password": "secret"}),
             ("role/add", {"name": "root"}),
@@ -124,7 +124,7 @@ def test_the_client_logs_in_again_when_its_token_is_stale(server: Server) -> Non
             ("enable", {}),
         ):
             assert anonymous.request("POST", f"/v3/auth/{path}", json=message).status == 200
-    with Client(url, username="root", password="secret", timeout=PATIENCE) as root:
+    with Client(url, username="root", password="secret", timeout=TIMEOUT_SECONDS) as root:
         try:
             first = root.put("/a", "1")
             root.api.token = "stale.1"

@@ -6,7 +6,7 @@ import itertools
 
 import pytest
 
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.client import Leader
 from vard_http.client.v3 import Client, Compacted
 
@@ -74,7 +74,7 @@ def test_a_lock_is_mutually_exclusive(client: Client) -> None:
         assert found is not None
         assert one.fencing_index == found.created
         before = one.fencing_index
-    assert two.acquire(timeout=PATIENCE)
+    assert two.acquire(timeout=TIMEOUT_SECONDS)
     assert two.fencing_index > before
     assert two.held
     two.release()

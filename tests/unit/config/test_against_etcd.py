@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.config import ConfigError, InformationRequested, check_bootstrap, load
 from vard_http.config.table import ETCD_SETTINGS
 
@@ -110,7 +110,7 @@ def test_exit_status_matches_etcd(line: str, tmp_path: Path) -> None:
         cwd=tmp_path,
         capture_output=True,
         text=True,
-        timeout=PATIENCE,
+        timeout=TIMEOUT_SECONDS,
         check=False,
     )
     assert outcome(argv, environ) == etcd.returncode
@@ -120,7 +120,7 @@ def test_exit_status_matches_etcd(line: str, tmp_path: Path) -> None:
 def flags_of_etcd() -> list[tuple[str, str]]:
     """Returns the names and defaults in `etcd --help`."""
     help_text = subprocess.run(
-        ["etcd", "--help"], capture_output=True, text=True, timeout=PATIENCE, check=True
+        ["etcd", "--help"], capture_output=True, text=True, timeout=TIMEOUT_SECONDS, check=True
     ).stdout
     rows = re.findall(r"^  --([a-z0-9-]+) '?([^'\n]*)'?$", help_text, re.MULTILINE)
     assert len(rows) > 75

@@ -9,7 +9,7 @@ import socket
 
 import pytest
 
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.dev.links import Cut, LinkProxy, Rule
 from vard_http.peer.handshake import Handshake, encode_request
 
@@ -46,7 +46,7 @@ class Network:
         writer.close()
 
     async def wait_for(self, data):
-        async with asyncio.timeout(PATIENCE):
+        async with asyncio.timeout(TIMEOUT_SECONDS):
             while data not in self.received:
                 self._data_arrived.clear()
                 await self._data_arrived.wait()
@@ -68,7 +68,7 @@ def frame(text):
 
 
 async def wait_closed(reader):
-    async with asyncio.timeout(PATIENCE):
+    async with asyncio.timeout(TIMEOUT_SECONDS):
         with contextlib.suppress(ConnectionResetError):
             assert await reader.read() == b""
 

@@ -9,7 +9,7 @@ import orjson
 import pytest
 from pytest_aiohttp import AiohttpClient
 
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.wire import FORM, request_bytes
 from tests.unit.httpapi.support import Client, listening
 from tests.unit.replica.support import propose, put, until
@@ -91,7 +91,7 @@ async def test_a_watch_is_cancelled_when_its_client_disconnects(
 
 
 async def test_stopping_the_server_aborts_open_watches(service: Service) -> None:
-    async with asyncio.timeout(PATIENCE):
+    async with asyncio.timeout(TIMEOUT_SECONDS):
         async with listening(service) as port:
             reader, writer = await asyncio.open_connection("127.0.0.1", port)
             writer.write(request_bytes("GET", KEY + "?wait=true"))

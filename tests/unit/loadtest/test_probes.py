@@ -15,7 +15,7 @@ from loadtest.client import FORM, request_ok
 from loadtest.probes import FsyncProbe, PauseProbe
 from loadtest.watchers import WatchFailed, open_watchers
 from tests.harness.processes import start_server
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 
 OK_RESPONSE = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"
 NOT_FOUND_RESPONSE = b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n"
@@ -40,13 +40,13 @@ def fake_server(response: bytes, pauses: dict[int, float], done: threading.Event
         thread = threading.Thread(target=serve, daemon=True)
         thread.start()
         yield listener.getsockname()[1]
-        thread.join(PATIENCE)
+        thread.join(TIMEOUT_SECONDS)
 
 
 def test_the_longest_pause_of_a_server_is_seen_from_outside() -> None:
     done = threading.Event()
     with fake_server(OK_RESPONSE, {5: 0.08}, done) as port, PauseProbe(port, "/") as probe:
-        assert done.wait(PATIENCE)
+        assert done.wait(TIMEOUT_SECONDS)
 
     assert not probe.broken
     assert probe.responses >= 9

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.peer import Handshake, HandshakeGuard, PeerListener, Transport, check
 from vard_http.raft.messages import AnyMessage, TimeoutNow
 
@@ -47,7 +47,7 @@ class Server:
 
     async def send_probe(self, to: int) -> None:
         """Waits until the peer `to` is connected, then sends it TimeoutNow(1)."""
-        async with asyncio.timeout(PATIENCE):
+        async with asyncio.timeout(TIMEOUT_SECONDS):
             while self.transport.active_since(to) is None:  # noqa: ASYNC110 - there is no event
                 await asyncio.sleep(0.001)
         self.transport.send([(to, TimeoutNow(1))])

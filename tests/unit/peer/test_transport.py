@@ -5,7 +5,7 @@ import socket
 
 import pytest
 
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.unit.peer.support import CLUSTER, Server
 from vard_http.peer import Handshake, HandshakeRejected, check, codec
 from vard_http.raft.messages import NORMAL, AppendEntries, AppendEntriesReply, Entry, TimeoutNow
@@ -76,7 +76,7 @@ async def test_a_removed_member_is_notified_when_it_connects(pair):
     sender, receiver = pair
     receiver.removed = frozenset({1})
     sender.transport.set_peers({2: [receiver.url]})
-    await asyncio.wait_for(sender.was_removed.wait(), PATIENCE)
+    await asyncio.wait_for(sender.was_removed.wait(), TIMEOUT_SECONDS)
 
 
 async def test_a_member_that_is_removed_while_connected_is_notified(pair):
@@ -86,7 +86,7 @@ async def test_a_member_that_is_removed_while_connected_is_notified(pair):
     await receiver.received.get()
     receiver.removed = frozenset({1})
     await sender.send_probe(2)
-    await asyncio.wait_for(sender.was_removed.wait(), PATIENCE)
+    await asyncio.wait_for(sender.was_removed.wait(), TIMEOUT_SECONDS)
     assert receiver.received.empty()
 
 
@@ -136,6 +136,8 @@ async def test_large_messages_get_a_frame_each_and_small_ones_overtake_them(pair
     large = [AppendEntries(1, n - 1, 1, (Entry(n, 1, 0, bytes(2 << 20)),), 0) for n in range(2, 17)]
     small = TimeoutNow(2)
     sender.transport.send([(2, message) for message in (*large, small)])
-    arrived = [(await asyncio.wait_for(receiver.received.get(), PATIENCE))[1] for _ in range(16)]
+    arrived = [
+        (await asyncio.wait_for(receiver.received.get(), TIMEOUT_SECONDS))[1] for _ in range(16)
+    ]
     assert [message for message in arrived if message != small] == large
     assert arrived.index(small) < 15

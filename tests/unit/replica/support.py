@@ -11,7 +11,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.unit.v3.mvcc.rows import MemoryRows
 from vard_http.peer import Transport
 from vard_http.raft import (
@@ -50,7 +50,7 @@ Use `start_with_first_as_leader` to avoid waiting for the first one.
 class FixedTimeoutSettings(ReplicaSettings, frozen=True):
     """With these settings, requests time out after `timeout` seconds."""
 
-    timeout: float = PATIENCE
+    timeout: float = TIMEOUT_SECONDS
 
     @property
     def request_timeout(self) -> float:
@@ -132,7 +132,7 @@ def make_replica(
     network: Network | None = None,
     *,
     settings: Settings = FAST_ELECTIONS,
-    timeout: float = PATIENCE,
+    timeout: float = TIMEOUT_SECONDS,
     snapshot_count: int = 100_000,
     catch_up_entries: int = CATCH_UP_ENTRIES,
     clock: Clock = time,
@@ -186,14 +186,14 @@ def make_snapshotter(replica: ServerReplica, quota: Quota, **settings: int) -> S
 
 async def until(condition: Callable[[], bool]) -> None:
     """Runs the event loop until `condition` holds. Raises TimeoutError."""
-    async with asyncio.timeout(PATIENCE):
+    async with asyncio.timeout(TIMEOUT_SECONDS):
         while not condition():  # noqa: ASYNC110 - there is no event to wait for
             await asyncio.sleep(0.001)
 
 
 async def wait_until_ready(*replicas: ServerReplica) -> None:
     """Waits until all replicas have published themselves and know the cluster version."""
-    async with asyncio.timeout(PATIENCE):
+    async with asyncio.timeout(TIMEOUT_SECONDS):
         await asyncio.gather(*(replica.presence.published for replica in replicas))
     await until(lambda: all(replica.cluster.version is not None for replica in replicas))
 

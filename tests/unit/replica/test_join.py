@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.replica import StartError
 from vard_http.replica.join import (
     MAX_RESPONSE_BYTES,
@@ -69,10 +69,10 @@ def test_an_invalid_member_list_is_rejected(cluster: str, body: bytes) -> None:
         url = f"http://127.0.0.1:{listener.getsockname()[1]}"
         remote = fetch_cluster(
             [url],
-            PATIENCE,
+            TIMEOUT_SECONDS,
             ssl.create_default_context,
             lambda *_, **fields: failures.append(fields),
         )
-        responded.result(PATIENCE)
+        responded.result(TIMEOUT_SECONDS)
     assert remote is None
     assert failures

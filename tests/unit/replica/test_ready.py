@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.unit.replica.support import (
     KEY,
     AdjustableClock,
@@ -51,7 +51,7 @@ class DiskSpy:
 
     def append(self, entries: Sequence[Entry], hard_state: HardState | None) -> None:
         self.threads.append(threading.get_ident())
-        assert self.gate.wait(PATIENCE)
+        assert self.gate.wait(TIMEOUT_SECONDS)
         if self.error is not None:
             raise self.error
         self._append(entries, hard_state)
@@ -92,7 +92,7 @@ async def test_no_request_completes_after_a_storage_failure(
     disk.error = StorageFailed("disk full")
     waiting: list[asyncio.Future[Any]] = [propose(replica), propose(replica)]
     with pytest.raises(StorageFailed, match="disk full"):
-        await asyncio.wait_for(asyncio.shield(replica.finished), PATIENCE)
+        await asyncio.wait_for(asyncio.shield(replica.finished), TIMEOUT_SECONDS)
     disk.error = None
     waiting += [propose(replica), read(replica)]
     await asyncio.sleep(0.01)
@@ -108,7 +108,7 @@ async def test_an_exception_in_a_cycle_stops_the_replica(
     monkeypatch.setattr(replica.machine, "apply", fail)
     waiting = propose(replica)
     with pytest.raises(RuntimeError, match="a bug"):
-        await asyncio.wait_for(asyncio.shield(replica.finished), PATIENCE)
+        await asyncio.wait_for(asyncio.shield(replica.finished), TIMEOUT_SECONDS)
     assert not waiting.done()
 
 
@@ -141,10 +141,10 @@ async def test_while_the_disk_hangs_requests_time_out_and_the_replica_can_stop(
     requests = asyncio.gather(propose(replica), propose(replica), read(replica))
     await until(lambda: bool(disk.threads))
     clock.ahead += replica.settings.request_timeout
-    outcomes = await asyncio.wait_for(requests, PATIENCE)
+    outcomes = await asyncio.wait_for(requests, TIMEOUT_SECONDS)
     assert [type(outcome) for outcome in outcomes] == [ReplicaError] * 3
     with capture_logs() as lines:
-        await asyncio.wait_for(replica.stop(), PATIENCE)
+        await asyncio.wait_for(replica.stop(), TIMEOUT_SECONDS)
     assert [line["event"] for line in lines] == ["storage unresponsive; exiting"]
     disk.gate.set()
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.unit.replica.support import (
     AdjustableClock,
     Network,
@@ -38,7 +38,9 @@ def member_without_quorum(tmp_path: Path, timeout: float) -> ServerReplica:
 async def test_without_a_leader_proposals_and_reads_time_out(tmp_path: Path) -> None:
     replica = member_without_quorum(tmp_path, timeout=0.03)
     replica.start()
-    outcomes = await asyncio.wait_for(asyncio.gather(propose(replica), read(replica)), PATIENCE)
+    outcomes = await asyncio.wait_for(
+        asyncio.gather(propose(replica), read(replica)), TIMEOUT_SECONDS
+    )
     for outcome in outcomes:
         assert isinstance(outcome, ReplicaError)
         assert outcome.cause == TIMED_OUT

@@ -7,7 +7,7 @@ import threading
 from types import SimpleNamespace
 from typing import cast
 
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.replica.metrics import Metrics
 from vard_http.replica.writer import StorageWriter
 from vard_http.storage import Storage
@@ -44,4 +44,4 @@ async def _write_twice() -> None:
 
 
 def _wait(event: threading.Event) -> None:
-    assert event.wait(PATIENCE)
+    assert event.wait(TIMEOUT_SECONDS)

@@ -9,14 +9,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.server.process import notify, run_watchdog, watchdog_seconds
 
 
 def notify_socket(address: str) -> socket.socket:
     """Returns a datagram socket that stands in for systemd's."""
     listening = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
-    listening.settimeout(PATIENCE)
+    listening.settimeout(TIMEOUT_SECONDS)
     listening.bind(address)
     return listening
 

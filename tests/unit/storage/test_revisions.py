@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.unit.storage.builders import CACHE_BYTES, row, write
 from tests.unit.v3.mvcc.rows import MemoryRows
 from vard_http.storage import StorageError, database
@@ -188,7 +188,7 @@ def test_other_threads_read_only_from_memory_while_the_storage_thread_works(
         with pytest.raises(Busy):
             read()
     resume.set()
-    assert ended.wait(PATIENCE)
+    assert ended.wait(TIMEOUT_SECONDS)
     assert stored.kv(1) == rows[0].kv
     assert [item.number for item in stored.read(300)] == [300, 301]
     worker.end()
@@ -215,7 +215,7 @@ def test_a_sweep_that_finds_the_storage_busy_can_be_retried(opened: Database) ->
     with pytest.raises(Busy):
         revisions.sweep(100)
     resume.set()
-    assert ended.wait(PATIENCE)
+    assert ended.wait(TIMEOUT_SECONDS)
     revisions.sweep(100)
     assert [row.key for row in stored.read(0)] == [b"kept"]
     worker.end()

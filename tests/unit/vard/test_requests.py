@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import pytest_asyncio
 
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.unit.httpapi.support import running_replica
 from tests.unit.replica.support import (
     Network,
@@ -46,7 +46,7 @@ def submit(requests: RequestProposer, request: Request) -> asyncio.Future[bytes 
 class Trio:
     """A Trio is an in-process cluster of three members, each with its RequestProposer."""
 
-    def __init__(self, directory: Path, *, timeout: float = PATIENCE) -> None:
+    def __init__(self, directory: Path, *, timeout: float = TIMEOUT_SECONDS) -> None:
         self.network = Network()
         self.nodes = [
             make_replica(

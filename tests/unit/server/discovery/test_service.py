@@ -12,7 +12,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.server.discovery.common import ClusterFull, DiscoveryError
 from vard_http.server.discovery.service import DiscoveryClient
 
@@ -72,7 +72,7 @@ async def client(service: FakeService) -> AsyncIterator[DiscoveryClient]:
 
 
 async def join(client: DiscoveryClient) -> dict[str, tuple[str, ...]]:
-    async with asyncio.timeout(PATIENCE):
+    async with asyncio.timeout(TIMEOUT_SECONDS):
         return dict(await client.join("me", ["http://h:1", "http://i:1"]))
 
 

@@ -11,7 +11,7 @@ from itertools import count, repeat
 import bcrypt
 import pytest
 
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.v2.api import passwords as module
 from vard_http.v2.api.passwords import BCRYPT_THREADS, MAX_QUEUED_CHECKS, NO_HASH, PasswordChecker
 from vard_http.v2.store import StoreError
@@ -34,7 +34,7 @@ class CountingBcrypt:
     def checkpw(self, password: bytes, stored: bytes) -> bool:
         self.checks += 1
         self.started.append(password)
-        self.gate.wait(PATIENCE)
+        self.gate.wait(TIMEOUT_SECONDS)
         return self._checkpw(password, stored)
 
 

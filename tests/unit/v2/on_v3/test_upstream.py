@@ -9,7 +9,7 @@ from typing import Any, cast
 
 import pytest
 
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.client import AsyncClient, ClientError
 from vard_http.client.model import Response
 from vard_http.client.requests import Call, Request
@@ -22,7 +22,7 @@ from vard_http.v2.on_v3.upstream import REPLAYED_REVISIONS, UpstreamWatcher
 @pytest.fixture(autouse=True)
 def generous_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     """Keeps a busy machine from timing out a write that waits for the mirror."""
-    monkeypatch.setattr(upstream, "CATCH_UP_TIMEOUT_SECONDS", PATIENCE)
+    monkeypatch.setattr(upstream, "CATCH_UP_TIMEOUT_SECONDS", TIMEOUT_SECONDS)
 
 
 class FakeEtcd:
@@ -93,7 +93,7 @@ async def test_an_upstream_restored_from_a_backup_is_reloaded(
     etcd = RestoredEtcd()
     watcher = UpstreamWatcher(cast(AsyncClient, etcd), b"/p")
     running = asyncio.create_task(watcher.run())
-    await asyncio.wait_for(etcd.watched_again.wait(), PATIENCE)
+    await asyncio.wait_for(etcd.watched_again.wait(), TIMEOUT_SECONDS)
     running.cancel()
     assert etcd.watched == [2 + REPLAYED_REVISIONS, 2]
 

@@ -8,7 +8,7 @@ import h2.events
 import orjson
 import pytest
 
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.unit.replica.support import until
 from tests.unit.v3.mvcc.outcomes import finished
 from tests.unit.v3.support import (
@@ -78,7 +78,7 @@ class H2Client:
 
 
 async def read_until(clients, done):
-    async with asyncio.timeout(PATIENCE):
+    async with asyncio.timeout(TIMEOUT_SECONDS):
         while not done():
             for client in clients:
                 client.read()

@@ -8,7 +8,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer as HttpServer
 
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.unit.replica.support import until
 from tests.unit.v3.support import run_loop
 from vard_http.v3.mvcc.errors import NO_LEADER, TIMED_OUT, TOO_MANY_REQUESTS
@@ -23,7 +23,7 @@ NEVER = 3600
 class Follower:
     """Runs a forwarder on a fake replica whose leader is member 2, and collects the results."""
 
-    def __init__(self, send_queries, election_timeout=0.02, request_timeout=PATIENCE):
+    def __init__(self, send_queries, election_timeout=0.02, request_timeout=TIMEOUT_SECONDS):
         self.results = []
         self._observers = []
         self._replica = SimpleNamespace(

@@ -11,7 +11,7 @@ from functools import partial
 
 import pytest
 
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.unit.replica.support import (
     AdjustableClock,
     Network,
@@ -116,7 +116,7 @@ async def cluster(directory, size=3):
     members = []
     members += [Member(directory, n, size, network, members) for n in range(1, size + 1)]
     try:
-        async with asyncio.timeout(PATIENCE):
+        async with asyncio.timeout(TIMEOUT_SECONDS):
             if size == 1:
                 members[0].replica.start()
                 await wait_until_ready(members[0].replica)

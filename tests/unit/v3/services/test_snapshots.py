@@ -15,7 +15,7 @@ from types import SimpleNamespace
 import orjson
 import pytest
 
-from tests.harness.timeouts import PATIENCE
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.unit.replica.support import (
     AdjustableClock,
     new_storage,
@@ -330,7 +330,7 @@ async def test_the_digest_waits_for_a_busy_disk_without_blocking_the_event_loop(
     rows._old = {}
     disk_works = threading.Event()
     released = []
-    replica.storage.defragment = lambda: released.append(disk_works.wait(PATIENCE))
+    replica.storage.defragment = lambda: released.append(disk_works.wait(TIMEOUT_SECONDS))
     hanging = asyncio.create_task(replica.defragment())
     await until(lambda: replica.storage.worker.is_busy_in_other_thread)
     state = asyncio.create_task(handler._state())
