@@ -40,7 +40,7 @@ class KeyApi:
         return clean_key(f"{kind}/{name}").rstrip("/") + "/"
 
     def read(self, prefix: str, *, deep: bool = False) -> Operation[tuple[list[Node], int]]:
-        """Returns the prefix of the keys in `name`, below a `kind` such as "/_locks"."""
+        """Returns the keys in `prefix` and the current index. `deep` includes subdirectories."""
         try:
             call = keys.get(prefix, recursive=deep, quorum=True)
             result = yield from exchange(call, self.endpoints)
