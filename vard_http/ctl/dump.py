@@ -18,6 +18,7 @@ from vard_http.backup.tree import (
 from vard_http.ctl.completion import complete_key
 from vard_http.ctl.console import ExitCode, command_error, echo, echo_error, spinner
 from vard_http.ctl.dump_format import Document, FileFormat, write_document
+from vard_http.ctl.options import optional_value_option
 from vard_http.ctl.session import Session, pass_session
 from vard_http.ctl.subtree import Source, Subtree, read_subtree
 from vard_http.files import atomic_write
@@ -25,14 +26,14 @@ from vard_http.files import atomic_write
 
 @click.command()
 @click.argument("key", default="/", shell_complete=complete_key)
-@click.option(
+@optional_value_option(
     "--format",
     "-f",
     "file_format",
     type=click.Choice(["json", "yaml"]),
     help="[default: yaml if FILE ends in .yaml or .yml, otherwise json]",
 )
-@click.option(
+@optional_value_option(
     "--output",
     "-o",
     type=click.Path(dir_okay=False, path_type=Path),

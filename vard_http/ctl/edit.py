@@ -21,7 +21,7 @@ from vard_http.ctl.key_state import (
     read_key,
     select_client,
 )
-from vard_http.ctl.options import v3_option
+from vard_http.ctl.options import optional_value_option, v3_option
 from vard_http.ctl.session import Session, pass_session
 
 _MAX_FILE_SUFFIX_CHARACTERS: Final = 64
@@ -29,7 +29,7 @@ _MAX_FILE_SUFFIX_CHARACTERS: Final = 64
 
 @click.command()
 @click.argument("key", shell_complete=complete_key)
-@click.option(
+@optional_value_option(
     "--ttl",
     type=click.IntRange(min=1),
     metavar="SECONDS",

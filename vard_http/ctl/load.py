@@ -31,6 +31,7 @@ from vard_http.ctl.console import (
     spinner,
 )
 from vard_http.ctl.dump_format import Document, DocumentError, FileFormat, read_document
+from vard_http.ctl.options import optional_value_option
 from vard_http.ctl.session import Session, pass_session
 from vard_http.ctl.subtree import Subtree, read_subtree
 
@@ -42,7 +43,7 @@ _CONFLICT_ADVICE: Final = {
 
 @click.command()
 @click.argument("file", type=click.File("rb"), default="-")
-@click.option(
+@optional_value_option(
     "--to",
     metavar="KEY",
     shell_complete=complete_key,
@@ -56,7 +57,7 @@ _CONFLICT_ADVICE: Final = {
     help="create: change no existing node, and write nothing if one differs. overwrite: also change"
     " values and TTLs. replace: also remove nodes that are not in the file.",
 )
-@click.option(
+@optional_value_option(
     "--format",
     "-f",
     "file_format",

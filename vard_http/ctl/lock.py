@@ -13,6 +13,7 @@ import click
 from vard_http.client import ClientError, Lock
 from vard_http.client.sync import SIGNAL_CHECK_INTERVAL_SECONDS
 from vard_http.ctl.console import ExitCode, command_error, echo, echo_error
+from vard_http.ctl.options import optional_value_option
 from vard_http.ctl.processes import SignalForwarder, Signalled
 from vard_http.ctl.session import Session, pass_session
 
@@ -34,7 +35,7 @@ _ttl_option = click.option(
     show_default=True,
     help="How long after the last keep-alive the next waiter takes over.",
 )
-_timeout_option = click.option(
+_timeout_option = optional_value_option(
     "--timeout",
     type=click.FloatRange(min=0),
     metavar="SECONDS",

@@ -25,6 +25,15 @@ output_option = click.option(
 v3_option = click.option("--v3", "use_v3", is_flag=True, help="KEY is a v3 key.")
 
 
+def optional_value_option(*names: str, **settings: Any) -> Callable[[F], F]:
+    """Declares an option that has no effect if it is last or is followed by another option.
+
+    Scripts can therefore write `--timeout $SECONDS` with an empty variable. click behaves this way
+    for an option that has `is_flag=False` and no default.
+    """
+    return click.option(*names, is_flag=False, **settings)
+
+
 def positional(
     metavar: str, parse: ArgumentParser = tuple, name: str = "arguments"
 ) -> Callable[[F], F]:

@@ -19,6 +19,7 @@ from vard_http.backup.tree import (
 )
 from vard_http.ctl.completion import complete_key
 from vard_http.ctl.formatting import output_width, shorten
+from vard_http.ctl.options import optional_value_option
 from vard_http.ctl.session import Session, pass_session
 from vard_http.terminal import Styled, write
 
@@ -27,7 +28,9 @@ _MIN_VALUE_COLUMNS: Final = 10
 
 @click.command()
 @click.argument("key", default="/", shell_complete=complete_key)
-@click.option("--depth", "-L", type=click.IntRange(min=0), metavar="N", help="Draw only N levels.")
+@optional_value_option(
+    "--depth", "-L", type=click.IntRange(min=0), metavar="N", help="Draw only N levels."
+)
 @click.option("--values/--no-values", default=True, help="Show shortened values, or omit them.")
 @click.option(
     "--quorum", is_flag=True, help="Read through a quorum, so that the result is not stale."
