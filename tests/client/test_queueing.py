@@ -34,7 +34,8 @@ def test_the_first_entry_holds_the_lock(server: QueueServer) -> None:
 
 
 def test_the_next_entry_holds_when_its_predecessor_leaves(server: QueueServer) -> None:
-    first, second = make_entry(server), make_entry(server)
+    first = make_entry(server)
+    second = make_entry(server)
     server.run(first.enter())
     server.at(server.now + 1, lambda: server.run(first.leave()))
     assert server.run(second.enter())
@@ -53,7 +54,8 @@ def test_an_entry_is_refreshed_while_it_waits(server: QueueServer) -> None:
 
 
 def test_only_the_predecessor_is_watched(server: QueueServer) -> None:
-    first, second = server.join(), server.join()
+    first = server.join()
+    second = server.join()
     ours = make_entry(server)
     server.at(server.now + 1, lambda: server.delete(first))
     listed = len([entry for entry in server.log if entry == "GET"])

@@ -96,7 +96,8 @@ def test_v3_compaction_preserves_the_history(server: Server) -> None:
     changes = query_history(server, b"v3", 3)["changes"]
     expected = [("put", b"3"), ("delete", None), ("put", b"2"), ("put", b"1")]
     assert changes_of(server, b"v3", 3) == expected
-    first, newest = changes[-1]["revision"], changes[0]["revision"]
+    first = changes[-1]["revision"]
+    newest = changes[0]["revision"]
     earlier = [values_at(server, b"v3", 3, then=first + offset) for offset in range(4)]
     assert earlier == [{b"v3": b"1"}, {b"v3": b"2"}, {b"v3": None}, {}]
     call_v3(server, "kv/compaction", {"revision": newest, "physical": True})

@@ -109,7 +109,8 @@ def test_metrics_count_the_traffic_between_peers(cluster: Cluster) -> None:
     wait_converged(cluster.servers)
     for follower in cluster.followers():
         name = follower.endpoint.member_id
-        to, source = ("To", name), ("From", leader.endpoint.member_id)
+        to = ("To", name)
+        source = ("From", leader.endpoint.member_id)
         sent_total = metric_samples(leader)["etcd_network_peer_sent_bytes_total", frozenset({to})]
         received_total = metric_samples(follower)[
             "etcd_network_peer_received_bytes_total", frozenset({source})
@@ -147,7 +148,8 @@ def test_the_metrics_port_serves_only_metrics_and_health(kind: Kind) -> None:
 
 @pytest.mark.parametrize("kind", ["vard", pytest.param("etcd", marks=pytest.mark.etcd)])
 def test_the_metrics_port_uses_the_client_tls_settings(kind: Kind, tmp_path: Path) -> None:
-    port, authority = lease_port(), Authority(tmp_path)
+    port = lease_port()
+    authority = Authority(tmp_path)
     flags = [
         f"--listen-metrics-urls=https://127.0.0.1:{port.port}",
         *authority.client_flags(authority.issue("server")),

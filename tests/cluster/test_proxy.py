@@ -170,7 +170,8 @@ def test_without_members_a_proxy_responds_502_and_then_503(kind: Kind) -> None:
     flags = ("--proxy=on", "--proxy-failure-wait=3600000", NO_REFRESH)
     with start_server("vard") as server, running_proxy(kind, server, *flags) as proxy:
         server.kill()
-        first, second = get(proxy, "/v2/keys/a"), get(proxy, "/v2/keys/a")
+        first = get(proxy, "/v2/keys/a")
+        second = get(proxy, "/v2/keys/a")
         assert (first.status, first.body) == (502, ENDPOINT_FAILED)
         assert (second.status, second.body) == (503, NO_ENDPOINTS)
         assert first.head.get("Content-Type") == "application/json"

@@ -165,7 +165,8 @@ def test_the_common_name_of_a_certificate_is_a_user(authority: Authority) -> Non
 
 
 def test_a_renewed_certificate_is_used_without_a_restart(authority: Authority) -> None:
-    old, new = authority.issue("server"), authority.issue("renewed")
+    old = authority.issue("server")
+    new = authority.issue("renewed")
     with secure_server(*authority.client_flags(old)) as server:
         assert https_status(server.tls_port, authority.client(), "GET", "/version") == 200
         before = server_certificate(server.tls_port)

@@ -26,7 +26,8 @@ def authority(tmp_path: Path) -> Authority:
 @contextmanager
 def tls_client_port(kind: Kind, flags: Sequence[str]) -> Iterator[int]:
     """Runs a member and yields its TLS client port."""
-    endpoint, port = Endpoint(), lease_port()
+    endpoint = Endpoint()
+    port = lease_port()
     urls = f"--listen-client-urls={endpoint.client_url},https://127.0.0.1:{port.port}"
     with Server(kind, endpoint, extra_flags=[urls, *flags]) as server:
         server.start()
@@ -80,7 +81,8 @@ def test_clients_are_checked_by_hostname_revocation_and_cipher_suite(
         assert is_accepted(port, authority.client(alice))
         assert not is_accepted(port, authority.client(eve))
         assert not is_accepted(port, authority.client(revoked))
-        listed, other = "ECDHE-ECDSA-AES128-GCM-SHA256", "ECDHE-ECDSA-AES256-GCM-SHA384"
+        listed = "ECDHE-ECDSA-AES128-GCM-SHA256"
+        other = "ECDHE-ECDSA-AES256-GCM-SHA384"
         assert is_accepted(port, with_suite(authority.client(alice), listed))
         assert not is_accepted(port, with_suite(authority.client(alice), other))
 
@@ -113,7 +115,8 @@ def test_peers_are_checked_by_hostname_alone_if_san_verification_is_skipped(
     kind: Kind, authority: Authority
 ) -> None:
     peer = authority.issue("peer", "127.0.0.1", "peer.test")
-    other_host, eve = authority.issue("moved", "peer.test"), authority.issue("eve", "eve.test")
+    other_host = authority.issue("moved", "peer.test")
+    eve = authority.issue("eve", "eve.test")
     flags = [
         *authority.peer_flags(peer),
         "--peer-cert-allowed-hostname=peer.test",

@@ -35,7 +35,8 @@ def run_with_environment(
 
 
 def _run(arguments: Sequence[str], stdin: io.TextIOWrapper) -> RunResult:
-    out, err = _pipe(), _pipe()
+    out = _pipe()
+    err = _pipe()
     with contextlib.redirect_stdout(out), contextlib.redirect_stderr(err), _stdin(stdin):
         status = main(arguments)
     return RunResult(status, _text(out), _text(err))

@@ -51,7 +51,8 @@ def test_copied_data_directory_starts_a_new_cluster(tmp_path: Path) -> None:
 
 
 def test_etcd_data_directory_is_converted(tmp_path: Path) -> None:
-    source, target = unpack("single", tmp_path / "etcd"), tmp_path / "made"
+    source = unpack("single", tmp_path / "etcd")
+    target = tmp_path / "made"
     result = run_with_environment(
         ["backup", "--data-dir", str(source), "--backup-dir", str(target)], {}
     )

@@ -227,7 +227,8 @@ def test_removing_a_missing_key_succeeds() -> None:
 
 def test_phases_run_in_order() -> None:
     client = _RecordingClient()
-    first, second = _creations(50), [Step("remove", b"/x", TreeEntry(None), TreeEntry(None))]
+    first = _creations(50)
+    second = [Step("remove", b"/x", TreeEntry(None), TreeEntry(None))]
 
     _errors(client, first, [], second)
 

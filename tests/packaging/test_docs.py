@@ -64,7 +64,8 @@ def test_only_the_documented_endpoints_are_open_without_credentials() -> None:
 def test_the_documented_tls_commands_work(tmp_path: Path) -> None:
     text = (DOCS / "security.md").read_text().partition("\n## TLS\n")[2].partition("\n## ")[0]
     blocks = re.findall(r"(?:^    .*\n)+", text, re.MULTILINE)
-    clients, peers = lease_port(), lease_port()
+    clients = lease_port()
+    peers = lease_port()
     for documented, local in (
         ("10.0.0.1", "127.0.0.1"),
         (":2379", f":{clients.port}"),

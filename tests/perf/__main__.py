@@ -10,7 +10,8 @@ from tests.perf.counting import count_all, read_budget, record
 
 
 def main() -> None:
-    counts, budget = asyncio.run(count_all()), read_budget()
+    counts = asyncio.run(count_all())
+    budget = read_budget()
     for name, now in counts.items():
         print(f"{name}: {now.calls} calls, {now.statements} statements a request", end="")
         print(

@@ -103,7 +103,8 @@ async def _count(replica: ServerReplica, handler: RequestHandler, script: Script
 
 
 async def _count_v3(client: V3Client, method: str, request: Message) -> Counts:
-    encoder, body = hpack.Encoder(), message(request)
+    encoder = hpack.Encoder()
+    body = message(request)
     calls = []
     for number in range(REQUESTS + 64):
         timeout = (b"grpc-timeout", b"%du" % (5_000_000 - number))
@@ -154,7 +155,8 @@ def _calls() -> Iterator[list[int]]:
 @contextmanager
 def _counted_statements(storage: Storage) -> Iterator[list[int]]:
     """Counts SQL statements. The trace is set on the storage thread, as another could deadlock."""
-    counted, trace = [0], storage._database._connection.set_trace_callback
+    counted = [0]
+    trace = storage._database._connection.set_trace_callback
 
     def note(statement: str) -> None:
         counted[0] += 1

@@ -51,7 +51,8 @@ def traced(server: Server, report: Path) -> Iterator[None]:
 
 
 def put(connection: Connection, number: int) -> None:
-    target, headers = f"/v2/keys/k{number % 10}", {"Content-Type": FORM}
+    target = f"/v2/keys/k{number % 10}"
+    headers = {"Content-Type": FORM}
     assert connection.request("PUT", target, headers, b"value=1").status in (200, 201)
 
 

@@ -56,12 +56,14 @@ def test_a_long_history_is_paginated(server: Server) -> None:
     for _ in range(70):
         put_v3(server, b"often", b"")
     found: list[int] = []
-    more, before = True, 1 << 62
+    more = True
+    before = 1 << 62
     while more:
         _, history = post(server, "history", {"key": b"often", "before": before})
         assert 0 < len(history["changes"]) <= 30
         found += revisions(history)
-        more, before = history["more"], found[-1]
+        more = history["more"]
+        before = found[-1]
     assert found == list(range(found[0], found[0] - 70, -1))
 
 

@@ -20,7 +20,8 @@ CAPNSLOG = r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d{6} %s \| %s: %s"
 @pytest.fixture(autouse=True)
 def restore_logging() -> Iterator[None]:
     root = logging.getLogger()
-    handlers, level = root.handlers[:], root.level
+    handlers = root.handlers[:]
+    level = root.level
     yield
     root.handlers[:] = handlers
     root.setLevel(level)

@@ -85,7 +85,8 @@ def read_until(program: subprocess.Popen[str], line: str) -> None:
 def test_the_programs_survive_the_death_of_the_leader(cluster: Cluster, run: Run) -> None:
     urls = [server.endpoint.client_url for server in cluster.servers]
     configuration = run(CONFIGURATION)
-    one, two = run(REGISTRY, "one"), run(REGISTRY, "two")
+    one = run(REGISTRY, "one")
+    two = run(REGISTRY, "two")
     first = run(WORKER, "first")
     read_until(configuration, "colour: none")
     read_until(one, "there are one two")
@@ -114,7 +115,8 @@ def test_the_registry_program_also_works_with_the_v2_client(cluster: Cluster, ru
     if cluster.servers[0].kind == "etcd" and etcd_release() >= (3, 6):
         pytest.skip("this etcd has no v2 API")
     program = REGISTRY.replace("vard_http.client.v3", "vard_http.client")
-    one, two = run(program, "one"), run(program, "two")
+    one = run(program, "one")
+    two = run(program, "two")
     read_until(one, "there are one two")
     killed = cluster.servers[0]  # the programs are connected to this one
     run(program, "three")

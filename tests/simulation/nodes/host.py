@@ -109,7 +109,8 @@ class Host:
 
     def end(self, how: str, where: str) -> None:
         """Ends the process. After a power cut or a disk failure, unsynced writes may be lost."""
-        process, world = self.process, self.world
+        process = self.process
+        world = self.world
         if process is None:
             return
         process.loop.die()
@@ -158,7 +159,8 @@ class Process:
     # Starting and stopping
 
     def begin(self) -> None:
-        host, world = self.host, self.world
+        host = self.host
+        world = self.world
         if self.storage.recover().hard_state.term == 0:
             entries = bootstrap_entries(host.founders) if host.founders else []
             self.storage.append(entries, HardState(term=1, vote=0, commit=len(entries)))
@@ -293,7 +295,8 @@ class Process:
         if self.replica is not None:
             self.observe()
             if entries:
-                member, end = self.host.member, self.host.disk.image.last_index
+                member = self.host.member
+                end = self.host.disk.image.last_index
                 self.world.checker.appending(member, self.replica.raft, entries, end)
 
     def appended(self, entries: Sequence[Entry], hard_state: HardState | None) -> None:
@@ -310,7 +313,8 @@ class Process:
 
     def send(self, target: int, messages: tuple[AnyMessage, ...], data: bytes) -> None:
         require(not self.failed, "write_errors_are_final", f"{self.host.name} sends {messages}")
-        world, member = self.world, self.host.member
+        world = self.world
+        member = self.host.member
         for message in messages:
             world.sending(self, target, message)
         frame = Frame(self.transport.handshake_for(target), data, messages)
@@ -321,7 +325,9 @@ class Process:
         self, target: int, queries: Sequence[LeaseQuery]
     ) -> list[int] | None:
         """Forwards lease queries to `target`. A partition drops the request or the response."""
-        world, me, future = self.world, self.host.member, self.loop.create_future()
+        world = self.world
+        me = self.host.member
+        future = self.loop.create_future()
         host = world.hosts.get(target)
         if host is None or (other := host.process) is None or other.replica is None:
             return None

@@ -68,10 +68,12 @@ class LeaseHolder:
         host = rng.choice(leaders) if leaders else None
         if host is None or self._state == "busy":
             return
-        state, self._state = self._state, "busy"
+        state = self._state
+        self._state = "busy"
         now = self._world.scheduler.now
         if state == "idle":
-            self._lease, self._renewed_at = number << 8 | int(self.name), now
+            self._lease = number << 8 | int(self.name)
+            self._renewed_at = now
             self._renew_probability = rng.choice((0.8, 0.99))
             self._pinned = rng.choice((host, None))
             self._clients.write(host, LeaseGrantRequest(TTL_SECONDS, self._lease), self._on_granted)
@@ -101,7 +103,8 @@ class LeaseHolder:
     def _send_lease_request(self, host: Host, *, renew: bool) -> None:
         """Sends a keepalive or a TTL query, even if the previous one has had no response."""
         self._state, lease = "holding", self._lease
-        sent_at, existed = self._world.scheduler.now, self._in_log(lease)
+        sent_at = self._world.scheduler.now
+        existed = self._in_log(lease)
 
         def start(process: Process, done: ResponseCallback) -> None:
             def on_result(seconds: int | StatusError) -> None:

@@ -207,7 +207,8 @@ class Nemesis:
 
     def one_way(self) -> None:
         members = list(self._world.hosts)
-        source, target = self._rng.choice(members), self._rng.choice(members)
+        source = self._rng.choice(members)
+        target = self._rng.choice(members)
         self._world.network.block([source], members if self._rng.random() < 0.5 else [target])
 
     def heal(self) -> None:
@@ -227,7 +228,8 @@ class Nemesis:
 
     def weather(self) -> None:
         """Changes the network's rates of loss and duplication, and its delay."""
-        base, roll = self._world.profile.conditions, self._rng.random()
+        base = self._world.profile.conditions
+        roll = self._rng.random()
         self._world.network.conditions = Conditions(
             base.loss * 2 * roll,
             base.duplication * 2 * roll,
@@ -247,10 +249,12 @@ class Nemesis:
         loop.run_now(lambda: loop.create_task(self._change(host, self._rng)))
 
     async def _change(self, host: Host, rng: Random) -> None:
-        replica, world = host.replica, self._world
+        replica = host.replica
+        world = self._world
         if replica is None:
             return
-        roll, victim = rng.random(), rng.choice(list(world.hosts))
+        roll = rng.random()
+        victim = rng.choice(list(world.hosts))
         try:
             if roll < 0.5 and len(world.hosts) < MAX_HOSTS:
                 await replica.reconfiguration.add(world.new_urls())

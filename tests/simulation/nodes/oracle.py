@@ -61,7 +61,8 @@ class V3Reference(V3Applier):
         before = self.revision
         while (response := super().apply(index, kind, body)) is None:
             pass  # A long command takes several slices.
-        revisions, response = self.store.revisions, finished(response)
+        revisions = self.store.revisions
+        response = finished(response)
         if isinstance(response, Message | StatusError):
             self.responses[revisions.by] = encode_outcome(response)
         else:

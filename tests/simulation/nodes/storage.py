@@ -184,7 +184,8 @@ class SimulatedStorage(Storage):
         image = self._image
         last = image.last_index
         if entries:
-            first, last = entries[0].index, entries[-1].index
+            first = entries[0].index
+            last = entries[-1].index
             if not image.hard_state.commit < first <= image.last_index + 1:
                 raise ValueError("the entries do not continue the log")
             if last - first + 1 != len(entries):
@@ -311,7 +312,8 @@ class SimulatedStorage(Storage):
         self._image.received_chunks = number + 1
 
     def install_snapshot(self, meta: SnapshotMeta, hard_state: HardState | None) -> None:
-        image, received = self._image, self._receiving
+        image = self._image
+        received = self._receiving
         if received is None or image.snapshots[received].meta != meta:
             raise ValueError("no chunk of this snapshot was received")
         self._check_newer(received)

@@ -115,7 +115,8 @@ def test_random_operations_have_the_same_results(
     seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(log, "BATCH_BYTES", (1, 30, log.BATCH_BYTES)[seed % 3])
-    rng, pair = Random(seed), StoragePair(tmp_path / "data")
+    rng = Random(seed)
+    pair = StoragePair(tmp_path / "data")
     rejected = 0
     for _ in range(STEPS):
         rejected += operate(rng, pair) is ValueError
@@ -176,7 +177,8 @@ def test_every_public_method_is_simulated() -> None:
 
 
 def test_every_write_after_a_failed_one_fails_too(tmp_path: Path) -> None:
-    hardware, disk = FakeHardware(), Disk()
+    hardware = FakeHardware()
+    disk = Disk()
     storage = simulated(disk, hardware)
     hardware.works = False
     with pytest.raises(StorageFailed):

@@ -52,7 +52,8 @@ class Buffer:
 
     def flush(self) -> None:
         """Passes everything that was written to the simulated network."""
-        data, self._unsent = self._unsent, b""
+        data = self._unsent
+        self._unsent = b""
         if data:
             process = self._process
             self._empty_at = process.loop.now + len(data) * process.host.byte_time

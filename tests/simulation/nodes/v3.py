@@ -65,10 +65,8 @@ class V3Clients:
     def _random_write(self, number: int, rng: Random) -> Message:
         key, other_key = rng.sample(KEYS, 2)
         value = b"v%d" % number
-        put, delete = (
-            PutRequest(key, value, prev_kv=bool(number % 2)),
-            DeleteRangeRequest(other_key),
-        )
+        put = PutRequest(key, value, prev_kv=bool(number % 2))
+        delete = DeleteRangeRequest(other_key)
         roll = rng.random()
         if roll < 0.3:
             return put
@@ -86,7 +84,8 @@ class V3Clients:
     ) -> None:
         """Sends a write. `on_response` gets the response, or None if the outcome is unknown."""
         self._number += 1
-        by, min_revision = str(self._number), self.max_revision
+        by = str(self._number)
+        min_revision = self.max_revision
 
         def start(process: Process, done: ResponseCallback) -> None:
             try:
@@ -218,7 +217,8 @@ class RevisionWatcher(WatchingClient):
         while events:
             self.seen += 1
             expected = self._world.reference.v3.events.get(self.seen, [])
-            received, events = events[: len(expected)], events[len(expected) :]
+            received = events[: len(expected)]
+            events = events[len(expected) :]
             detail = f"{self.name} received {received}, revision {self.seen} is {expected}"
             require(bool(expected) and received == expected, "watch_complete", detail)
             self._world.schedule.count("watched revision")

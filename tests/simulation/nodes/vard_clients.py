@@ -113,7 +113,8 @@ class VardClient:
         if call is not self._call:
             return
         self._call = None
-        request, frame = call.request, call.frame
+        request = call.request
+        frame = call.frame
         if frame is None:
             self._outcome_unknown = True
         elif frame in (encode_not_leader(request.number), _no_space_response(request)):
@@ -123,7 +124,9 @@ class VardClient:
             value = _value_after(request, self._value)
             expected = encode_response(request.number, Output(self._key, value, self._value))
             require(frame == expected, "vard_once", f"{self._name}: {frame!r}, not {expected!r}")
-            self._value, self._request, self._outcome_unknown = value, None, False
+            self._value = value
+            self._request = None
+            self._outcome_unknown = False
             self._world.schedule.count("vard request completed")
 
     def _on_connection_lost(self, call: Call) -> None:

@@ -73,7 +73,8 @@ class WatchedWorld(World):
     def _check_theorems(
         self, process: Process, replica: ServerReplica, delivered: Packet | None
     ) -> None:
-        image, raft = process.host.disk.image, replica.raft
+        image = process.host.disk.image
+        raft = replica.raft
         # During a cycle, the store lags behind the entries that the core has returned.
         state = None
         if replica.applied == raft.last_applied and self._digested.get(process) != replica.applied:

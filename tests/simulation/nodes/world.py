@@ -324,7 +324,8 @@ class World:
         leader = self.leader()
         if leader is None:
             return False
-        configuration, last = leader.raft.configuration, leader.raft.state.log.last_index
+        configuration = leader.raft.configuration
+        last = leader.raft.state.log.last_index
         return leader.me in configuration.voters and all(
             member in self.hosts
             and (replica := self.hosts[member].replica) is not None

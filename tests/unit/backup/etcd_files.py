@@ -83,7 +83,8 @@ def put(**fields: int | bytes) -> bytes:
 def written(buckets: dict[bytes, Pairs]) -> bytes:
     """Returns a bbolt file with these buckets, and checks that the writer's two passes agree."""
     pages: list[bytes] = []
-    layout, writer = DatabaseWriter(), DatabaseWriter(pages.append)
+    layout = DatabaseWriter()
+    writer = DatabaseWriter(pages.append)
     for each in (layout, writer):
         for name, pairs in buckets.items():
             each.put(pairs)

@@ -173,7 +173,8 @@ def test_a_copied_key_follows_the_source_unless_changed_in_the_target(
 
 
 def test_a_write_with_an_unknown_outcome_is_recognized_by_its_value() -> None:
-    wanted, there = {b"/k": TreeEntry(b"new")}, {b"/k": TreeEntry(b"sent", modified=9)}
+    wanted = {b"/k": TreeEntry(b"new")}
+    there = {b"/k": TreeEntry(b"sent", modified=9)}
     for sent, steps in ((b"sent", ["change /k"]), (b"other", [])):
         assert _describe(make_plan(wanted, there, "create", {b"/k": (3, sent)})) == steps
 

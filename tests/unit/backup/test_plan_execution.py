@@ -39,10 +39,13 @@ _TREES = st.dictionaries(_PATHS, _ENTRIES, max_size=8).map(_possible)
 
 def _write(store: Store, step: Step) -> None:
     """Applies a step as the server would. Raises StoreError where the server would reject it."""
-    path, entry, there = b"/1" + step.path, step.entry, step.existing
+    path = b"/1" + step.path
+    entry = step.entry
+    there = step.existing
     expires = 0 if entry.ttl is None else NOW + entry.ttl * SECOND
     if step.action == "create":
-        directory, value = entry.is_directory, entry.value or b""
+        directory = entry.is_directory
+        value = entry.value or b""
         store.create(path, value, directory=directory, expires=expires, now=NOW)
     elif step.action == "remove":
         if entry.is_directory:

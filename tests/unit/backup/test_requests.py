@@ -63,7 +63,8 @@ def test_an_unknown_method_is_rejected() -> None:
 
 
 def replayed(*entries: tuple[int, bytes]) -> tuple[Store, V3Applier]:
-    store, applier = Store(), V3Applier(MemoryRows())
+    store = Store()
+    applier = V3Applier(MemoryRows())
     replay_log(
         store,
         applier,

@@ -83,7 +83,8 @@ pytestmark = [
 
 
 def split(line: str) -> tuple[dict[str, str], list[str]]:
-    environ, argv = {}, shlex.split(line)
+    environ = {}
+    argv = shlex.split(line)
     while argv and not argv[0].startswith("-"):
         name, _, value = argv.pop(0).partition("=")
         environ[name] = value

@@ -11,7 +11,8 @@ ACTIVE = [setting for setting in ETCD_SETTINGS.values() if not setting.no_effect
 
 
 def test_each_setting_has_a_field_of_the_right_type() -> None:
-    hints, config = get_type_hints(Config), Config()
+    hints = get_type_hints(Config)
+    config = Config()
     assert list(hints) == [*(setting.name.replace("-", "_") for setting in ACTIVE), "warnings"]
     for name, hint in hints.items():
         assert isinstance(getattr(config, name), get_origin(hint) or hint), name

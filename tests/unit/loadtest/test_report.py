@@ -124,7 +124,8 @@ def test_the_report_is_regenerated_from_the_json(tmp_path: Path) -> None:
 
 
 def test_many_requests_do_not_make_up_for_a_long_tail() -> None:
-    ours, theirs = cells("put-256", "vard", 3.0), cells("put-256", "etcd", 1.0)
+    ours = cells("put-256", "vard", 3.0)
+    theirs = cells("put-256", "etcd", 1.0)
     ours[0].p99_ms = theirs[0].p99_ms = 10.0
 
     assert line(markdown(results(ours, theirs)), "PUT, 256 connections")[5].startswith("**no**")

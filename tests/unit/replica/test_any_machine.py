@@ -34,7 +34,8 @@ Trio = list[Replica[Words]]
 
 
 def replica_of(storage: Storage, network: Network) -> Replica[Words]:
-    me, recovered = storage.identity.node_id, storage.recover()
+    me = storage.identity.node_id
+    recovered = storage.recover()
     state = Recovered(recovered.hard_state, EMPTY_SNAPSHOT, recovered.entries)
     network.replicas[me] = replica = Replica(
         FixedTimeoutSettings(

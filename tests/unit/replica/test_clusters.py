@@ -57,7 +57,8 @@ class DurabilityChecker(Network):
         self.premature: list[AnyMessage] = []
 
     def watch(self, storage: Storage, patch: pytest.MonkeyPatch) -> None:
-        me, append = storage.identity.node_id, storage.append
+        me = storage.identity.node_id
+        append = storage.append
 
         def recording(entries: Sequence[Entry], hard_state: HardState | None) -> None:
             append(entries, hard_state)
@@ -86,7 +87,8 @@ class DurabilityChecker(Network):
 async def test_votes_and_acknowledgements_are_durable_before_they_are_sent(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    checker, replicas = DurabilityChecker(), []
+    checker = DurabilityChecker()
+    replicas = []
     for me in (1, 2, 3):
         storage = new_storage(tmp_path / f"{me}", me, 3)
         checker.watch(storage, monkeypatch)

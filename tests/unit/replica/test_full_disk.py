@@ -42,7 +42,8 @@ def short_retry_intervals(monkeypatch):
 
 def make_member(storage, network=None, snapshot_count=100_000):
     """Returns an unstarted replica that also stores its v3 rows and key history on its disk."""
-    network, me = network or Network(), storage.identity.node_id
+    network = network or Network()
+    me = storage.identity.node_id
     settings = FixedTimeoutSettings(
         name=f"node{me}",
         client_urls=(f"http://127.0.0.1:{2378 + me}",),
@@ -73,7 +74,8 @@ def disk_log_events(lines):
 
 
 async def test_a_single_member_serves_reads_and_resumes_when_space_is_freed(storage):
-    replica, disk = make_member(storage), FillableDisk(storage)
+    replica = make_member(storage)
+    disk = FillableDisk(storage)
     replica.start()
     await wait_until_ready(replica)
     await propose(replica, put(b"before"))
@@ -145,7 +147,8 @@ async def test_a_follower_survives_a_full_disk_at_any_write(tmp_path, monkeypatc
     """This covers appends, row slices, history, checkpoints, and local and received snapshots."""
     monkeypatch.setattr(revisions, "FLUSH_THRESHOLD_ROWS", 3)
     monkeypatch.setattr(key_history, "_BATCH_CHANGES", 3)
-    network, rng = Network(), random.Random(seed)
+    network = Network()
+    rng = random.Random(seed)
     replicas = [
         make_member(new_storage(tmp_path / f"{me}", me, 3), network, 15) for me in (1, 2, 3)
     ]

@@ -37,7 +37,8 @@ async def test_waiting_for_disk_space_causes_no_election_or_extra_snapshot(tmp_p
 
     monkeypatch.setattr(history_erasure, "POLL_SECONDS", 0.01)
     monkeypatch.setattr(history_erasure, "RETRY_SECONDS", 0.01)
-    term, eraser = leader.term, history_erasure.HistoryEraser(leader)
+    term = leader.term
+    eraser = history_erasure.HistoryEraser(leader)
     body = purges.encode(Purge(b"", 0, 0, time.time_ns()))
     index = await propose(leader, ApplierCommand(purges.KIND, body))
     with monkeypatch.context() as patch:
@@ -46,7 +47,8 @@ async def test_waiting_for_disk_space_causes_no_election_or_extra_snapshot(tmp_p
         await until(lambda: eraser.error)
         assert "are free" in eraser.error
         assert (leader.is_leader, leader.term) == (True, term)
-        snapshot, seen = leader.raft.state.snapshot, len(attempts)
+        snapshot = leader.raft.state.snapshot
+        seen = len(attempts)
         await put(leader, b"meanwhile")
         await until(lambda: len(attempts) > seen + 2)
         assert (leader.term, leader.raft.state.snapshot) == (term, snapshot)

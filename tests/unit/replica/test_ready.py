@@ -190,7 +190,8 @@ async def test_acknowledged_writes_survive_a_restart(
     replica: ServerReplica, tmp_path: Path
 ) -> None:
     await asyncio.gather(*(propose(replica, put(b"%d" % n)) for n in range(5)))
-    term, index = replica.term, replica.store.index
+    term = replica.term
+    index = replica.store.index
     await replica.stop()
     restarted = make_replica(open_storage(tmp_path / "data", None))
     restarted.start()

@@ -81,7 +81,8 @@ async def test_a_restored_backup_starts_its_log_at_the_index_of_the_rows(
     tmp_path: Path, rows_on_disk: bool
 ) -> None:
     interrupted_storage(tmp_path / "old", rows_on_disk=rows_on_disk).close()
-    content, file = read_member(tmp_path / "old"), tmp_path / "backup"
+    content = read_member(tmp_path / "old")
+    file = tmp_path / "backup"
     file.write_bytes(b"".join(write_archive(content.header, content.chunks())))
     content = read_backup(file)
     make_data_directory(tmp_path / "new", plan_cluster("new", "", "", content), content)

@@ -115,10 +115,8 @@ def test_an_idle_transfer_expires_and_releases_its_reader(tmp_path: Path) -> Non
 
 
 def test_a_restarted_transfer_has_a_new_number(tmp_path):
-    sender, numbers = (
-        SnapshotSender(storage_with_snapshot(tmp_path, b"a"), Library([b"book 1"])),
-        [],
-    )
+    sender = SnapshotSender(storage_with_snapshot(tmp_path, b"a"), Library([b"book 1"]))
+    numbers = []
     for number in (0, 1, 1, 0):
         sender.chunk(2, META, number, 0.0)
         numbers.append(sender.transfer_number(2))

@@ -125,7 +125,8 @@ async def test_a_read_sees_every_earlier_acknowledged_write(trio: list[ServerRep
 
 
 def test_request_numbers_differ_between_members_and_runs() -> None:
-    first, other = PendingProposals(0x10001, 5), PendingProposals(2, 5)
+    first = PendingProposals(0x10001, 5)
+    other = PendingProposals(2, 5)
     numbers = {
         pending.add(put(), lambda _: None, 0.0) for pending in (first, other) for _ in range(100)
     }

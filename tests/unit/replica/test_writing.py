@@ -22,8 +22,10 @@ async def _write_twice() -> None:
     worker = Worker()
     writer = StorageWriter(cast(Storage, SimpleNamespace(worker=worker)), Metrics())
     order: list[str] = []
-    first, second = threading.Event(), threading.Event()
-    written, done = asyncio.Event(), asyncio.Event()
+    first = threading.Event()
+    second = threading.Event()
+    written = asyncio.Event()
+    done = asyncio.Event()
 
     def write_again(error: BaseException | None) -> None:
         assert error is None

@@ -158,11 +158,13 @@ def test_an_older_member_restores_only_snapshots_without_new_appliers(
 
 def test_a_snapshot_omits_persistent_state() -> None:
     rows = MemoryRows()
-    machine, other = ServerMachine((V3Applier(rows),)), ServerMachine((V3Applier(MemoryRows()),))
+    machine = ServerMachine((V3Applier(rows),))
+    other = ServerMachine((V3Applier(MemoryRows()),))
     machine.apply(1, Set(NOW, b"/1/k", b"v"))
     put = ApplierCommand(V3_KIND, encode_command(PutRequest(key=b"a", value=b"b"), NOW, ""))
     machine.apply(2, put)
-    own, persistent = list(machine.freeze()), list(machine.freeze_persistent())
+    own = list(machine.freeze())
+    persistent = list(machine.freeze_persistent())
     assert not any(map(machine.is_persistent_chunk, own))
     assert all(map(machine.is_persistent_chunk, persistent))
     restarted = ServerMachine((V3Applier(rows),))
@@ -185,7 +187,8 @@ def test_expiring_in_slices_gives_the_same_result_as_in_one_step(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(machine_module, "MAX_EXPIRED_NODES_PER_SYNC", 10)
-    unsliced, sliced = old(), old()
+    unsliced = old()
+    sliced = old()
     for machine in (unsliced, sliced):
         for number in range(95):
             expires = NOW + (number * 7 % 50) * 1000

@@ -26,7 +26,8 @@ from vard_http.statemachine.vard_sessions import (
 )
 from vard_http.v2.store import Node, Store, StoreSnapshotError, encode_store_snapshot
 
-ALICE, BOB = b"a" * 16, b"b" * 16
+ALICE = b"a" * 16
+BOB = b"b" * 16
 
 REQUESTS = st.builds(
     ClientRequest,
@@ -215,7 +216,8 @@ def test_each_client_has_numbers_of_its_own() -> None:
 def test_repeating_applied_requests_changes_nothing(
     log: list[ClientRequest], data: st.DataObject
 ) -> None:
-    once, repeated = ServerMachine(), ServerMachine()
+    once = ServerMachine()
+    repeated = ServerMachine()
     for position, request in enumerate(log):
         run(once, [request])
         earlier = data.draw(st.lists(st.sampled_from(log[: position + 1]), max_size=3))
@@ -285,7 +287,8 @@ def test_a_snapshot_whose_clients_are_damaged_changes_nothing() -> None:
 
 
 def test_the_digest_includes_the_client_cache() -> None:
-    first, other = ServerMachine(), ServerMachine()
+    first = ServerMachine()
+    other = ServerMachine()
     execute(first, "get", b"k")
     execute(other, "get", b"k", number=2)
     assert first.digest() != other.digest()

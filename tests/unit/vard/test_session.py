@@ -86,7 +86,9 @@ async def test_a_retry_gets_the_cached_response_and_an_older_request_gets_none(
 
 
 async def test_a_new_connection_of_a_client_closes_its_old_one(vard: VardServer) -> None:
-    old, other, new = FakeVardClient(vard), FakeVardClient(vard, BOB), FakeVardClient(vard)
+    old = FakeVardClient(vard)
+    other = FakeVardClient(vard, BOB)
+    new = FakeVardClient(vard)
     assert (old.transport.aborted, other.transport.aborted, new.transport.aborted) == (
         True,
         False,
@@ -145,7 +147,8 @@ async def test_a_client_that_stalls_within_a_frame_times_out(vard: VardServer, d
 
 
 async def test_a_client_that_is_idle_between_requests_stays_connected(vard: VardServer) -> None:
-    client, silent = FakeVardClient(vard), FakeVardClient(vard, None)
+    client = FakeVardClient(vard)
+    silent = FakeVardClient(vard, None)
     client.send(b"1 GET a - -")
     await receive(client)
     await until(lambda: silent.transport.aborted)

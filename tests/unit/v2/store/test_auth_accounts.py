@@ -44,7 +44,8 @@ def test_the_enabled_flag_is_read(value: bytes, enabled: bool) -> None:
 
 
 def test_users_and_roles_are_found_and_listed_without_hidden_ones() -> None:
-    user, hidden = User(b"u", b"hash", (b"r",)), User(b"_h", b"hash")
+    user = User(b"u", b"hash", (b"r",))
+    hidden = User(b"_h", b"hash")
     role = Role(b"r", Permissions((b"/a",), None))
     accounts = Accounts(_store(users=(user, hidden), roles=(role, Role(b"a"), Role(b"z"))))
     assert accounts.user(b"u") == user
