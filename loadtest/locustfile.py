@@ -24,8 +24,8 @@ APPLICATIONS = 20
 SETTINGS = 10
 SERVICES = 10
 LOCKS = 20
-SERVICE_TTL = 15
-LOCK_TTL = 30
+SERVICE_TTL_SECONDS = 15
+LOCK_TTL_SECONDS = 30
 WATCH_SECONDS = 10.0
 
 _KEYS = "/v2/keys/locust"
@@ -88,12 +88,12 @@ class Service(HttpUser):
         self.client.delete(self.path, name="service: leave")
 
     def register(self) -> None:
-        form = {"value": '{"host":"127.0.0.1","port":80}', "ttl": SERVICE_TTL}
+        form = {"value": '{"host":"127.0.0.1","port":80}', "ttl": SERVICE_TTL_SECONDS}
         self.client.put(self.path, data=form, name="service: register")
 
     @task
     def refresh(self) -> None:
-        form = {"refresh": "true", "prevExist": "true", "ttl": SERVICE_TTL}
+        form = {"refresh": "true", "prevExist": "true", "ttl": SERVICE_TTL_SECONDS}
         with self.client.put(
             self.path, data=form, name="service: refresh", catch_response=True
         ) as response:
@@ -115,7 +115,7 @@ class Locker(HttpUser):
     @task
     def lock(self) -> None:
         path = f"{_KEYS}/locks/lock{random.randrange(LOCKS)}"
-        form = {"value": self.owner, "ttl": LOCK_TTL}
+        form = {"value": self.owner, "ttl": LOCK_TTL_SECONDS}
         with self.client.put(
             f"{path}?prevExist=false", data=form, name="lock: take", catch_response=True
         ) as response:

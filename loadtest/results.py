@@ -19,12 +19,13 @@ from loadtest.servers import OTHER_ETCD, Side
 from loadtest.stats import median
 
 STOLEN = "% stolen"
+"""This key of `Cell.extra` holds the CPU steal time, in percent."""
 MAX_STOLEN_SHARE = 0.03
 """A measurement counts as disturbed if the hypervisor withheld a larger share of the CPU time."""
 
 
 class Cell(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """A Cell holds one measurement of one row on one side.
+    """A Cell holds one measurement: one benchmark (`row`) of one server (`side`) in one round.
 
     `cpu_us` is each member's CPU time per request in microseconds. `fsync_*` is the disk's latency
     during the measurement, and `load` the machine's load average before it.
@@ -68,9 +69,9 @@ class Results(msgspec.Struct, kw_only=True):
 
     def save(self, path: Path) -> None:
         """Replaces the file atomically, so that an interrupted run never leaves half of it."""
-        fresh = path.with_suffix(".new")
-        fresh.write_bytes(msgspec.json.format(msgspec.json.encode(self), indent=1))
-        fresh.replace(path)
+        temporary = path.with_suffix(".new")
+        temporary.write_bytes(msgspec.json.format(msgspec.json.encode(self), indent=1))
+        temporary.replace(path)
 
     @classmethod
     def load(cls, path: Path) -> Results:
@@ -86,8 +87,12 @@ class Results(msgspec.Struct, kw_only=True):
         cells = [cell for cell in self.cells if (cell.row, cell.side) == (row, side)]
         if not cells:
             return None
-        most = max(100 * MAX_STOLEN_SHARE, min(cell.extra.get(STOLEN, 0) for cell in cells))
-        return summarise([cell for cell in cells if cell.extra.get(STOLEN, 0) <= most])
+        max_stolen_percent = max(
+            100 * MAX_STOLEN_SHARE, min(cell.extra.get(STOLEN, 0) for cell in cells)
+        )
+        return summarise(
+            [cell for cell in cells if cell.extra.get(STOLEN, 0) <= max_stolen_percent]
+        )
 
 
 class Summary(msgspec.Struct):

@@ -15,7 +15,7 @@ SCRIPTS = Path(__file__).parent / "wrk"
 LOAD_CONNECTIONS = 64
 STALL_SECONDS = 180.0
 
-_UNITS = {"us": 0.001, "ms": 1.0, "s": 1000.0, "m": 60_000.0, "h": 3_600_000.0}
+_MILLISECONDS_PER_UNIT = {"us": 0.001, "ms": 1.0, "s": 1000.0, "m": 60_000.0, "h": 3_600_000.0}
 _TOTAL = re.compile(r"^\s*(\d+) requests in ([\d.]+)(us|ms|s|m|h),", re.MULTILINE)
 _PERCENTILE = re.compile(r"^\s+(50|99)%\s+([\d.]+)(us|ms|s|m|h)\s*$", re.MULTILINE)
 _ERROR_RESPONSES = re.compile(r"Non-2xx or 3xx responses: (\d+)")
@@ -46,15 +46,16 @@ def parse(output: str) -> LoadResult:
     """Parses the output of `wrk --latency`. Raises WrkFailed."""
     total = _TOTAL.search(output)
     percentiles = {
-        percent: float(value) * _UNITS[unit] for percent, value, unit in _PERCENTILE.findall(output)
+        percent: float(value) * _MILLISECONDS_PER_UNIT[unit]
+        for percent, value, unit in _PERCENTILE.findall(output)
     }
     if total is None or percentiles.keys() != {"50", "99"}:
         raise WrkFailed(output)
-    rejected = _ERROR_RESPONSES.search(output)
-    broken = _SOCKET_ERRORS.search(output)
-    errors = int(rejected[1]) if rejected else 0
-    errors += sum(int(count) for count in broken.groups()) if broken else 0
-    seconds = float(total[2]) * _UNITS[total[3]] / 1000
+    error_responses = _ERROR_RESPONSES.search(output)
+    socket_errors = _SOCKET_ERRORS.search(output)
+    errors = int(error_responses[1]) if error_responses else 0
+    errors += sum(int(count) for count in socket_errors.groups()) if socket_errors else 0
+    seconds = float(total[2]) * _MILLISECONDS_PER_UNIT[total[3]] / 1000
     return LoadResult(int(total[1]), seconds, percentiles["50"], percentiles["99"], errors)
 
 
@@ -69,7 +70,7 @@ def run(
 ) -> LoadResult:
     """Saturates 127.0.0.1:port from one thread. Raises WrkFailed."""
     options = [f"-c{connections}", f"-d{seconds}s", "--latency", "--timeout", "10s"]
-    with _started(port, script, arguments, [*options, *_fields(headers)]) as process:
+    with _started(port, script, arguments, [*options, *_header_options(headers)]) as process:
         output, errors = process.communicate()
     if process.returncode != 0:
         raise WrkFailed(output + errors)
@@ -156,5 +157,5 @@ def _lines(process: subprocess.Popen[str]) -> Iterator[str]:
         yield line
 
 
-def _fields(headers: Sequence[str]) -> list[str]:
+def _header_options(headers: Sequence[str]) -> list[str]:
     return [part for header in headers for part in ("-H", header)]

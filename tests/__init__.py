@@ -1,0 +1,1 @@
+"""This package holds all tests of vard_http, and the tools that they share."""

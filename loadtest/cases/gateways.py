@@ -54,17 +54,17 @@ def through_gateway(bench: Bench) -> list[Cell]:
             cluster.members.append(target)
             target.start("")
             target.wait(target.healthy, START_SECONDS)
-        return _measured(bench, cluster, target, "gateway")
+        return _measure_loads(bench, cluster, target, "gateway")
 
 
 def same_keys(bench: Bench) -> list[Cell]:
     """Measures members that store the v2 keys in the v3 store."""
     flags = [f"--v2-data=v3:{PREFIX}"] if bench.side == "vard" else []
     with bench.cluster(flags=flags) as cluster:
-        return _measured(bench, cluster, cluster.leader(), "v2-data")
+        return _measure_loads(bench, cluster, cluster.leader(), "v2-data")
 
 
-def _measured(bench: Bench, cluster: Cluster, target: Member, name: str) -> list[Cell]:
+def _measure_loads(bench: Bench, cluster: Cluster, target: Member, name: str) -> list[Cell]:
     bench.load(target, "bench", KEYS, DEFAULT_VALUE_BYTES)
     return [
         bench.saturate(

@@ -11,7 +11,7 @@ from vard_http.client.exchange import Attempt
 from vard_http.client.key_api import KeyApi
 from vard_http.client.queueing import Queue, QueueEntry
 
-TTL = 6
+TTL = 6  # seconds
 
 
 @pytest.fixture

@@ -34,6 +34,7 @@ def call_with_retry(server: Server, path: str, **message: Any) -> dict[str, Any]
 
 def watch_changes(server: Server, first: int, last: int) -> list[Change]:
     """Watches all keys from revision `first`, and returns the puts up to revision `last`."""
+    # In etcd, the range from "\0" to "\0" means all keys.
     all_keys = {"key": to_base64("\0"), "range_end": to_base64("\0")}
     request = {"create_request": {**all_keys, "start_revision": first}}
     url = f"{server.endpoint.client_url}/v3/watch"

@@ -35,8 +35,6 @@ from vard_http.v3.pb.messages import (
 )
 from vard_http.v3.pb.protobuf import Message, decode, encode
 
-"""Seconds between two things that a client does, so that members can start beside the load."""
-
 LEASE_TTL_SECONDS: Final = 5
 """Each LeaseHolder requests this TTL."""
 
@@ -240,13 +238,13 @@ class Load(NamedTuple):
 def failover_load_v3(servers: Sequence[Server]) -> Iterator[Load]:
     """Runs one client of each kind per server for the duration of a `with` block."""
     ports = [server.port for server in servers]
-    known = [[*ports[number:], *ports[:number]] for number in range(len(ports))]
-    writers = [Writer(order, str(number)) for number, order in enumerate(known)]
+    port_orders = [[*ports[number:], *ports[:number]] for number in range(len(ports))]
+    writers = [Writer(order, str(number)) for number, order in enumerate(port_orders)]
     load = Load(
         writers,
-        [Reader(order, writers) for order in known],
-        [LeaseHolder(order) for order in known],
-        [Watcher(order) for order in known],
+        [Reader(order, writers) for order in port_orders],
+        [LeaseHolder(order) for order in port_orders],
+        [Watcher(order) for order in port_orders],
     )
     stop = threading.Event()
     stop_watching = threading.Event()

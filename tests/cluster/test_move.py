@@ -72,8 +72,9 @@ def test_exactly_one_side_must_have_a_prefix(prefixes: tuple[str, ...]) -> None:
 
 
 class TimeoutClient(Client):
-    """A TimeoutClient's next write times out if `arrives` is set. If it is True, the write is
-    applied.
+    """A TimeoutClient makes its next write time out, unless `arrives` is None.
+
+    `arrives` decides whether the server still applies that write.
     """
 
     arrives: bool | None = None

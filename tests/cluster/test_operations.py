@@ -48,10 +48,10 @@ def test_leader_and_followers_count_the_appends_between_them(cluster: Cluster) -
     assert own["sendPkgRate"] > 0
     assert own["sendBandwidthRate"] > own["sendPkgRate"]
     for follower in followers:
-        theirs = statistics(follower, "self")
-        assert theirs["state"] == "StateFollower"
-        assert theirs["recvAppendRequestCnt"] >= WRITES
-        assert theirs["recvBandwidthRate"] > theirs["recvPkgRate"] > 0
+        follower_stats = statistics(follower, "self")
+        assert follower_stats["state"] == "StateFollower"
+        assert follower_stats["recvAppendRequestCnt"] >= WRITES
+        assert follower_stats["recvBandwidthRate"] > follower_stats["recvPkgRate"] > 0
         rejected = get(follower, "/v2/stats/leader")
         assert (rejected.status, rejected.body) == (403, b'{"message":"not current leader"}')
 
@@ -205,7 +205,7 @@ def test_debug_vars_show_the_raft_status_of_leader_and_follower(cluster: Cluster
     assert status["raftState"] == "StateLeader"
     assert status["progress"].keys() == {s.endpoint.member_id for s in cluster.servers}
     assert {progress["state"] for progress in status["progress"].values()} == {"StateReplicate"}
-    theirs = json.loads(get(follower, "/debug/vars").body)["raft.status"]
-    assert theirs["raftState"] == "StateFollower"
-    assert theirs["lead"] == leader.endpoint.member_id
-    assert theirs["progress"] == {}
+    follower_status = json.loads(get(follower, "/debug/vars").body)["raft.status"]
+    assert follower_status["raftState"] == "StateFollower"
+    assert follower_status["lead"] == leader.endpoint.member_id
+    assert follower_status["progress"] == {}

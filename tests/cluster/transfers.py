@@ -30,8 +30,7 @@ def spawn(*arguments: object) -> subprocess.Popen[str]:
 
 
 def run(*arguments: object, status: int = 0) -> str:
-    """Runs a `vard-http` command in this process, asserts its exit status, and returns its
-    stderr."""
+    """Runs a `vard-http` command in this process, checks its exit status, and returns stderr."""
     stderr = io.StringIO()
     with contextlib.redirect_stderr(stderr):
         exit_status = main([*map(str, arguments)])

@@ -28,7 +28,7 @@ _MASKED_LINES = [
 
 # A body near this size may be chunked or not, depending on how many digits its times have.
 _CHUNKED_FROM = 2048
-_TIME_SLACK = 64
+_TIMESTAMP_SLACK_BYTES = 64
 
 
 @dataclass(frozen=True)
@@ -137,7 +137,9 @@ def _length_matches(response: Response) -> bool:
 
 def _near_limit(left: Response, right: Response) -> bool:
     sizes = (len(left.body), len(right.body))
-    return _has_times(left) and all(abs(size - _CHUNKED_FROM) < _TIME_SLACK for size in sizes)
+    return _has_times(left) and all(
+        abs(size - _CHUNKED_FROM) < _TIMESTAMP_SLACK_BYTES for size in sizes
+    )
 
 
 def _mask_times(body: bytes) -> tuple[bytes, MaskedTimes]:

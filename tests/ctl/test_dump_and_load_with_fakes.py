@@ -30,7 +30,7 @@ from vard_http.client.requests import Call
 from vard_http.ctl.subtree import read_subtree
 from vard_http.v2.store import Store
 
-SECOND = 1_000_000_000
+SECOND = 1_000_000_000  # in nanoseconds
 
 
 class _ReadingClient:

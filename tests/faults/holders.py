@@ -17,7 +17,7 @@ from tests.faults.http import Connection
 from tests.faults.workload import Client, ClientContext
 from tests.harness.v3 import to_base64
 
-TTL: Final = 3
+TTL: Final = 3  # seconds
 """The leases last this many seconds."""
 RENEW_SECONDS: Final = 0.3
 

@@ -11,7 +11,7 @@ from tests.faults.history import Hold
 from tests.faults.workload import Client, ClientContext
 
 LOCK: Final = "/locks/one"
-TTL: Final = 2
+TTL: Final = 2  # seconds
 """The lock expires after this many seconds."""
 
 

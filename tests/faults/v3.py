@@ -28,7 +28,7 @@ from vard_http.v3.pb.protobuf import decode, encode
 
 DIRECTORY: Final = "v3"
 LOCK: Final = "/v3/lock"
-TTL: Final = 2
+TTL: Final = 2  # seconds
 """The lock's lease lasts this many seconds."""
 
 Json = dict[str, Any]

@@ -107,6 +107,7 @@ class Watcher(Client):
                 registered = int(part.head.get("X-Etcd-Index") or 0)
                 continue
             self._record_event(part)
+            # A stream that was served from the history delivers nothing after this event.
             if self.seen.reached <= registered:
                 break
         self.reconnect()
@@ -124,6 +125,7 @@ class Watcher(Client):
         self.seen.reached = event.index
 
     def _on_error(self, response: Response, body: dict[str, object]) -> None:
+        # The v2 error 401 means that the requested index has been dropped from the history.
         if body.get("errorCode") != 401:
             self.context.history.unexpected_responses.append(f"watch: {response.status} {body}")
             return

@@ -28,6 +28,7 @@ _TARGETS = (
     "/v2/keys/a b",
     "",
 )
+# Here and below, a value is repeated so that it is drawn more often.
 _VERSIONS = ("HTTP/1.1", "HTTP/1.1", "HTTP/1.1", "HTTP/1.0", "HTTP/1.2", "HTTP/2.0", "http/1.1")
 _FORM = "Content-Type: application/x-www-form-urlencoded"
 _FIELDS = (

@@ -1,4 +1,4 @@
-"""`make dist`: install the wheel in dist/ into a fresh environment, and use it."""
+"""This command installs the wheel in dist/ into a new environment and tests it, for `make dist`."""
 
 from __future__ import annotations
 

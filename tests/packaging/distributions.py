@@ -42,15 +42,15 @@ def install(wheel: Path, directory: Path, *, download: bool) -> Path:
     environment. Raises CalledProcessError.
     """
     _run(sys.executable, "-m", "venv", "--without-pip", str(directory))
-    commands = directory / "bin"
+    bin_directory = directory / "bin"
     if not download:
         (site,) = directory.glob("lib/python*/site-packages")
         shared = [path for path in sys.path if path.endswith("-packages")]
         (site / "shared.pth").write_text("\n".join(shared))
-    pip = ("-m", "pip", "--python", str(commands / "python"), "install", "-q")
+    pip = ("-m", "pip", "--python", str(bin_directory / "python"), "install", "-q")
     offline_flags = () if download else ("--no-deps", "--no-index")
     _run(sys.executable, *pip, *offline_flags, str(wheel))
-    return commands
+    return bin_directory
 
 
 def names(distribution: Path) -> set[str]:

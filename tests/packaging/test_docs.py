@@ -1,4 +1,4 @@
-"""The examples in the docs work as shown, and the files that the docs name exist."""
+"""These tests check that the examples in the docs work, and that the files they name exist."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The example configuration file lists every effective setting with a valid value."""
+"""Checks that the example configuration file lists every effective setting with a valid value."""
 
 from __future__ import annotations
 

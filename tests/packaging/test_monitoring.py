@@ -1,4 +1,5 @@
-"""The alerts and the dashboard query metrics that exist, and each alert has a runbook."""
+"""Checks that the alerts and the dashboard query existing metrics, and that alerts have
+runbooks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`make docs` builds a complete, self-contained site without broken links."""
+"""Checks that `make docs` builds a complete, self-contained site without broken links."""
 
 from __future__ import annotations
 

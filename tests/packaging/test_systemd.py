@@ -1,4 +1,4 @@
-"""systemd accepts the unit file, and the unit confines the service."""
+"""These tests check that systemd accepts the unit file, and that the unit confines the service."""
 
 from __future__ import annotations
 

@@ -1,2 +1,1 @@
-"""This package counts what a request costs (calls, SQL statements, system calls), without
-timing."""
+"""This package counts the function calls, SQL statements and system calls of a request."""

@@ -92,11 +92,11 @@ async def count_all() -> dict[str, Counts]:
 async def _count(replica: ServerReplica, handler: RequestHandler, script: Script) -> Counts:
     clients = [Client(handler) for _ in range(script.connections)]
     # The first round fills the caches, as the first requests of a client do.
-    await _round(clients, script)
+    await _run_round(clients, script)
     rounds = []
     for _ in range(REQUESTS // script.connections):
-        with _counted_statements(replica.storage) as sql, _calls() as calls:
-            await _round(clients, script)
+        with _counted_statements(replica.storage) as sql, _counted_calls() as calls:
+            await _run_round(clients, script)
         rounds.append((calls[0] / script.connections, sql[0] / script.connections))
     # The minimum leaves out timers, whose number depends on the machine's load.
     return Counts(*(round(min(each), 3) for each in zip(*rounds, strict=True)))
@@ -115,20 +115,21 @@ async def _count_v3(client: V3Client, method: str, request: Message) -> Counts:
     client.send(frame(WINDOW_UPDATE, 0, 0, (1 << 30).to_bytes(4, "big")))
 
     async def run_round(first: int) -> None:
+        # A round is 64 calls, and each call is two frames.
         client.send(*calls[2 * first : 2 * first + 128])
         await until(lambda: client.grpc.http2.output.completed_responses == first + 64)
 
     await run_round(0)
     # On a busy machine the calls of a round would be split over several iterations of the event
     # loop.
-    with patch("vard_http.v3.rpc.grpc_connection.BURST_SECONDS", 60.0), _calls() as counted:
+    with patch("vard_http.v3.rpc.grpc_connection.BURST_SECONDS", 60.0), _counted_calls() as counted:
         for first in range(64, REQUESTS + 64, 64):
             await run_round(first)
     client.close()
     return Counts(round(counted[0] / REQUESTS, 1), 0.0)
 
 
-async def _round(clients: list[Client], script: Script) -> None:
+async def _run_round(clients: list[Client], script: Script) -> None:
     for number, client in enumerate(clients):
         client.send(script.request(number))
     await until(lambda: all(client.transport.written for client in clients))
@@ -137,15 +138,15 @@ async def _round(clients: list[Client], script: Script) -> None:
 
 
 @contextmanager
-def _calls() -> Iterator[list[int]]:
+def _counted_calls() -> Iterator[list[int]]:
     """Counts the calls made by the package's code, including callbacks into it."""
     counted = [0]
 
-    def note(frame: FrameType, event: str, argument: object) -> None:
+    def count_one(frame: FrameType, event: str, argument: object) -> None:
         if event in ("call", "c_call") and frame.f_globals.get("__name__", "").startswith("vard_"):
             counted[0] += 1
 
-    sys.setprofile(note)
+    sys.setprofile(count_one)
     try:
         yield counted
     finally:
@@ -158,19 +159,19 @@ def _counted_statements(storage: Storage) -> Iterator[list[int]]:
     counted = [0]
     trace = storage._database._connection.set_trace_callback
 
-    def note(statement: str) -> None:
+    def count_one(statement: str) -> None:
         counted[0] += 1
 
-    def trace_by(callback: Callable[[str], None] | None) -> None:
+    def set_trace(callback: Callable[[str], None] | None) -> None:
         done = threading.Event()
         storage.worker.run(lambda: trace(callback), lambda _: done.set())
         done.wait()
 
-    trace_by(note)
+    set_trace(count_one)
     try:
         yield counted
     finally:
-        trace_by(None)
+        set_trace(None)
 
 
 def read_budget() -> dict[str, Counts]:

@@ -1,4 +1,4 @@
-"""A request runs no more SQL statements than budget.json records.
+"""Checks that a request runs no more SQL statements than budget.json records.
 
 Function calls are counted too, but only reported by `python -m tests.perf`: a limit on them would
 penalize every helper that is extracted for clarity.

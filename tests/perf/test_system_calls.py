@@ -1,4 +1,4 @@
-"""A write on one connection costs each member a bounded number of system calls."""
+"""Checks that a write on one connection costs each member a bounded number of system calls."""
 
 from __future__ import annotations
 

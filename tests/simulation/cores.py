@@ -9,8 +9,8 @@ from tests.simulation.profiles import PROFILES
 from tests.simulation.result import RunResult
 from tests.simulation.schedule import Schedule
 
-SETTLE_TIMEOUTS = 40
-QUIET_TIMEOUTS = 2
+SETTLE_ELECTION_TIMEOUTS = 40
+QUIET_ELECTION_TIMEOUTS = 2
 
 
 def play_cores(
@@ -49,11 +49,15 @@ def play_cores(
 def settle(cluster: Cluster) -> None:
     """Requires a leader, equal states and a new committed write within a bounded virtual time."""
     timeout = cluster.settings.election_timeout
-    bound = cluster.now + SETTLE_TIMEOUTS * timeout
+    bound = cluster.now + SETTLE_ELECTION_TIMEOUTS * timeout
     value = b""
     proposals = 0
     while value not in cluster.checker.acknowledged or not cluster.settled():
-        require(cluster.now < bound, "liveness", f"not settled within {SETTLE_TIMEOUTS} timeouts")
+        require(
+            cluster.now < bound,
+            "liveness",
+            f"not settled within {SETTLE_ELECTION_TIMEOUTS} timeouts",
+        )
         leader = cluster.leader()
         if cluster.settled() and leader is not None and leader.raft is not None:
             members = leader.raft.configuration.voters
@@ -67,6 +71,8 @@ def settle(cluster: Cluster) -> None:
 def stay_quiet(cluster: Cluster) -> None:
     """Requires that a settled cluster stays settled and holds no election."""
     elections = cluster.checker.elections
-    cluster.scheduler.run_until(cluster.now + QUIET_TIMEOUTS * cluster.settings.election_timeout)
+    cluster.scheduler.run_until(
+        cluster.now + QUIET_ELECTION_TIMEOUTS * cluster.settings.election_timeout
+    )
     require(cluster.settled(), "liveness", "a settled cluster came apart")
     require(cluster.checker.elections == elections, "liveness", "the leader was disturbed")

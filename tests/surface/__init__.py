@@ -1,1 +1,4 @@
-"""The public surface of all releases, recorded in surface.txt, which may only grow."""
+"""This package checks that no release removes a public name, flag, route, RPC or metric.
+
+Together these are the public surface. surface.txt records it for all releases, and may only grow.
+"""

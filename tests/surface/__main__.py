@@ -1,4 +1,4 @@
-"""`python -m tests.surface` adds what is new to surface.txt. It never removes a line."""
+"""`python -m tests.surface` adds new public names to surface.txt. It never removes a line."""
 
 from tests.surface.surface import RECORD, current, recorded
 

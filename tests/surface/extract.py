@@ -1,6 +1,6 @@
-"""Prints the surface of the imported `vard_http`: Python names, commands, flags and variables.
+"""This script prints the public Python names, commands, flags and variables of `vard_http`.
 
-It is run as a script and uses nothing of tests/, so that it works on the source of any release.
+It imports nothing from tests/, so that it works on the source of any release.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ PACKAGES = ("vard_http", "vard_http.client", "vard_http.client.v3", "vard_http.r
 """All names that they export are public."""
 
 CALL_MODULES = ("keys", "cluster", "accounts", "history")
-"""Modules of the client whose functions build the argument of `Client.call`."""
+"""The functions of these client modules build the argument of `Client.call`."""
 
 RETURNED = (
     "vard_http.client.requests.Call",
@@ -32,7 +32,7 @@ RETURNED = (
     "vard_http.client.living.AsyncMirror",
     "vard_http.client.v3.clients.Txn",
 )
-"""Classes that programs use although no package exports them."""
+"""Programs use these classes although no package exports them."""
 
 MADE_BY_CLIENT = re.compile(r".*\.(Async)?(Lock|Election|Watch|Kept|Mirror|Txn)")
 """Only a client's methods construct these, so their constructors are not public."""
@@ -44,7 +44,7 @@ PROTOCOLS = {
 
 
 def module_named(name: str):
-    """None if this release does not have it."""
+    """Imports a module, or returns None if this release does not have it."""
     try:
         return importlib.import_module(name)
     except ModuleNotFoundError:
@@ -57,18 +57,21 @@ def python_names() -> Iterator[str]:
             value = getattr(package, name)
             if not name.startswith("_") and name != "annotations" and not inspect.ismodule(value):
                 yield from described(f"{package.__name__}.{name}", value)
-    for module in filter(None, (module_named(f"vard_http.client.{one}") for one in CALL_MODULES)):
+    for module in filter(
+        None, (module_named(f"vard_http.client.{short_name}") for short_name in CALL_MODULES)
+    ):
         for name, value in vars(module).items():
             own = inspect.isfunction(value) and value.__module__ == module.__name__
             if own and name[0] != "_" and "Call[" in str(value.__annotations__.get("return")):
                 yield from described(f"{module.__name__}.{name}", value)
     for path in RETURNED:
         module, _, name = path.rpartition(".")
-        if found := module_named(module):
-            yield from described(path, getattr(found, name))
+        if imported := module_named(module):
+            yield from described(path, getattr(imported, name))
 
 
 def described(path: str, value: object) -> Iterator[str]:
+    """Yields the lines that record `value`: its path, and its parameters and attributes."""
     yield path
     if inspect.isfunction(value):
         yield from parameters(path, value)
@@ -86,7 +89,7 @@ def described(path: str, value: object) -> Iterator[str]:
 
 
 def attributes(kind: type) -> set[str]:
-    """The public ones, with those that a constructor assigns."""
+    """Returns the public attributes of a class, including those that its constructor assigns."""
     names = PROTOCOLS & set(dir(kind))
     for base in kind.__mro__:
         if base.__module__.startswith("vard_http"):
@@ -99,18 +102,18 @@ def attributes(kind: type) -> set[str]:
 
 
 def parameters(path: str, function) -> Iterator[str]:
-    """A line for each way to pass a parameter, and for its default."""
+    """Yields a line for each way to pass a parameter, and one for each optional parameter."""
     try:
-        found = inspect.signature(function).parameters.values()
+        declared = inspect.signature(function).parameters.values()
     except ValueError:  # an exception without a constructor of its own
         return
-    for position, one in enumerate(each for each in found if each.name != "self"):
-        if one.kind in (one.POSITIONAL_ONLY, one.POSITIONAL_OR_KEYWORD):
-            yield f"{path}({one.name} at {position})"
-        if one.kind in (one.POSITIONAL_OR_KEYWORD, one.KEYWORD_ONLY):
-            yield f"{path}({one.name}=)"
-        if one.default is not one.empty:
-            yield f"{path}({one.name} is optional)"
+    for position, parameter in enumerate(each for each in declared if each.name != "self"):
+        if parameter.kind in (parameter.POSITIONAL_ONLY, parameter.POSITIONAL_OR_KEYWORD):
+            yield f"{path}({parameter.name} at {position})"
+        if parameter.kind in (parameter.POSITIONAL_OR_KEYWORD, parameter.KEYWORD_ONLY):
+            yield f"{path}({parameter.name}=)"
+        if parameter.default is not parameter.empty:
+            yield f"{path}({parameter.name} is optional)"
 
 
 def click_command(path: str, command: click.Command) -> Iterator[str]:
@@ -120,7 +123,9 @@ def click_command(path: str, command: click.Command) -> Iterator[str]:
         if isinstance(option, click.Option):
             for name in (*option.opts, *option.secondary_opts):
                 yield f"{path} {name}" + ("" if option.is_flag else " VALUE")
-                yield from (f"{path} {name} {one}" for one in getattr(option.type, "choices", ()))
+                yield from (
+                    f"{path} {name} {choice}" for choice in getattr(option.type, "choices", ())
+                )
             variables = [option.envvar] if isinstance(option.envvar, str) else option.envvar
             yield from (f"{path} ${name}" for name in variables or ())
     if isinstance(command, click.Group):
@@ -129,7 +134,7 @@ def click_command(path: str, command: click.Command) -> Iterator[str]:
 
 
 def subcommand(name: str) -> Iterator[str]:
-    """The options of `vard-http NAME`, from the parser that would print its help."""
+    """Yields the options of `vard-http NAME`, taken from the parser that would print its help."""
     from vard_http import cli
 
     parsers = []
@@ -161,7 +166,9 @@ def commands() -> Iterator[str]:
     from vard_http.ctl.main import vardctl
 
     yield from (f"vard-http --{name}" for name in FLAG_SETTINGS)
-    yield from (f"vard-http $ETCD_{one.variable_suffix}" for one in VARIABLE_SETTINGS.values())
+    yield from (
+        f"vard-http $ETCD_{setting.variable_suffix}" for setting in VARIABLE_SETTINGS.values()
+    )
     for name in ("backup", "restore", "import", "move", "gateway", "dev"):
         yield from subcommand(name)
     yield from click_command("vardctl", vardctl)

@@ -1,4 +1,4 @@
-"""Today's public surface, and the recorded one, each as a set of lines."""
+"""This module returns the current and the recorded public surface, each as a set of lines."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def routes_and_rpcs() -> Iterator[str]:
 
 
 def metrics() -> Iterator[str]:
-    """The families of a cluster that has served requests of both APIs, and their labels."""
+    """Yields the metric families and labels of a cluster that has served requests of both APIs."""
     with running_cluster("vard", 2) as cluster:
         leader = cluster.leader()
         put(leader, "k", "v")

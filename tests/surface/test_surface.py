@@ -1,4 +1,4 @@
-"""A program written for any release keeps working: the public surface only grows."""
+"""These tests check that every public name, flag, route and metric of a release still exists."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ def today() -> set[str]:
 
 
 def labelled_family(line: str) -> str:
-    """Of the line of a metric's label, the part that names its family; empty for other lines.
+    """Returns the prefix that names the metric family if `line` records a label, and otherwise "".
 
-    Labels show only in samples, and whether a family has one yet can depend on timing.
+    Labels appear only in samples, and whether a family has a sample yet can depend on timing.
     """
     return line.partition("{")[0] if line.startswith("metric ") and "{" in line else ""
 

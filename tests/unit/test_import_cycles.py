@@ -1,4 +1,4 @@
-"""No modules of vard_http import each other in a cycle, not even for type checking."""
+"""Checks that no modules of vard_http import each other in a cycle, even for type checking."""
 
 import ast
 import graphlib

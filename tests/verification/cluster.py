@@ -39,6 +39,7 @@ VOTERS = frozenset({1, 2, 3})
 FIRST = Configuration(VOTERS)
 SECOND = Configuration(VOTERS, frozenset({4}))
 CHANGES = ((0, FIRST), (1, SECOND))
+"""Each configuration is paired with the log index at which it takes effect."""
 
 SERVERS = (
     Server(1, 4, 1, Role.CANDIDATE, Log((E1, E2)), 2, 2, CHANGES, frozenset({1}), state="s2"),
@@ -61,6 +62,7 @@ SERVERS = (
 )
 
 EARLY = frozenset({(1, E1), (1, E2)})
+"""These are the entries that were stored in term 1, each paired with that term."""
 GHOSTS = (
     Ghost(
         votes=frozenset({(1, 1), (4, 1)}),
@@ -81,6 +83,10 @@ GHOSTS = (
     Ghost(votes=frozenset({(3, 2)}), all_entries=EARLY | {(3, E3)}),
     Ghost(all_entries=frozenset({(3, E1)})),
 )
+"""These are each server's ghost variables: history that only the theorems read.
+
+As in Verdi, `cronies` holds the servers that voted for this one, by term.
+"""
 
 SOUND = View(
     SERVERS,
@@ -96,6 +102,7 @@ SOUND = View(
     (E1, E2, E3),
     ("s1", "s2", "s3"),
 )
+"""This cluster state satisfies every theorem."""
 
 
 def server(node: int, view: View = SOUND, **changes: object) -> View:

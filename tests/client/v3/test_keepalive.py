@@ -1,4 +1,4 @@
-"""This test checks, without a server, how `keep` recovers from a lost lease."""
+"""This test checks, without a server, how the v3 `Client.keep` recovers from a lost lease."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def test_a_failed_rewrite_is_retried_at_the_next_refresh() -> None:
         make_response(200, {"succeeded": True, "header": {"revision": "5"}}),
     ]
 
-    class Enough(Exception):
+    class StopRefreshing(Exception):
         pass
 
     def respond(step: Attempt | Listen) -> Outcome:
@@ -33,10 +33,10 @@ def test_a_failed_rewrite_is_retried_at_the_next_refresh() -> None:
             return puts.pop(0)
         if not puts:
             assert message["ID"] == granted[-1]  # the lease with which the key was written
-            raise Enough
+            raise StopRefreshing
         return make_response(200, {"result": {}})
 
-    with contextlib.suppress(Enough):
+    with contextlib.suppress(StopRefreshing):
         drive(keepalive._refresh_forever(), respond)
     write = ["lease/grant", "kv/txn"]
     assert methods == ["lease/keepalive", *write, "lease/keepalive", *write, "lease/keepalive"]

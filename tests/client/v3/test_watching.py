@@ -16,6 +16,7 @@ from vard_http.client.v3.watching import Watcher
 
 A, B = "http://a:1", "http://b:1"
 SILENCE = Open(Response(200, {}, b""))
+"""This is a watch stream that stays open and delivers nothing."""
 
 
 def watch_response(**result: object) -> Open:
@@ -36,7 +37,7 @@ def watch() -> Watcher:
     return Watcher(Api(Endpoints([A, B]), None), "k", prefix=False, revision=11)
 
 
-def starts(steps: list[Step]) -> list[int]:
+def start_revisions(steps: list[Step]) -> list[int]:
     """Returns the start revision of each watch request."""
     bodies = [json.loads(each.request.body or b"") for each in steps if isinstance(each, Attempt)]
     return [body["create_request"]["start_revision"] for body in bodies if "create_request" in body]
@@ -59,14 +60,14 @@ def test_the_endpoint_and_revision_at_which_a_watch_resumes(
 ) -> None:
     _, steps = play(watch().next(), *outcomes)
     assert attempted_endpoints(steps) == endpoints
-    assert starts(steps) == revisions
+    assert start_revisions(steps) == revisions
 
 
 def test_a_watch_resumes_after_its_last_event() -> None:
     watcher = watch()
     play(watcher.next(), event(12))
     _, steps = play(watcher.next(), RESET, event(13))
-    assert starts(steps) == [13]
+    assert start_revisions(steps) == [13]
 
 
 @pytest.mark.parametrize(

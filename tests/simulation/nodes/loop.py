@@ -13,7 +13,7 @@ from tests.simulation.scheduler import Scheduler
 
 Result = TypeVar("Result")
 
-SECOND = 1_000_000
+SECOND = 1_000_000  # in microseconds
 
 
 class LocalClock:

@@ -14,9 +14,10 @@ from vard_http.replica import MembershipError
 if TYPE_CHECKING:
     from tests.simulation.nodes.world import World
 
-MILLISECOND: Final = 1_000
+MILLISECOND: Final = 1_000  # in microseconds
 MAX_HOSTS: Final = 7
 FAST_WRITE_TIMES: Final = (150, 250, 400)
+"""Each disk write takes one of these times, in microseconds."""
 SLOW_WRITE_TIMES: Final = (2_000, 8_000, 30_000)
 STUCK_WRITE_TIMES: Final = (300, 900_000)
 
@@ -149,8 +150,8 @@ class Nemesis:
         """Makes each write of a random host take one of `times`, for a while."""
         if (host := self._random_host()) is not None:
             host.write_times = times
-            until = self._rng.randrange(200, 2000) * MILLISECOND
-            self._world.scheduler.after(until, setattr, host, "write_times", FAST_WRITE_TIMES)
+            duration = self._rng.randrange(200, 2000) * MILLISECOND
+            self._world.scheduler.after(duration, setattr, host, "write_times", FAST_WRITE_TIMES)
 
     def small_quota(self) -> None:
         """Makes a member's quota reject all client writes for a while."""
@@ -164,8 +165,8 @@ class Nemesis:
                 quota.refresh()
                 require(not quota.alarm, "room_again", f"{host.name} still rejects writes")
 
-            until = self._rng.randrange(200, 2000) * MILLISECOND
-            self._world.scheduler.after(until, lift)
+            duration = self._rng.randrange(200, 2000) * MILLISECOND
+            self._world.scheduler.after(duration, lift)
 
     # Clocks
 
@@ -220,11 +221,11 @@ class Nemesis:
             self.heal()
 
     def small_buffer(self) -> None:
-        """For a while, makes a member drop messages until its previous ones are sent."""
+        """Makes a member drop messages for a while, whenever its previous ones are still unsent."""
         if (host := self._random_host()) is not None:
             host.byte_time = self._rng.choice((2, 20, 200))
-            until = self._rng.randrange(200, 2000) * MILLISECOND
-            self._world.scheduler.after(until, setattr, host, "byte_time", 0)
+            duration = self._rng.randrange(200, 2000) * MILLISECOND
+            self._world.scheduler.after(duration, setattr, host, "byte_time", 0)
 
     def weather(self) -> None:
         """Changes the network's rates of loss and duplication, and its delay."""

@@ -19,7 +19,7 @@ from tests.simulation.result import RunResult
 from tests.simulation.schedule import Schedule
 from tests.unit.storage.in_memory import use_tiny_slices
 
-SETTLE_TIMEOUTS = 40
+SETTLE_ELECTION_TIMEOUTS = 40
 TRACE_LENGTH = 80
 
 
@@ -66,7 +66,7 @@ def run_replicas(
 def settle(world: World) -> None:
     """Requires that the members converge and serve all requests and watchers in bounded time."""
     timeout = world.settings.raft.election_timeout * MILLISECOND
-    deadline = world.scheduler.now + SETTLE_TIMEOUTS * timeout
+    deadline = world.scheduler.now + SETTLE_ELECTION_TIMEOUTS * timeout
     while not (world.has_converged() and not world.clients.open and _watchers_are_complete(world)):
         require(world.scheduler.now < deadline, "liveness", _describe_progress(world))
         world.run_until(world.scheduler.now + timeout // 4)
@@ -79,7 +79,8 @@ def _watchers_are_complete(world: World) -> bool:
 def _describe_progress(world: World) -> str:
     seen = [watcher.seen for watcher in world.watchers]
     return (
-        f"after {SETTLE_TIMEOUTS} election timeouts: converged {world.has_converged()}, requests"
+        f"after {SETTLE_ELECTION_TIMEOUTS} election timeouts:"
+        f" converged {world.has_converged()}, requests"
         f" {[request.description for request in world.clients.open]}, watchers have seen {seen} of"
         f" {len(world.reference.events)} events"
     )

@@ -14,7 +14,7 @@ from vard_http.v2.store import Event, Watcher
 if TYPE_CHECKING:
     from tests.simulation.nodes.world import World
 
-ALL: Final = b"/1"
+USER_KEYS_ROOT: Final = b"/1"
 ROUND_TRIP_MICROSECONDS: Final = 1_500
 
 
@@ -90,7 +90,7 @@ class WatchingClient:
 
         self._watcher = None
         watcher = replica.store.watch(
-            ALL, recursive=True, stream=self.stream, since=self._since, deliver=deliver
+            USER_KEYS_ROOT, recursive=True, stream=self.stream, since=self._since, deliver=deliver
         )
         if watcher.hub is not None:
             self._watcher = watcher

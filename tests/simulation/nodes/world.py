@@ -32,7 +32,7 @@ from vard_http.raft.messages import RequestVoteReply
 from vard_http.replica import ServerReplica
 from vard_http.v3.mvcc.apply import V3Applier
 
-EPOCH: Final = 1_750_000_000 * 10**9
+EPOCH: Final = 1_750_000_000 * 10**9  # Unix time in nanoseconds
 MAX_DOWNTIME: Final = 1_200 * MILLISECOND
 PARTITION_DETECTION_TIMES: Final = (0, 300 * MILLISECOND, 5 * SECOND)
 """TCP takes one of these times to notice a partition."""
@@ -118,12 +118,13 @@ class World:
         self._create_founders(rng.choice(profile.sizes))
 
     def stream(self, name: str) -> Random:
-        """Returns a separate random generator for each `name`, so that one use shifts no other."""
+        """Returns an independent random generator for `name`, so that its draws affect no other."""
         return Random(f"{self.seed} {name}")
 
     # Hosts
 
     def _create_founders(self, size: int) -> None:
+        """Creates the hosts of the initial cluster."""
         for number in range(1, size + 1):
             self._add(number, number)
         founders: dict[int, tuple[str, ...]] = {
@@ -152,6 +153,7 @@ class World:
                 self.scheduler.after(20 * MILLISECOND, host.start)
 
     def up(self) -> list[Host]:
+        """Returns the hosts whose replica is running."""
         return [host for host in self.hosts.values() if host.replica is not None]
 
     def random_host(self, rng: Random) -> Host | None:
@@ -165,8 +167,8 @@ class World:
         for watcher in self.watchers:
             watcher.on_process_ended(process)
         host.disk_fails = False
-        down = 1 + bits(self.seed, host.member, host.starts) % (MAX_DOWNTIME - 1)
-        self.scheduler.after(down, host.start)
+        downtime = 1 + bits(self.seed, host.member, host.starts) % (MAX_DOWNTIME - 1)
+        self.scheduler.after(downtime, host.start)
 
     # Reports from processes
 
@@ -186,6 +188,8 @@ class World:
             self.checker.sending_vote(process.host.member, target, message)
 
     def reached(self, member: int, replica: ServerReplica) -> None:
+        """Checks a member's applied state against the reference, and starts hosts for new
+        members."""
         self._compare(member, replica)
         self._set_up_new_members(replica)
 

@@ -24,7 +24,7 @@ CLUSTER = "n1=http://a:1,n2=http://b:1,n3=http://c:1"
 NAMES = ("n1", "n2", "n3")
 
 
-def make(tmp_path: Path, content: Content, name: str = "n1", token: str = "") -> Path:
+def restore_member(tmp_path: Path, content: Content, name: str = "n1", token: str = "") -> Path:
     data_dir = tmp_path / name
     make_data_directory(data_dir, plan_cluster(name, CLUSTER, token, content), content)
     return data_dir
@@ -36,7 +36,7 @@ def restored(data_dir: Path) -> Store:
 
 def test_all_members_have_the_same_data_and_membership(tmp_path: Path) -> None:
     content = sample_content()
-    directories = [make(tmp_path, content, name) for name in NAMES]
+    directories = [restore_member(tmp_path, content, name) for name in NAMES]
     assert len({digest(restored(directory)) for directory in directories}) == 1
     members = read_cluster(restored(directories[0])).members
     assert {member.peer_urls for member in members.values()} == {
@@ -54,16 +54,16 @@ def test_all_members_have_the_same_data_and_membership(tmp_path: Path) -> None:
 
 
 def test_the_directory_belongs_to_the_owner_of_its_parent(tmp_path: Path) -> None:
-    owner = os.geteuid() or 65534
+    owner = os.geteuid() or 65534  # root gives the directory to the user "nobody"
     os.chown(tmp_path, owner, -1)
-    data_dir = make(tmp_path, sample_content())
+    data_dir = restore_member(tmp_path, sample_content())
     assert {path.stat().st_uid for path in (data_dir, *data_dir.iterdir())} == {owner}
 
 
 def test_keys_index_history_and_accounts_are_kept(tmp_path: Path) -> None:
     content = sample_content()
     before = content.store
-    after = restored(make(tmp_path, content))
+    after = restored(restore_member(tmp_path, content))
     assert after.index == before.index
     for path in (b"/1", b"/1/_hidden", b"/2"):
         assert tree_json(after, path) == tree_json(before, path)
@@ -71,13 +71,13 @@ def test_keys_index_history_and_accounts_are_kept(tmp_path: Path) -> None:
 
 
 def test_keys_keep_their_expiry(tmp_path: Path) -> None:
-    after = restored(make(tmp_path, sample_content()))
+    after = restored(restore_member(tmp_path, sample_content()))
     assert not after.delete_expired(NOW + 999_000_000_000)
     assert [event.path for event in after.delete_expired(NOW + 1_000_000_000_000)] == [b"/1/mortal"]
 
 
 def test_the_old_membership_records_are_removed(tmp_path: Path) -> None:
-    cluster = read_cluster(restored(make(tmp_path, sample_content())))
+    cluster = read_cluster(restored(restore_member(tmp_path, sample_content())))
     assert len(cluster.members) == 3
     assert not cluster.removed
     assert cluster.version is None
@@ -85,7 +85,7 @@ def test_the_old_membership_records_are_removed(tmp_path: Path) -> None:
 
 
 def test_the_raft_index_and_term_are_preserved(tmp_path: Path) -> None:
-    content = read_member(make(tmp_path, sample_content()))
+    content = read_member(restore_member(tmp_path, sample_content()))
     assert (content.index, content.term) == (70, 5)
 
 
@@ -126,7 +126,7 @@ def test_an_existing_path_is_rejected(tmp_path: Path, occupy: object) -> None:
     assert callable(occupy)
     occupy(tmp_path / "n1")
     with pytest.raises(TransferError, match="exists"):
-        make(tmp_path, sample_content())
+        restore_member(tmp_path, sample_content())
     assert [path.name for path in tmp_path.iterdir()] == ["n1"]
 
 
@@ -136,7 +136,7 @@ def test_a_failure_halfway_leaves_nothing(tmp_path: Path, monkeypatch: pytest.Mo
 
     monkeypatch.setattr("vard_http.storage.Storage.install_snapshot", fail)
     with pytest.raises(OSError, match="No space"):
-        make(tmp_path, sample_content())
+        restore_member(tmp_path, sample_content())
     assert not list(tmp_path.iterdir())
 
 

@@ -14,7 +14,7 @@ from vard_http.backup.tree import Tree, TreeEntry, parents
 from vard_http.v2.store import Directory, Node, Store
 
 NOW = 1_700_000_000 * 10**9
-SECOND = 10**9
+SECOND = 10**9  # in nanoseconds
 
 _NAMES = st.sampled_from(["a", "b", "_h"])
 _PATHS = st.lists(_NAMES, min_size=1, max_size=3).map(lambda names: b"/" + "/".join(names).encode())

@@ -22,9 +22,9 @@ def test_groups_are_in_etcds_order() -> None:
 
 def test_flags_without_an_effect_come_last() -> None:
     text = usage()
-    border = text.index("\nFlags of etcd without an effect here")
+    section_start = text.index("\nFlags of etcd without an effect here")
     for setting in ETCD_SETTINGS.values():
-        assert (text.index(f"\n  --{setting.name} '") > border) == bool(setting.no_effect)
+        assert (text.index(f"\n  --{setting.name} '") > section_start) == bool(setting.no_effect)
 
 
 def test_help_text_ends_with_the_manual_page_sections() -> None:

@@ -9,7 +9,7 @@ import pytest
 
 from vard_http.gocompat.formatting import format_duration, format_local_time
 
-SECOND = 1_000_000_000
+SECOND = 1_000_000_000  # in nanoseconds
 
 
 @pytest.mark.parametrize(

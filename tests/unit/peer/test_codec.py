@@ -18,7 +18,7 @@ from vard_http.raft.messages import (
 
 # In msgpack, 0x9N starts an array of N items, 0xA1 a one-byte string, and 0xDD an array with a
 # 32-bit length.
-DEEP = b"\x91" * 100_000
+DEEPLY_NESTED_ARRAYS = b"\x91" * 100_000
 
 
 def frame(payload: bytes) -> bytes:
@@ -41,7 +41,7 @@ def test_frames_decode_the_same_wherever_they_are_split() -> None:
         frame(b"\x91\x92\xa1?\x01"),
         frame(b"\x91\x92\xa1\xff\x01"),
         frame(b"\xdd\xff\xff\xff\xff"),
-        frame(b"\x91\x93\xa1T\x01" + DEEP),
+        frame(b"\x91\x93\xa1T\x01" + DEEPLY_NESTED_ARRAYS),
     ],
     ids=["too large", "empty", "unknown tag", "tag not UTF-8", "truncated", "deeply nested"],
 )

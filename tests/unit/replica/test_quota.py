@@ -26,17 +26,19 @@ from vard_http.v2.store import (
 )
 
 NOW = 1_764_000_000_000_000_000
-PLENTY = 1 << 40
+AMPLE_BYTES = 1 << 40
 MB = 1_000_000
 NO_FREE_SPACE = FreeSpace(0, 0)
 
 
 def quota(machine: ServerMachine, available: int) -> Quota:
     """Returns a quota whose limit allows `available` more bytes."""
-    return Quota(machine, machine.stored_bytes + available, lambda: PLENTY, lambda: NO_FREE_SPACE)
+    return Quota(
+        machine, machine.stored_bytes + available, lambda: AMPLE_BYTES, lambda: NO_FREE_SPACE
+    )
 
 
-def on_disk(machine: ServerMachine, free: int, space: FreeSpace = NO_FREE_SPACE) -> Quota:
+def quota_on_disk(machine: ServerMachine, free: int, space: FreeSpace = NO_FREE_SPACE) -> Quota:
     """Returns a quota without a limit, on a disk with `free` bytes."""
     return Quota(machine, 0, lambda: free, lambda: space)
 
@@ -70,8 +72,8 @@ def test_commands_that_add_no_data_are_accepted(command: Command) -> None:
 
 
 def test_without_a_limit_only_the_disk_counts() -> None:
-    assert not on_disk(ServerMachine(), PLENTY).rejects(added_bytes(GROWING[0]))
-    assert on_disk(ServerMachine(), RESERVE_BYTES).rejects(added_bytes(GROWING[0]))
+    assert not quota_on_disk(ServerMachine(), AMPLE_BYTES).rejects(added_bytes(GROWING[0]))
+    assert quota_on_disk(ServerMachine(), RESERVE_BYTES).rejects(added_bytes(GROWING[0]))
 
 
 def test_the_disk_must_have_space_for_the_log_and_a_whole_snapshot() -> None:
@@ -80,8 +82,8 @@ def test_the_disk_must_have_space_for_the_log_and_a_whole_snapshot() -> None:
         machine.store.set(b"/1/k", b"v" * MB, now=NOW)
     # A snapshot holds the value, and the old and new values of each event in the history.
     need = RESERVE_BYTES + 6 * MB
-    assert on_disk(machine, need).rejects(added_bytes(GROWING[0]))
-    assert not on_disk(machine, need + 10_000).rejects(added_bytes(GROWING[0]))
+    assert quota_on_disk(machine, need).rejects(added_bytes(GROWING[0]))
+    assert not quota_on_disk(machine, need + 10_000).rejects(added_bytes(GROWING[0]))
 
 
 @pytest.mark.parametrize(
@@ -89,10 +91,10 @@ def test_the_disk_must_have_space_for_the_log_and_a_whole_snapshot() -> None:
     [
         (RESERVE_BYTES, FreeSpace(pages=0, log=0), True),
         (RESERVE_BYTES, FreeSpace(pages=3 * MB, log=0), False),
-        (WAL_RESERVE_BYTES - MB, FreeSpace(pages=PLENTY, log=0), True),
-        (WAL_RESERVE_BYTES + MB, FreeSpace(pages=PLENTY, log=0), False),
-        (WAL_RESERVE_BYTES - MB, FreeSpace(pages=PLENTY, log=2 * MB), False),
-        (WAL_RESERVE_BYTES + MB, FreeSpace(pages=PLENTY, log=-2 * MB), True),
+        (WAL_RESERVE_BYTES - MB, FreeSpace(pages=AMPLE_BYTES, log=0), True),
+        (WAL_RESERVE_BYTES + MB, FreeSpace(pages=AMPLE_BYTES, log=0), False),
+        (WAL_RESERVE_BYTES - MB, FreeSpace(pages=AMPLE_BYTES, log=2 * MB), False),
+        (WAL_RESERVE_BYTES + MB, FreeSpace(pages=AMPLE_BYTES, log=-2 * MB), True),
     ],
 )
 def test_free_pages_count_for_a_snapshot_but_not_for_the_wal(
@@ -100,11 +102,11 @@ def test_free_pages_count_for_a_snapshot_but_not_for_the_wal(
 ) -> None:
     machine = ServerMachine()
     machine.store.set(b"/1/k", b"v" * MB, now=NOW)
-    assert on_disk(machine, free, space).rejects(added_bytes(GROWING[0])) is rejected
+    assert quota_on_disk(machine, free, space).rejects(added_bytes(GROWING[0])) is rejected
 
 
 def test_accepted_writes_count_against_the_space_until_the_next_refresh() -> None:
-    limited = on_disk(ServerMachine(), RESERVE_BYTES + 3 * MB)
+    limited = quota_on_disk(ServerMachine(), RESERVE_BYTES + 3 * MB)
     large = Set(NOW, b"/1/k", b"v" * MB)
     assert [limited.rejects(added_bytes(large)) for _ in range(2)] == [False, True]
     limited.refresh()
@@ -169,7 +171,7 @@ def test_the_start_and_end_of_rejections_are_logged_once_each() -> None:
             assert limited.rejects(added_bytes(GROWING[0]))
             limited.refresh()
         assert [line["log_level"] for line in lines] == ["warning"]
-        free = PLENTY
+        free = AMPLE_BYTES
         for _ in range(3):
             limited.refresh()
             assert not limited.rejects(added_bytes(GROWING[0]))

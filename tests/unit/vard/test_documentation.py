@@ -52,6 +52,7 @@ def test_the_request_table_matches_the_server(
 ) -> None:
     machine = ServerMachine()
     machine.store.set(b"/1/k", b"x", now=NOW)
+    # The first four bytes of a frame are its length.
     assert execute(machine, request_text)[4:].decode() == with_x
     assert execute(ServerMachine(), request_text)[4:].decode() == with_none
 

@@ -25,7 +25,7 @@ def format_counterexample(
         lines += [f"    before  {describe_event(node, event)}" for node, event in script.steps]
         lines += [
             f"            {describe_server(script.space.server(script.world, n))}"
-            for n in names(script)
+            for n in server_ids(script)
         ]
         for step, choice in enumerate(path, 1):
             lines.append(f"{step:>4}  {describe_event(choice.node, choice.event)}")
@@ -39,7 +39,7 @@ def format_counterexample(
     return "\n".join(lines)
 
 
-def names(script: Script) -> range:
+def server_ids(script: Script) -> range:
     return range(1, len(script.world.servers) + 1)
 
 

@@ -12,6 +12,7 @@ from tests.verification.mutation.checks import (
 from tests.verification.mutation.mutant import Break, Mutant
 
 NODE_MILLISECONDS = 3000
+"""A simulation of whole members runs for this much virtual time."""
 
 
 def caught(broken: Break, *checks: Check) -> Mutant:

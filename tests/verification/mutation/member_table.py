@@ -1,6 +1,8 @@
 """This module lists the mutants of the storage, the replica, the v2 store and the lessor.
 
-Each mutant's fastest check comes first.
+A mutant is a deliberate bug. `caught(bug, *checks)` names the checks that must detect it, the
+fastest first: `unit` runs a unit test, `nodes` and `lease_faults` simulate whole members and name
+the properties that may fail, and `campaign` injects a fault into real members.
 """
 
 from __future__ import annotations

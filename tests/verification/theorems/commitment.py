@@ -94,7 +94,10 @@ def preceding(view: View, committed: list[AnyEntry]) -> Iterator[AnyEntry]:
 
 @THEOREMS.define("CommitRecordedCommitted", "Raft/CommitRecordedCommittedInterface.v")
 def commit_recorded_committed(view: View) -> Violations:
-    """What a server considers committed is committed. This needs a View after every handler."""
+    """Checks that every entry that a server considers committed is really committed.
+
+    This needs a View after every handler.
+    """
     committed = directly_committed(view)
     logs = [Log(view.applied), *(server.log for server in view.servers)]
     for server in view.servers:

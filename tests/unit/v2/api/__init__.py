@@ -1,1 +1,1 @@
-"""Tests vard_http.v2.api."""
+"""These tests cover the v2 HTTP API: request parsing, passwords and authorization."""

@@ -11,7 +11,7 @@ from vard_http.v2.on_v3.layout import decode_directory, lease_expiry, lease_id
 from vard_http.v2.on_v3.planning import PlanningStore
 from vard_http.v2.store import StoreError
 
-MILLISECOND = 1_000_000
+MILLISECOND = 1_000_000  # in nanoseconds
 YEAR = 365 * 24 * 3600 * 1000 * MILLISECOND
 
 

@@ -24,7 +24,7 @@ from vard_http.v2.store import (
     apply,
 )
 
-SECOND = 1_000_000_000
+SECOND = 1_000_000_000  # in nanoseconds
 NOW = 1_764_000_000 * SECOND
 """This is 2025-11-24T16:00:00Z."""
 

@@ -43,12 +43,12 @@ def test_the_largest_numbers_survive_encoding() -> None:
 
 JUNK = [
     b"",
-    b"\xc1",
-    b"\x93",
+    b"\xc1",  # a byte that msgpack never uses
+    b"\x93",  # an array of three items, without the items
     msgspec.msgpack.encode([]),
     msgspec.msgpack.encode({"now": 1}),
     msgspec.msgpack.encode(["nonsense", 1]),
-    b"\x91\xa4\x00\x00\x00\x80",
+    b"\x91\xa4\x00\x00\x00\x80",  # an array whose tag is not UTF-8
     msgspec.msgpack.encode(["set", 1]),
     msgspec.msgpack.encode(["set", 1, b"", b"v"]),
     msgspec.msgpack.encode(["set", "1", b"/1/a", b"v"]),

@@ -13,7 +13,7 @@ from vard_http.v3.mvcc.lease_expiry import (
 )
 from vard_http.v3.mvcc.leases import MAX_TTL_SECONDS, Leases
 
-SECOND = 1_000_000_000
+SECOND = 1_000_000_000  # in nanoseconds
 
 
 def granted(*ttls: int) -> Leases:

@@ -21,7 +21,7 @@ from vard_http.v3.services import tokens as tokens_module
 from vard_http.v3.services.tokens import JwtTokens, SimpleTokens, make_tokens
 
 
-class Clock:
+class ManualClock:
     now = 0.0
 
     def __call__(self) -> float:
@@ -37,7 +37,7 @@ def is_valid(tokens: SimpleTokens, auth: AuthStore, token: str = "t") -> bool:
 
 def test_an_unused_token_expires() -> None:
     auth = enabled_auth()
-    clock = Clock()
+    clock = ManualClock()
     tokens = SimpleTokens(10, clock)
     tokens.add(auth, "u", "t")
     for now in (9, 18, 28):
