@@ -161,18 +161,18 @@ def main(arguments: Sequence[str] | None = None) -> int:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         if options.cluster is not None:
-            return _work(options, find_leader(options.cluster))
+            return _run_command(options, find_leader(options.cluster))
         with Cluster(options.service) as cluster:
             leader = find_leader(cluster.addresses)
             if options.command == "bench":
                 setup(leader, options.keys)
-            return _work(options, leader)
+            return _run_command(options, leader)
     except (RequestFailed, NoLeader, StartFailed, FileNotFoundError) as error:
         print(error, file=sys.stderr)
         return 1
 
 
-def _work(options: argparse.Namespace, leader: Address) -> int:
+def _run_command(options: argparse.Namespace, leader: Address) -> int:
     if options.command == "setup":
         setup(leader, options.keys)
         return 0

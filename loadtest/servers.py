@@ -22,6 +22,7 @@ from typing import Literal, Self
 from loadtest.client import RequestFailed, request
 
 Side = Literal["vard", "etcd", "other"]
+"""This names the server under test: vard_http, etcd, or the etcd at OTHER_ETCD."""
 SIDES: tuple[Side, ...] = ("vard", "etcd")
 
 OTHER_ETCD = os.environ.get("OTHER_ETCD", "")
@@ -31,7 +32,7 @@ START_SECONDS = 30.0
 
 # Below Linux's ephemeral range, and apart from the ports of the tests' harness.
 _PORTS = range(11_000, 20_000)
-_UNTRIED = itertools.cycle(random.sample(_PORTS, len(_PORTS)))
+_PORT_CANDIDATES = itertools.cycle(random.sample(_PORTS, len(_PORTS)))
 _ROOT = Path(__file__).parents[1]
 _PR_SET_PDEATHSIG = 1
 _LIBC = ctypes.CDLL(None, use_errno=True)
@@ -211,7 +212,7 @@ def _leads(host: str, port: int) -> bool:
 
 def free_port() -> int:
     """Returns a port of 127.0.0.1 that is free and has not been handed out recently."""
-    for port in itertools.islice(_UNTRIED, 200):
+    for port in itertools.islice(_PORT_CANDIDATES, 200):
         with socket.socket() as probe:
             try:
                 probe.bind(("127.0.0.1", port))

@@ -11,7 +11,7 @@ _FLAGS = {"on": (), "off": ("--history-bytes=0",)}
 _WRITES = {"v2": "PUT, 64 connections", "v3": "v3 Put, 64 in flight, h2load"}
 
 
-def with_and_without(bench: Bench) -> list[Cell]:
+def with_and_without_history(bench: Bench) -> list[Cell]:
     """Measures v2 and v3 writes on a new cluster for each setting of the history."""
     cells = []
     for name, flags in _FLAGS.items():
@@ -29,4 +29,4 @@ def _rows(api: str, title: str) -> list[Row]:
 
 
 _ROWS = tuple(row for api, title in _WRITES.items() for row in _rows(api, title))
-CASES = (Case("history", _ROWS, with_and_without, "history"),)
+CASES = (Case("history", _ROWS, with_and_without_history, "history"),)

@@ -56,7 +56,7 @@ def fill_until_nospace(rpc):
     return rpc.call("KV/Range", pb.RangeRequest(key=b"x"), pb.Headed).header.revision
 
 
-def disarm(rpc):
+def disarm_alarms(rpc):
     for alarm in rpc.call("Maintenance/Alarm", pb.AlarmRequest(), pb.AlarmResponse).alarms:
         request = pb.AlarmRequest(pb.AlarmAction.DEACTIVATE, alarm.memberID, alarm.alarm)
         rpc.call("Maintenance/Alarm", request, pb.Headed)
@@ -73,6 +73,6 @@ def test_compaction_recovers_from_nospace(method):
             server.restart()
         if method != "physical":
             rpc.call("Maintenance/Defragment", pb.Headed(), pb.Headed)
-        disarm(rpc)
+        disarm_alarms(rpc)
         for _ in range(10):
             rpc.call("KV/Put", LARGE_PUT, pb.Headed)

@@ -26,6 +26,7 @@ BODIES = {
     "invalid UTF-8": b'{"\xff":1,"key":"bA=="}',
     "trailing data": b'{"key":"bA=="}x',
 }
+"""In base64, "bA==" is the key l, "ZQ==" e, "Yg==" b and "bm8=" no; "dg==" is the value v."""
 
 
 def post(server: Server, path: str, body: bytes, *headers: tuple[str, str]) -> object:

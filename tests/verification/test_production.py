@@ -1,4 +1,4 @@
-"""These tests check Verdi's theorems on simulated production cores, with and without bugs."""
+"""These tests check Verdi Raft's theorems on the simulated Raft core, with and without bugs."""
 
 from __future__ import annotations
 
@@ -57,6 +57,7 @@ def test_a_broken_core_breaks_a_theorem(
 
 
 def violated(profile: str, seed: int) -> str | None:
+    """Runs one seed and returns the name of the theorem that it violates, or None."""
     try:
         watched.play(profile, seed, 2 * STEPS)
     except Violation as violation:

@@ -23,6 +23,7 @@ QUEUE: Final = b"/1/queue"
 NANOSECONDS_PER_MILLISECOND: Final = 1_000_000
 LARGE_VALUE_BYTES: Final = 70_000
 SEARCH_LIMIT: Final = 20_000
+"""The linearizability check gives up on a history when its search reaches this limit."""
 NO_SPACE: Final = StoreError(errors.RAFT_INTERNAL, b"no space", 0)
 """This is the response to a write that the quota rejected before it was proposed."""
 

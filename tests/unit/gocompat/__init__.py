@@ -1,1 +1,1 @@
-"""Tests vard_http.gocompat."""
+"""These tests cover vard_http.gocompat, which parses and formats values as Go does."""

@@ -1,1 +1,1 @@
-"""Tests vard_http.httpapi."""
+"""These tests cover vard_http.httpapi, which routes and serves the clients' HTTP requests."""

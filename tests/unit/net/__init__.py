@@ -1,1 +1,1 @@
-"""Tests vard_http.net."""
+"""These tests cover vard_http.net: HTTP/1, HTTP/2, and the limits on connections and memory."""

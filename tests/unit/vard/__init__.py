@@ -1,1 +1,1 @@
-"""These tests cover the server side of vard's wire protocol."""
+"""These tests cover the server side of the protocol of vard, Verdi's key-value store."""

@@ -64,8 +64,8 @@ def main() -> int:
         if result.violation is not None:
             failures += 1
             print(result.trace)
-        end = "all of them" if result.finished else "not all"
-        print(f"  {format_counts(result)} ({end})", flush=True)
+        coverage = "all of them" if result.finished else "not all"
+        print(f"  {format_counts(result)} ({coverage})", flush=True)
     return 1 if failures else 0
 
 

@@ -1,4 +1,7 @@
-"""This module searches a scope's worlds breadth-first, so it finds a shortest counterexample."""
+"""This module searches the cluster states of a scope breadth-first, for a shortest counterexample.
+
+A scope sets the initial state and the bounds of a search, and a `World` is one cluster state.
+"""
 
 from __future__ import annotations
 
@@ -56,7 +59,7 @@ class _Search:
         try:
             self._scope.prologue(self._script)
         except Violation as violation:
-            return self._explored(
+            return self._result(
                 False, violation, format_counterexample(self._scope, self._space, [], violation)
             )
         frontier = self._admit([], self._script.world, -1, None)
@@ -67,14 +70,14 @@ class _Search:
                     try:
                         self._follow(next_frontier, world, number, choice)
                     except Violation as violation:
-                        return self._refuted(number, choice, violation)
+                        return self._result_of_violation(number, choice, violation)
                 if self._limit and len(self._seen) >= self._limit:
-                    return self._explored(False)
+                    return self._result(False)
             self._depth += bool(next_frontier)
             frontier = next_frontier
             if self._progress is not None:
-                self._progress(self._explored(False))
-        return self._explored(True)
+                self._progress(self._result(False))
+        return self._result(True)
 
     def _follow(
         self, next_frontier: list[tuple[World, int]], world: World, number: int, choice: Choice
@@ -97,6 +100,7 @@ class _Search:
         parent: int,
         choice: Choice | None,
     ) -> list[tuple[World, int]]:
+        """Appends `world` to the frontier unless it has been seen, and returns the frontier."""
         digest = self._space.digest(world)
         if digest not in self._seen:
             self._seen.add(digest)
@@ -105,18 +109,19 @@ class _Search:
             next_frontier.append((world, len(self._parents) - 1))
         return next_frontier
 
-    def _refuted(self, number: int, last: Choice, violation: Violation) -> SearchResult:
+    def _result_of_violation(self, number: int, last: Choice, violation: Violation) -> SearchResult:
+        """Follows the parent links from state `number` to the start, and reports that path."""
         path = [last]
         while (choice := self._taken[number]) is not None:
             path.append(choice)
             number = self._parents[number]
         path.reverse()
         self._depth = len(path)
-        return self._explored(
+        return self._result(
             False, violation, format_counterexample(self._scope, self._space, path, violation)
         )
 
-    def _explored(
+    def _result(
         self, finished: bool, violation: Violation | None = None, trace: str = ""
     ) -> SearchResult:
         return SearchResult(

@@ -1,1 +1,1 @@
-"""Tests vard_http.net.tls."""
+"""These tests cover vard_http.net.tls: certificates, handshakes and TLS listeners."""

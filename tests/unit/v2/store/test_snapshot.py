@@ -283,9 +283,9 @@ def test_a_digest_is_unaffected_by_writes_between_its_slices() -> None:
         store.set(b"/k/%d" % number, b"1", now=0)
     before = digest(store)
     slices = digest_in_slices(store.freeze())
-    made = [next(slices)]
+    results = [next(slices)]
     store.set(b"/k/0", b"2", now=0)
     store.delete(b"/k/1", now=0)
-    made += slices
-    assert made == ["", "", "", before]
+    results += slices
+    assert results == ["", "", "", before]
     assert digest(store) != before
