@@ -82,7 +82,7 @@ def _config(name: str, initial_cluster: str, token: str) -> Config:
 
 
 def with_new_members(image: StoreSnapshot, members: Mapping[int, Sequence[str]]) -> StoreSnapshot:
-    """Returns `image` with the membership records below /0 replaced by unstarted `members`.
+    """Returns the v2 snapshot with unstarted `members` as its membership records (below /0).
 
     The index, the event history, the sessions of vard clients and all other nodes are unchanged.
     """
@@ -159,8 +159,7 @@ def _fill(data_dir: Path, plan: ClusterPlan, content: Content) -> None:
 
 
 def copy_directory(source: Path, wal_dir: Path | None, target: Path) -> Sequence[str]:
-    """Creates `target` as the data directory of a new single-member cluster with the data of
-    `source`.
+    """Copies `source` to `target`, as the data directory of a new single-member cluster.
 
     The new IDs are random. `source` is a data directory of vard_http or of etcd, whose WAL may be
     in `wal_dir`. Returns notes for the operator. Raises TransferError and OSError.

@@ -1,4 +1,4 @@
-"""This module helps to keep programs working that use the names of earlier releases."""
+"""This module supports the old names that programs written for earlier releases still use."""
 
 import functools
 from collections.abc import Callable

@@ -25,8 +25,8 @@ class Change(NamedTuple):
 
 def changes(key: str | bytes, *, before: int | None = None, api: int = 2) -> Call[list[Change]]:
     """Returns about 30 of a key's latest changes, newest first; `before` limits their revision."""
-    more = {} if before is None else {"before": before}
-    return _history_call(key, api, _read_changes, whole=True, **more)
+    limit = {} if before is None else {"before": before}
+    return _history_call(key, api, _read_changes, whole=True, **limit)
 
 
 def was(

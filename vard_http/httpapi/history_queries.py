@@ -302,7 +302,7 @@ async def _read_values(
         if is_deletion(stamp):
             values.setdefault(key, None)
     stored = [stamp for stamp in stamps.values() if not is_deletion(stamp)]
-    # Some of these rows may already be compacted. The open reader keeps them from being swept.
+    # Some of these rows may already be compacted. The open reader keeps them from being deleted.
     with closing(revisions.readers.open(revisions.swept_to)) as reader:
         next_batch = partial(next, read_batches(revisions, reader, stored), None)
         while (batch := await read_when_storage_idle(replica, next_batch)) is not None:

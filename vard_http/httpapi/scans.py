@@ -1,6 +1,8 @@
 """Reads large parts of a member's state in slices, while the member keeps serving requests.
 
 Snapshots, backups, hashes and history queries use it. A scan sees the state at its start, or fails.
+
+A slice is a short step of work, after which the event loop can run other tasks.
 """
 
 import asyncio

@@ -38,6 +38,7 @@ def _check_type(media_type: bytes) -> str | None:
         return "mime: no media type"
     rest = media_type[match.end() :]
     if match.end() == match.end(1):
+        # There is no slash. Go accepts a type without a subtype.
         return "mime: expected slash after first token" if rest else None
     if match.group(2) is None:
         return "mime: expected token after slash"

@@ -6,6 +6,8 @@ and receives the resulting work as `Ready` objects. One Ready cycle looks like t
 1. Call `tick`, then `step`, `propose` and `read_index` any number of times.
 2. Call `ready`, persist what it returns, and call `persisted`. Feed no input in between.
 3. Repeat step 2 until `ready` returns None or a Ready whose `more` is false.
+
+Raft.v is the formally verified Raft of the Verdi project.
 """
 
 from collections.abc import Sequence

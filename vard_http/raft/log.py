@@ -1,4 +1,8 @@
-"""This module holds the in-memory Raft log: all entries since the last compaction."""
+"""This module holds the in-memory Raft log: all entries since the last compaction.
+
+Raft.v is the formally verified Raft of the Verdi project. "Thesis" is Diego Ongaro's dissertation
+on Raft.
+"""
 
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence

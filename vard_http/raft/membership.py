@@ -1,6 +1,8 @@
 """This module handles membership changes, leadership transfer and the leader's quorum check.
 
 See thesis chapter 4 and sections 3.10 and 6.2.
+
+"Thesis" is Diego Ongaro's dissertation on Raft.
 """
 
 from vard_http.raft import configuration

@@ -1,4 +1,7 @@
-"""This module tracks the leader's view of each follower (Raft.v `nextIndex`, `matchIndex`)."""
+"""This module tracks the leader's view of each follower (Raft.v `nextIndex`, `matchIndex`).
+
+Raft.v is the formally verified Raft of the Verdi project.
+"""
 
 from collections import deque
 from dataclasses import dataclass, field

@@ -2,6 +2,8 @@
 
 The leader notes its commit index, then confirms with one round of heartbeats that it was still the
 leader after the read arrived. No log entry is needed. read_queue.py holds the waiting reads.
+
+"Thesis" is Diego Ongaro's dissertation on Raft.
 """
 
 from vard_http.raft.configuration import quorum_value

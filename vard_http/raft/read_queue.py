@@ -2,6 +2,8 @@
 
 All reads that are waiting when heartbeats are sent share one confirmation round. The queue is part
 of `State`, and the handlers in read_index.py drive it.
+
+"Thesis" is Diego Ongaro's dissertation on Raft.
 """
 
 from collections import deque

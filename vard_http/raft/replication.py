@@ -14,6 +14,9 @@ no sooner than `Settings.notice_delay` after the previous flush. An idle cluster
 and in a busy one the other followers write larger batches. If a follower of the last quorum stops
 responding, the cluster waits for one flush and forms the next quorum without it. Raft is safe with
 any delay.
+
+Raft.v is the formally verified Raft of the Verdi project. "Thesis" is Diego Ongaro's dissertation
+on Raft.
 """
 
 from vard_http.raft import messages as msg

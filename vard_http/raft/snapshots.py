@@ -1,4 +1,7 @@
-"""This module sends and receives snapshots in chunks, and compacts the log (thesis chapter 5)."""
+"""This module sends and receives snapshots in chunks, and compacts the log (thesis chapter 5).
+
+"Thesis" is Diego Ongaro's dissertation on Raft.
+"""
 
 from vard_http.raft import messages as msg
 from vard_http.raft.messages import AppendEntriesReply, InstallSnapshot, InstallSnapshotReply

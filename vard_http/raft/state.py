@@ -1,6 +1,9 @@
 """This module defines a server's Raft state, its settings and its role changes.
 
 The handlers in the other modules of this package operate on `State`.
+
+Raft.v is the formally verified Raft of the Verdi project. "Thesis" is Diego Ongaro's dissertation
+on Raft.
 """
 
 from collections import deque

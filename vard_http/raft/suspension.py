@@ -2,6 +2,8 @@
 
 Such a server cannot persist its `Ready`, and receives no input until it can. To its peers it
 appears to be down. These functions may be called while a `Ready` is outstanding.
+
+"Thesis" is Diego Ongaro's dissertation on Raft.
 """
 
 from vard_http.raft.messages import NOBODY, AnyMessage, Entry, TimeoutNow

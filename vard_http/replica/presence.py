@@ -1,4 +1,4 @@
-"""This module manages this member's own place in the cluster.
+"""This module announces this member to the cluster and reacts to membership changes.
 
 It publishes the member's name and client URLs through the log, updates the peer transport when the
 membership changes, and shuts the member down after its removal.

@@ -15,6 +15,8 @@ follower uses to keep their chunks apart.
 
 Rows cannot be deleted while a transfer reads them. So a transfer is dropped if the follower
 requests no new chunk for TRANSFER_IDLE_TIMEOUT_SECONDS.
+
+A row is the stored form of one change of one v3 key (v3/mvcc/rows.py).
 """
 
 from collections import deque

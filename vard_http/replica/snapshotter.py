@@ -1,5 +1,4 @@
-"""This module does storage maintenance between Ready cycles: checkpoints, snapshots, log
-compaction.
+"""This module checkpoints the database, takes snapshots and compacts the log between Ready cycles.
 
 The work runs in the storage thread in small slices, so that it never delays a write for long. What
 is due is derived from the current state, after every cycle and once a second. So the work also gets

@@ -2,6 +2,8 @@
 
 `run_member` binds all ports, starts the replica and the peer listener, and builds the v2 and v3
 APIs. Clients are accepted only after the member has published its attributes to the cluster.
+
+Besides etcd's APIs, a member can serve the protocol of vard, Verdi's key-value store.
 """
 
 import asyncio

@@ -1,4 +1,6 @@
-"""This module stores the key history (see v3/mvcc/key_history.py) in SQLite.
+"""This module stores the key history in SQLite: which key changed, when, and by which client.
+
+v3/mvcc/key_history.py defines the records and the interface.
 
 Changes are encoded and buffered in memory. A few hundred are written together with a log append,
 which saves an fsync, or on their own when the member is idle. Changes that a crash loses are still
@@ -10,8 +12,9 @@ There, keys and values are stored as text for the benefit of other tools, or as 
 not UTF-8. Both tables are read and expired in spans, each of which is one batch, so neither needs
 an index on disk.
 
-Changes of excluded keys and purged changes are neither written nor returned. Those that are already
-in the tables stay there, unread, until `scrub` or the retention limits remove them.
+Changes of excluded keys (--history-exclude) and purged changes (`vardctl history purge`) are
+neither written nor returned. Those that are already in the tables stay there, unread, until `scrub`
+or the retention limits remove them.
 
 If a transaction rolls back, its changes to the state in memory are undone, so it can be retried.
 """
@@ -126,7 +129,7 @@ class SqliteKeyHistory:
         """This records how far writing and adding had come at the last `check_idle`."""
         self._idle = False
         self._max_bytes = HISTORY_BYTES
-        self._max_age = HISTORY_AGE_NANOSECONDS
+        self._max_age_ns = HISTORY_AGE_NANOSECONDS
         self.is_enabled = True
         self._load_spans()
 
@@ -173,7 +176,7 @@ class SqliteKeyHistory:
         If either limit is 0, the history is disabled and deleted.
         """
         self._max_bytes = size if age else 0
-        self._max_age = age
+        self._max_age_ns = age
         self.is_enabled = self._max_bytes > 0
         if not self.is_enabled and self._spans:
             # On a full disk the changes stay, but are not returned. The next start deletes them.
@@ -402,7 +405,7 @@ class SqliteKeyHistory:
         self.size += len(data)
         self._spans.append(_StoredSpan(last, len(data), batch.at))
         self._database.on_rollback(self._spans.pop)
-        self._expire(connection, batch.at - self._max_age)
+        self._expire(connection, batch.at - self._max_age_ns)
 
     def _expire(self, connection: sqlite3.Connection, oldest: int) -> None:
         """Deletes the spans that end before the time `oldest`, and those beyond the size limit."""

@@ -1,9 +1,9 @@
 """This module stores the v3 store's rows and metadata in the tables `change` and `fact`.
 
-It implements the Rows protocol of v3/mvcc/rows.py. Rows and metadata are buffered in memory and
-written, a few hundred at a time, in the transaction of a log append, so they cost no fsync of their
-own. Whatever a crash loses is still in the log and is applied again. The metadata records the index
-to replay from, and which rows that index covers.
+A row is one change of one key. This module implements the Rows protocol of v3/mvcc/rows.py. Rows
+and metadata are buffered in memory and written, a few hundred at a time, in the transaction of a
+log append, so they cost no fsync of their own. Whatever a crash loses is still in the log and is
+applied again. The metadata records the index to replay from, and which rows that index covers.
 
 One write can create very many rows. They are written in slices, in the order of their numbers, and
 the metadata goes with the last slice. After a crash, rows beyond what the metadata covers are

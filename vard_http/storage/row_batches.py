@@ -1,4 +1,4 @@
-"""This module packs the v3 store's rows into the table `change`, about one page per table row.
+"""This module packs changes of v3 keys (`Row`) into the table `change`, about a page per table row.
 
 Each table row is a batch. Its columns hold the batch's last change, and the column `earlier` holds
 the preceding ones as MessagePack. SQLite's cost is per table row, so batching writes and reads

@@ -3,6 +3,8 @@
 `open_storage` (opening.py) creates it. Storage delegates to one object per group of tables: the log
 (log.py), the snapshots (snapshots.py), the v3 rows (revisions.py) and the key history
 (key_history.py). It runs the transactions that span several of them.
+
+A row is the stored form of one change of one v3 key (v3/mvcc/rows.py).
 """
 
 from collections.abc import Collection, Iterator, Sequence

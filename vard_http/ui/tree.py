@@ -1,6 +1,6 @@
 """This module implements GET /ui/tree and /ui/search, which page through large directories.
 
-Both work in slices and yield to the event loop between them.
+Both work in short steps (slices) and yield to the event loop between them.
 """
 
 import asyncio
@@ -31,6 +31,7 @@ NAMES_PER_SLICE: Final = 10_000
 SEARCH_TIMEOUT_SECONDS: Final = 5.0
 
 _HIDDEN_MARKER: Final = ord("_")
+"""A v2 node whose name starts with this byte is hidden."""
 
 _search_lock = asyncio.Semaphore(1)
 
@@ -53,21 +54,23 @@ async def tree(service: Service, request: Request) -> Response:
         code = errors.KEY_NOT_FOUND if found is None else errors.NOT_A_DIRECTORY
         return service.error_response(StoreError(code, key, service.store.index))
     limit = _parse_limit(form)
-    below = key.rstrip(b"/")
+    parent_path = key.rstrip(b"/")
     children = found.children
 
     def is_visible(name: bytes) -> bool:
         if access.unrestricted or name[0] == _HIDDEN_MARKER:
             return name[0] != _HIDDEN_MARKER
         directory = isinstance(children.get(name), Directory)
-        return access.can_see(b"%b/%b" % (below, name), directory=directory)
+        return access.can_see(b"%b/%b" % (parent_path, name), directory=directory)
 
     names = await _first_names(
         list(children), form.values.get(b"after", b""), limit + 1, is_visible
     )
     # A child may have been deleted while the names were sorted.
     page = [
-        (b"%b/%b" % (below, name), children[name]) for name in names[:limit] if name in children
+        (b"%b/%b" % (parent_path, name), children[name])
+        for name in names[:limit]
+        if name in children
     ]
     nodes = await _render_entries(page, access)
     node = _render_entry(key, found, time.time_ns(), access)
@@ -109,7 +112,7 @@ async def search(service: Service, request: Request) -> Response:
     if isinstance(access, Response):
         return access
     limit = _parse_limit(form)
-    values = b"values" in form.values
+    search_values = b"values" in form.values
     deadline = time.monotonic() + SEARCH_TIMEOUT_SECONDS
     matches: list[_PathAndNode] = []
     more = False
@@ -120,7 +123,7 @@ async def search(service: Service, request: Request) -> Response:
                 more = time.monotonic() > deadline
             if node is None:
                 continue
-            value = node.value if values and isinstance(node, Node) else None
+            value = node.value if search_values and isinstance(node, Node) else None
             if text in path.lower() or text in (value or b"").lower():
                 more = more or len(matches) == limit
                 matches.append((path, node))
@@ -155,6 +158,7 @@ def _walk(
 
 
 def _parse_limit(form: Form) -> int:
+    """Returns the `limit` parameter, at most MAX_LIMIT. A missing or invalid one is the default."""
     digits = form.values.get(b"limit", b"")
     if not digits.isdigit() or not digits.strip(b"0"):
         return DEFAULT_LIMIT

@@ -1,4 +1,7 @@
-"""This module handles the connections of vard's clients, with timeouts and backpressure."""
+"""This module handles the connections of vard's clients, with timeouts and backpressure.
+
+vard is the key-value store of the Verdi project (docs/vard-protocol.md).
+"""
 
 import asyncio
 import contextlib

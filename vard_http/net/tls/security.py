@@ -24,6 +24,7 @@ log = structlog.get_logger("tls")
 
 
 FileVersion = tuple[int, int, int, int] | None
+"""A FileVersion is a file's inode, size, mtime and ctime, or None if the file is missing."""
 
 
 class TlsContexts:

@@ -1,12 +1,13 @@
 // This module implements the administrative actions (move the leader, add or remove a member) and
 // the sign-in dialog. Each action first explains its effect on the quorum.
 
+// `h(tag, attributes, ...children)` creates an HTML element.
 import { PLAIN, buttons, confirm, dialog, h, notice, setText } from "./dom.js";
 import { Unreachable, reason } from "./cluster.js";
 import { logIn } from "./v3.js";
 
 const majority = (n) => Math.floor(n / 2) + 1;
-const count = (n, one) => `${n} ${n === 1 ? one : `${one}s`}`;
+const count = (n, singular) => `${n} ${n === 1 ? singular : `${singular}s`}`;
 
 // Describes how many more failures a cluster of `voters` tolerates while `alive` of them are up.
 const faultTolerance = (voters, alive) =>
@@ -66,8 +67,8 @@ export async function moveLeader(cluster, member) {
 }
 
 export async function removeMember(cluster, member) {
-  const voters = cluster.list.filter((one) => !one.learner);
-  const alive = voters.filter((one) => one.responding && one !== member).length;
+  const voters = cluster.list.filter((candidate) => !candidate.learner);
+  const alive = voters.filter((candidate) => candidate.responding && candidate !== member).length;
   const left = voters.length - (member.learner ? 0 : 1);
   const texts = [
     `${member.label} leaves for ever: its process ends, and its id never comes back. To have it again, add it as a new member with empty data.`,
@@ -76,7 +77,7 @@ export async function removeMember(cluster, member) {
   if (member.status?.role === "Leader" && member.responding)
     texts.push("It is the leader: another is elected first.");
   const confirmed = await confirm(`Remove ${member.label}?`, texts, `Remove ${member.label}`);
-  const other = cluster.respondingMembers.find((one) => one !== member && one.status.leader);
+  const other = cluster.respondingMembers.find((candidate) => candidate !== member && candidate.status.leader);
   if (confirmed)
     await attempt(cluster, `Removing ${member.label}`, () =>
       administer(cluster, `/ui/v2/members/${member.id}`, { method: "DELETE", member: other }),
@@ -84,7 +85,7 @@ export async function removeMember(cluster, member) {
 }
 
 export async function addMember(cluster) {
-  const voters = cluster.list.filter((one) => !one.learner).length;
+  const voters = cluster.list.filter((candidate) => !candidate.learner).length;
   const urls = await dialog("Add a member", (close) => {
     const input = h("input", {
       id: "peer-urls",
@@ -110,7 +111,7 @@ export async function addMember(cluster) {
       h(
         "p",
         {},
-        `It counts from now on, before it has started. ${faultTolerance(voters + 1, cluster.respondingMembers.filter((one) => !one.learner).length)}`,
+        `It counts from now on, before it has started. ${faultTolerance(voters + 1, cluster.respondingMembers.filter((candidate) => !candidate.learner).length)}`,
       ),
       h(
         "p",
@@ -154,7 +155,7 @@ export async function signIn(cluster, api) {
           v2: v2 || !v3 ? await cluster.request("/ui/account", { authorization }) : null,
           v3: v3 ? await logIn(cluster, given) : null,
         };
-        const open = Object.keys(responses).filter((one) => responses[one]?.ok);
+        const open = Object.keys(responses).filter((apiName) => responses[apiName]?.ok);
         if (open.length && open.includes(api ?? open[0]))
           close({ ...given, open, authorization: responses.v2?.ok ? authorization : null });
         else setText(message, reason(responses[api] ?? responses.v2 ?? responses.v3));

@@ -3,6 +3,7 @@
 
 import { signIn } from "./actions.js";
 import { Cluster } from "./cluster.js";
+// `h(tag, attributes, ...children)` creates an HTML element.
 import { $, dialog, h, notice, setText } from "./dom.js";
 import { Events } from "./events.js";
 import { Feed } from "./feed.js";
@@ -48,17 +49,17 @@ const views = {};
 // Shows the keys of one API, "v2" or "v3". Each API has its own list and editor.
 function choose(name) {
   if (!views[name]) {
-    const button = (one) =>
+    const button = (apiName) =>
       h(
         "button",
         {
-          "aria-pressed": String(one === name),
+          "aria-pressed": String(apiName === name),
           onclick: () => {
-            choose(one).shown();
-            history.replaceState(null, "", `#${apis[one].view}`);
+            choose(apiName).shown();
+            history.replaceState(null, "", `#${apis[apiName].view}`);
           },
         },
-        one,
+        apiName,
       );
     const root = h("div", { id: `keys-${name}` });
     $("view-keys").append(root);
@@ -75,7 +76,7 @@ function choose(name) {
     views[name].root = root;
   }
   keys = views[name];
-  for (const one of Object.values(views)) one.root.hidden = one !== keys;
+  for (const keysView of Object.values(views)) keysView.root.hidden = keysView !== keys;
   watch();
   return keys;
 }
@@ -176,7 +177,7 @@ const help = () =>
         h(
           "dt",
           {},
-          key.split(" ").map((one) => h("kbd", {}, one)),
+          key.split(" ").map((keyName) => h("kbd", {}, keyName)),
         ),
         h("dd", {}, text),
       ]),
@@ -257,7 +258,7 @@ cluster.addEventListener("credentials", renderClusterState);
 cluster.addEventListener("credentials", watch);
 cluster.addEventListener("lost", ({ detail: member }) => {
   if (member.id !== cluster.home) return;
-  const other = cluster.respondingMembers.find((one) => one.url);
+  const other = cluster.respondingMembers.find((candidate) => candidate.url);
   notice(
     "home",
     `${member.label}, which served this page, does not respond. ${other ? `The page now uses ${other.label}; if you reload, open ${other.url}/ui` : "No other member responds either; it keeps trying."}`,

@@ -1,11 +1,13 @@
 // This module draws SVG line charts that scroll with time.
 
+// `h` creates an HTML element and `s` an SVG element.
 import { h, s, setAttribute, setText } from "./dom.js";
 import { niceCeiling, span } from "./measure.js";
 
 const HEIGHT = 132;
 const MARGIN = { left: 52, right: 8, top: 8, bottom: 18 };
 
+// A LineChart draws several series over time, with a legend.
 export class LineChart {
   // `format` formats a value for the legend, and `axis` formats one for the y axis.
   constructor(title, note, format, axis = format) {
@@ -52,8 +54,8 @@ export class LineChart {
     if (this.width < 60 || !this.now) return;
     const { left, right, top, bottom } = MARGIN;
     const from = this.now - this.seconds * 1000;
-    const values = this.series.flatMap((one) =>
-      one.points.filter(([t, v]) => t >= from && v !== null).map(([, v]) => v),
+    const values = this.series.flatMap((dataset) =>
+      dataset.points.filter(([t, v]) => t >= from && v !== null).map(([, v]) => v),
     );
     const maximum = niceCeiling(Math.max(0, ...values));
     const x = (t) => left + ((t - from) / (this.now - from)) * (this.width - left - right);
@@ -88,10 +90,10 @@ export class LineChart {
 
   #drawLines(x, y, from) {
     while (this.lines.childElementCount > this.series.length) this.lines.lastChild.remove();
-    this.series.forEach((one, i) => {
+    this.series.forEach((dataset, i) => {
       let d = "";
       let pen = false;
-      for (const [t, v] of one.points) {
+      for (const [t, v] of dataset.points) {
         if (t < from) continue;
         if (v === null) {
           pen = false;
@@ -101,7 +103,7 @@ export class LineChart {
         pen = true;
       }
       const line = this.lines.children[i] ?? this.lines.appendChild(s("path"));
-      setAttribute(line, "class", `line ${one.colour}${one.dash ? " dash" : ""}`);
+      setAttribute(line, "class", `line ${dataset.colour}${dataset.dash ? " dash" : ""}`);
       setAttribute(line, "d", d);
     });
   }
@@ -117,11 +119,11 @@ export class LineChart {
         ["y2", HEIGHT - MARGIN.bottom],
       ])
         setAttribute(this.cursor, name, String(value));
-    const shown = this.series.map((one) => {
-      const points = one.points.filter(([, v]) => v !== null);
+    const shown = this.series.map((dataset) => {
+      const points = dataset.points.filter(([, v]) => v !== null);
       const near =
         at === null
-          ? one.points[one.points.length - 1]
+          ? dataset.points[dataset.points.length - 1]
           : points.reduce(
               (best, p) => (!best || Math.abs(x(p[0]) - at) < Math.abs(x(best[0]) - at) ? p : best),
               null,
@@ -129,17 +131,17 @@ export class LineChart {
       return this.format(near ? near[1] : null);
     });
     while (this.legend.childElementCount > this.series.length) this.legend.lastChild.remove();
-    this.series.forEach((one, i) => {
+    this.series.forEach((dataset, i) => {
       const item =
         this.legend.children[i] ?? this.legend.appendChild(h("li", {}, h("i"), h("span"), h("b")));
-      setAttribute(item.children[0], "class", `swatch ${one.colour}${one.dash ? " dash" : ""}`);
-      setText(item.children[1], one.name);
+      setAttribute(item.children[0], "class", `swatch ${dataset.colour}${dataset.dash ? " dash" : ""}`);
+      setText(item.children[1], dataset.name);
       setText(item.children[2], shown[i]);
     });
     setAttribute(
       this.svg,
       "aria-label",
-      `${this.title}: ${this.series.map((one, i) => `${one.name} ${shown[i]}`).join(", ")}`,
+      `${this.title}: ${this.series.map((dataset, i) => `${dataset.name} ${shown[i]}`).join(", ")}`,
     );
   }
 }

@@ -8,6 +8,7 @@ const HIDDEN_POLL_INTERVAL_MS = 5000;
 const STATUS_TIMEOUT_MS = 2000;
 const READ_TIMEOUT_MS = 6000;
 const WRITE_TIMEOUT_MS = 12000;
+// This is the longest delay that browser timers support.
 const NO_TIMEOUT_MS = 2 ** 31 - 1;
 // A member counts as lost only after this long, so that one missed poll does not matter.
 const LOST_AFTER_MS = 1500;
@@ -26,7 +27,9 @@ export class Unreachable extends Error {
   }
 }
 
-// A Member holds the last status of one member and the state of its polling.
+// A Member holds the last status of one member and the state of its polling. `missedAt` is when it
+// began to miss polls, or 0. `lostAt` is set to the same time once it counts as lost. `offset` is
+// how many milliseconds the browser's clock is ahead of the member's.
 class Member {
   constructor(id) {
     Object.assign(this, {
@@ -60,14 +63,17 @@ class Member {
   }
 }
 
-// A Cluster dispatches the events "change", "credentials", "lost" and "back".
+// A Cluster polls the members and sends requests to them. It dispatches the events "change",
+// "credentials", "lost" (a member stopped responding) and "back" (it responds again).
 export class Cluster extends EventTarget {
   #resolveReady;
 
   constructor() {
     super();
     this.members = new Map();
+    // This is the ID of the member that served the page.
     this.home = null;
+    // This is the ID of the member that served the last request.
     this.current = null;
     // This Authorization header is sent with v2 requests.
     this.authorization = null;
@@ -80,6 +86,7 @@ export class Cluster extends EventTarget {
     this.ready = new Promise((resolve) => {
       this.#resolveReady = resolve;
     });
+    // The content security policy allows connections only to these client URLs.
     this.allowed = document
       .querySelector("meta[name=vard-members]")
       .content.split(" ")
@@ -99,11 +106,11 @@ export class Cluster extends EventTarget {
   // Returns the responding member with the highest term and applied index.
   get view() {
     return this.respondingMembers.reduce(
-      (best, one) =>
+      (best, candidate) =>
         !best ||
-        one.status.term > best.status.term ||
-        (one.status.term === best.status.term && one.status.applied > best.status.applied)
-          ? one
+        candidate.status.term > best.status.term ||
+        (candidate.status.term === best.status.term && candidate.status.applied > best.status.applied)
+          ? candidate
           : best,
       null,
     );
@@ -113,21 +120,21 @@ export class Cluster extends EventTarget {
   // in contact with a quorum, and a follower must have heard from it recently.
   get leader() {
     const fresh = this.respondingMembers
-      .filter((one) => !one.missedAt)
+      .filter((member) => !member.missedAt)
       .sort((a, b) => b.status.term - a.status.term);
     const hasContact = ({ role, progress, heard, timeout }) =>
       role === "Leader"
-        ? Object.values(progress).filter((one) => one.contact < timeout / 2).length >=
+        ? Object.values(progress).filter((follower) => follower.contact < timeout / 2).length >=
           this.quorum - 1
         : heard < timeout / 2;
-    const one = fresh.find(
+    const witness = fresh.find(
       ({ status }) => status.term === fresh[0].status.term && status.leader && hasContact(status),
     );
-    return one ? (this.members.get(one.status.leader) ?? null) : null;
+    return witness ? (this.members.get(witness.status.leader) ?? null) : null;
   }
 
   get quorum() {
-    return Math.floor(this.list.filter((one) => !one.learner).length / 2) + 1;
+    return Math.floor(this.list.filter((member) => !member.learner).length / 2) + 1;
   }
   // Returns which APIs have auth enabled.
   get auth() {
@@ -192,15 +199,15 @@ export class Cluster extends EventTarget {
   // Polls one member. The content security policy forbids connections to a member that joined
   // after the page was loaded, so another member relays its status.
   async #poll(member) {
-    const by = member.url ? member : this.members.get(this.current);
+    const source = member.url ? member : this.members.get(this.current);
     const now = Date.now();
     if (member.polling && now - member.polledAt > POLL_INTERVAL_MS / 2) member.missedAt ||= now;
     if (member.polling || !(member.url || member.clientURLs.length)) return;
     Object.assign(member, { polling: true, polledAt: now });
     try {
       const response = await this.#fetch(
-        by.url,
-        by === member ? "/ui/status" : `/ui/status/${member.id}`,
+        source.url,
+        source === member ? "/ui/status" : `/ui/status/${member.id}`,
         {},
         STATUS_TIMEOUT_MS,
       );
@@ -255,19 +262,19 @@ export class Cluster extends EventTarget {
 
   #updateMembers(reported) {
     for (const id of this.members.keys())
-      if (!reported.some((one) => one.id === id)) this.members.delete(id);
-    for (const one of reported) {
-      const member = this.#member(one.id);
+      if (!reported.some((entry) => entry.id === id)) this.members.delete(id);
+    for (const entry of reported) {
+      const member = this.#member(entry.id);
       Object.assign(member, {
-        name: one.name,
-        learner: one.learner,
-        peerURLs: one.peerURLs,
-        clientURLs: one.clientURLs,
+        name: entry.name,
+        learner: entry.learner,
+        peerURLs: entry.peerURLs,
+        clientURLs: entry.clientURLs,
       });
       member.urls =
-        one.id === this.home
+        entry.id === this.home
           ? [location.origin]
-          : one.clientURLs
+          : entry.clientURLs
               .filter((url) => this.allowed.includes(url))
               .sort((a, b) => b.startsWith(location.protocol) - a.startsWith(location.protocol));
     }
@@ -301,10 +308,10 @@ export class Cluster extends EventTarget {
     }
     if (write && this.readOnly) throw new Error("This page is set to read only.");
     const candidates = member ? [member] : this.#candidates();
-    for (const one of write ? candidates.slice(0, 1) : candidates) {
+    for (const candidate of write ? candidates.slice(0, 1) : candidates) {
       try {
         const response = await this.#fetch(
-          one.url,
+          candidate.url,
           path,
           options,
           timeout ?? (write ? WRITE_TIMEOUT_MS : READ_TIMEOUT_MS),
@@ -314,16 +321,16 @@ export class Cluster extends EventTarget {
           response.status >= 500 &&
           !write &&
           candidates.length > 1 &&
-          one !== candidates[candidates.length - 1]
+          candidate !== candidates[candidates.length - 1]
         )
           continue;
-        if (!member) this.current = one.id;
+        if (!member) this.current = candidate.id;
         return {
           status: response.status,
           ok: response.ok,
           value: parsed(text),
           index: Number(response.headers.get("X-Etcd-Index")),
-          member: one,
+          member: candidate,
         };
       } catch (error) {
         if (signal?.aborted) throw error;
@@ -364,9 +371,9 @@ export class Cluster extends EventTarget {
   // Orders the members for a request. Those that respond and know a leader come first, and among
   // them the one that served the last request.
   #candidates() {
-    const score = (one) =>
-      (one.responding ? 4 : 0) + (one.status?.leader ? 2 : 0) + (one.id === this.current ? 1 : 0);
-    return this.list.filter((one) => one.url).sort((a, b) => score(b) - score(a));
+    const score = (member) =>
+      (member.responding ? 4 : 0) + (member.status?.leader ? 2 : 0) + (member.id === this.current ? 1 : 0);
+    return this.list.filter((member) => member.url).sort((a, b) => score(b) - score(a));
   }
 
   #fetch(base, path, options, timeout) {
@@ -385,6 +392,7 @@ export class Cluster extends EventTarget {
   }
 }
 
+// Parses a response body as JSON, or wraps it as an error message if it is not JSON.
 function parsed(text) {
   try {
     return JSON.parse(text);
@@ -399,8 +407,10 @@ export const reason = (response) =>
     ? `${response.value.message} (${response.value.cause})`
     : response.value?.message || `Status ${response.status}`;
 
+// Percent-encodes a key for a URL, except for its slashes.
 export const path = (key) => key.split("/").map(encodeURIComponent).join("/");
 
+// Reverses `path`. A name with an invalid escape stays as it is.
 export const unpath = (text) =>
   text
     .split("/")

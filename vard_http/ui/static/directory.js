@@ -1,6 +1,7 @@
 // This module shows a v2 directory, or the v3 keys with a prefix, as a table that the user can sort
 // and filter.
 
+// `h(tag, attributes, ...children)` creates an HTML element.
 import { PLAIN, h, onPress, setText } from "./dom.js";
 import { bytes, integer, left, span } from "./measure.js";
 
@@ -19,6 +20,7 @@ const COLUMNS = {
   Changed: (entry) => entry.modifiedIndex,
 };
 
+// A Directory is the table of one directory's entries.
 export class Directory {
   // `api` is V2Keys or V3Keys, and `open(key)` shows an entry.
   constructor(api, open) {

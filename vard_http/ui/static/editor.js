@@ -4,12 +4,14 @@
 import { signIn } from "./actions.js";
 import { Unreachable } from "./cluster.js";
 import { Directory } from "./directory.js";
+// `h(tag, attributes, ...children)` creates an HTML element.
 import { NUMBER, confirm, h, setText } from "./dom.js";
 import { bytes, integer, left, span } from "./measure.js";
 import { showPointInTime, copyOrRename, exportFile, importFile } from "./transfer.js";
 import { KeyHistory } from "./history.js";
 import { Value } from "./value.js";
 
+// An Editor shows one key, and saves or deletes it.
 export class Editor {
   // `api` is V2Keys or V3Keys. `go(key)` opens another key, and `leave(key)` returns to the tree,
   // at `key` unless that is null.
@@ -178,7 +180,7 @@ export class Editor {
     setText(this.title, this.api.show(this.node.key) || "All keys");
     this.form.hidden = Boolean(node.dir);
     this.directory.hidden = !node.dir;
-    for (const one of this.whole) one.hidden = !this.isPart;
+    for (const element of this.whole) element.hidden = !this.isPart;
     this.table.show(node.dir ? this.node.key : null);
     if (!node.dir) {
       this.value.show(this.node);

@@ -1,5 +1,6 @@
 // This module shows the live event table, newest first, with a filter and a pause button.
 
+// `h(tag, attributes, ...children)` creates an HTML element.
 import { PLAIN, h, keep, onPress, setText } from "./dom.js";
 import { clock, integer } from "./measure.js";
 import { masked } from "./secrets.js";
@@ -9,6 +10,7 @@ const MAX_SHOWN_ROWS = 200;
 // New rows are highlighted for this long, unless so many arrive that nothing would stand out.
 const HIGHLIGHT_MS = 500;
 
+// Events is the view that lists changes of keys as they happen.
 export class Events {
   // `sources` is a list of [feed, api] pairs, where `api` is V2Keys or V3Keys.
   constructor(root, sources) {

@@ -2,6 +2,7 @@
 // a button that restores an old value.
 
 import { difference, rendered } from "./diff.js";
+// `h(tag, attributes, ...children)` creates an HTML element.
 import { h, keep, onPress, setText } from "./dom.js";
 import { renderLease } from "./leases.js";
 import { bytes, integer } from "./measure.js";
@@ -15,6 +16,7 @@ const moment = (ms) => (ms ? new Date(ms).toLocaleString("sv-SE") : "an earlier 
 // For the oldest change, only the value may be known.
 const author = ({ at, by }) => by || (at ? "the cluster" : "an unknown client");
 
+// A KeyHistory lists the past changes of the key that the editor shows.
 export class KeyHistory {
   // `api` is V2Keys or V3Keys. `editor` shows the key and writes restored values.
   constructor(api, editor) {
@@ -147,9 +149,9 @@ export class KeyHistory {
     this.draw();
     const { key } = this;
     const { revision, deleted } = change;
-    const node = (one) =>
-      one && !one.deleted
-        ? { key, ...value(atob(one.value)), modifiedIndex: one.revision }
+    const node = (record) =>
+      record && !record.deleted
+        ? { key, ...value(atob(record.value)), modifiedIndex: record.revision }
         : undefined;
     const page = await this.api.history(key, revision + 1, true).catch(() => null);
     if (!page?.changes.length || key !== this.key || this.chosen !== change) return;
@@ -157,7 +159,7 @@ export class KeyHistory {
     const old = deleted ? before : after;
     const now = this.editor.gone ? undefined : this.editor.node;
     const seen = this.editor.node?.modifiedIndex;
-    const hidden = [before, after, now].some((one) => one && masked(key, one.value) !== one.value);
+    const hidden = [before, after, now].some((state) => state && masked(key, state.value) !== state.value);
     const lines = withNow
       ? difference(old?.value, now?.value)
       : difference(before?.value, after?.value);

@@ -3,6 +3,7 @@
 
 import { signIn } from "./actions.js";
 import { reason } from "./cluster.js";
+// `h` creates an HTML element and `s` an SVG element.
 import {
   NUMBER,
   PLAIN,
@@ -25,6 +26,7 @@ const OVERSCAN_ROWS = 12;
 const MAX_PAGE_SIZE = 25_000;
 const SEARCH_DELAY_MS = 250;
 
+// Keys is the view that browses the keys of one API.
 export class Keys {
   // `api` is V2Keys or V3Keys. The element `more` is added to the toolbar.
   constructor(root, api, more) {
@@ -64,7 +66,7 @@ export class Keys {
       this.space,
     );
     onPress(this.space, ".node", ({ row }) => {
-      this.active = this.rows.findIndex((one) => one.key === row.key);
+      this.active = this.rows.findIndex((other) => other.key === row.key);
       this.#enter(row);
     });
     this.list.addEventListener("scroll", () => this.#scheduleDraw());
@@ -168,7 +170,7 @@ export class Keys {
     const gone = ["delete", "compareAndDelete", "expire"].includes(action);
     this.found = gone
       ? this.found.filter(({ key }) => !`${key}/`.startsWith(`${node.key}/`))
-      : this.found.map((one) => (one.key === node.key && !node.dir ? node : one));
+      : this.found.map((match) => (match.key === node.key && !node.dir ? node : match));
   }
 
   #applyEvents(events) {

@@ -1,5 +1,6 @@
 // This module shows v3 leases with their remaining time and their attached keys.
 
+// `h(tag, attributes, ...children)` creates an HTML element.
 import { dialog, h, setText } from "./dom.js";
 import { integer, left, span } from "./measure.js";
 

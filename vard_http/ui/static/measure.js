@@ -22,7 +22,7 @@ export const counted = (now, before) =>
   before && now.every((n, i) => n >= before[i]) ? now.map((n, i) => n - before[i]) : now;
 
 export const summed = (lists, length) =>
-  lists.reduce((sum, one) => sum.map((n, i) => n + one[i]), new Array(length).fill(0));
+  lists.reduce((sum, list) => sum.map((n, i) => n + list[i]), new Array(length).fill(0));
 
 const grouped = new Intl.NumberFormat("en-GB");
 

@@ -3,6 +3,7 @@
 
 import { addMember, moveLeader, removeMember } from "./actions.js";
 import { LineChart, sparkline } from "./charts.js";
+// `h(tag, attributes, ...children)` creates an HTML element.
 import { h, setText } from "./dom.js";
 import { bytes, integer, rate, seconds, shortSeconds, span } from "./measure.js";
 import { Timeline } from "./timeline.js";
@@ -16,6 +17,7 @@ const KINDS = [
 ];
 const LATE_HEARTBEAT_MS = 1000;
 
+// Overview is the view that shows the state of the whole cluster.
 export class Overview {
   constructor(root, cluster) {
     this.cluster = cluster;
@@ -98,7 +100,7 @@ export class Overview {
       h(
         "div",
         { class: "charts" },
-        Object.values(this.charts).map((one) => one.root),
+        Object.values(this.charts).map((lineChart) => lineChart.root),
       ),
     );
     cluster.addEventListener("change", () => this.draw());
@@ -136,10 +138,10 @@ export class Overview {
     const { leader, view, quorum, respondingMembers } = this.cluster;
     if (!view) return;
     const { status } = view;
-    const last = respondingMembers.map((one) => one.last);
-    const sum = (name) => last.reduce((total, one) => total + (one?.[name] ?? 0), 0);
+    const last = respondingMembers.map((member) => member.last);
+    const sum = (name) => last.reduce((total, sample) => total + (sample?.[name] ?? 0), 0);
     const worst = (name) =>
-      last.reduce((most, one) => (one?.[name] > (most ?? -1) ? one[name] : most), null);
+      last.reduce((most, sample) => (sample?.[name] > (most ?? -1) ? sample[name] : most), null);
     this.#setTile(
       "Leader",
       leader?.label ?? "none",
@@ -159,7 +161,7 @@ export class Overview {
     );
     this.#setTile(
       "Watches",
-      integer(respondingMembers.reduce((n, one) => n + one.status.store.watchers, 0)),
+      integer(respondingMembers.reduce((n, member) => n + member.status.store.watchers, 0)),
       "",
     );
   }
@@ -172,16 +174,16 @@ export class Overview {
     this.findingsKey = key;
     setText(this.by, check ? `as ${check.by} sees it` : "");
     const wrong = (check?.findings ?? [])
-      .filter((one) => one.level !== "ok")
+      .filter((result) => result.level !== "ok")
       .sort((a, b) => a.level.localeCompare(b.level));
     this.findings.replaceChildren(
-      ...wrong.map((one) =>
+      ...wrong.map((result) =>
         h(
           "li",
           {},
-          h("span", { class: `pill ${one.level === "fail" ? "bad" : "warn"}` }, one.check),
-          h("span", {}, one.member ? h("b", {}, `${one.member}: `) : null, one.finding),
-          h("span", { class: "dim" }, one.advice),
+          h("span", { class: `pill ${result.level === "fail" ? "bad" : "warn"}` }, result.check),
+          h("span", {}, result.member ? h("b", {}, `${result.member}: `) : null, result.finding),
+          h("span", { class: "dim" }, result.advice),
         ),
       ),
     );
@@ -198,9 +200,9 @@ export class Overview {
   }
 
   #drawMembers(members) {
-    const furthest = Math.max(0, ...this.cluster.respondingMembers.map((one) => one.status.commit));
+    const furthest = Math.max(0, ...this.cluster.respondingMembers.map((candidate) => candidate.status.commit));
     for (const [id, row] of this.rows)
-      if (!members.some((one) => one.id === id)) {
+      if (!members.some((candidate) => candidate.id === id)) {
         row.root.remove();
         this.rows.delete(id);
       }
@@ -325,7 +327,7 @@ export class Overview {
     setText(row.rate, alive ? rate(last?.rate) : "–");
     row.spark.replaceChildren(
       sparkline(
-        member.samples.list.slice(-60).map((one) => one.rate ?? null),
+        member.samples.list.slice(-60).map((sample) => sample.rate ?? null),
         this.colour(member),
       ),
     );
@@ -338,7 +340,7 @@ export class Overview {
 
   #drawCharts(members) {
     const now = Date.now();
-    const points = (member, name) => member.samples.list.map((one) => [one.t, one[name] ?? null]);
+    const points = (member, name) => member.samples.list.map((sample) => [sample.t, sample[name] ?? null]);
     const both = (p99, p50) =>
       members.flatMap((member) => [
         { name: `${member.label} p99`, colour: this.colour(member), points: points(member, p99) },
@@ -371,12 +373,12 @@ export class Overview {
   #totals(members) {
     const sums = new Map();
     for (const member of members)
-      for (const one of member.samples.list) {
-        if (!one.rates) continue;
-        if (!sums.has(one.t)) sums.set(one.t, { seen: 0 });
-        const sum = sums.get(one.t);
+      for (const sample of member.samples.list) {
+        if (!sample.rates) continue;
+        if (!sums.has(sample.t)) sums.set(sample.t, { seen: 0 });
+        const sum = sums.get(sample.t);
         sum.seen++;
-        for (const [kind, n] of Object.entries(one.rates)) sum[kind] = (sum[kind] ?? 0) + n;
+        for (const [kind, n] of Object.entries(sample.rates)) sum[kind] = (sum[kind] ?? 0) + n;
       }
     // The newest round is incomplete until all members have responded.
     const expected = this.cluster.respondingMembers.length;

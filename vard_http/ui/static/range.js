@@ -23,6 +23,7 @@ export function below(prefix) {
   ];
 }
 
+// A Range caches the loaded v3 keys with one prefix. It takes the place of Tree for v3.
 export class Range {
   constructor(v3) {
     Object.assign(this, { v3, prefix: "", entries: new Map(), opened: new Map() });

@@ -11,6 +11,7 @@ const HOUR_MS = 3_600_000;
 
 const coarseSlot = ({ t }) => Math.round(t / COARSE_INTERVAL_MS);
 
+// Samples holds the time series of one member's metrics, oldest first.
 export class Samples {
   list = [];
 
@@ -41,9 +42,9 @@ export class Samples {
   begin(recorded, offset) {
     const polled = this.list;
     this.list = [];
-    for (const one of recorded) {
-      const t = coarseSlot({ t: one.now + offset }) * COARSE_INTERVAL_MS;
-      if (!(t >= polled[0]?.t)) this.#add(one, t);
+    for (const reading of recorded) {
+      const t = coarseSlot({ t: reading.now + offset }) * COARSE_INTERVAL_MS;
+      if (!(t >= polled[0]?.t)) this.#add(reading, t);
     }
     for (const { counts, t } of polled)
       if (counts) this.#add(counts, t);
@@ -51,7 +52,7 @@ export class Samples {
   }
 
   #add({ now, started, commit, received, seconds, fsync }, t) {
-    const one = { t, counts: { now, started, commit, received, seconds, fsync } };
+    const sample = { t, counts: { now, started, commit, received, seconds, fsync } };
     const recent = this.list
       .slice(-12)
       .map(({ counts }) => counts)
@@ -61,23 +62,23 @@ export class Samples {
       const elapsed = (now - before.now) / 1000;
       if (elapsed <= 0) return;
       const old = recent.find((counts) => now - counts.now <= COARSE_INTERVAL_MS) ?? before;
-      one.rates = Object.fromEntries(
+      sample.rates = Object.fromEntries(
         Object.entries(received).map(([kind, n]) => [
           kind,
           Math.max(0, n - (before.received[kind] ?? 0)) / elapsed,
         ]),
       );
-      one.rate = Object.values(one.rates).reduce((a, b) => a + b, 0);
-      one.commits = Math.max(0, commit - before.commit) / elapsed;
+      sample.rate = Object.values(sample.rates).reduce((a, b) => a + b, 0);
+      sample.commits = Math.max(0, commit - before.commit) / elapsed;
       for (const [name, [p50, p99]] of Object.entries({
         seconds: ["p50", "p99"],
         fsync: ["fsync50", "fsync99"],
       })) {
-        const counts = counted(one.counts[name], old[name].length ? old[name] : undefined);
-        [one[p50], one[p99]] = [0.5, 0.99].map((q) => quantile(counts, this.bounds[name], q));
+        const counts = counted(sample.counts[name], old[name].length ? old[name] : undefined);
+        [sample[p50], sample[p99]] = [0.5, 0.99].map((q) => quantile(counts, this.bounds[name], q));
       }
     }
-    this.list.push(one);
+    this.list.push(sample);
     const fine = this.list.length - FINE_SAMPLES;
     if (fine > 0 && coarseSlot(this.list[fine]) === coarseSlot(this.list[fine - 1]))
       this.list.splice(fine, 1);

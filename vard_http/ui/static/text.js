@@ -11,7 +11,7 @@ const HIDDEN = /[\p{C}\p{Zl}\p{Zp}]/u;
 // Decodes bytes as UTF-8. Returns null if they are not valid UTF-8.
 export function decoded(bytes) {
   try {
-    return UTF8.decode(Uint8Array.from(bytes, (one) => one.charCodeAt(0)));
+    return UTF8.decode(Uint8Array.from(bytes, (byte) => byte.charCodeAt(0)));
   } catch {
     return null;
   }
@@ -31,11 +31,11 @@ export function encoded(text) {
 export function written(bytes, spared = "") {
   const text = decoded(bytes);
   if (text !== null && !HIDDEN.test(text) && !/\\x[0-9a-f]{2}/i.test(text)) return text;
-  return bytes.replace(CHARACTER, (one) => {
-    const character = one === "\\" ? null : decoded(one);
+  return bytes.replace(CHARACTER, (sequence) => {
+    const character = sequence === "\\" ? null : decoded(sequence);
     if (character !== null && (spared.includes(character) || !HIDDEN.test(character)))
       return character;
-    return [...one]
+    return [...sequence]
       .map((byte) => `\\x${byte.charCodeAt(0).toString(16).padStart(2, "0")}`)
       .join("");
   });

@@ -1,12 +1,14 @@
 // This module draws the election timeline. It has one lane per member, and combines the leader
 // changes that all members have recorded.
 
+// `h` creates an HTML element and `s` an SVG element.
 import { h, s, setAttribute } from "./dom.js";
 import { clock, span } from "./measure.js";
 
 const LANE_HEIGHT_PX = 26;
 const BOTTOM_MARGIN_PX = 18;
 const LEFT_MARGIN_PX = 74;
+// The user can choose among these time spans, given as [seconds, label].
 const SPANS = [
   [120, "2 min"],
   [600, "10 min"],
@@ -19,37 +21,38 @@ const SPANS = [
 // less than a quorum or, if too few members report, when the next period begins.
 export function leaderships(members) {
   // This many followers form a quorum with the leader.
-  const others = Math.floor(members.filter((one) => !one.learner).length / 2);
-  const found = new Map();
+  const quorumFollowers = Math.floor(members.filter((member) => !member.learner).length / 2);
+  const periods = new Map();
   for (const member of members) {
     let followed = null;
     for (const [at, term, id] of member.status?.leaders ?? []) {
       const when = at + member.offset;
       followed?.heard.set(member.id, when);
       const key = `${term}/${id}`;
-      if (id && !found.has(key)) found.set(key, { term, id, from: when, heard: new Map() });
-      followed = found.get(key) ?? null;
+      if (id && !periods.has(key)) periods.set(key, { term, id, from: when, heard: new Map() });
+      followed = periods.get(key) ?? null;
       if (followed) followed.from = Math.min(followed.from, when);
     }
     if (member.responding) followed?.heard.set(member.id, Infinity);
   }
-  return [...found.values()]
+  return [...periods.values()]
     .sort((a, b) => a.term - b.term)
     .map(({ heard, ...leadership }, i, all) => {
-      // This is when the leader itself stepped down.
-      const own = heard.get(leadership.id) ?? Infinity;
+      const steppedDownAt = heard.get(leadership.id) ?? Infinity;
       heard.delete(leadership.id);
       const end = Math.min(
-        own,
-        [...heard.values()].sort((a, b) => b - a)[others - 1] ?? Infinity,
+        steppedDownAt,
+        [...heard.values()].sort((a, b) => b - a)[quorumFollowers - 1] ?? Infinity,
         all[i + 1]?.from ?? Infinity,
       );
       return { ...leadership, to: end === Infinity ? null : end };
     });
 }
 
+// A Timeline is the panel that shows which member was the leader at which time.
 export class Timeline {
-  // `chosen(seconds)` is called when the user selects another time span.
+  // `colour(member)` returns a member's CSS class. `chosen(seconds)` is called when the user
+  // selects another time span.
   constructor(colour, chosen) {
     Object.assign(this, { colour, chosen });
     this.seconds = 120;
@@ -87,8 +90,8 @@ export class Timeline {
 
   #choose(seconds, button) {
     this.seconds = seconds;
-    for (const one of button.parentElement.children)
-      one.setAttribute("aria-pressed", String(one === button));
+    for (const sibling of button.parentElement.children)
+      sibling.setAttribute("aria-pressed", String(sibling === button));
     this.chosen(seconds);
   }
 
@@ -182,15 +185,15 @@ export class Timeline {
   }
 
   #label(id) {
-    return this.members.find((one) => one.id === id)?.label ?? id;
+    return this.members.find((member) => member.id === id)?.label ?? id;
   }
 
   #drawLog() {
     const latest = this.leaderships.slice(-5).reverse();
-    const gone = latest[0]?.to
+    const noLeaderText = latest[0]?.to
       ? `No leader for ${((Date.now() - latest[0].to) / 1000).toFixed(1)} s.`
       : "";
-    const key = JSON.stringify([latest, this.leaderships.length, gone]);
+    const key = JSON.stringify([latest, this.leaderships.length, noLeaderText]);
     if (key === this.logKey) return;
     this.logKey = key;
     this.log.replaceChildren(
@@ -217,9 +220,9 @@ export class Timeline {
         );
       }),
     );
-    if (gone)
+    if (noLeaderText)
       this.log.prepend(
-        h("li", {}, h("time", {}, clock(latest[0].to)), h("span", { class: "bad" }, gone)),
+        h("li", {}, h("time", {}, clock(latest[0].to)), h("span", { class: "bad" }, noLeaderText)),
       );
     if (!latest.length) this.log.append(h("li", { class: "dim" }, "No leader has been seen yet."));
   }

@@ -2,6 +2,7 @@
 // time. No key is overwritten before the user has seen the change.
 
 import { rendered } from "./diff.js";
+// `h(tag, attributes, ...children)` creates an HTML element.
 import { PLAIN, buttons, dialog, h, notice, setText } from "./dom.js";
 import { integer, left } from "./measure.js";
 import { masked } from "./secrets.js";

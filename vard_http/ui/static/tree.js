@@ -35,6 +35,7 @@ function positionOf(key, keys) {
   return low;
 }
 
+// A Tree holds the loaded v2 keys and records which directories are open.
 export class Tree {
   constructor(request) {
     this.request = request;
@@ -184,10 +185,10 @@ export class Tree {
     const parent = this.entries.get(parentOf(key));
     if (parent?.count) parent.count--;
     if (this.entries.get(key)?.dir === undefined) return void this.entries.delete(key);
-    for (const one of this.entries.keys())
-      if (one === key || below(one, key)) this.entries.delete(one);
-    for (const one of this.opened.keys())
-      if (one === key || below(one, key)) this.opened.delete(one);
+    for (const other of this.entries.keys())
+      if (other === key || below(other, key)) this.entries.delete(other);
+    for (const other of this.opened.keys())
+      if (other === key || below(other, key)) this.opened.delete(other);
   }
 
   // Returns the visible rows as { key, level, kind }, where kind is "dir", "key", "more", "empty"

@@ -20,6 +20,7 @@ function toResult(response) {
   return { is, node, text: reason(response), offset: response.member.offset };
 }
 
+// V2Keys reads and writes keys through the v2 API.
 export class V2Keys {
   constructor(cluster, feed) {
     Object.assign(this, {
@@ -150,11 +151,11 @@ export class V2Keys {
     };
     // Hidden keys are omitted, as in `all`.
     return response.value.keys
-      .map((one) => ({
-        key: text(one.key),
-        old: one.value === null ? null : { value: text(one.value) },
+      .map((entry) => ({
+        key: text(entry.key),
+        old: entry.value === null ? null : { value: text(entry.value) },
       }))
-      .filter((one) => !one.key.includes("/_", key.replace(/\/$/, "").length));
+      .filter((entry) => !entry.key.includes("/_", key.replace(/\/$/, "").length));
   }
 
   value() {

@@ -61,6 +61,7 @@ function toResult(response, kv) {
   return { is, node: kv && nodeOf(kv), text: why(response), offset: 0 };
 }
 
+// V3Keys reads and writes keys through the v3 API.
 export class V3Keys {
   constructor(cluster) {
     Object.assign(this, {

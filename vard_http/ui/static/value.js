@@ -2,6 +2,7 @@
 // against the stored value during an edit.
 
 import { difference, rendered } from "./diff.js";
+// `h(tag, attributes, ...children)` creates an HTML element.
 import { PLAIN, h, setText } from "./dom.js";
 import { detectFormat } from "./formats.js";
 import { reveal, isSecret, masked } from "./secrets.js";
@@ -21,6 +22,7 @@ function copy(text) {
   document.execCommand("copy");
 }
 
+// A Value is the field in which the user reads and edits a key's value.
 export class Value {
   // `edited()` is called when the text changes, and `save()` when the user presses Ctrl+Enter.
   constructor({ edited, save }) {

@@ -5,6 +5,7 @@ import { pause, visible } from "./feed.js";
 
 const RETRY_DELAY_MS = 1000;
 
+// A Watch owns the watch stream and dispatches its events.
 export class Watch extends EventTarget {
   constructor(v3) {
     super();

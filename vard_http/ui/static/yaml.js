@@ -82,7 +82,7 @@ function indented(lines) {
       } else if (level.list !== Boolean(item)) fail("an item of a list begins with -");
       if (first) {
         shown = " ".repeat(level.to);
-        for (const one of comments) if (output[one]) output[one] = shown + output[one].trim();
+        for (const commentIndex of comments) if (output[commentIndex]) output[commentIndex] = shown + output[commentIndex].trim();
         comments = [];
       }
       level.open = false;
@@ -107,16 +107,16 @@ function indented(lines) {
       level.open = false;
       if (/^[|>][+-]?(\s+#.*)?$/.test(rest)) {
         output.push(shown + rest);
-        const inside = (one) =>
-          one.trim() === "" || one.search(/[^ ]/) > (item ? column - 1 : level.column);
+        const inside = (blockLine) =>
+          blockLine.trim() === "" || blockLine.search(/[^ ]/) > (item ? column - 1 : level.column);
         let end = at + 1;
         while (end < lines.length && inside(lines[end])) end++;
         const block = lines.slice(at + 1, end);
-        const depth = block.find((one) => one.trim())?.search(/[^ ]/) ?? 0;
-        if (!depth || block.some((one) => one.slice(0, depth).trim())) return null;
+        const depth = block.find((blockLine) => blockLine.trim())?.search(/[^ ]/) ?? 0;
+        if (!depth || block.some((blockLine) => blockLine.slice(0, depth).trim())) return null;
         output.push(
-          ...block.map((one) =>
-            one.trim() || one.length > depth ? " ".repeat(level.to + 2) + one.slice(depth) : "",
+          ...block.map((blockLine) =>
+            blockLine.trim() || blockLine.length > depth ? " ".repeat(level.to + 2) + blockLine.slice(depth) : "",
           ),
         );
         at = end - 1;

@@ -5,6 +5,7 @@ from typing import Final
 from vard_http.net.urls import UrlError, parse_parameters, parse_uint64
 from vard_http.v2.store import StoreError, errors, expiration
 
+# Go's strconv.ParseBool accepts these spellings.
 _TRUE: Final = frozenset((b"1", b"t", b"T", b"true", b"TRUE", b"True"))
 _FALSE: Final = frozenset((b"0", b"f", b"F", b"false", b"FALSE", b"False"))
 

@@ -73,7 +73,8 @@ class Event(msgspec.Struct, gc=False):
         else:
             # A removed node is shown without its value and TTL.
             assert prev is not None
-            fields = key, b'"dir":true,' if prev.value is None else b"", self.index, prev.created
+            dir_field = b'"dir":true,' if prev.value is None else b""
+            fields = (key, dir_field, self.index, prev.created)
             node = b'{"key":"%b",%b"modifiedIndex":%d,"createdIndex":%d}' % fields
         action = self.action.encode()
         if prev is None:

@@ -7,6 +7,8 @@ The store persists its own rows, so after a restart it may be ahead of the membe
 It then skips the entries that it has already applied. Its snapshot section is needed only by
 members that start from another member's snapshot. The section consists of a header with the
 metadata, followed by the rows in order.
+
+A row is the stored form of one change of one v3 key (rows.py).
 """
 
 import contextlib

@@ -1,7 +1,9 @@
 """This module presents the store's rows as the key-value pairs of etcd's `key` bucket.
 
 Hashes and snapshots have to match etcd's byte for byte (v3 contract 3.8). The pairs are therefore
-those that etcd would hold after a compaction, however far this member has swept its rows.
+those that etcd would hold after a compaction, even if this member has not finished its own.
+
+A row is the stored form of one change of one v3 key (rows.py).
 """
 
 import struct

@@ -3,6 +3,8 @@
 All events of a revision go into one response, unless the watch allows fragments. The rows of a
 large revision are read twice: once to measure each watcher's response, and again while that
 response is being sent.
+
+A row is the stored form of one change of one v3 key (rows.py).
 """
 
 from collections.abc import Iterator

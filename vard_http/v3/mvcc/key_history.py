@@ -3,6 +3,8 @@
 Each record also holds the previous value, so every change can be undone. The v2 store adds a record
 for each change as it is applied. The v3 rows hold the same information until they are compacted, so
 v3 records are added when a compaction drops the rows. storage/key_history.py persists the records.
+
+A row is the stored form of one change of one v3 key (rows.py).
 """
 
 from collections.abc import Iterable, Iterator, Sequence

@@ -4,6 +4,9 @@ The keys are held in sorted chunks of a few hundred. An insertion therefore move
 index never has to be copied as it grows, and counting a large range only sums per-chunk counts.
 
 A key is live if its last change is a put. A deleted key stays in the index until it is compacted.
+
+A row is the stored form of one change of a key (rows.py). The index refers to a row by its stamp,
+an integer that packs the row's revision, number and size (stamps.py).
 """
 
 from bisect import bisect_left, bisect_right
@@ -49,7 +52,7 @@ class Item(msgspec.Struct, gc=False):
         self.last = stamp
 
     def before(self, end: int) -> int:
-        """Returns the last stamp below `end`, or ABSENT."""
+        """Returns the last stamp below `end`, or ABSENT if there is none."""
         if self.last < end:
             return self.last or ABSENT
         index = bisect_left(self.older, end)

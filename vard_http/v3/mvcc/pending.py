@@ -4,7 +4,7 @@ Applying a log entry reads no values for its response. It only records what to r
 point in the store's history. The member that serves the client then finishes the response in
 slices, after the entry has been applied:
 
-1. `open` keeps that point readable. It must be called before the next sweep.
+1. `open` keeps that point readable. It must be called before compacted rows are next deleted.
 2. `select` finds the keys of the ranges. After this the size of the response is known.
 3. `read` fills the values into the message. A large response is streamed with `batches` instead.
 4. `close` allows the rows to be dropped again.

@@ -2,6 +2,8 @@
 
 Most selections need only the key index. Rows are read only to filter by revision, to sort by
 something other than the key, or to strip the values for `keys_only`.
+
+A row is the stored form of one change of one v3 key (rows.py).
 """
 
 from collections.abc import Callable, Generator, Iterator

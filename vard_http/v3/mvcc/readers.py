@@ -1,6 +1,7 @@
-"""This module tracks reads that take several slices, so that compaction does not drop their rows.
+"""This module tracks long reads, so that compaction does not drop the rows that they still need.
 
-It also limits the memory that such reads hold together.
+Such a read runs in slices: short steps, between which the event loop runs and writes are applied.
+The module also limits the total memory that these reads hold.
 """
 
 import enum

@@ -8,6 +8,8 @@
 | 0 | whether the row is a deletion |
 
 Stamps therefore sort in the order in which their rows were created. They exist only in memory.
+
+A row is the stored form of one change of one v3 key (rows.py).
 """
 
 from bisect import bisect_right

@@ -62,7 +62,7 @@ def check_ranges(revisions: Revisions, request: pb.TxnRequest, budget: int) -> i
     """Subtracts the keys in a Txn's ranges from `budget` and returns the rest.
 
     Raises StatusError if the budget is exceeded. Only live keys count, because their number is the
-    same on all members however far each has swept.
+    same on all members, however many compacted rows each has deleted so far.
     """
     ranges: list[pb.Compare | pb.RangeRequest | pb.DeleteRangeRequest | None] = [*request.compare]
     for operation in (*request.success, *request.failure):
@@ -127,7 +127,7 @@ def check_branch(revisions: Revisions, leases: Leases, branch: ChosenBranch) -> 
             if (put.ignore_value or put.ignore_lease) and revisions.get_live(put.key) is None:
                 raise KEY_NOT_FOUND.error()
             if put.lease:
-                leases.find(put.lease)
+                leases.find(put.lease)  # raises if the lease does not exist
     for operation in operations:
         read = operation.request_range
         if read is not None and read.revision:

@@ -145,6 +145,7 @@ def _collect_writes(branch: Sequence[pb.RequestOp]) -> tuple[set[bytes], _Deleti
     for operation in branch:
         delete = operation.request_delete_range
         if delete is not None:
+            # Without a range_end, the range ends at the next key in byte order.
             deletions.add(delete.key, delete.range_end or delete.key + b"\0")
     puts: set[bytes] = set()
     for operation in branch:

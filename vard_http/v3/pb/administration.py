@@ -1,6 +1,8 @@
 """This module declares the messages of the Cluster, Maintenance, Auth, Lock and Election services.
 
-messages.py has the others. A message inherits from another only to share its fields.
+messages.py has the others. A message inherits from another only to share its fields; `Headed` is
+the base of those whose first field is the response header. The number in an annotation is the
+protobuf field number (see protobuf.py).
 """
 
 import enum

@@ -1,7 +1,7 @@
 """This module schedules long reads in short slices, so that they do not block the event loop.
 
 A long read is a generator that yields a `Pause` after each slice of work. All such reads share one
-queue and one time budget, so many of them delay other requests no more than one does.
+queue and one time budget, so together they delay other requests no more than a single one does.
 """
 
 import asyncio

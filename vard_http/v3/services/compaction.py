@@ -3,6 +3,8 @@
 Applying a Compact request only records the revision. The compactor derives its work from the
 store's state, so it also finishes what a restart, a snapshot or a long read has interrupted,
 without waiting for another write.
+
+A row is the stored form of one change of one v3 key (v3/mvcc/rows.py).
 """
 
 import asyncio
@@ -24,7 +26,7 @@ MAX_HELD_BACK_SECONDS: Final = 120.0
 
 
 class Compactor:
-    """Sweeps the store for compacted rows in slices, yielding to the event loop between them."""
+    """Finds and drops compacted rows (a sweep) in slices, between which the event loop runs."""
 
     def __init__(self, replica: ServerReplica, applier: V3Applier) -> None:
         self._replica = replica

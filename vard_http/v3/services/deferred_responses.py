@@ -2,6 +2,8 @@
 
 It first selects the keys, in slices. A small result is then read and sent as an ordinary message,
 and a large one is streamed as a `LargeResponse`.
+
+A slice is a short step of work, after which the event loop can run other tasks.
 """
 
 from collections.abc import Iterator
@@ -46,7 +48,7 @@ def _steps(call: Call, pending: PendingResponse, slices: SliceScheduler) -> Iter
     """Produces and sends the response, yielding between slices."""
     yield from pending.select()
     if pending.size <= SMALL_RESPONSE_BYTES and pending.count <= SMALL_RESPONSE_VALUES:
-        # Small responses add up too, so for a busy client even these are streamed.
+        # Small responses add up too, so under backpressure even these are streamed.
         reading = pending.read()
         while not call.busy:
             pause = next(reading, None)

@@ -118,6 +118,7 @@ class MaintenanceService:
         )
 
     async def move_leader(self, call: Call, request: pb.MoveLeaderRequest) -> pb.Headed:
+        """Transfers leadership to a voter. Only the leader accepts this request."""
         await self._authorizer.authorize(call, request)
         replica = self._replica
         target = request.targetID
@@ -130,6 +131,7 @@ class MaintenanceService:
         return pb.Headed()
 
     async def defragment(self, call: Call, request: pb.DefragmentRequest) -> pb.Headed:
+        """Rewrites this member's database file without its free space."""
         self._authorizer.authorize_locally(call, request)
         # Compacted rows must be deleted first, so that their space is reclaimed too.
         await await_callback(lambda done: self._member.when_compacted(lambda: done(None)))

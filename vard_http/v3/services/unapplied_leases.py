@@ -1,6 +1,7 @@
 """This module finds lease grants and revocations in the unapplied part of the leader's log.
 
-The lessor must not renew or report on a lease whose state such an entry is about to change.
+The leader (lessor.py) must not renew or report on a lease whose state such an entry is about to
+change.
 """
 
 from collections import deque
