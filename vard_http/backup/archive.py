@@ -37,8 +37,7 @@ _LENGTH_BYTES: Final = 4
 
 
 class Header(msgspec.Struct, frozen=True):
-    """A Header identifies the cluster and the position (Raft's and etcd's) at which a backup was
-    taken.
+    """A Header identifies the cluster, and the Raft and etcd indexes at which a backup was taken.
 
     `version` is the version of the file format.
     """
@@ -123,8 +122,7 @@ def _frame(data: bytes) -> bytes:
 
 
 class Content(msgspec.Struct, frozen=True):
-    """Content holds a cluster's state at one Raft index and term, whichever source it was read
-    from.
+    """Content holds a cluster's state at one Raft index and term, read from any source.
 
     `machine` has the v2 state, and `applier_chunks` the snapshot chunks of everything else, such as
     the v3 store. `seed` is equal for equal content, and goes into the ID of a cluster that is

@@ -31,8 +31,9 @@ _DIRECTORY_TTL_SECONDS: Final = 24 * 3600
 
 @dataclass(frozen=True)
 class Load:
-    """Describes the workload. `shares` weights each kind of request, and all keys are in
-    `directory`.
+    """Describes the workload.
+
+    `shares` weights each kind of request, and all keys are in `directory`.
 
     The run ends after `requests` requests or after `seconds`, whichever is set and comes first.
     """

@@ -29,8 +29,9 @@ class GoCommand(click.Command):
 
     @property
     def keeps_double_dash(self) -> bool:
-        """Returns whether a `--` after an argument reaches the command. It does if the usage has
-        one.
+        """Returns whether a `--` after an argument reaches the command.
+
+        It does if the usage line contains `--`.
         """
         return any(" -- " in (param.metavar or "") for param in self.params)
 

@@ -112,8 +112,9 @@ class ClusterView:
 
     @property
     def leader(self) -> tuple[int, int] | None:
-        """Returns (node, term) of the leader that reaches a majority, or None. The latest term
-        wins.
+        """Returns (node, term) of the leader that reaches a majority, or None.
+
+        If there are several, the one with the latest term is returned.
         """
         running = self.nodes_in_state(Process.RUNNING)
         claims = [

@@ -157,9 +157,7 @@ class Peer:
 
     @property
     def round_trip(self) -> float | None:
-        """Returns the kernel's estimate of the round-trip time in seconds, or None if not
-        connected.
-        """
+        """Returns the kernel's estimate of the round-trip time in seconds, or None if closed."""
         if self._transports is None or self._transports[0].is_closing():
             return None
         connection: socket.socket = self._transports[0].get_extra_info("socket")

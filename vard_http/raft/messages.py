@@ -21,11 +21,13 @@ CONFIGURATION: Final = 1
 NOOP: Final = 2
 
 NOBODY: Final = 0
+"""This ID stands for no server, as when there is no leader or no vote."""
 
 Number = Annotated[int, msgspec.Meta(ge=0, lt=1 << 62)]
 """This type bounds terms, indexes, read rounds and chunk numbers."""
 
 Node = Annotated[int, msgspec.Meta(ge=1)]
+"""This is the type of a server's ID."""
 Kind = Annotated[int, msgspec.Meta(ge=NORMAL, le=NOOP)]
 
 

@@ -38,9 +38,7 @@ RATE_IDLE_SECONDS: Final = 1.0
 
 
 class Histogram:
-    """A Histogram counts values in buckets. The last of the `counts` is for values above all
-    bounds.
-    """
+    """A Histogram counts values in buckets. The last count is for values above all bounds."""
 
     def __init__(self, bounds: Sequence[float]) -> None:
         self.bounds = bounds

@@ -246,8 +246,7 @@ def _extend_log(storage: Storage, recovered: Durable, applied: int) -> Durable:
 
 
 def force_new_cluster(storage: Storage, recovered: Durable) -> None:
-    """Implements --force-new-cluster, with which one member continues alone after losing the
-    others.
+    """Implements --force-new-cluster: one member continues alone after losing the others.
 
     It appends entries that remove all other members, and marks the whole log as committed, without
     a quorum. Entries that were not known to be committed stay too, because each of them may have

@@ -152,8 +152,9 @@ class ClientCache:
         return list(self._last.values())
 
     def apply(self, store: Store, request: ClientRequest) -> None:
-        """Applies `request` and caches its output, unless it is a repeat (Raft.v
-        `cacheApplyEntry`).
+        """Applies `request` and caches its output, unless it is a repeat.
+
+        This corresponds to `cacheApplyEntry` in Raft.v.
         """
         last = self.last(request.client)
         if last is None or last.number < request.number:

@@ -180,8 +180,9 @@ class Snapshots:
         return self._drop(garbage[0], limit) or len(garbage) > 1
 
     def _drop(self, id: int, limit: int) -> bool:
-        """Deletes up to `limit` chunks, and the snapshot after its last. Returns whether more
-        remain.
+        """Deletes up to `limit` chunks, and returns whether more remain.
+
+        The snapshot itself is deleted after its last chunk.
         """
         sql = "SELECT id FROM snapshot_chunk WHERE id >= ? AND id < ? ORDER BY id LIMIT ?"
         chunks = self._database.query(sql, (_key(id, 0), _key(id + 1, 0), limit + 1))

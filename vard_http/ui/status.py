@@ -41,7 +41,7 @@ class MetricsSampler:
         asyncio.get_running_loop().call_later(due - now, self.start, service)
 
     async def handle(self, _: Service, __: Request) -> Response:
-        """Handles GET /ui/figures. Returns the samples, oldest first."""
+        """Handles GET /ui/figures. Returns the counter samples, oldest first."""
         return uncached_json(list(self._samples))
 
 

@@ -44,8 +44,7 @@ _BCRYPT_COST: Final = 10
 
 
 def replay_log(store: Store, applier: V3Applier, entries: Sequence[pb.EtcdEntry]) -> None:
-    """Applies the entries to the v2 and v3 stores as etcd did. Raises TransferError for invalid
-    ones.
+    """Applies the entries to both stores as etcd did. Raises TransferError for an invalid one.
 
     The log has no timestamps except in SYNC requests, which etcd writes every 0.5 s while any key
     has a TTL. The estimated times affect only the TTLs that watchers see in the event history.

@@ -97,8 +97,9 @@ def read_wal(files: Sequence[Path]) -> Wal:
 
 
 def entries_after(entries: Sequence[pb.EtcdEntry], start: int) -> list[pb.EtcdEntry]:
-    """Returns the log after index `start`, without replaced entries. Raises TransferError for a
-    gap.
+    """Returns the log after index `start`, without replaced entries.
+
+    Raises TransferError for a gap.
     """
     log: list[pb.EtcdEntry] = []
     for entry in entries:

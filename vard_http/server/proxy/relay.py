@@ -25,7 +25,7 @@ async def relay(
 ) -> None:
     """Streams a member's response to the client. As in etcd, a truncated body just ends there."""
     status = response.status
-    minor = min(head.minor, 1)
+    minor_version = min(head.minor, 1)
     bodiless = head.method == b"HEAD" or status in (204, 304)
     has_length = bodiless or "Content-Length" in response.headers
     buffered = b""
@@ -37,21 +37,22 @@ async def relay(
         buffered += data
     is_long = len(buffered) >= MAX_BUFFERED_BODY_BYTES
     # HTTP/1.0 has no chunked encoding, so only closing the connection can end a long body.
-    keeps_alive = head.fields.keep_alive and (minor > 0 or not (bodiless or is_long))
+    keeps_alive = head.fields.keep_alive and (minor_version > 0 or not (bodiless or is_long))
     lines = response_block(
         response.raw_headers, header_pairs(cors.header_lines(head.fields.origin))
     )
     if not (has_length or is_long):
         lines += b"Content-Length: %d\r\n" % len(buffered)
-    if minor and not keeps_alive:
+    if minor_version and not keeps_alive:
         lines += b"Connection: close\r\n"
-    elif keeps_alive and not minor:
+    elif keeps_alive and not minor_version:
         lines += b"Connection: keep-alive\r\n"
-    frame = chunk if is_long and minor else bytes
+    # `bytes` leaves the data unframed.
+    frame = chunk if is_long and minor_version else bytes
     if frame is chunk:
         lines += b"Transfer-Encoding: chunked\r\n"
     phrase = REASON_PHRASES.get(status, b"status code %d" % status)
-    response_head = b"HTTP/1.%d %d %b\r\n%b\r\n" % (minor, status, phrase, lines)
+    response_head = b"HTTP/1.%d %d %b\r\n%b\r\n" % (minor_version, status, phrase, lines)
     writer.write(response_head + frame(buffered) if buffered else response_head)
     while data := await _read_some(response):
         writer.write(frame(data))

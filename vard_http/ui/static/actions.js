@@ -77,7 +77,9 @@ export async function removeMember(cluster, member) {
   if (member.status?.role === "Leader" && member.responding)
     texts.push("It is the leader: another is elected first.");
   const confirmed = await confirm(`Remove ${member.label}?`, texts, `Remove ${member.label}`);
-  const other = cluster.respondingMembers.find((candidate) => candidate !== member && candidate.status.leader);
+  const other = cluster.respondingMembers.find(
+    (candidate) => candidate !== member && candidate.status.leader,
+  );
   if (confirmed)
     await attempt(cluster, `Removing ${member.label}`, () =>
       administer(cluster, `/ui/v2/members/${member.id}`, { method: "DELETE", member: other }),

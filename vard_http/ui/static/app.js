@@ -36,12 +36,14 @@ const cluster = new Cluster();
 const feed = new Feed(cluster);
 new Overview($("view-cluster"), cluster);
 const apis = { v2: new V2Keys(cluster, feed), v3: new V3Keys(cluster) };
-const all = new Watch(apis.v3);
+const allKeysWatch = new Watch(apis.v3);
 const events = new Events($("view-events"), [
   [feed, apis.v2],
-  [all, apis.v3],
+  [allKeysWatch, apis.v3],
 ]);
 
+// `current` names the visible view. `views` holds the Keys view of each API, and `keys` is the
+// chosen one.
 let current = "";
 let keys = null;
 const views = {};
@@ -86,7 +88,7 @@ async function watch() {
   apis.v3.feed.setActive(current === "keys" && keys === views.v3);
   const spans =
     current === "events" ? await cluster.ready.then(() => apis.v3.spans()).catch(() => []) : [];
-  all.follow(current === "events" ? spans : []);
+  allKeysWatch.follow(current === "events" ? spans : []);
 }
 
 function show(view) {
@@ -105,8 +107,10 @@ function show(view) {
   if (!location.hash.startsWith(`#${tag(view)}`)) history.replaceState(null, "", `#${tag(view)}`);
 }
 
+// Returns the URL fragment that names a view.
 const tag = (view) => (view === "keys" ? keys.api.view : view);
 
+// Shows the view and the key that the URL fragment names.
 function followHash() {
   const [, view, key] = /^#?(\w*)(.*)$/.exec(location.hash);
   if (view === "v3" || view === "keys") choose(view === "v3" ? "v3" : "v2");
@@ -190,10 +194,10 @@ const help = () =>
   ]);
 
 document.addEventListener("keydown", (event) => {
-  const writing = event.target.closest("input, textarea, dialog[open]");
-  if (event.key === "Escape" && writing && !event.target.closest("dialog[open]"))
+  const isTyping = event.target.closest("input, textarea, dialog[open]");
+  if (event.key === "Escape" && isTyping && !event.target.closest("dialog[open]"))
     return event.target.blur();
-  if (writing || event.ctrlKey || event.metaKey || event.altKey) return undefined;
+  if (isTyping || event.ctrlKey || event.metaKey || event.altKey) return undefined;
   const actions = {
     1: () => show("cluster"),
     2: () => show("keys"),

@@ -134,7 +134,8 @@ export class LineChart {
     this.series.forEach((dataset, i) => {
       const item =
         this.legend.children[i] ?? this.legend.appendChild(h("li", {}, h("i"), h("span"), h("b")));
-      setAttribute(item.children[0], "class", `swatch ${dataset.colour}${dataset.dash ? " dash" : ""}`);
+      const swatchClass = `swatch ${dataset.colour}${dataset.dash ? " dash" : ""}`;
+      setAttribute(item.children[0], "class", swatchClass);
       setText(item.children[1], dataset.name);
       setText(item.children[2], shown[i]);
     });

@@ -109,7 +109,8 @@ export class Cluster extends EventTarget {
       (best, candidate) =>
         !best ||
         candidate.status.term > best.status.term ||
-        (candidate.status.term === best.status.term && candidate.status.applied > best.status.applied)
+        (candidate.status.term === best.status.term &&
+          candidate.status.applied > best.status.applied)
           ? candidate
           : best,
       null,
@@ -372,7 +373,9 @@ export class Cluster extends EventTarget {
   // them the one that served the last request.
   #candidates() {
     const score = (member) =>
-      (member.responding ? 4 : 0) + (member.status?.leader ? 2 : 0) + (member.id === this.current ? 1 : 0);
+      (member.responding ? 4 : 0) +
+      (member.status?.leader ? 2 : 0) +
+      (member.id === this.current ? 1 : 0);
     return this.list.filter((member) => member.url).sort((a, b) => score(b) - score(a));
   }
 

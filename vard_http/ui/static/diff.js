@@ -21,13 +21,13 @@ export function difference(before, after) {
   )
     end++;
   const same = (lines) => lines.map((line) => [" ", line]);
-  const middle = changed(old.slice(start, old.length - end), now.slice(start, now.length - end));
-  return shortened([...same(old.slice(0, start)), ...middle, ...same(old.slice(old.length - end))]);
+  const middle = diffLines(old.slice(start, old.length - end), now.slice(start, now.length - end));
+  return omitDistantLines([...same(old.slice(0, start)), ...middle, ...same(old.slice(old.length - end))]);
 }
 
 // Diffs by longest common subsequence. If the input is too large for that, all old lines count as
 // removed and all new ones as added.
-function changed(old, now) {
+function diffLines(old, now) {
   const [rows, columns] = [old.length + 1, now.length + 1];
   const common = rows * columns <= MAX_LINE_PAIRS ? new Uint32Array(rows * columns) : null;
   for (let i = old.length - 1; common && i >= 0; i--) {
@@ -55,7 +55,7 @@ function changed(old, now) {
 }
 
 // Replaces unchanged lines that are far from any change by "…".
-function shortened(lines) {
+function omitDistantLines(lines) {
   const near = new Uint8Array(lines.length);
   lines.forEach(([sign], at) => {
     if (sign !== " ") near.fill(1, Math.max(0, at - CONTEXT_LINES), at + CONTEXT_LINES + 1);
@@ -70,6 +70,7 @@ function shortened(lines) {
 
 const CLASSES = { "-": "removed", "+": "added", "…": "dim" };
 
+// Renders the result of `difference` as an element.
 export const rendered = (lines) =>
   h(
     "pre",

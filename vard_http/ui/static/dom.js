@@ -31,8 +31,10 @@ export const s = (tag, properties, ...children) =>
 export const PLAIN = { spellcheck: "false", autocomplete: "off" };
 export const NUMBER = { ...PLAIN, inputmode: "numeric", placeholder: "none", size: 8 };
 
+// Returns the element with this ID.
 export const $ = (id) => document.getElementById(id);
 
+// `setText` and `setAttribute` touch the DOM only if the value differs.
 export function setText(element, text) {
   if (element.textContent !== text) element.textContent = text;
 }

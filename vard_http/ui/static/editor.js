@@ -18,7 +18,7 @@ export class Editor {
   constructor(root, api, { go, leave, create }) {
     Object.assign(this, { root, api, go, leave, create, node: null });
     this.#build();
-    setInterval(() => this.#tick(), 500);
+    setInterval(() => this.#updateCountdown(), 500);
   }
 
   #build() {
@@ -27,12 +27,12 @@ export class Editor {
     this.title = h("h2", { class: "path", tabindex: "-1" });
     this.metadata = h("dl", { class: "metadata" });
     this.countdown = h("span", { class: "countdown", role: "timer" });
-    this.value = new Value({ edited: () => this.#edited(), save: () => this.save() });
+    this.value = new Value({ edited: () => this.#updateControls(), save: () => this.save() });
     this.ttl = h("input", {
       id: `ttl-${this.api.name}`,
       ...NUMBER,
       placeholder: "as it is",
-      oninput: () => this.#edited(),
+      oninput: () => this.#updateControls(),
     });
     this.editButton = button("Edit", "primary writes", () => this.edit(), { title: "e" });
     this.saveButton = button("Save", "primary writes", () => this.save(), { title: "Ctrl Enter" });
@@ -43,7 +43,7 @@ export class Editor {
       { class: "buttons" },
       button("Delete", "quiet danger-text writes", () => this.remove()),
       h("span", { class: "grow" }),
-      button("Copy or rename", "quiet writes", () => this.#move()),
+      button("Copy or rename", "quiet writes", () => this.#copyOrRename()),
       this.editButton,
     );
     this.editing = h(
@@ -59,7 +59,7 @@ export class Editor {
       h(
         "div",
         { class: "buttons" },
-        button("Cancel", "quiet", () => this.#view()),
+        button("Cancel", "quiet", () => this.#cancelEdit()),
         this.saveButton,
       ),
     );
@@ -72,9 +72,9 @@ export class Editor {
       this.editing,
     );
     this.table = new Directory(this.api, this.go);
-    this.whole = [
+    this.directoryButtons = [
       button("Delete directory", "quiet danger-text writes", () => this.remove()),
-      button("Copy or rename", "quiet writes", () => this.#move()),
+      button("Copy or rename", "quiet writes", () => this.#copyOrRename()),
     ];
     this.directory = h(
       "div",
@@ -82,7 +82,7 @@ export class Editor {
       h(
         "div",
         { class: "row" },
-        this.whole,
+        this.directoryButtons,
         button("As it was", "quiet", () => showPointInTime(this.api, this.node.key)),
         button("Import", "quiet writes", () => importFile(this.api)),
         button("Export", "quiet", () =>
@@ -109,6 +109,7 @@ export class Editor {
     this.root.append(this.card);
   }
 
+  // Returns whether there are unsaved changes.
   get dirty() {
     return this.value.editing && (this.value.changed || this.ttl.value !== "");
   }
@@ -130,7 +131,7 @@ export class Editor {
     if (this.node && key !== this.node.key && !(await this.#confirmLeave())) return false;
     const found = await this.#read(key, { file });
     if (!found) return false;
-    if (key !== this.node?.key) this.#stop();
+    if (key !== this.node?.key) this.#stopEditing();
     this.#showMessage("");
     this.#hideConflict();
     if (found.is === "ok") this.#show(found.node);
@@ -154,8 +155,9 @@ export class Editor {
     }
   }
 
+  // Shows only a message in place of `key`.
   #clear(key, text, kind = "bad") {
-    this.#stop();
+    this.#stopEditing();
     this.node = null;
     this.history.show(key);
     this.card.hidden = false;
@@ -167,7 +169,7 @@ export class Editor {
 
   // Closes the current key and shows the top-level listing.
   close() {
-    this.#stop();
+    this.#stopEditing();
     this.#showMessage("");
     this.history.show(null);
     this.#show(this.api.top());
@@ -175,12 +177,13 @@ export class Editor {
 
   #show(node) {
     this.node = { ...node, key: node.key ?? "/" };
+    // `gone` becomes true if the key is deleted or expires while it is shown.
     this.gone = false;
     this.card.hidden = false;
     setText(this.title, this.api.show(this.node.key) || "All keys");
     this.form.hidden = Boolean(node.dir);
     this.directory.hidden = !node.dir;
-    for (const element of this.whole) element.hidden = !this.isPart;
+    for (const element of this.directoryButtons) element.hidden = !this.isPart;
     this.table.show(node.dir ? this.node.key : null);
     if (!node.dir) {
       this.value.show(this.node);
@@ -193,8 +196,8 @@ export class Editor {
     }
     this.history.show(node.dir ? null : node.key);
     this.#renderMetadata();
-    this.#edited();
-    this.#tick();
+    this.#updateControls();
+    this.#updateCountdown();
   }
 
   // Returns whether the shown node can be deleted, which the root and a v3 prefix cannot.
@@ -221,20 +224,20 @@ export class Editor {
     );
   }
 
-  #tick() {
+  #updateCountdown() {
     if (!this.node) return;
-    const rest = left(this.node, this.offset ?? 0);
-    setText(this.countdown, this.gone ? "deleted" : rest === null ? "never" : `in ${span(rest)}`);
-    this.countdown.classList.toggle("soon", rest !== null && rest < 10);
+    const secondsLeft = left(this.node, this.offset ?? 0);
+    setText(this.countdown, this.gone ? "deleted" : secondsLeft === null ? "never" : `in ${span(secondsLeft)}`);
+    this.countdown.classList.toggle("soon", secondsLeft !== null && secondsLeft < 10);
   }
 
   // Updates the countdown, because keep-alives extend a lease.
   renew({ expiration }) {
     this.node.expiration = expiration;
-    this.#tick();
+    this.#updateCountdown();
   }
 
-  async #move() {
+  async #copyOrRename() {
     const key = await copyOrRename(this.api, this.node);
     if (key) this.go(key);
   }
@@ -242,26 +245,26 @@ export class Editor {
   edit() {
     if (!this.node || this.node.dir || this.value.editing) return;
     this.value.edit();
-    this.#edited();
+    this.#updateControls();
     this.value.field.focus();
   }
 
-  #stop() {
+  #stopEditing() {
     this.value.stop();
     this.ttl.value = "";
   }
 
   // Discards the edit and shows the stored value again.
-  #view() {
+  #cancelEdit() {
     const node = this.theirs ?? this.node;
-    this.#stop();
-    if (this.gone) return this.#edited();
+    this.#stopEditing();
+    if (this.gone) return this.#updateControls();
     this.#hideConflict();
     this.#show(node);
     return this.editButton.focus();
   }
 
-  #edited() {
+  #updateControls() {
     this.saveButton.disabled = !this.dirty && !this.gone;
     this.viewing.hidden = this.value.editing;
     this.editing.hidden = !this.value.editing;
@@ -302,9 +305,9 @@ export class Editor {
   #showDeleted(how) {
     this.gone = true;
     this.history.show(this.node.key);
-    this.#edited();
-    this.#tick();
-    this.#conflict([
+    this.#updateControls();
+    this.#updateCountdown();
+    this.#showConflict([
       h("p", {}, `The key ${how}. What is above is not stored any more.`),
       h(
         "div",
@@ -338,7 +341,7 @@ export class Editor {
       this.save();
     };
     this.value.show({ ...theirs, key: this.node.key });
-    this.#conflict(
+    this.#showConflict(
       [
         h(
           "p",
@@ -348,7 +351,7 @@ export class Editor {
         h(
           "div",
           { class: "buttons" },
-          h("button", { class: "quiet", onclick: () => this.#view() }, "Take theirs"),
+          h("button", { class: "quiet", onclick: () => this.#cancelEdit() }, "Take theirs"),
           h("button", { class: "writes", onclick: keep }, "Save mine over it"),
         ),
       ],
@@ -356,7 +359,7 @@ export class Editor {
     );
   }
 
-  #conflict(parts, theirs = null) {
+  #showConflict(parts, theirs = null) {
     this.theirs = theirs;
     this.conflict.replaceChildren(...parts);
     this.conflict.hidden = false;
@@ -405,7 +408,7 @@ export class Editor {
       this.offset = saved.offset;
       this.#hideConflict();
       // Stay in edit mode if the user typed more while the request was in flight.
-      if (this.value.field.value === typed) this.#stop();
+      if (this.value.field.value === typed) this.#stopEditing();
       this.#show(saved.node);
       this.#showMessage(`Saved: ${this.api.counter} ${integer(saved.node.modifiedIndex)}.`, "good");
     } catch (error) {
@@ -414,7 +417,7 @@ export class Editor {
       await this.#resolveUnknownOutcome(wanted.value);
     } finally {
       this.saving = false;
-      this.#edited();
+      this.#updateControls();
     }
     return undefined;
   }
@@ -439,16 +442,16 @@ export class Editor {
   async #resolveUnknownOutcome(value) {
     const { key, modifiedIndex } = this.node;
     this.#showMessage("The member did not respond. Checking whether the value was saved…", "warn");
-    const now = await this.#read(key, { sure: true });
-    if (!now) return;
-    const changed = now.is === "ok" && now.node.modifiedIndex !== modifiedIndex;
-    if (now.is === "failed")
-      this.#showMessage(`It is not known yet whether it was saved: ${now.text}`, "bad");
-    else if (changed && now.node.value === value) {
-      this.#stop();
-      this.#show(now.node);
+    const current = await this.#read(key, { sure: true });
+    if (!current) return;
+    const changed = current.is === "ok" && current.node.modifiedIndex !== modifiedIndex;
+    if (current.is === "failed")
+      this.#showMessage(`It is not known yet whether it was saved: ${current.text}`, "bad");
+    else if (changed && current.node.value === value) {
+      this.#stopEditing();
+      this.#show(current.node);
       this.#showMessage("The member did not respond, but the value is saved.", "good");
-    } else if (changed) this.#showConflictWith(now.node);
+    } else if (changed) this.#showConflictWith(current.node);
     else this.#showMessage("Not saved so far. Save again to be sure: it compares first.", "warn");
   }
 

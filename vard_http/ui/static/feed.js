@@ -72,12 +72,14 @@ export class Feed extends EventTarget {
   }
 }
 
+// Resolves when the tab's visibility changes or `stop` is aborted.
 export const visible = (stop) =>
   new Promise((resolve) => {
-    // Resolves when the tab's visibility changes or `stop` is aborted.
     document.addEventListener("visibilitychange", resolve, { once: true, signal: stop });
     stop.addEventListener("abort", resolve, { once: true });
   });
+
+// Resolves after `ms` milliseconds, or when `stop` is aborted.
 export const pause = (ms, stop) =>
   new Promise((resolve) => {
     setTimeout(resolve, ms);

@@ -2,6 +2,7 @@
 
 import { yaml } from "./yaml.js";
 
+// This matches one JSON token: a string, a punctuation mark, or a number or literal.
 const TOKEN = /"(?:[^"\\]+|\\.)*"|[{}[\],:]|[^\s{}[\],:"]+/g;
 
 // Returns { name, problem, formatted }, or null if the value is neither JSON nor YAML. `problem` is

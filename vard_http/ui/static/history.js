@@ -159,7 +159,9 @@ export class KeyHistory {
     const old = deleted ? before : after;
     const now = this.editor.gone ? undefined : this.editor.node;
     const seen = this.editor.node?.modifiedIndex;
-    const hidden = [before, after, now].some((state) => state && masked(key, state.value) !== state.value);
+    const hidden = [before, after, now].some(
+      (state) => state && masked(key, state.value) !== state.value,
+    );
     const lines = withNow
       ? difference(old?.value, now?.value)
       : difference(before?.value, after?.value);

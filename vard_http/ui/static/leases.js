@@ -7,6 +7,7 @@ import { integer, left, span } from "./measure.js";
 const PAGE_SIZE = 50;
 const MAX_SHOWN_KEYS = 20;
 
+// Formats a lease ID as unsigned hexadecimal.
 const hex = (id) => BigInt.asUintN(64, BigInt(id)).toString(16);
 
 // Renders a lease into `element`. The links are reused while the keys stay the same, because
@@ -41,10 +42,10 @@ export async function showLeases(v3) {
   const list = h("ul", { class: "leases" });
   const more = h("button", { class: "quiet", onclick: () => load() }, "More");
   const load = async () => {
-    const some = await Promise.all(
+    const page = await Promise.all(
       ids.splice(0, PAGE_SIZE).map((id) => v3.lease(id).catch(() => null)),
     );
-    for (const lease of some.filter(Boolean)) renderLease(list.appendChild(h("li")), v3, lease);
+    for (const lease of page.filter(Boolean)) renderLease(list.appendChild(h("li")), v3, lease);
     more.hidden = !ids.length;
   };
   const count = h("p", { class: "dim" });

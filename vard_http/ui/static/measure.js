@@ -21,11 +21,13 @@ export function quantile(counts, bounds, q) {
 export const counted = (now, before) =>
   before && now.every((n, i) => n >= before[i]) ? now.map((n, i) => n - before[i]) : now;
 
+// Adds lists of `length` numbers element by element.
 export const summed = (lists, length) =>
   lists.reduce((sum, list) => sum.map((n, i) => n + list[i]), new Array(length).fill(0));
 
 const grouped = new Intl.NumberFormat("en-GB");
 
+// `integer`, `rate`, `seconds` and `bytes` format a number for display.
 export const integer = (n) => (n === null || n === undefined ? "–" : grouped.format(Math.round(n)));
 
 export function rate(n) {
@@ -70,6 +72,7 @@ export function span(total) {
   return !m ? `${sec} s` : sec ? `${m} min ${two(sec)} s` : `${m} min`;
 }
 
+// Formats a timestamp as a local time of day.
 export const clock = (ms) => new Date(ms).toLocaleTimeString("en-GB");
 
 // Returns the end of an axis: the next 1, 2 or 5 times a power of ten that is at least `value`.

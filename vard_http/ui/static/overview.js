@@ -200,7 +200,10 @@ export class Overview {
   }
 
   #drawMembers(members) {
-    const furthest = Math.max(0, ...this.cluster.respondingMembers.map((candidate) => candidate.status.commit));
+    const furthest = Math.max(
+      0,
+      ...this.cluster.respondingMembers.map((candidate) => candidate.status.commit),
+    );
     for (const [id, row] of this.rows)
       if (!members.some((candidate) => candidate.id === id)) {
         row.root.remove();
@@ -340,7 +343,8 @@ export class Overview {
 
   #drawCharts(members) {
     const now = Date.now();
-    const points = (member, name) => member.samples.list.map((sample) => [sample.t, sample[name] ?? null]);
+    const points = (member, name) =>
+      member.samples.list.map((sample) => [sample.t, sample[name] ?? null]);
     const both = (p99, p50) =>
       members.flatMap((member) => [
         { name: `${member.label} p99`, colour: this.colour(member), points: points(member, p99) },

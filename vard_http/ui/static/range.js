@@ -10,21 +10,25 @@ const MAX_LARGE_PAGES = 10;
 // As a range end, this means "up to the last key".
 const END = "\0";
 
+// `earlier` compares two range ends. END sorts after every key.
 const byEnd = (end) => (end === END ? [1] : [0, end]);
 const earlier = (a, b) => (byEnd(a)[0] - byEnd(b)[0] || (a < b ? -1 : 1)) < 0;
+// Returns whether a key is in the range [first, end).
 const within = (key, [first, end]) => key >= first && (end === END || key < end);
 
 // Returns the range [first, end] of all keys that begin with `prefix`.
 export function below(prefix) {
-  const begun = prefix.replace(/\xff+$/, "");
+  const stem = prefix.replace(/\xff+$/, "");
   return [
     prefix || "\0",
-    begun ? begun.slice(0, -1) + String.fromCharCode(begun.charCodeAt(begun.length - 1) + 1) : END,
+    stem ? stem.slice(0, -1) + String.fromCharCode(stem.charCodeAt(stem.length - 1) + 1) : END,
   ];
 }
 
 // A Range caches the loaded v3 keys with one prefix. It takes the place of Tree for v3.
 export class Range {
+  // `entries` maps keys to nodes. `opened` has the only listing under the key "", where Tree has
+  // one for each open directory. A listing's `left` holds the ranges that are still to be read.
   constructor(v3) {
     Object.assign(this, { v3, prefix: "", entries: new Map(), opened: new Map() });
   }
@@ -39,6 +43,7 @@ export class Range {
     return key.startsWith(this.prefix);
   }
 
+  // Returns the line that says how many keys there are.
   get note() {
     const { total } = this.opened.get("") ?? {};
     return this.part
@@ -56,6 +61,7 @@ export class Range {
     this.pendingEvents = [];
     const [first, end] = below(prefix);
     this.spans = listing.left = [[from || first, end]];
+    // This becomes true if the user may read only a part of the range.
     this.part = false;
     await this.load("");
     if (this.opened.get("") !== listing) return;
@@ -66,19 +72,20 @@ export class Range {
       }, RETRY_DELAY_MS);
     if (listing.problem) return;
     const { shown, since = this.revision } = this.v3;
-    const beside =
+    const editorRange =
       shown === undefined || this.spans.some((span) => within(shown, span))
         ? []
         : [[shown, `${shown}\0`]];
     // The key in the editor may have changed since it was read, so watch from the earlier
     // revision.
-    this.v3.feed.follow([...this.spans, ...beside], Math.min(this.revision, since));
+    this.v3.feed.follow([...this.spans, ...editorRange], Math.min(this.revision, since));
   }
 
   reload() {
     return this.opened.size ? this.narrow(this.prefix) : undefined;
   }
 
+  // Loads the next page. The first argument, a directory, matters only for Tree.
   load(_, limit = PAGE_SIZE) {
     const listing = this.opened.get("");
     listing.loading ??= this.#read(listing, limit)
@@ -88,10 +95,10 @@ export class Range {
       })
       .finally(() => {
         listing.loading = null;
-        const again = this.pendingEvents;
+        const events = this.pendingEvents;
         this.pendingEvents = [];
         if (this.opened.get("") === listing && !listing.problem)
-          for (const event of again) this.#applyNow(event);
+          for (const event of events) this.#applyNow(event);
       });
     return listing.loading;
   }
@@ -196,6 +203,7 @@ export class Range {
     return key;
   }
 
+  // Returns the visible rows, in the same form as Tree.rows.
   rows() {
     const listing = this.opened.get("");
     if (!listing) return [];

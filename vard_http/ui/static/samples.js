@@ -51,6 +51,7 @@ export class Samples {
       else this.miss(t);
   }
 
+  // Appends a sample with the rates and percentiles since the earlier samples of the same process.
   #add({ now, started, commit, received, seconds, fsync }, t) {
     const sample = { t, counts: { now, started, commit, received, seconds, fsync } };
     const recent = this.list
@@ -79,6 +80,7 @@ export class Samples {
       }
     }
     this.list.push(sample);
+    // Of the samples older than FINE_SAMPLES, only one per coarse interval is retained.
     const fine = this.list.length - FINE_SAMPLES;
     if (fine > 0 && coarseSlot(this.list[fine]) === coarseSlot(this.list[fine - 1]))
       this.list.splice(fine, 1);

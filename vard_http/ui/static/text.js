@@ -4,8 +4,10 @@
 
 const UTF8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 const CHUNK_BYTES = 1 << 15;
+// This matches a backslash that would read as an escape, one UTF-8 sequence, or any other byte.
 const CHARACTER =
   /\\(?=x[0-9a-fA-F]{2})|[\x00-\x7f]|[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}|[^]/g;
+// This matches invisible characters: control and format characters, and line separators.
 const HIDDEN = /[\p{C}\p{Zl}\p{Zp}]/u;
 
 // Decodes bytes as UTF-8. Returns null if they are not valid UTF-8.

@@ -12,7 +12,7 @@ const LARGE_PAGE_TIMEOUT_MS = 30_000;
 
 export const parentOf = (key) => key.slice(0, Math.max(1, key.lastIndexOf("/"))) || "/";
 export const nameOf = (key) => key.slice(key.lastIndexOf("/") + 1);
-const below = (key, directory) => key.startsWith(directory === "/" ? "/" : `${directory}/`);
+const isBelow = (key, directory) => key.startsWith(directory === "/" ? "/" : `${directory}/`);
 
 // Compares names as the server does: by UTF-8 bytes, which is the order of code points.
 function compare(a, b) {
@@ -42,6 +42,7 @@ export class Tree {
     this.entries = new Map([["/", { key: "/", dir: true, count: 0 }]]);
     // Maps each open directory to { keys, more, loading, problem }.
     this.opened = new Map();
+    // This counts the requests in flight.
     this.loads = 0;
     // Events that arrive during a load are applied again after it.
     this.pendingEvents = [];
@@ -104,9 +105,9 @@ export class Tree {
       Object.assign(listing, { problem: error.message, again: true });
     } finally {
       listing.loading = null;
-      const again = this.pendingEvents;
+      const events = this.pendingEvents;
       if (!--this.loads) this.pendingEvents = [];
-      for (const event of again) this.#applyNow(event);
+      for (const event of events) this.#applyNow(event);
     }
   }
 
@@ -178,6 +179,7 @@ export class Tree {
     return key === entry.key;
   }
 
+  // Removes a key and its descendants from the cache.
   #forget(key) {
     const listing = this.opened.get(parentOf(key));
     const at = listing ? positionOf(key, listing.keys) : 0;
@@ -186,9 +188,9 @@ export class Tree {
     if (parent?.count) parent.count--;
     if (this.entries.get(key)?.dir === undefined) return void this.entries.delete(key);
     for (const other of this.entries.keys())
-      if (other === key || below(other, key)) this.entries.delete(other);
+      if (other === key || isBelow(other, key)) this.entries.delete(other);
     for (const other of this.opened.keys())
-      if (other === key || below(other, key)) this.opened.delete(other);
+      if (other === key || isBelow(other, key)) this.opened.delete(other);
   }
 
   // Returns the visible rows as { key, level, kind }, where kind is "dir", "key", "more", "empty"

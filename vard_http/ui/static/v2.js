@@ -10,6 +10,8 @@ import { Tree, nameOf, parentOf } from "./tree.js";
 
 const API = "/ui/v2/keys";
 
+// Converts a response to a result. etcd's error 100 is "Key not found", 101 is "Compare failed" and
+// 105 is "Key already exists".
 function toResult(response) {
   const { errorCode, node } = response.value;
   const is = response.ok
@@ -34,18 +36,23 @@ export class V2Keys {
     this.tree = new Tree((target, options) => cluster.request(target, options));
   }
 
+  // Loads the first page of keys.
   begin() {
     return this.tree.reach("/");
   }
+  // Returns the URL fragment that opens a key.
   link(key) {
     return `#keys${path(key)}`;
   }
+  // Returns the key for the part of a URL fragment that follows the view's name.
   linked(text) {
     return unpath(text);
   }
+  // Returns a key as text for display.
   show(key) {
     return key;
   }
+  // Returns the label of a key in a list.
   short(key) {
     return nameOf(key);
   }
@@ -55,6 +62,7 @@ export class V2Keys {
   parent(key) {
     return parentOf(key);
   }
+  // Converts what the user typed into a key.
   bytes(text) {
     return `/${text.trim().replace(/^\/+|\/+$/g, "")}`;
   }
@@ -84,6 +92,7 @@ export class V2Keys {
     if (key !== "/" && node?.dir) await this.tree.reach(key);
   }
 
+  // Searches the keys for `text`, and with `values` their values too.
   find(text, values, signal) {
     return this.cluster.request(
       `/ui/search?q=${encodeURIComponent(text)}${values ? "&values=true" : ""}`,
@@ -99,6 +108,7 @@ export class V2Keys {
       file || sure
         ? null
         : await this.cluster.request(`/ui/tree${key === "/" ? "" : path(key)}?limit=1`);
+    // Error 104 is "Not a directory".
     if (response && response.value.errorCode !== 104) return toResult(response);
     return toResult(await this.cluster.request(`${API}${path(key)}${sure ? "?quorum=true" : ""}`));
   }
@@ -158,17 +168,18 @@ export class V2Keys {
       .filter((entry) => !entry.key.includes("/_", key.replace(/\/$/, "").length));
   }
 
+  // Rejects a binary value. Only V3Keys.value can convert one.
   value() {
     throw new Error("Some values are binary: `vardctl load` can write them.");
   }
 
   // Writes a value unless `node` has changed. An empty `ttl` preserves the remaining TTL.
   write(node, { value, ttl, offset }) {
-    const rest = left(node, offset);
+    const secondsLeft = left(node, offset);
     return this.#put(
       node.key,
       value,
-      ttl || (rest === null ? "" : String(Math.max(1, Math.round(rest)))),
+      ttl || (secondsLeft === null ? "" : String(Math.max(1, Math.round(secondsLeft)))),
       `prevIndex=${node.modifiedIndex}`,
     );
   }
@@ -197,10 +208,11 @@ export class V2Keys {
     );
   }
 
+  // Returns the result of a conditional write. After a conflict it reads the key's current state.
   async #conditionalResult(key, response) {
     const result = toResult(response);
     if (result.is !== "changed") return result;
-    const now = await this.read(key, { sure: true });
-    return now.is === "ok" ? { ...now, is: "changed" } : now;
+    const current = await this.read(key, { sure: true });
+    return current.is === "ok" ? { ...current, is: "changed" } : current;
   }
 }

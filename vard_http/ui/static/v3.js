@@ -23,6 +23,7 @@ export async function logIn(cluster, { user, password }) {
   return response;
 }
 
+// Converts a KeyValue of the JSON gateway to the shape of a v2 node, which the views use.
 const nodeOf = ({
   key,
   value = "",
@@ -43,20 +44,23 @@ const nodeOf = ({
 const isStaleToken = ({ code, message = "" }) =>
   code === UNAUTHENTICATED || message.includes("revision of auth store is old");
 
-const anonymous = ({ code, message = "" }) =>
+// Returns whether an error means that the user has not signed in.
+const isAnonymous = ({ code, message = "" }) =>
   code === INVALID && message.includes("user name is empty");
 
+// Returns the message to show for a failed response.
 function why(response) {
   if (response.status === 404)
     return "The v3 API is not served as JSON here (--enable-grpc-gateway).";
-  return anonymous(response.value)
+  return isAnonymous(response.value)
     ? "You may read no keys: sign in."
     : reason(response).replace("etcdserver: ", "");
 }
 
+// Converts a response to the result that v2.js describes.
 function toResult(response, kv) {
   const { code } = response.value;
-  const forbidden = code === DENIED || code === UNAUTHENTICATED || anonymous(response.value);
+  const forbidden = code === DENIED || code === UNAUTHENTICATED || isAnonymous(response.value);
   const is = !response.ok ? (forbidden ? "forbidden" : "failed") : kv ? "ok" : "missing";
   return { is, node: kv && nodeOf(kv), text: why(response), offset: 0 };
 }
@@ -136,18 +140,23 @@ export class V3Keys {
     return response.status === 403 ? this.readable() : response.status === 404 ? [] : [all];
   }
 
+  // Loads the first page of keys.
   begin() {
     return this.tree.opened.size ? undefined : this.tree.narrow("");
   }
+  // Returns the URL fragment that opens a key.
   link(key) {
     return `#v3/${encodeURIComponent(written(key))}`;
   }
+  // Returns the key for the part of a URL fragment that follows the view's name.
   linked(text) {
     return typed(decodeURIComponent(text.slice(1)));
   }
+  // Returns a key as text for display.
   show(key) {
     return written(key);
   }
+  // Returns the label of a key in a list.
   short(key) {
     return written(key);
   }
@@ -160,24 +169,29 @@ export class V3Keys {
   value(bytes) {
     return shownValue(bytes);
   }
+  // Returns the node that the table shows while no key is selected.
   top() {
     return { key: this.tree.prefix, dir: true };
   }
   parent() {
     return null;
   }
+  // Converts what the user typed into a key.
   bytes(text) {
     return typed(text);
   }
+  // Returns the key that the "New key" dialog suggests.
   start() {
     return written(this.tree.prefix);
   }
 
+  // Loads the list up to `key`.
   reach(key) {
     return this.tree.reach(key);
   }
 
   async read(key) {
+    // range.js watches the key in the editor (`shown`) from the revision of this read (`since`).
     this.shown = key;
     this.since = this.tree.revision;
     const response = await this.call("kv/range", { key: btoa(key) });
@@ -290,7 +304,7 @@ export class V3Keys {
     return response.ok ? response.value : { changes: [], more: false };
   }
 
-  // Does the same as V2Keys.was for the keys that begin with `prefix`.
+  // Returns the keys with a prefix that have changed since `moment`, in the form of V2Keys.was.
   async was(prefix, moment) {
     if (!prefix) throw new Error("First type into the search how the keys begin.");
     const response = await this.call("history", { key: btoa(prefix), below: true, ...moment });

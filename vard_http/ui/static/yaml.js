@@ -82,7 +82,8 @@ function indented(lines) {
       } else if (level.list !== Boolean(item)) fail("an item of a list begins with -");
       if (first) {
         shown = " ".repeat(level.to);
-        for (const commentIndex of comments) if (output[commentIndex]) output[commentIndex] = shown + output[commentIndex].trim();
+        for (const commentIndex of comments)
+          if (output[commentIndex]) output[commentIndex] = shown + output[commentIndex].trim();
         comments = [];
       }
       level.open = false;
@@ -116,7 +117,9 @@ function indented(lines) {
         if (!depth || block.some((blockLine) => blockLine.slice(0, depth).trim())) return null;
         output.push(
           ...block.map((blockLine) =>
-            blockLine.trim() || blockLine.length > depth ? " ".repeat(level.to + 2) + blockLine.slice(depth) : "",
+            blockLine.trim() || blockLine.length > depth
+              ? " ".repeat(level.to + 2) + blockLine.slice(depth)
+              : "",
           ),
         );
         at = end - 1;

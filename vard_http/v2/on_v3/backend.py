@@ -2,6 +2,8 @@
 
 A read is served from the mirror. A write is planned against the mirror and sent as a v3
 transaction; if a concurrent write makes its compares fail, it is planned again.
+
+The mirror (mirror.py) is a copy in memory of the v2 keys that the upstream stores.
 """
 
 import asyncio

@@ -3,6 +3,8 @@
 The v2 store's own checks run against the mirror. Where the store would change its tree, a
 transaction is built instead. Its compares cover exactly what the checks relied on, so writes that
 do not conflict in v2 do not conflict here either.
+
+The mirror (mirror.py) is a copy in memory of the v2 keys that the v3 store holds.
 """
 
 from vard_http.v2.on_v3 import layout

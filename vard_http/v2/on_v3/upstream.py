@@ -1,5 +1,7 @@
 """This module connects to the upstream v3 API and keeps the mirror up to date.
 
+The upstream is the v3 store that holds the v2 keys, and the mirror is their copy in memory.
+
 It reads all keys below the prefix once and then watches them. It also sends the planned
 transactions, and waits until the mirror has applied them.
 """
@@ -108,7 +110,7 @@ class UpstreamWatcher:
         """This flag makes `run` reload the mirror from the current revision."""
         self._watch: asyncio.Task[None] | None = None
         self._last_received = 0.0
-        self._extra_silence = 0.0
+        self._extra_silence_seconds = 0.0
         """Each failover in a row tolerates more silence, because a large change is slow."""
         self._revision_lock = asyncio.Lock()
         self._next_catch_up: asyncio.Future[None] | None = None
@@ -205,11 +207,11 @@ class UpstreamWatcher:
         if (
             self._can_fail_over
             and self._watch
-            and self._last_received + self._extra_silence < since
+            and self._last_received + self._extra_silence_seconds < since
         ):
             self._last_received = since + WATCH_SILENCE_SECONDS
-            self._extra_silence = min(
-                2 * self._extra_silence + WATCH_SILENCE_SECONDS, _MAX_EXTRA_SILENCE_SECONDS
+            self._extra_silence_seconds = min(
+                2 * self._extra_silence_seconds + WATCH_SILENCE_SECONDS, _MAX_EXTRA_SILENCE_SECONDS
             )
             self._watch.cancel()
 
@@ -337,25 +339,27 @@ class UpstreamWatcher:
         return changes
 
     async def _apply_in_slices(self, changes: Mapping[int, Sequence[KeyChange]]) -> None:
-        """Applies changes and yields to the event loop, also within a large revision of a v3
-        client.
+        """Applies changes in steps, and yields to the event loop between them.
+
+        A large revision that a v3 client wrote is split into several steps too.
         """
         # Prevent a failover, which would deliver the events of a partial revision twice.
         self._last_received = math.inf
         for revision, group in changes.items():
             # A revision with an action record is a single v2 event and cannot be split.
-            last = (
+            last_slice_start = (
                 0
                 if group[-1].kv.key == LAST_ACTION_KEY
                 else (len(group) - 1) // _CHANGES_PER_SLICE * _CHANGES_PER_SLICE
             )
-            for first in range(0, last, _CHANGES_PER_SLICE):
+            for first in range(0, last_slice_start, _CHANGES_PER_SLICE):
                 self.mirror.apply_revision(
                     revision, group[first : first + _CHANGES_PER_SLICE], time.time_ns()
                 )
+                # The revision is incomplete, so the mirror must not report it as reached yet.
                 self.mirror.index = revision - 1
                 await asyncio.sleep(0)
-            self._apply({revision: group[last:]})
+            self._apply({revision: group[last_slice_start:]})
             await asyncio.sleep(0)
         self._last_received = asyncio.get_running_loop().time()
 
@@ -363,7 +367,7 @@ class UpstreamWatcher:
         """Applies changes to the mirror and wakes the callers that wait for their revisions."""
         now = time.time_ns()
         for revision, group in changes.items():
-            self._extra_silence = 0.0
+            self._extra_silence_seconds = 0.0
             event = self.mirror.apply_revision(revision, group, now)
             if self._writes_in_flight and event is not None:
                 self._events[revision] = event

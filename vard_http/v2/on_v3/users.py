@@ -1,4 +1,4 @@
-"""This module authenticates v2 clients as users of the upstream, with their v3 permissions.
+"""This module authenticates v2 clients as users of the upstream v3 store, with their permissions.
 
 A name and password are verified by the upstream once. The resulting token is cached, but the
 password is not. A client without credentials gets the role `guest`, if that exists.

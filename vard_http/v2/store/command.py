@@ -88,7 +88,7 @@ class CompareAndDelete(_Timestamped, frozen=True, tag="cad"):
 class QuorumGet(_Timestamped, frozen=True, tag="get"):
     """Implements a GET with quorum=true.
 
-    It reads at its position in the log, and every member counts it.
+    It reads at its position in the log, and counts in the statistics of every member.
     """
 
     path: Path

@@ -8,6 +8,9 @@ slices, after the entry has been applied:
 2. `select` finds the keys of the ranges. After this the size of the response is known.
 3. `read` fills the values into the message. A large response is streamed with `batches` instead.
 4. `close` allows the rows to be dropped again.
+
+A row is the stored form of one change of a key (rows.py), and its stamp gives its position in the
+history (stamps.py).
 """
 
 from collections.abc import Iterator
@@ -22,7 +25,7 @@ from vard_http.v3.pb import messages as pb
 from vard_http.v3.pb.protobuf import Message
 
 _RANGES_PER_SLICE: Final = 2
-"""One slice starts this many ranges of a transaction. The transaction of a lock has two."""
+"""One slice starts this many ranges of a transaction. The Txn that acquires a lock has two."""
 
 M = TypeVar("M", bound=Message)
 

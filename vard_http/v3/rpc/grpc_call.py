@@ -66,7 +66,7 @@ class HasDeadline(Protocol):
 
 
 class CallConnection(Protocol):
-    """Lists what a call needs from its connection. `GrpcConnection` documents each member."""
+    """Lists what a call needs from its connection. `GrpcConnection` documents these names."""
 
     peer: str
     certificate_names: tuple[bytes, ...]
