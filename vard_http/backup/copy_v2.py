@@ -2,6 +2,8 @@
 
 It lists both trees, plans the differences (plan.py), writes them (execution.py), and repeats until
 nothing differs. follow.py uses the same copier to keep up with later changes.
+
+Throughout, `wanted` is the source's tree and `found` is the target's.
 """
 
 import posixpath

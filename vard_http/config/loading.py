@@ -2,6 +2,8 @@
 
 It follows etcd's rules (v2 contract 16.1): flags are parsed as by Go's flag package, a flag and a
 variable for the same setting conflict, and a configuration file overrides both.
+
+"vard" is the key-value store of the Verdi project.
 """
 
 from collections.abc import Container, Iterator, Mapping, Sequence

@@ -2,6 +2,8 @@
 
 It defines the global options, lists the commands and turns errors into exit statuses. A command's
 module is imported only when the command is used, which keeps start-up fast.
+
+"vard" is the key-value store of the Verdi project.
 """
 
 import contextlib

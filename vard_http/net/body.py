@@ -34,7 +34,7 @@ class BodyReader:
     overflow: int = 0
     """Counts the bytes that were discarded because they exceed `limit`."""
     has_more_chunks: bool = False
-    """True if `feed` stopped at MAX_CHUNKS_PER_FEED and must be called again."""
+    """This is true if `feed` stopped at MAX_CHUNKS_PER_FEED and must be called again."""
     error: str | None = None
     """Holds Go's message for a malformed or truncated body."""
     _chunk_remaining: int = 0
@@ -45,17 +45,17 @@ class BodyReader:
 
     @property
     def complete(self) -> bool:
-        """True if the body has been read to its end."""
+        """Returns whether the body has been read to its end."""
         return self.remaining == 0
 
     @property
     def full(self) -> bool:
-        """True if `data` has reached `limit`, so that further bytes are discarded."""
+        """Returns whether `data` has reached `limit`, so that further bytes are discarded."""
         return len(self.data) >= self.limit
 
     @property
     def chunked(self) -> bool:
-        """True while a body in chunked encoding has not ended."""
+        """Returns whether a body in chunked encoding has not ended."""
         return self.remaining is None
 
     def feed(self, buffer: bytearray) -> None:

@@ -158,7 +158,7 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
 
     @property
     def _expects_input(self) -> bool:
-        """True if the connection cannot make progress until the client sends more."""
+        """Returns whether the connection cannot make progress until the client sends more."""
         return self._state in (_HEAD, _BODY) and not self.write_paused
 
     def _update_reservation(self) -> None:

@@ -33,7 +33,7 @@ class ResponseWriter(Protocol):
     peer_names: tuple[bytes, ...]
     """The common names in the client's verified certificate."""
     write_paused: bool
-    """True while the client reads more slowly than the server writes."""
+    """This is true while the client reads more slowly than the server writes."""
     on_disconnect: Callable[[], object] | None
     """A handler may set this to be called if the client leaves before the response ends."""
 
@@ -43,11 +43,11 @@ class ResponseWriter(Protocol):
 
     @property
     def under_memory_pressure(self) -> bool:
-        """True if all connections together buffer more than half of the memory budget."""
+        """Returns whether all connections together buffer more than half of the memory budget."""
 
     @property
     def disconnected(self) -> bool:
-        """True if the connection is closed or closing."""
+        """Returns whether the connection is closed or closing."""
 
     async def drained(self) -> None:
         """Waits until the client has read most of the buffered bytes, or has disconnected."""

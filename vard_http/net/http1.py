@@ -17,9 +17,7 @@ MAX_FIRST_LINE_BYTES: Final = 4096
 
 MAX_HEAD_BYTES: Final = (1 << 20) + 4096
 MAX_HEADER_LINES: Final = 30_000
-"""Limits the lines of a head, which cost more to parse than their size suggests. etcd has no such
-limit.
-"""
+"""Limits the lines of a head, which are costly to parse. etcd has no such limit."""
 
 MAX_DISCARDED_BYTES: Final = 256 << 10
 """As in Go, this much of an unneeded body is discarded to keep the connection usable."""
@@ -68,9 +66,9 @@ class Fields(msgspec.Struct, frozen=True):
     headers: Mapping[bytes, bytes]
     """Maps each lower-case name to its first value. It is shared and must not be modified."""
     length: int | None
-    """The length of the body, or None if the body is chunked."""
+    """This is the length of the body, or None if the body is chunked."""
     keep_alive: bool
-    """True if further requests may follow on the connection."""
+    """This is true if further requests may follow on the connection."""
     expectation: bytes
     """This and the next three are copies of headers that every request needs."""
     content_type: bytes
@@ -98,11 +96,11 @@ class Head(msgspec.Struct):
     minor: int
     fields: Fields
     is_simple: bool = False
-    """True if the fast path applies: HTTP/1.1 with keep-alive, not HEAD, and no Expect header."""
+    """The fast path applies to HTTP/1.1 with keep-alive, except for HEAD or an Expect header."""
 
     @property
     def expects_continue(self) -> bool:
-        """True if the client waits for "100 Continue" before it sends the body."""
+        """Returns whether the client waits for "100 Continue" before it sends the body."""
         fields = self.fields
         return self.minor > 0 and fields.length != 0 and fields.expectation == b"100-continue"
 

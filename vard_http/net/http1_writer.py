@@ -55,7 +55,7 @@ class Http1Writer(ResponseWriter):
         self._head: Head | None = None
         """The head of the current request. It is None between requests."""
         self._must_close = False
-        """True if the body was not read to its end, so that no further request can be found."""
+        """This is true if the body was not read to its end, so no further request can be found."""
         self._drained: asyncio.Future[None] | None = None
 
     @abstractmethod

@@ -125,9 +125,10 @@ class Connection:
         varying_field: bytes = b"",
         read: http2_frames.ReadHead = http2_frames.read_head,
     ) -> None:
-        """`common_fields` holds the headers and the trailers of most responses.
+        """Creates the connection and queues the server's SETTINGS frame.
 
-        `varying_field` and `read` are passed to `http2_frames.HeadCache`.
+        `common_fields` holds the headers and the trailers of most responses. `varying_field` and
+        `read` are passed to `http2_frames.HeadCache`.
         """
         self.output = Output(*common_fields)
         self.pings = 0

@@ -17,12 +17,12 @@ class Stream(msgspec.Struct, eq=False, gc=False):
     window: int
     """The client accepts this many more bytes on the stream."""
     ended: bool = False
-    """True if the client has sent the whole request."""
+    """This is true if the client has sent the whole request."""
     response_started: bool = False
     received: int = 0
     """Counts the DATA bytes received since the stream's last WINDOW_UPDATE."""
     throttled: bool = False
-    """True while WINDOW_UPDATE frames are withheld, to apply backpressure to the client."""
+    """This is true while WINDOW_UPDATE frames are withheld, to apply backpressure to the client."""
     unsent_bytes: int = 0
     queue: "deque[_QueueItem] | tuple[()]" = ()
     """Holds what flow control has delayed. Most streams never need a deque."""

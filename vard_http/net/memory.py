@@ -56,7 +56,7 @@ class _Usage(msgspec.Struct):
     deadline: float | None = None
     """The client must have sent more of its request by this time."""
     closing: bool = False
-    """True if the connection was aborted, so that its memory is about to be released."""
+    """This is true if the connection was aborted, so that its memory is about to be released."""
 
 
 class MemoryBudget:
@@ -76,12 +76,12 @@ class MemoryBudget:
 
     @property
     def under_pressure(self) -> bool:
-        """True if more than half of the budget is used."""
+        """Returns whether more than half of the budget is used."""
         return self.used_bytes > self._limit // 2
 
     @property
     def congested(self) -> bool:
-        """True if large responses must wait. See `when_uncongested`."""
+        """Returns whether large responses must wait. See `when_uncongested`."""
         return self._backlog_bytes > self._limit // 4
 
     def when_uncongested(self, wake: Callable[[], object]) -> None:

@@ -1,7 +1,7 @@
 """This module is the main loop of a member. It runs a Ready cycle when input or a timer is due.
 
 A cycle steps the Raft core with all queued input, then processes the core's output in the order
-that `ready` defines. Batching follows from this: the input of the next cycle accumulates while the
+that ready.py defines. Batching follows from this: the input of the next cycle accumulates while the
 current one runs.
 
 | state | entered when | what happens in it |

@@ -1,4 +1,4 @@
-"""This module implements the steps of the Ready cycle (see `ready`) for a real server.
+"""This module implements the steps of the Ready cycle (see ready.py) for a real server.
 
 It sends messages through the peer transport, persists through the storage writer, applies committed
 entries to the state machine, and passes each outcome to the client that is waiting for it.

@@ -1,6 +1,6 @@
 """This module runs storage writes in the storage thread, so that fsync never blocks the event loop.
 
-It performs step 2 of the Ready cycle (see `ready`), and also runs snapshots and other maintenance.
+It persists each Ready (step 2 in ready.py), and also runs snapshots and other maintenance.
 """
 
 import asyncio

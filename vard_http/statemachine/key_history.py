@@ -1,8 +1,9 @@
 """This module records the history of v2 keys: the author, time and previous value of each change.
 
-Once all members support it, every v2 write carries its author in the log. That is this applier's
-only kind of command. The history is stored outside snapshots, and members may retain different
-amounts of it. Changes of v3 keys are added to the same history when they are compacted.
+Once all members support it, every v2 write carries its author in the log. That is the only kind of
+command of this applier (a component of the state machine, see appliers.py). The history is stored
+outside snapshots, and members may retain different amounts of it. Changes of v3 keys are added to
+the same history when they are compacted.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -15,6 +16,7 @@ from vard_http.v2.store import Command, Directory, Event
 from vard_http.v3.mvcc.key_history import V2, Change, KeyHistory, Span
 
 KIND: Final = "by 0.3.0"
+"""The log identifies the command by this name and the version that introduced it."""
 USER_KEYS_PREFIX: Final = b"/1/"
 """The v2 store holds the keys of clients below this path."""
 

@@ -10,6 +10,8 @@
 | v3 store (`v3/mvcc/`) | several kinds; see `appliers` | its own chunks; see `appliers` |
 
 `sync` carries the leader's time. It is the only command that makes v2 keys expire.
+
+"vard" is the key-value store of the Verdi project.
 """
 
 from collections.abc import Iterable, Iterator, Sequence

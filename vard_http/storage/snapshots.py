@@ -20,6 +20,7 @@ from vard_http.storage.database import Database
 from vard_http.storage.errors import StorageError, damaged
 
 CHUNKS_PER_RELEASE = 16
+"""One call of `Snapshots.release` deletes at most this many chunks by default."""
 
 _CHUNK_NUMBER_BITS = 32
 

@@ -1,8 +1,8 @@
 """This module parses and encodes the frames of vard's protocol, without any I/O.
 
 It follows vard's Shim.ml and VarDSerialization.ml. A frame is a 4-byte little-endian length
-followed by ASCII text. A client's first frame is its ID, and each later one is a request such as `1
-PUT key value -`. The server sends only responses.
+followed by ASCII text. A client's first frame is its ID, and each later one is a request such as
+`1 PUT key value -`. The server sends only responses.
 
 vard is the key-value store of the Verdi project (docs/vard-protocol.md).
 """

@@ -141,8 +141,10 @@ class InternalRequest(Message):
 
     def write(self) -> Message | None:
         """Returns the contained request if it changes the v3 store, and otherwise None."""
-        found = (getattr(self, name) for name in self.__struct_fields__ if name not in _NO_WRITES)
-        return next((request for request in found if request is not None), None)
+        requests = (
+            getattr(self, name) for name in self.__struct_fields__ if name not in _NO_WRITES
+        )
+        return next((request for request in requests if request is not None), None)
 
 
 _NO_WRITES: Final = ("v2", "header", "version_set", "attributes_set")

@@ -161,9 +161,9 @@ def _directory(top: _Node) -> Directory:
             if child.children is None:
                 directory.children[name.encode()] = node
             else:
-                below = Directory(node, {}, 0)
-                directory.children[name.encode()] = below
-                stack.append((child, below))
+                subdirectory = Directory(node, {}, 0)
+                directory.children[name.encode()] = subdirectory
+                stack.append((child, subdirectory))
     return root
 
 

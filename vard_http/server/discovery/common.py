@@ -1,4 +1,4 @@
-"""This module defines the result type and the errors that both discovery methods share."""
+"""This module defines the result type and the errors that service.py and srv.py share."""
 
 from collections.abc import Mapping
 

@@ -13,6 +13,7 @@ const count = (n, singular) => `${n} ${n === 1 ? singular : `${singular}s`}`;
 const faultTolerance = (voters, alive) =>
   `Of ${count(voters, "member")} ${majority(voters)} must be up. ${alive >= majority(voters) ? `With ${alive} up, ${alive - majority(voters) || "no"} more may fail.` : `With only ${alive} up, the cluster would stop taking writes.`}`;
 
+// Returns the Authorization header for HTTP Basic authentication.
 const basic = (user, password) =>
   `Basic ${btoa(String.fromCharCode(...new TextEncoder().encode(`${user}:${password}`)))}`;
 

@@ -4,6 +4,7 @@
 import { h, s, setAttribute, setText } from "./dom.js";
 import { niceCeiling, span } from "./measure.js";
 
+// These sizes are in pixels.
 const HEIGHT = 132;
 const MARGIN = { left: 52, right: 8, top: 8, bottom: 18 };
 
@@ -91,6 +92,7 @@ export class LineChart {
   #drawLines(x, y, from) {
     while (this.lines.childElementCount > this.series.length) this.lines.lastChild.remove();
     this.series.forEach((dataset, i) => {
+      // `d` is an SVG path. `pen` is false at the start and after a gap, where no line is drawn.
       let d = "";
       let pen = false;
       for (const [t, v] of dataset.points) {

@@ -24,6 +24,7 @@ const COLUMNS = {
 export class Directory {
   // `api` is V2Keys or V3Keys, and `open(key)` shows an entry.
   constructor(api, open) {
+    // The table is sorted by the column `by`, in descending order if `down` is true.
     Object.assign(this, { api, key: null, entries: new Map(), by: "Name", down: false });
     this.filter = h("input", {
       type: "search",
@@ -132,7 +133,7 @@ export class Directory {
   }
 
   #row(entry) {
-    const rest = left(entry, this.api.cluster.view?.offset ?? 0);
+    const secondsLeft = left(entry, this.api.cluster.view?.offset ?? 0);
     const link = h(
       "a",
       { href: this.api.link(entry.key) },
@@ -151,7 +152,7 @@ export class Directory {
           ? `${integer(entry.count ?? 0)} ${entry.count === 1 ? "key" : "keys"}`
           : bytes(entry.bytes),
       ),
-      h("td", { class: "number" }, rest === null ? "" : span(rest)),
+      h("td", { class: "number" }, secondsLeft === null ? "" : span(secondsLeft)),
       h("td", { class: "number" }, integer(entry.modifiedIndex)),
     );
   }

@@ -12,7 +12,8 @@ const HIGHLIGHT_MS = 500;
 
 // Events is the view that lists changes of keys as they happen.
 export class Events {
-  // `sources` is a list of [feed, api] pairs, where `api` is V2Keys or V3Keys.
+  // `sources` is a list of [feed, api] pairs, where `api` is V2Keys or V3Keys. Only V2Keys has
+  // `find`, so `api.find` distinguishes v2 from v3.
   constructor(root, sources) {
     this.buffer = [];
     this.rows = new Map();
@@ -96,9 +97,9 @@ export class Events {
         this.live = true;
         this.draw(true);
       });
-      feed.addEventListener("events", ({ detail }) => this.#take(detail, api));
+      feed.addEventListener("events", ({ detail }) => this.#addEvents(detail, api));
       feed.addEventListener("gap", () =>
-        this.#take(
+        this.#addEvents(
           [
             {
               action: "missed",
@@ -118,7 +119,7 @@ export class Events {
     }
   }
 
-  #take(events, api) {
+  #addEvents(events, api) {
     const now = Date.now();
     for (const event of events)
       this.buffer.unshift({

@@ -12,6 +12,7 @@ import { value, written } from "./text.js";
 const LEASE_REFRESH_INTERVAL_MS = 2000;
 // This limits the reloads of the history of a key that changes constantly.
 const RELOAD_DELAY_MS = 200;
+// Formats a time. The Swedish locale gives the form YYYY-MM-DD HH:MM:SS.
 const moment = (ms) => (ms ? new Date(ms).toLocaleString("sv-SE") : "an earlier time");
 // For the oldest change, only the value may be known.
 const author = ({ at, by }) => by || (at ? "the cluster" : "an unknown client");
@@ -50,9 +51,9 @@ export class KeyHistory {
 
   // Shows the history of an existing or deleted key, or nothing if `key` is null.
   show(key) {
-    const other = key !== this.key;
+    const isOtherKey = key !== this.key;
     this.element.hidden = key === null;
-    if (other) {
+    if (isOtherKey) {
       Object.assign(this, { key, changes: [], chosen: null });
       this.change.hidden = true;
       this.draw();
@@ -89,14 +90,14 @@ export class KeyHistory {
     const page = await this.api.history(key, before).catch(() => null);
     this.loading = false;
     if (page && key === this.key) {
-      const joined = page.changes.findIndex(
+      const firstKnown = page.changes.findIndex(
         ({ revision }) => revision === this.changes[0]?.revision,
       );
       if (before) this.changes.push(...page.changes);
       else
         this.changes =
-          joined < 0 ? page.changes : [...page.changes.slice(0, joined), ...this.changes];
-      if (before || joined < 0) this.more.hidden = !page.more;
+          firstKnown < 0 ? page.changes : [...page.changes.slice(0, firstKnown), ...this.changes];
+      if (before || firstKnown < 0) this.more.hidden = !page.more;
       this.draw();
     }
     if (this.again) setTimeout(({ before: next }) => this.#load(next), RELOAD_DELAY_MS, this.again);
@@ -113,12 +114,12 @@ export class KeyHistory {
     this.rows = rows;
     for (const [revision, row] of rows) {
       row.firstChild.setAttribute("aria-pressed", String(revision === this.chosen?.revision));
-      setText(row.firstChild.lastChild, this.#what(row.change));
+      setText(row.firstChild.lastChild, this.#summary(row.change));
     }
     keep(this.list, [...rows.values()]);
   }
 
-  #what(change) {
+  #summary(change) {
     return change.deleted
       ? change.action
       : masked(this.key, written(atob(change.value), "\n\t").slice(0, 160));

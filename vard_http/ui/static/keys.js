@@ -21,6 +21,7 @@ import { showLeases } from "./leases.js";
 import { integer, left, span } from "./measure.js";
 
 const ROW_HEIGHT_PX = 28;
+// This many rows are rendered above and below the visible ones.
 const OVERSCAN_ROWS = 12;
 // The End key loads pages of this size on its way to the last key.
 const MAX_PAGE_SIZE = 25_000;
@@ -28,13 +29,18 @@ const SEARCH_DELAY_MS = 250;
 
 // Keys is the view that browses the keys of one API.
 export class Keys {
-  // `api` is V2Keys or V3Keys. The element `more` is added to the toolbar.
+  // `api` is V2Keys or V3Keys. The element `more` is added to the toolbar. Only V2Keys has `find`,
+  // so `api.find` also serves to distinguish v2 from v3.
   constructor(root, api, more) {
     const { cluster, feed, tree, name } = api;
     Object.assign(this, { api, cluster, tree });
+    // This holds the search results, or null while the tree is shown.
     this.found = null;
+    // This is the index of the row that has the keyboard focus.
     this.active = 0;
+    // This maps keys to the time of their last event, so that their rows are highlighted.
     this.touched = new Map();
+    // This holds the row elements that are in the DOM.
     this.rendered = new Map();
     this.search = h("input", {
       type: "search",
@@ -43,7 +49,7 @@ export class Keys {
       ...PLAIN,
       oninput: () => this.#searchSoon(),
     });
-    this.search.addEventListener("keydown", (event) => this.#searchKey(event));
+    this.search.addEventListener("keydown", (event) => this.#onSearchKeydown(event));
     this.values = h("input", {
       type: "checkbox",
       id: `values-${name}`,
@@ -67,10 +73,10 @@ export class Keys {
     );
     onPress(this.space, ".node", ({ row }) => {
       this.active = this.rows.findIndex((other) => other.key === row.key);
-      this.#enter(row);
+      this.#openRow(row);
     });
     this.list.addEventListener("scroll", () => this.#scheduleDraw());
-    this.list.addEventListener("keydown", (event) => this.#key(event));
+    this.list.addEventListener("keydown", (event) => this.#onListKeydown(event));
     this.list.addEventListener("focus", () => this.#scheduleDraw());
     this.list.addEventListener("blur", () => this.#scheduleDraw());
     const detail = h("div", { class: "detail panel" });
@@ -101,7 +107,7 @@ export class Keys {
     );
     this.editor = new Editor(detail, api, {
       go: (key) => this.open(key),
-      leave: (key) => this.#leave(key),
+      leave: (key) => this.#returnToList(key),
       create: () => this.create(),
     });
     feed.addEventListener("events", ({ detail: events }) => this.#applyEvents(events));
@@ -117,6 +123,7 @@ export class Keys {
     }, 1000);
   }
 
+  // Loads the first keys. It is called whenever the view becomes visible.
   async shown() {
     await this.cluster.ready;
     await this.api.begin();
@@ -144,7 +151,7 @@ export class Keys {
     setText(this.note, "");
   }
 
-  #leave(key) {
+  #returnToList(key) {
     this.split.classList.remove("open");
     if (key === null) {
       this.editor.close();
@@ -152,7 +159,7 @@ export class Keys {
     } else if (key === "/") this.editor.close();
     else this.open(key).then(() => this.split.classList.remove("open"));
     this.list.focus();
-    this.#reveal();
+    this.#scrollToActive();
     this.#scheduleDraw();
   }
 
@@ -226,7 +233,7 @@ export class Keys {
     return this.#scheduleDraw();
   }
 
-  #searchKey(event) {
+  #onSearchKeydown(event) {
     if (event.key === "Escape") {
       this.search.value = "";
       this.#find();
@@ -276,8 +283,8 @@ export class Keys {
     const rendered = new Map();
     for (let i = first; i < last; i++) {
       const name = `${rows[i].kind} ${rows[i].key}`;
-      const element = this.rendered.get(name) ?? this.#node(rows[i].kind);
-      this.#fill(element, rows[i], i, rows.length);
+      const element = this.rendered.get(name) ?? this.#createRow(rows[i].kind);
+      this.#fillRow(element, rows[i], i, rows.length);
       rendered.set(name, element);
       if (["more", "problem"].includes(rows[i].kind)) this.#loadMore(rows[i].of);
     }
@@ -302,13 +309,13 @@ export class Keys {
         if (listing.problem) break;
         this.active = this.#rows().length - 1;
         this.#draw();
-        this.#reveal();
+        this.#scrollToActive();
       }
     }
   }
 
   // Creates an empty row element, which is reused for as long as its key is visible.
-  #node(kind) {
+  #createRow(kind) {
     const element = h("div", { role: "treeitem" });
     if (kind !== "dir" && kind !== "key") return element;
     const arrow = s(
@@ -325,7 +332,7 @@ export class Keys {
     return element;
   }
 
-  #fill(element, row, i, count) {
+  #fillRow(element, row, i, count) {
     const { kind } = row;
     const open = kind === "dir" && !this.found ? this.tree.isOpen(row.key) : null;
     const fresh = Date.now() - (this.touched.get(row.key) ?? 0) < 900;
@@ -356,15 +363,15 @@ export class Keys {
       return;
     }
     const entry = row.node ?? this.tree.entry(row.key);
-    const [, name, what, ttl] = element.children;
-    const rest = left(entry, this.cluster.view?.offset ?? 0);
+    const [, name, summary, ttl] = element.children;
+    const secondsLeft = left(entry, this.cluster.view?.offset ?? 0);
     setText(name, this.found ? row.key : this.api.short(row.key));
-    setText(what, kind === "dir" ? integer(entry.count) : this.api.preview(entry));
-    setText(ttl, rest === null ? (entry.lease ? "lease" : "") : span(rest));
-    ttl.classList.toggle("soon", rest !== null && rest < 10);
+    setText(summary, kind === "dir" ? integer(entry.count) : this.api.preview(entry));
+    setText(ttl, secondsLeft === null ? (entry.lease ? "lease" : "") : span(secondsLeft));
+    ttl.classList.toggle("soon", secondsLeft !== null && secondsLeft < 10);
   }
 
-  async #enter(row) {
+  async #openRow(row) {
     if (row.kind === "key" || this.found) return this.open(row.key);
     if (row.kind === "before") return this.tree.reload().then(() => this.#scheduleDraw());
     if (row.kind !== "dir") return undefined;
@@ -380,23 +387,24 @@ export class Keys {
     this.#scheduleDraw();
   }
 
+  // Moves the keyboard focus to the row of `key`.
   #activate(key) {
     const at = this.#rows().findIndex((row) => row.key === key);
     if (at >= 0) this.active = at;
     // The list cannot scroll until drawing has given it its height.
     this.#draw();
-    this.#reveal();
+    this.#scrollToActive();
     this.#scheduleDraw();
   }
 
-  #reveal() {
+  #scrollToActive() {
     const top = this.active * ROW_HEIGHT_PX;
     if (top < this.list.scrollTop) this.list.scrollTop = top;
     else if (top + ROW_HEIGHT_PX > this.list.scrollTop + this.list.clientHeight)
       this.list.scrollTop = top + ROW_HEIGHT_PX - this.list.clientHeight;
   }
 
-  #key(event) {
+  #onListKeydown(event) {
     if (event.ctrlKey || event.metaKey || event.altKey) return;
     const row = this.rows?.[this.active];
     this.reading = null;
@@ -419,7 +427,7 @@ export class Keys {
       if (row.kind === "dir" && this.tree.isOpen(row.key)) this.#toggle(row);
       else this.#activate(this.api.parent(row.of ?? row.key));
     } else if (event.key === "Enter" || event.key === " ")
-      this.#enter(row).then(() => {
+      this.#openRow(row).then(() => {
         if (event.key === "Enter" && row.kind === "key" && !this.editor.form.hidden)
           this.editor.editButton.focus();
       });
@@ -427,20 +435,21 @@ export class Keys {
     if (event.key === "End") this.#loadToEnd();
     event.preventDefault();
     event.stopPropagation();
-    this.#reveal();
+    this.#scrollToActive();
     this.#scheduleDraw();
   }
 
+  // Shows the "New key" dialog, and opens the key that it creates.
   async create() {
-    const made = await dialog(
+    const created = await dialog(
       "New key",
-      (close) => this.#newForm(this.api.start(this.editor.node), close),
+      (close) => this.#newKeyForm(this.api.start(this.editor.node), close),
       { wide: true },
     );
-    if (made) await this.open(made);
+    if (created) await this.open(created);
   }
 
-  #newForm(start, close) {
+  #newKeyForm(start, close) {
     const key = h("input", {
       id: "new-key",
       value: start,
@@ -464,18 +473,18 @@ export class Keys {
       const name = api.bytes(key.value);
       if (!name || (api.find && name === "/")) return setText(message, "A key needs a name.");
       try {
-        const made = await api.create(name, {
+        const created = await api.create(name, {
           value: value.value,
           ttl: ttl.value.trim(),
           dir: directory.checked,
         });
-        if (made.is === "ok") return close(name);
-        if (made.is === "forbidden" && (await signIn(this.cluster, api.name))) return submit();
+        if (created.is === "ok") return close(name);
+        if (created.is === "forbidden" && (await signIn(this.cluster, api.name))) return submit();
         return setText(
           message,
-          made.is === "changed"
+          created.is === "changed"
             ? `${api.show(name)} exists already; nothing was written.`
-            : made.text,
+            : created.text,
         );
       } catch (error) {
         return setText(message, error.message);

@@ -8,6 +8,7 @@ import { h, setText } from "./dom.js";
 import { bytes, integer, rate, seconds, shortSeconds, span } from "./measure.js";
 import { Timeline } from "./timeline.js";
 
+// These are the kinds of request in the chart, as [method, label, CSS class of the colour].
 const KINDS = [
   ["GET", "reads", "c1"],
   ["QGET", "quorum reads", "c2"],
@@ -106,6 +107,7 @@ export class Overview {
     cluster.addEventListener("change", () => this.draw());
   }
 
+  // Returns the CSS class of a member's colour. The stylesheet has seven.
   colour(member) {
     if (!this.colours.has(member.id))
       this.colours.set(member.id, `c${(this.colours.size % 7) + 1}`);
@@ -352,6 +354,7 @@ export class Overview {
       ]);
     const total = this.#totals(members);
     this.charts.kinds.update(
+      // Reads and PUTs are always drawn, and other kinds only if they have occurred.
       KINDS.filter(([kind], i) => i === 0 || i === 2 || total.some(([, sums]) => sums[kind])).map(
         ([kind, name, colour]) => ({
           name,

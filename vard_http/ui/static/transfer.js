@@ -13,10 +13,12 @@ const MAX_PREVIEW_LINES = 100;
 // `vardctl load` reads the same format.
 const FORMAT = { format: "vardctl-dump", version: 1 };
 
+// Returns one line of a preview, as a [sign, text] pair for diff.js.
 const line = (api, sign, key, value) => [
   sign,
   `${api.show(key)}  ${masked(key, value ?? "directory").slice(0, 160)}`,
 ];
+// Renders the first lines of a preview.
 const listed = (lines) =>
   lines.length
     ? rendered(
@@ -28,16 +30,16 @@ const listed = (lines) =>
 
 // Returns a key's remaining TTL in seconds as a string, which is empty if it has none.
 function ttl(api, node) {
-  const rest = left(node, api.cluster.view?.offset ?? 0);
-  return rest === null ? "" : String(Math.max(1, Math.round(rest)));
+  const secondsLeft = left(node, api.cluster.view?.offset ?? 0);
+  return secondsLeft === null ? "" : String(Math.max(1, Math.round(secondsLeft)));
 }
 
 // Calls `act` for each node. Directories are handled one at a time because they may be nested.
 // Returns the first error message, or null.
-async function each(nodes, act) {
+async function forEachNode(nodes, act) {
   let problem = null;
-  const work = async (rest) => {
-    for (let node = rest.pop(); node && !problem; node = rest.pop()) {
+  const work = async (queue) => {
+    for (let node = queue.pop(); node && !problem; node = queue.pop()) {
       const { is, text } = await act(node).catch((error) => ({
         is: "failed",
         text: error.message,
@@ -47,6 +49,7 @@ async function each(nodes, act) {
     }
   };
   const parts = [nodes.filter((node) => node.dir), nodes.filter((node) => !node.dir)];
+  // A deletion lists children first, so its keys must be handled before its directories.
   if (nodes[0] && !nodes[0].dir) parts.reverse();
   for (const part of parts) {
     part.reverse();
@@ -78,11 +81,11 @@ export const copyOrRename = (api, { key }) =>
         try {
           const nodes = await api.all(key);
           const problem =
-            (await each(nodes, (node) =>
+            (await forEachNode(nodes, (node) =>
               api.create(to + node.key.slice(key.length), { ...node, ttl: ttl(api, node) }),
             )) ??
             (rename
-              ? await each(nodes.reverse(), (node) => api.remove(node, { recursive: false }))
+              ? await forEachNode(nodes.reverse(), (node) => api.remove(node, { recursive: false }))
               : null);
           if (problem) setText(message, `Not all of it was done. ${problem}`);
           else close(to);
@@ -161,6 +164,7 @@ export function importFile(api) {
   input.click();
 }
 
+// Shows the dialog that previews and writes the nodes of an exported file.
 const importNodes = (api, file) =>
   dialog(
     "Import",
@@ -183,11 +187,13 @@ const importNodes = (api, file) =>
           ...(raw === undefined ? {} : api.value(atob(raw))),
           key: to + api.bytes(node.key).slice(from.length),
         }));
-        const there = new Map((await api.all(to)).map((node) => [node.key, node]));
-        added = wanted.filter(({ key }) => !there.has(key));
+        const existing = new Map((await api.all(to)).map((node) => [node.key, node]));
+        added = wanted.filter(({ key }) => !existing.has(key));
         changed = wanted
-          .filter(({ key, dir, value }) => !dir && there.has(key) && there.get(key).value !== value)
-          .map((node) => ({ ...there.get(node.key), wanted: node }));
+          .filter(
+            ({ key, dir, value }) => !dir && existing.has(key) && existing.get(key).value !== value,
+          )
+          .map((node) => ({ ...existing.get(node.key), wanted: node }));
         const lines = [
           ...changed.flatMap(({ key, value, wanted: { value: now } }) => [
             line(api, "-", key, value),
@@ -206,7 +212,7 @@ const importNodes = (api, file) =>
         [add.disabled, all.disabled] = [!added.length, !lines.length];
       };
       const write = async (nodes) => {
-        const problem = await each(nodes, (node) =>
+        const problem = await forEachNode(nodes, (node) =>
           node.wanted
             ? api.write(node, { ...node.wanted, ttl: String(node.wanted.ttl ?? 0) })
             : api.create(node.key, { ...node, ttl: String(node.ttl ?? "") }),
@@ -250,11 +256,11 @@ export const showPointInTime = (api, top) =>
           : { at: Date.parse(text.replace(" ", "T")) + 999 };
         if (Number.isNaN(moment.at))
           throw new Error("That is neither a time such as 2026-12-24 18:00 nor a number.");
-        const there = new Map((await api.all(top)).map((node) => [node.key, node]));
+        const existing = new Map((await api.all(top)).map((node) => [node.key, node]));
         const found = await api.was(top, moment);
         if (text !== when.value.trim()) return;
         changed = found
-          .map(({ key, old }) => ({ key, old, now: there.get(key) }))
+          .map(({ key, old }) => ({ key, old, now: existing.get(key) }))
           .filter(({ old, now }) => old?.value !== now?.value);
         const lines = changed
           .flatMap(({ key, old, now }) => [
@@ -278,11 +284,11 @@ export const showPointInTime = (api, top) =>
         back.disabled = true;
         const ttlOptions = { ttl: "", offset: api.cluster.view?.offset ?? 0 };
         const problem =
-          (await each(
+          (await forEachNode(
             changed.filter(({ old }) => !old),
             ({ now }) => api.remove(now),
           )) ??
-          (await each(
+          (await forEachNode(
             changed.filter(({ old }) => old),
             ({ key, old, now }) =>
               now

@@ -120,6 +120,7 @@ export class Value {
         this.escaped !== Boolean(this.stored.escaped))
     );
   }
+  // Returns whether the value is a secret that is currently masked.
   get hidden() {
     return masked(this.stored.key, this.stored.value) !== this.stored.value;
   }
@@ -134,6 +135,7 @@ export class Value {
   }
 
   #fill({ value, escaped = false }) {
+    // A text field has only LF. If every line ends in CRLF, `text` restores that.
     this.crlf = value.includes("\r\n") && !/(^|[^\r])\n|\r(?!\n)/.test(value);
     this.escaped = escaped;
     this.field.value = unixLines(this.editing ? value : masked(this.stored.key, value));

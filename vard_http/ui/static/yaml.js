@@ -2,13 +2,17 @@
 // and values. It neither validates nor changes documents with features that it does not support,
 // such as anchors and multi-line scalars.
 
+// This matches a quoted or plain mapping key with its colon.
 const KEY =
   /^("(?:[^"\\]|\\.)*"|'(?:[^']|'')*'|[^\s\-?:,[\]{}#&*!|>'"%@`](?:[^:#]|:(?=\S)|(?<=\S)#)*?|-(?=[^\s])(?:[^:#]|:(?=\S)|(?<=\S)#)*?)\s*:(?=\s|$)/;
+// This matches a quoted string, optionally followed by a comment.
 const QUOTED = /^("(?:[^"\\]|\\.)*"|'(?:[^']|'')*')\s*(?:\s#.*)?$/;
+// FLOW matches a [...] or {...} on one line. Its content, FLAT, has no nested collection.
 const FLAT = `(?:[^[\\]{}"'#]|"(?:[^"\\\\]|\\\\.)*"|'[^']*')*`;
 const FLOW = new RegExp(`^(?:\\[${FLAT}\\]|\\{${FLAT}\\})\\s*(?:\\s#.*)?$`);
 // A document with a longer line is not checked.
 const MAX_LINE_LENGTH = 10_000;
+// This is the result for a document with unsupported features.
 const UNKNOWN = { problem: "", formatted: null };
 
 class YamlError extends Error {}
@@ -25,6 +29,7 @@ export function yaml(text) {
   }
 }
 
+// Returns the re-indented text, or null for an unsupported feature. Throws YamlError.
 function indented(lines) {
   if (lines.some((line) => line.length > MAX_LINE_LENGTH)) return null;
   const output = [];

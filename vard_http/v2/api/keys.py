@@ -79,7 +79,7 @@ class KeysRequest(msgspec.Struct, frozen=True):
     read: Operation | None
     """The operation of a valid GET or HEAD, which depends on neither the body nor the time."""
     is_plain_put: bool
-    """True for a PUT of a form without a query, whose key is too short to be too deep."""
+    """This is true for a form PUT without a query, whose key is too short to be too deep."""
 
 
 def parse_keys_head(method: bytes, path: bytes, query: bytes, content_type: bytes) -> KeysRequest:

@@ -4,6 +4,8 @@ A chunk is the CRC-32 of its body (4 bytes, big-endian) followed by the msgpack 
 chunk is a `head` and the last an `end`. Between them come as many `events`, `clients` and `nodes`
 chunks as needed; `clients` occurs only if vard's protocol was used. The tree is written depth
 first, each directory before its children, and the children in insertion order.
+
+"vard" is the key-value store of the Verdi project.
 """
 
 from collections.abc import Iterable, Iterator, Sequence

@@ -5,5 +5,5 @@ and reads no clock: rows are persisted through the `Rows` protocol, and times co
 
 Start with `apply` (the entry point for committed log entries), `store` (the request handlers) and
 `revisions` (the MVCC core). Work that could block the event loop for long runs in bounded steps,
-which the package calls slices.
+which the package calls slices. A row is the stored form of one change of one key.
 """

@@ -61,12 +61,12 @@ class WatchCall:
         self._closed = False
         self._stream = WatchStream(member.hub, self, limits.request_bytes + GRPC_OVERHEAD_BYTES)
         interval = limits.progress_seconds * random.uniform(1, _MAX_PROGRESS_JITTER)
-        self._progress_interval = max(_MIN_PROGRESS_INTERVAL_SECONDS, interval)
+        self._progress_seconds = max(_MIN_PROGRESS_INTERVAL_SECONDS, interval)
         self._loop = asyncio.get_running_loop()
-        self._timer = self._loop.call_later(self._progress_interval, self._notify_progress)
+        self._timer = self._loop.call_later(self._progress_seconds, self._notify_progress)
 
     def _notify_progress(self) -> None:
-        self._timer = self._loop.call_later(self._progress_interval, self._notify_progress)
+        self._timer = self._loop.call_later(self._progress_seconds, self._notify_progress)
         self._stream.notify()
 
     # The transport calls these methods.
