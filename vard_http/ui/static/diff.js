@@ -22,7 +22,11 @@ export function difference(before, after) {
     end++;
   const same = (lines) => lines.map((line) => [" ", line]);
   const middle = diffLines(old.slice(start, old.length - end), now.slice(start, now.length - end));
-  return omitDistantLines([...same(old.slice(0, start)), ...middle, ...same(old.slice(old.length - end))]);
+  return omitDistantLines([
+    ...same(old.slice(0, start)),
+    ...middle,
+    ...same(old.slice(old.length - end)),
+  ]);
 }
 
 // Diffs by longest common subsequence. If the input is too large for that, all old lines count as

@@ -227,7 +227,10 @@ export class Editor {
   #updateCountdown() {
     if (!this.node) return;
     const secondsLeft = left(this.node, this.offset ?? 0);
-    setText(this.countdown, this.gone ? "deleted" : secondsLeft === null ? "never" : `in ${span(secondsLeft)}`);
+    setText(
+      this.countdown,
+      this.gone ? "deleted" : secondsLeft === null ? "never" : `in ${span(secondsLeft)}`,
+    );
     this.countdown.classList.toggle("soon", secondsLeft !== null && secondsLeft < 10);
   }
 
