@@ -101,7 +101,8 @@ system-deps: $(VENV)/.dev
 	@$(call unpack,promtool,prometheus) || test -z "$(CI)"
 
 # tests/conftest.py explains the markers. In-process tests get one worker a core. End-to-end tests
-# mostly wait for servers, so they get more; each file stays on one worker to share its servers.
+# mostly wait for servers, so they get more. Each slow file stays on one worker to share its servers;
+# in `make test` a few files hold most of the work, so idle workers take tests from the others.
 CORES := $(shell nproc)
 IN_PROCESS = $(BIN)/pytest $(FLAGS) -n $(CORES) --dist worksteal
 END_TO_END = $(BIN)/pytest $(FLAGS) -n $$((3 * $(CORES))) --dist loadfile --no-loadscope-reorder
@@ -109,7 +110,7 @@ IF_ETCD = $$(command -v etcd >/dev/null || echo and not etcd)
 
 test: lint etcd
 	@$(IN_PROCESS) -m "not slow and not e2e $(IF_ETCD)"
-	@$(END_TO_END) -m "not slow and e2e $(IF_ETCD)"
+	@$(END_TO_END) --dist worksteal -m "not slow and e2e $(IF_ETCD)"
 	@command -v etcd >/dev/null || echo "etcd is missing: the tests that compare with it did not run."
 
 test-slow: etcd system-deps

@@ -38,6 +38,18 @@ def pytest_configure():
         signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
+def pytest_ignore_collect(collection_path, config):
+    # Every xdist worker collects for itself, so skipping the folders that `-m` would deselect
+    # anyway saves each of them seconds of imports.
+    expression = config.getoption("markexpr")
+    if collection_path.parent != TESTS or " or " in expression or "(" in expression:
+        return None
+    excluding_term = "e2e" if collection_path.name in IN_PROCESS_FOLDERS else "not e2e"
+    if excluding_term in expression.strip().split(" and "):
+        return True
+    return None
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_collection():
     # Collection creates millions of objects that live until the end. Without this, every full
