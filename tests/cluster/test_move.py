@@ -37,7 +37,7 @@ def move(source: Server, target: Server, *options: str) -> None:
     with spawn("move", *urls, *options) as process:
         try:
             assert process.stderr is not None
-            assert any("all is there" in line for line in process.stderr)
+            assert any("in sync up to" in line for line in process.stderr)
             process.send_signal(signal.SIGINT)
             assert "Traceback" not in process.stderr.read()
             assert process.wait() == 0

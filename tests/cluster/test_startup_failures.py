@@ -94,5 +94,5 @@ def test_an_etcd_data_directory_is_rejected(newcomer: Server) -> None:
     with start_server("etcd") as etcd:
         etcd.kill()
         newcomer.extra_flags = (f"--data-dir={etcd.directory / 'data'}",)
-        assert "is a data directory of etcd" in start_failure(newcomer)
+        assert "is an etcd data directory" in start_failure(newcomer)
         etcd.start()

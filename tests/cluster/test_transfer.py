@@ -200,7 +200,9 @@ def test_with_auth_on_a_backup_requires_root_and_includes_passwords(
     backup = ("backup", "--endpoint", server.endpoint.client_url, tmp_path / "backup")
     for user in ((), ("--user", "ann:ann"), ("--user", "root:wrong")):
         output = run(*backup, *user, status=1)
-        assert "responded 401: Insufficient credentials; it holds users' passwords" in output
+        assert (
+            "responded 401: Insufficient credentials; a backup contains users' passwords" in output
+        )
     assert not list(tmp_path.iterdir())
     run(*backup, "--user", "root:secret")
     with (
@@ -288,7 +290,7 @@ def test_conflicting_keys_in_the_target_are_only_replaced_with_overwrite(
     write(target, "own", "x")
     output = import_keys(server, target, status=1)
     assert "1 nodes are different" in output
-    assert "were left alone: /differs;" in output
+    assert "were left unchanged: /differs;" in output
     assert value_of(target, "differs") == "newer"
     assert value_of(target, "new") == "from the source"
     output = import_keys(server, target, "--overwrite")
@@ -325,7 +327,7 @@ def test_follow_preserves_writes_that_migrated_clients_made_to_the_target(
     with spawn("import", *urls, "--follow") as process:
         try:
             assert process.stderr is not None
-            assert "all is there up to index" in process.stderr.readline()
+            assert "in sync up to index" in process.stderr.readline()
             # The importer polls a key when half of its TTL is over.
             write(server, "refreshed", "1", ttl=20)
             wait_until(lambda: value_of(target, "refreshed") == "1", "the change is copied")
@@ -364,7 +366,7 @@ def test_import_takes_separate_credentials_for_source_and_target(
             assert connection.request("DELETE", "/v2/auth/roles/guest", ROOT).status == 200
     for side, users in ((server, []), (target, ["--from-user", "root:secret"])):
         output = import_keys(server, target, *users, status=1)
-        assert f"{side.endpoint.client_url} rejected the listing of its keys: 110: " in output
+        assert f"{side.endpoint.client_url} rejected the request to list its keys: 110: " in output
     import_keys(server, target, "--from-user", "root:secret", "--to-user", "root:secret")
     with target.connect() as connection:
         assert connection.request("GET", "/v2/keys/k", ROOT).status == 200

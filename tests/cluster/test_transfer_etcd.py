@@ -274,7 +274,7 @@ def test_extra_permissions_in_the_target_are_only_removed_with_overwrite() -> No
         post_v3(source, "auth/user/add", name="new", password="x")
         post_v3(source, "auth/user/grant", user="new", role="r")
         post_v3(target, "auth/role/grant", name="r", perm={"key": to_base64("z")})
-        assert "role r: with more rights" in import_keys(source, target, status=1)
+        assert "role r: left unchanged despite" in import_keys(source, target, status=1)
         assert post_v3(target, "auth/user/get", name="new")["roles"] == ["r"]
         assert len(post_v3(target, "auth/role/get", role="r")["perm"]) == 2
         import_keys(source, target, "--overwrite")

@@ -6,7 +6,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.packaging.distributions import install, output, try_out
+from tests.packaging.distributions import install, output, smoke_test_installation
 
 
 def main() -> int:
@@ -16,7 +16,7 @@ def main() -> int:
         commands = install(wheel, Path(directory) / "venv", download=True)
         for command in ("vard-http", "vardctl"):
             print(output(commands, command, "--version").rstrip())
-        try_out(commands, print)
+        smoke_test_installation(commands, print)
     return 0
 
 

@@ -80,7 +80,9 @@ def output(commands: Path, name: str, *arguments: str) -> str:
     return _run(str(commands / name), *arguments, cwd=commands)
 
 
-def try_out(commands: Path, report: Callable[[str], None] = lambda line: None) -> None:
+def smoke_test_installation(
+    commands: Path, report: Callable[[str], None] = lambda line: None
+) -> None:
     """Writes and reads a key with the installed server and the installed vardctl."""
     with InstalledServer(commands) as server:
         server.start()

@@ -7,7 +7,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.packaging.distributions import ROOT, build, install, names, output, try_out
+from tests.packaging.distributions import (
+    ROOT,
+    build,
+    install,
+    names,
+    output,
+    smoke_test_installation,
+)
 from vard_http import __version__
 
 
@@ -57,7 +64,7 @@ def test_an_installed_command_prints_its_version(command: str, commands: Path) -
 
 
 def test_the_installed_server_and_client_store_a_key(commands: Path) -> None:
-    try_out(commands)
+    smoke_test_installation(commands)
 
 
 def test_the_newest_heading_of_the_changelog_is_this_version() -> None:

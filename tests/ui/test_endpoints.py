@@ -145,7 +145,7 @@ async def test_events_reject_an_invalid_after_parameter(member: Member, after: s
     await member.request("/ui/events")  # a connection's first request may not have a long line
     assert await member.request(f"/ui/events?after={after}") == (
         400,
-        {"message": "after is no index"},
+        {"message": "after must be an index"},
     )
 
 

@@ -54,14 +54,14 @@ def test_a_directory_is_restored_to_an_earlier_index(
         page.get_by_role("button", name="v3", exact=True).click()
         page.locator("#keys-v3").get_by_label("Search keys").fill("/then/")
         expect(page.locator("#keys-v3 h2.path")).to_contain_text("/then/")
-    page.get_by_role("button", name="As it was").click()
+    page.get_by_role("button", name="Point in time").click()
     dialog = page.get_by_role("dialog")
     for moment, expected in (("2999-01-01 12:00", "Nothing has changed"), (str(then), "3 keys")):
-        dialog.get_by_label("At a time").fill(moment)
+        dialog.get_by_label("Time, index or revision").fill(moment)
         dialog.get_by_role("button", name="Show").click()
         expect(dialog).to_contain_text(expected)
     expect(dialog.get_by_label("Difference")).to_contain_text(re.compile(r"\+ /then/größe\s+old"))
-    dialog.get_by_role("button", name="Put all of it back").click()
+    dialog.get_by_role("button", name="Restore everything").click()
     expect(dialog).to_have_count(0)
     keys = [f"/then/{name}" for name in ("größe", "gone", "same", "new")]
     if api == 2:

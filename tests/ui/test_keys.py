@@ -35,7 +35,7 @@ def test_a_conflict_is_shown_and_nothing_is_lost(cluster: Cluster, page: Page) -
     expect(page.get_by_label("Difference")).to_have_text(re.compile(r"^\s*- theirs\s+\+ mine\s*$"))
     expect(field).to_have_value("mine")
     assert value(server, "/conflict") == "theirs"
-    page.get_by_role("button", name="Save mine over it").click()
+    page.get_by_role("button", name="Overwrite with mine").click()
     expect(page.locator(".message")).to_contain_text("Saved")
     assert value(server, "/conflict") == "mine"
 
@@ -138,7 +138,7 @@ def test_a_new_key_overwrites_nothing(cluster: Cluster, page: Page) -> None:
     page.keyboard.press("n")
     page.get_by_label("Key", exact=True).fill("/there")
     page.get_by_role("button", name="Create").click()
-    expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("exists already")
+    expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("already exists")
     assert value(cluster.servers[0], "/there") == "x"
 
 

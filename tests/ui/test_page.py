@@ -27,7 +27,7 @@ def test_the_members_and_the_leader_are_shown(cluster: Cluster, page: Page) -> N
 
 
 def test_charts_reflect_the_request_load(cluster: Cluster, page: Page) -> None:
-    chart = page.get_by_role("img", name=re.compile("Requests a second"))
+    chart = page.get_by_role("img", name=re.compile("Requests per second"))
     expect(chart).to_have_attribute("aria-label", re.compile(r"PUT \d"))
 
     def chart_matches(name: str, pattern: str) -> bool:
@@ -37,7 +37,7 @@ def test_charts_reflect_the_request_load(cluster: Cluster, page: Page) -> None:
         label = page.get_by_role("img", name=re.compile(name)).get_attribute("aria-label")
         return re.search(pattern, label or "") is not None
 
-    wait_until(lambda: chart_matches("Requests a second", r"PUT [1-9]"), "PUTs in the chart")
+    wait_until(lambda: chart_matches("Requests per second", r"PUT [1-9]"), "PUTs in the chart")
     wait_until(
         lambda: chart_matches("Request time", r"n1 p99 [\d.]+ ms"), "their time in the chart"
     )
@@ -77,7 +77,7 @@ def test_removing_a_member_asks_for_confirmation_and_explains_the_quorum(
         dialog.get_by_role("button", name="Cancel").click()
         return text
 
-    explanation = "Of 2 members 2 must be up. With 2 up, no more may fail."
+    explanation = "Of 2 members, 2 must be up. With 2 up, no more may fail."
     wait_until(lambda: explanation in dialog_text(), explanation)
     expect(dialog).to_have_count(0)
     expect(row(page, "n2").locator(".state")).not_to_have_text("no response")
@@ -165,7 +165,7 @@ def test_a_phone_needs_no_sideways_scrolling(cluster: Cluster, browser: Browser)
             assert page.evaluate("document.documentElement.scrollWidth") <= 360, view
         put_v3(cluster.servers[0], long.encode(), b"z" * 400)
         open_v3(page, long).get_by_role("list", name="History").get_by_role("listitem").click()
-        expect(page.get_by_role("button", name="Put this back")).to_be_visible()
+        expect(page.get_by_role("button", name="Restore this value")).to_be_visible()
         assert page.evaluate("document.documentElement.scrollWidth") <= 360
 
 
@@ -237,7 +237,7 @@ def test_the_loss_of_quorum_is_shown(cluster: Cluster, browser: Browser) -> None
         expect(page.locator(".findings")).to_contain_text("nothing can be written")
         expect(page.locator(".log li").first).to_contain_text("No leader for")
         expect(open_key(page, "/readable")).to_have_value("still")
-        expect(page.locator("#view-keys")).to_contain_text("what is shown may be old")
+        expect(page.locator("#view-keys")).to_contain_text("the data shown may be stale")
         for server in others:
             server.spawn()
         expect_healthy(page)

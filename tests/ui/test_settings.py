@@ -133,6 +133,6 @@ def test_a_directory_can_be_sorted_renamed_exported_and_imported(
     expect(dialog.get_by_label("Difference")).to_have_text(
         re.compile(r"^\s*- /store/host\s+db2\s+\+ /store/host\s+db1\s*$")
     )
-    dialog.get_by_role("button", name="Import all of it").click()
+    dialog.get_by_role("button", name="Import everything").click()
     expect(dialog).to_have_count(0)
     assert value(server, "/store/host") == "db1"

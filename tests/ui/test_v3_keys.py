@@ -25,9 +25,9 @@ def test_a_change_is_shown_and_restored(cluster: Cluster, page: Page) -> None:
     changes.nth(1).click()
     difference = view.get_by_label("Difference")
     expect(difference).to_have_text(re.compile(r"^\s*  a\s+- b\s+\+ B\s+  c\s*$"))
-    view.get_by_role("button", name="From it to now").click()
+    view.get_by_role("button", name="Compare with current").click()
     expect(difference).to_contain_text("+ new")
-    view.get_by_role("button", name="Put this back").click()
+    view.get_by_role("button", name="Restore this value").click()
     expect(view.locator(".message")).to_contain_text("Saved")
     expect(changes).to_have_count(4)
     assert value_v3(server, b"past") == b"a\nB\nc"
@@ -39,14 +39,14 @@ def test_restoring_does_not_overwrite_a_concurrent_change(cluster: Cluster, page
         put_v3(server, b"raced", value)
     view = open_v3(page, "raced")
     view.get_by_role("list", name="History").get_by_role("listitem").last.click()
-    back = view.get_by_role("button", name="Put this back")
+    back = view.get_by_role("button", name="Restore this value")
     expect(back).to_be_enabled()
     put_v3(server, b"raced", b"theirs")
     expect(view.get_by_label("Value", exact=True)).to_have_value("theirs")
     back.click()
     expect(view.get_by_label("Difference").first).to_contain_text("- theirs")
     assert value_v3(server, b"raced") == b"theirs"
-    view.get_by_role("button", name="Save mine over it").click()
+    view.get_by_role("button", name="Overwrite with mine").click()
     expect(view.locator(".message")).to_contain_text("Saved")
     assert value_v3(server, b"raced") == b"old"
 
@@ -59,7 +59,7 @@ def test_a_deleted_key_is_restored(cluster: Cluster, page: Page) -> None:
     expect(view.locator(".message")).to_have_text("Deleted.")
     expect(node(page, "lost")).to_have_count(0)
     view.get_by_role("list", name="History").get_by_role("listitem").first.click()
-    view.get_by_role("button", name="Put back what was deleted").click()
+    view.get_by_role("button", name="Restore deleted value").click()
     expect(view.locator(".message")).to_contain_text("Saved")
     expect(node(page, "lost")).to_be_visible()
     assert value_v3(cluster.servers[0], b"lost") == b"precious"
@@ -177,7 +177,7 @@ def test_a_user_with_partial_access_browses_the_readable_range(page: Page) -> No
     expect(dialog).to_have_count(0)
     view = open_v3(page, "app/a")
     view.get_by_label("Search keys").fill("")
-    expect(view.get_by_role("status").filter(has_text="a part of the keys")).to_be_visible()
+    expect(view.get_by_role("status").filter(has_text="only some of the keys")).to_be_visible()
     expect(view.get_by_role("treeitem")).to_have_count(1)
     edit(view, "2")
     view.get_by_role("button", name="Save", exact=True).click()

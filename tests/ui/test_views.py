@@ -42,7 +42,7 @@ def views(cluster: Cluster, page: Page) -> Iterator[str]:
     open_key(page, "/views")
     yield "directory"
     yield from dialog(page, "New key here")
-    yield from dialog(page, "As it was")
+    yield from dialog(page, "Point in time")
     open_key(page, f"/views{LONG}")
     yield from dialog(page, "Copy or rename")
     edit(page, "x" * 400)

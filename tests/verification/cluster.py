@@ -88,7 +88,7 @@ GHOSTS = (
 As in Verdi, `cronies` holds the servers that voted for this one, by term.
 """
 
-SOUND = View(
+VALID_VIEW = View(
     SERVERS,
     GHOSTS,
     (
@@ -105,13 +105,13 @@ SOUND = View(
 """This cluster state satisfies every theorem."""
 
 
-def server(node: int, view: View = SOUND, **changes: object) -> View:
+def server(node: int, view: View = VALID_VIEW, **changes: object) -> View:
     """Returns `view` with fields of one server replaced."""
     servers = tuple(replace(s, **changes) if s.node == node else s for s in view.servers)
     return replace(view, servers=servers)
 
 
-def ghost(node: int, view: View = SOUND, **changes: object) -> View:
+def ghost(node: int, view: View = VALID_VIEW, **changes: object) -> View:
     """Returns `view` with ghost variables of one server replaced."""
     pairs = zip(view.servers, view.ghosts, strict=True)
     return replace(
@@ -119,6 +119,6 @@ def ghost(node: int, view: View = SOUND, **changes: object) -> View:
     )
 
 
-def packet(source: int, target: int, message: Message, view: View = SOUND) -> View:
+def packet(source: int, target: int, message: Message, view: View = VALID_VIEW) -> View:
     """Returns `view` with one more message in flight."""
     return replace(view, in_flight=(*view.in_flight, Packet(source, target, message)))

@@ -14,7 +14,7 @@ from tests.verification.mutation.faults.elections import (
 from tests.verification.mutation.faults.membership import count_learners
 from tests.verification.mutation.faults.reads import read_before_own_commit, read_without_round
 from tests.verification.mutation.faults.replication import commit_by_counting, commit_past_match
-from tests.verification.mutation.mutant import Break
+from tests.verification.mutation.mutant import InjectBug
 from tests.verification.theorems.theorem import Violation
 
 STEPS = 300
@@ -44,7 +44,7 @@ def test_theorems_hold_of_production_cores(profile: str) -> None:
     ],
 )
 def test_a_broken_core_breaks_a_theorem(
-    broken: Break, profile: str, theorems: set[str], monkeypatch: pytest.MonkeyPatch
+    broken: InjectBug, profile: str, theorems: set[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Failures that the simulator's own checker finds first do not count."""
     broken(monkeypatch)

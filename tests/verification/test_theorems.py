@@ -16,7 +16,7 @@ from tests.verification.cluster import (
     E4,
     FIRST,
     GHOSTS,
-    SOUND,
+    VALID_VIEW,
     entry,
     ghost,
     packet,
@@ -92,8 +92,8 @@ def test_the_recorded_runs_exercise_the_theorems() -> None:
 
 
 def test_the_valid_cluster_satisfies_all_theorems() -> None:
-    STATE.require(SOUND)
-    STEPS.require(Transition(SOUND, SOUND))
+    STATE.require(VALID_VIEW)
+    STEPS.require(Transition(VALID_VIEW, VALID_VIEW))
     HISTORY.require(GOOD_HISTORY)
 
 
@@ -141,7 +141,7 @@ DAMAGED_VIEWS: list[Damage] = [
     ("LeaderCompleteness", ghost(1, all_entries=frozenset({(1, E2)}), leader_logs=((4, Log()),))),
     ("CommitRecordedCommitted", server(2, commit_index=4)),
     ("CommitRecordedCommitted", ghost(3, all_entries=frozenset())),
-    ("StateMachineSafety", replace(SOUND, applied=(entry(1, 1, "x"), E2, E3))),
+    ("StateMachineSafety", replace(VALID_VIEW, applied=(entry(1, 1, "x"), E2, E3))),
     ("StateMachineSafety", packet(1, 3, AppendEntries(4, 1, 1, 1, (entry(2, 4),), 0))),
     ("StateMachineSafety", packet(1, 3, AppendEntries(4, 1, 2, 4, (), 0))),
     ("LastAppliedLeCommitIndex", server(1, commit_index=1)),
@@ -203,13 +203,13 @@ DAMAGED_STEPS = [
 def test_a_damaged_step_breaks_one_theorem(
     name: str, after: View, delivered: Packet | None
 ) -> None:
-    assert STEPS.violated(Transition(SOUND, after, delivered)) == [name]
+    assert STEPS.violated(Transition(VALID_VIEW, after, delivered)) == [name]
 
 
 def test_applied_entries_are_compared_across_servers() -> None:
     """Another server overtakes with different entries, although its own log never shrank."""
     other = server(3, log=Log((E1, entry(2, 2), E3, E4)), last_applied=4, commit_index=4)
-    assert "AppliedEntriesMonotonic" in STEPS.violated(Transition(SOUND, other))
+    assert "AppliedEntriesMonotonic" in STEPS.violated(Transition(VALID_VIEW, other))
 
 
 def test_a_crash_undoes_what_is_not_durable() -> None:

@@ -80,8 +80,8 @@ class ArchiveReader:
             raise self._damaged(f"its header is unreadable ({error})") from error
         if self.header.version not in VERSIONS:
             raise TransferError(
-                f"{name} is of version {self.header.version}, this program knows up to"
-                f" {VERSIONS[-1]}; restore it with the program that made it"
+                f"{name} has format version {self.header.version}, but this release supports up to"
+                f" {VERSIONS[-1]}; restore it with the release that created it"
             )
 
     def chunks(self) -> Iterator[bytes]:
@@ -92,7 +92,7 @@ class ArchiveReader:
         if self._read_exactly(len(expected)) != expected:
             raise self._damaged("its checksum does not match")
         if self._file.read(1):
-            raise self._damaged("something follows its end")
+            raise self._damaged("it has trailing data")
         self.checksum = expected.hex()
 
     def check(self) -> None:
@@ -103,13 +103,13 @@ class ArchiveReader:
     def _read_frame(self) -> bytes:
         length = int.from_bytes(self._read_exactly(_LENGTH_BYTES), "big")
         if length > _MAX_FRAME_BYTES:
-            raise self._damaged(f"a part of {length} bytes is announced")
+            raise self._damaged(f"it declares a part of {length} bytes")
         return self._read_exactly(length)
 
     def _read_exactly(self, length: int) -> bytes:
         data = self._file.read(length)
         if len(data) < length:
-            raise self._damaged("it ends too early")
+            raise self._damaged("it is truncated")
         self._sha256.update(data)
         return data
 
@@ -236,7 +236,7 @@ def back_up_member(client: Client, path: Path, progress: Progress) -> Header:
 
 def _advice(error: ApiError) -> str:
     if error.status == HTTPStatus.UNAUTHORIZED:
-        return "; it holds users' passwords: only a user with role root may have it"
+        return "; a backup contains users' passwords, so it requires the root role"
     return "; is that the client URL of vard-http?" if error.status == HTTPStatus.NOT_FOUND else ""
 
 
@@ -250,6 +250,6 @@ def save_verified(path: Path, parts: Iterable[bytes], progress: Progress) -> Hea
             file.write(part)
             progress(file.tell())
         file.seek(0)
-        reader = ArchiveReader(file, "what was received")
+        reader = ArchiveReader(file, "the received backup")
         reader.check()
     return reader.header

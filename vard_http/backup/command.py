@@ -86,7 +86,7 @@ def backup(
     if reset_root:
         if data_dir is None:
             raise TransferError("--reset-root needs access to the member's disk: give --data-dir")
-        password = getpass.getpass("New password of root: ")
+        password = getpass.getpass("New password for root: ")
         if not password:
             raise TransferError("the new password of root is empty")
 

@@ -47,8 +47,8 @@ def copy_accounts(source: V3Server, target: V3Server, *, overwrite: bool = False
     conflicts = [" ".join(name) for name in found if name in wanted and found[name] - wanted[name]]
     if conflicts:
         raise TransferError(
-            f"{', '.join(conflicts)}: with more rights in {target.url}, and left alone; all other"
-            " users and roles are there. --overwrite gives these the source's rights"
+            f"{', '.join(conflicts)}: left unchanged despite extra permissions in {target.url}; all"
+            " other users and roles were copied. --overwrite applies the source's permissions"
         )
     if not wanted:
         return

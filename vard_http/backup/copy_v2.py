@@ -112,8 +112,8 @@ class V2Copier:
         if plan.conflicts and not following:
             paths = [conflict.path for conflict in plan.conflicts]
             raise TransferError(
-                f"{len(paths)} nodes are different in {target}, and were left alone:"
-                f" {summarize_paths(paths)}; all others are there. --overwrite gives keys the"
+                f"{len(paths)} nodes are different in {target}, and were left unchanged:"
+                f" {summarize_paths(paths)}; all others were copied. --overwrite gives keys the"
                 " source's values; a directory in place of a key, or a key in place of a"
                 " directory, has to be removed first"
             )
@@ -124,15 +124,18 @@ class V2Copier:
         if plan.extra:
             yield f"{plan.extra} more nodes are only in {target}"
         if plan.conflicts:
-            yield f"{len(plan.conflicts)} of them were changed or removed there, and are left alone"
+            yield (
+                f"{len(plan.conflicts)} of them were changed or removed there,"
+                " and are left unchanged"
+            )
         if mangled := possibly_mangled_paths(wanted):
             yield (
-                f"{len(mangled)} nodes have U+FFFD in name or value: etcd shows it for what is not"
-                " UTF-8; to have them as they are, import the data directory"
+                f"{len(mangled)} nodes have U+FFFD in name or value: etcd returns it for bytes that"
+                " are not UTF-8; to preserve those bytes, import the data directory"
             )
         yield (
-            "v2's users, roles and hidden nodes not named by --hidden cannot be read, and are not"
-            " there"
+            "v2's users, roles and hidden nodes not named by --hidden cannot be read, and were not"
+            " copied"
         )
 
     def copy_paths(self, paths: Collection[bytes]) -> set[bytes]:
@@ -198,7 +201,7 @@ class V2Copier:
         if failure is not None:
             raise TransferError(
                 f"{self.target.endpoints[0]}: {printable_path(failure.step.path)}: {failure.error};"
-                " once the cause is gone, run the same command again: it goes on where it stopped"
+                " fix the cause and run the same command again: it resumes where it stopped"
             ) from failure.error
         return plan, contended
 
@@ -231,7 +234,7 @@ def _list_tree(client: Client, hidden: Sequence[bytes]) -> tuple[Tree, int]:
     try:
         return read_listing(client, b"/", hidden)
     except (ApiError, errors.EtcdError) as error:
-        reason = f"{client.endpoints[0]} rejected the listing of its keys: {error}"
+        reason = f"{client.endpoints[0]} rejected the request to list its keys: {error}"
         if isinstance(error, ApiError) and error.status == HTTPStatus.NOT_FOUND:
             advice = "etcd 3.4 and 3.5 serve the v2 API only with --enable-v2, 3.6 never"
             raise V2Missing(f"{reason}; {advice}", client.endpoints[0]) from error

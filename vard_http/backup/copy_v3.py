@@ -98,8 +98,8 @@ class _KeyCopier:
         target = self.target.url
         if conflicts:
             raise TransferError(
-                f"{len(conflicts)} keys are different in {target}, and were left alone:"
-                f" {summarize_paths(conflicts)}; all others are there. --overwrite gives them the"
+                f"{len(conflicts)} keys are different in {target}, and were left unchanged:"
+                f" {summarize_paths(conflicts)}; all others were copied. --overwrite gives them the"
                 " source's values"
             )
         if candidate is not None:
@@ -148,7 +148,7 @@ class _KeyCopier:
         with contextlib.suppress(Conflict):
             self._own_revisions.add(self.target.call(keys.commit(compare, puts).repeatable()))
             self._written += len(self._batch)
-            print_status(f"{self._written} keys of v3", transient=True)
+            print_status(f"{self._written} v3 keys", transient=True)
         self._batch = []
 
     def _copy_lease(self, lease: int) -> bool:

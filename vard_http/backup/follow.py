@@ -104,8 +104,7 @@ def follow_changes(copier: V2Copier) -> list[str]:
                 pending = _retry_while_unavailable(copier.copy_paths, pending)
                 if not pending:
                     print_status(
-                        f"all is there up to index {changes.index};"
-                        f" {copier.written} nodes were written",
+                        f"in sync up to index {changes.index}; {copier.written} nodes were written",
                         transient=has_caught_up,
                     )
                     has_caught_up = True

@@ -137,9 +137,7 @@ def _chown_to_parent_owner(directory: Path) -> None:
 def require_absent(data_dir: Path) -> None:
     """Raises TransferError if there is anything at `data_dir`."""
     if data_dir.exists() or data_dir.is_symlink():
-        raise TransferError(
-            f"{data_dir} exists; give the path of a directory that is to be created"
-        )
+        raise TransferError(f"{data_dir} exists; give a path that does not exist yet")
 
 
 def _fill(data_dir: Path, plan: ClusterPlan, content: Content) -> None:

@@ -69,7 +69,7 @@ class ConnectionOptions:
         if not name:
             return None
         if not colon:
-            password = getpass.getpass(f"Password of {name}: ")
+            password = getpass.getpass(f"Password for {name}: ")
         return Login(name, password)
 
     def make_client(

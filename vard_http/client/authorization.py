@@ -13,7 +13,7 @@ def basic_auth_header(username: str | None, password: str | None) -> str | None:
             raise ValueError("a password needs a username")
         return None
     if not username or ":" in username:
-        raise ValueError(f"a user's name is not empty and has no colon: {username!r}")
+        raise ValueError(f"a username must not be empty or contain a colon: {username!r}")
     return "Basic " + base64.b64encode(f"{username}:{password or ''}".encode()).decode()
 
 

@@ -112,7 +112,7 @@ class BaseLock(ClientResource):
 
     def _acquire(self, text: str, timeout: float | None) -> Operation[bool]:
         if self._busy:
-            raise RuntimeError("the lock is held, or waited for, already")
+            raise RuntimeError("the lock is already held or being acquired")
         self._busy = True
         self.lost = self._new_event()
         self.reason = ""

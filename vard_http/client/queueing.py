@@ -161,7 +161,7 @@ class QueueEntry:
                 return "its key was deleted, or has expired"
             if not refreshed:
                 if self.clock() >= self._valid_until:
-                    return f"no refresh came through for {self.ttl} s"
+                    return f"no refresh succeeded for {self.ttl} s"
                 yield Pause(RETRY_SECONDS)
 
     def leave(self) -> Operation[None]:

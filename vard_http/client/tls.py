@@ -28,7 +28,7 @@ class Tls:
         certificate.
         """
         if self.key is not None and self.cert is None:
-            raise ValueError("a key is of no use without its certificate")
+            raise ValueError("a private key requires its certificate")
         for path in (self.cert, self.key, self.ca):
             if path is not None:
                 open(path, "rb").close()  # OpenSSL does not say which file it could not read

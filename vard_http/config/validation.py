@@ -102,7 +102,7 @@ def _violations(config: Config) -> Iterator[Violation]:
         reason = "--advertise-client-urls is required when --listen-client-urls is set explicitly"
         yield reason, "listen-client-urls"
     if config.v2_data.startswith("v3:") and config.listen_vard_urls:
-        yield "vard's protocol has no access to keys of v3", "v2-data", "listen-vard-urls"
+        yield "vard's protocol has no access to v3 keys", "v2-data", "listen-vard-urls"
     yield from _certificate_violations(config)
 
 

@@ -1,9 +1,13 @@
 """This module proxies the peer ports of a local cluster, so that links can be cut or degraded.
 
 `vard-http dev` and the fault-injection tests both use it. All members are given the same peer
-URLs, so a link has no address of its own. However, a peer connection carries messages in one
-direction only and names its source in the handshake. One listener per member can therefore
-identify every directed link that ends at that member.
+URLs, so a link has no address of its own. However, each member sends on connections that it opens
+itself, and names itself in the handshake. One listener per member can therefore identify every
+directed link that ends at that member.
+
+Messages flow the other way in one case: a member that cannot confirm a peer's address replies on
+that peer's connection (see peer/transport.py). Those replies are subject to the cuts of the link
+that opened the connection, but not to delay or loss.
 
 Loss affects whole frames: TCP would retransmit packets, but Raft must tolerate messages that never
 arrive. The proxy never duplicates or reorders data within a connection. TCP guarantees that, and

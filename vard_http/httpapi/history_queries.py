@@ -262,7 +262,7 @@ async def _require_history_from(replica: ServerReplica, query: HistoryQuery, tim
     has_gap = oldest.at > time_ns if query.then is None else oldest.revision > query.then + 1
     if has_gap:
         raise HistoryUnavailable(
-            f"The history does not reach back so far: it begins at {oldest.revision}"
+            f"The history does not go back that far: it begins at {oldest.revision}"
         )
 
 

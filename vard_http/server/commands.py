@@ -133,6 +133,6 @@ def move(
         etcd = source_options.make_client(v3.AsyncClient, source_url, source_options.read_login())
         v3_prefix = parse_prefix(from_prefix)
     else:
-        raise click.UsageError("give --prefix, or --from-prefix for the way back")
+        raise click.UsageError("give --prefix, or --from-prefix to copy back")
     to_v3 = prefix is not None
     move_keys(v2_client, etcd, v3_prefix, to_v3=to_v3, hidden=hidden, overwrite=overwrite)

@@ -27,7 +27,7 @@ MIN_STALL_SECONDS: Final = 0.1
 LOG_INTERVAL_SECONDS: Final = 60.0
 """At most one stall is logged in this interval."""
 
-UNKNOWN_LOCATION: Final = "no code of this program: the process was given no processor time"
+UNKNOWN_LOCATION: Final = "outside this program: the process was given no CPU time"
 
 
 class StallMonitor:

@@ -131,7 +131,7 @@ def _required_change(store: Store, setting: str) -> Command | None:
     keys = store.peek(KEYS_ROOT)
     if setting and isinstance(keys, Directory) and keys.children:
         raise StartError(
-            f"--v2-data={setting} would hide the keys that v2 has in a store of its own: start"
+            f"--v2-data={setting} would hide the keys in the separate v2 store: start"
             f" all members with --v2-data={_OWN} and move them, as docs/gateway.md says"
         )
     if recorded == setting:

@@ -60,9 +60,9 @@ def _reject_etcd_directory(data_dir: Path) -> None:
     for subdirectory in ("snap", "wal"):
         if (data_dir / "member" / subdirectory).exists():
             raise StorageError(
-                f"{data_dir} is a data directory of etcd (it has member/{subdirectory}), and was "
-                f"left as it is; `vard-http import --data-dir {data_dir} --into DIR` makes a data "
-                "directory of what it holds, to be given here instead"
+                f"{data_dir} is an etcd data directory (it has member/{subdirectory}), and was left"
+                f" unchanged; `vard-http import --data-dir {data_dir} --into DIR` converts it into"
+                " a data directory that you can use instead"
             )
 
 

@@ -31,7 +31,7 @@ async def events(service: Service, request: Request) -> Response:
     raw_after = Form(b"", request.query).values.get(b"after", b"")
     after = parse_uint64(raw_after)
     if raw_after and after is None:
-        return message_response(400, "after is no index")
+        return message_response(400, "after must be an index")
     key = key_of(request)
     access = await read_access_for(service, request, key, recursive=True)
     if isinstance(access, Response):

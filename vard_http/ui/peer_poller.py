@@ -99,7 +99,7 @@ class PeerPoller:
                     continue
                 if response.status == 200:
                     return uncached_json(msgspec.Raw(response.body))
-        return message_response(502, "It does not answer")
+        return message_response(502, "The member does not respond")
 
     async def check(self, service: Service, _: Request) -> Response:
         """Handles GET /ui/check. Returns the findings of `vardctl check` on this member."""

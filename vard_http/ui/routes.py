@@ -39,7 +39,7 @@ _V2_ENDPOINTS: Final = (b"tree", b"search", b"events", b"v2")
 """These endpoints do not exist if the v2 API is disabled."""
 
 _FORBIDDEN: Final = (
-    "Not from this origin: open the page under a client URL of the cluster, or name its host in"
+    "Origin not allowed: open the page at a client URL of the cluster, or add its host to"
     " --host-whitelist"
 )
 
@@ -136,7 +136,7 @@ async def relay(service: Service, request: Request) -> Response:
         response = await service.handle_keys_async(relayed)
         if isinstance(response, Response):
             return response
-        return message_response(400, "Watch by /ui/events")
+        return message_response(400, "Use /ui/events to watch")
     if (mounted := service.find_mount(path)) is not None:
         handler, max_body, _ = mounted
         relayed = msgspec.structs.replace(relayed, peer_names=())
@@ -168,13 +168,13 @@ async def move_leader(service: Service, request: Request) -> Response:
         given = msgspec.json.decode(request.body or b"{}", type=MoveLeaderRequest).to
         to = None if given is None else int(given, 16)
     except (msgspec.DecodeError, ValueError):
-        return message_response(400, 'The body is to be JSON: {"to": "ID IN HEXADECIMAL"}')
+        return message_response(400, 'The body must be JSON: {"to": "ID IN HEXADECIMAL"}')
     if to is not None and to not in replica.cluster.members:
         return message_response(404, f"No such member: {given}")
     if not replica.is_leader:
-        return message_response(409, "This member does not lead")
+        return message_response(409, "This member is not the leader")
     if to != replica.me and not await replica.leadership.transfer(to):
-        return message_response(503, "Nobody took over in time")
+        return message_response(503, "The leadership transfer timed out")
     leader = format_id(replica.leader)
     log.info("leadership transferred at a client's request", to=leader)
     return uncached_json({"leader": leader})

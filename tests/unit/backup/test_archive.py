@@ -55,11 +55,11 @@ def test_a_file_with_any_byte_altered_is_rejected() -> None:
 @pytest.mark.parametrize(
     ("data", "reason"),
     [
-        (archive() + b"x", "something follows its end"),
+        (archive() + b"x", "it has trailing data"),
         (b"no backup at all, but long enough", "is not a backup"),
-        (b"", "ends too early"),
+        (b"", "it is truncated"),
         (MAGIC + b"\xff\xff\xff\xff", "a part of 4294967295 bytes"),
-        (archive(head=Header(9, 2, 3, 4, 5)), "is of version 9"),
+        (archive(head=Header(9, 2, 3, 4, 5)), "has format version 9"),
     ],
 )
 def test_the_error_names_the_damage(data: bytes, reason: str) -> None:

@@ -48,5 +48,5 @@ def test_a_damaged_page_is_detected(at: int) -> None:
 
 
 def test_a_file_that_is_not_a_database_is_rejected() -> None:
-    with pytest.raises(TransferError, match="not a database"):
+    with pytest.raises(TransferError, match="not an etcd database"):
         DatabaseReader(io.BytesIO(bytes(3 * PAGE_BYTES)), "file")

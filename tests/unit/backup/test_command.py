@@ -68,7 +68,7 @@ def test_invalid_arguments_exit_with_2(
         ),
         (["backup", "--data-dir", "/nowhere", "f"], "holds no vard.db"),
         (["restore", "/nowhere", "--data-dir", "d"], "No such file"),
-        (["import", "--data-dir", "/nowhere", "--into", "d"], "not a data directory of etcd"),
+        (["import", "--data-dir", "/nowhere", "--into", "d"], "not an etcd data directory"),
     ],
 )
 def test_a_failure_exits_with_1_and_prints_one_line(

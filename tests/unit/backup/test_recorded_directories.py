@@ -110,7 +110,7 @@ def test_a_flipped_bit_in_the_log_is_rejected_or_truncates_the_log(tmp_path: Pat
 
 
 def test_a_directory_without_a_log_is_rejected(tmp_path: Path) -> None:
-    with pytest.raises(TransferError, match="is not a data directory of etcd"):
+    with pytest.raises(TransferError, match="is not an etcd data directory"):
         read_data_directory(tmp_path)
     (tmp_path / "member" / "wal").mkdir(parents=True)
     with pytest.raises(TransferError, match=r"holds no \.wal file"):

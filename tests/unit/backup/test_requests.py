@@ -185,7 +185,7 @@ def test_a_ttl_that_no_sync_dates_is_not_shown() -> None:
     ],
 )
 def test_invalid_entries_are_rejected(kind: int, data: bytes) -> None:
-    with pytest.raises(TransferError, match="entry 1 of etcd's log cannot be understood"):
+    with pytest.raises(TransferError, match="entry 1 of etcd's log cannot be decoded"):
         replayed((kind, data))
 
 

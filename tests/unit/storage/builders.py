@@ -77,7 +77,7 @@ def write(stored: SqliteRevisions, opened: Database) -> None:
     stored.written()
 
 
-def versions(count: int, *, fail: bool = False) -> Migrations:
+def build_migrations(count: int, *, fail: bool = False) -> Migrations:
     """Returns `count` migrations, the real ones first. With `fail`, the last one raises."""
     migrations = Migrations("vard_http")
     migrations(name="create_tables")(schema.create_tables)

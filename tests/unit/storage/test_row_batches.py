@@ -12,7 +12,7 @@ from zlib import crc32
 import pytest
 from msgspec import structs
 
-from tests.unit.storage.builders import CACHE_BYTES, row, versions, write
+from tests.unit.storage.builders import CACHE_BYTES, build_migrations, row, write
 from vard_http.storage import StorageError, database, revisions, row_batches
 from vard_http.storage.database import PAGE_SIZE, Database
 from vard_http.storage.revisions import SqliteRevisions
@@ -146,7 +146,7 @@ def test_damage_to_the_earlier_changes_of_a_batch_is_detected(
 def test_rows_written_by_version_0_4_read_as_batches_of_one(tmp_path: Path) -> None:
     path = tmp_path / "vard.db"
     old = row(1, 2)
-    database.create(path, versions(4), ())
+    database.create(path, build_migrations(4), ())
     with closing(sqlite3.connect(path)) as connection, connection:
         columns = *structs.astuple(old), crc32(old.kv, crc32(b"1 2 0 0 0 "))
         connection.execute("INSERT INTO change VALUES (?, ?, ?, ?, ?, ?, ?, ?)", columns)

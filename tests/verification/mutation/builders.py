@@ -9,13 +9,13 @@ from tests.verification.mutation.checks import (
     PytestCheck,
     SimulationCheck,
 )
-from tests.verification.mutation.mutant import Break, Mutant
+from tests.verification.mutation.mutant import InjectBug, Mutant
 
 NODE_MILLISECONDS = 3000
 """A simulation of whole members runs for this much virtual time."""
 
 
-def caught(broken: Break, *checks: Check) -> Mutant:
+def caught(broken: InjectBug, *checks: Check) -> Mutant:
     """Returns a mutant that each of `checks` must catch."""
     return Mutant(broken, checks)
 
@@ -35,7 +35,7 @@ def lease_faults(*names: str) -> Check:
     return SimulationCheck("nodes-leases", names, 0, 2 * NODE_MILLISECONDS)
 
 
-def campaign(broken: Break, fault: str) -> Check:
+def campaign(broken: InjectBug, fault: str) -> Check:
     """Returns a check that runs real members with the lease mutant `broken` under `fault`."""
     return CampaignCheck(broken.__name__, fault)
 

@@ -110,11 +110,11 @@ NODE = (
     ),
     caught(node.read_with_an_older_confirmation, nodes("nodes-network", "linearizable", first=62)),
     caught(
-        node.number_reads_from_one,
+        node.restart_read_ids_at_zero,
         unit(f"{WAITING}::test_a_batch_is_requested_again_until_it_is_confirmed"),
     ),
     caught(
-        node.number_requests_from_one,
+        node.restart_request_ids_at_zero,
         nodes("nodes-chaos", "output_correct", "state_machine_safety"),
         unit(f"{WAITING}::test_request_numbers_differ_between_members_and_runs"),
     ),
@@ -133,7 +133,7 @@ NODE = (
     caught(
         node.expire_by_the_local_clock, nodes("nodes", "state_machine_safety", "output_correct")
     ),
-    caught(node.expire_on_every_node, nodes("nodes", "output_correct", "state_machine_safety")),
+    caught(node.expire_on_every_member, nodes("nodes", "output_correct", "state_machine_safety")),
 )
 
 STORE = (

@@ -9,13 +9,13 @@ import pytest
 
 from tests.verification.mutation.checks import Catch, Check
 
-Break = Callable[[pytest.MonkeyPatch], None]
+InjectBug = Callable[[pytest.MonkeyPatch], None]
 
 
 class Mutant(msgspec.Struct, frozen=True):
     """Pairs a bug with its checks. All of them must catch it, and the first is the fastest."""
 
-    broken: Break
+    broken: InjectBug
     checks: tuple[Check, ...]
 
     @property

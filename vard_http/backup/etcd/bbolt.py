@@ -180,7 +180,7 @@ class DatabaseReader:
         # The offset of the second meta page depends on the page size, which is not known yet.
         metas = [meta for at in (0, *_PAGE_SIZES) if (meta := self._meta(at)) is not None]
         if not metas:
-            raise TransferError(f"{name} is not a database of etcd")
+            raise TransferError(f"{name} is not an etcd database")
         _, self._page_size, root = max(metas)  # the one with the latest transaction
         self.buckets = dict(self._walk(root, 0))
 
@@ -227,7 +227,7 @@ class DatabaseReader:
             raise self._damaged(f"page {number} is not part of a tree")
         end = _PageHead.size + count * _BranchElement.size
         if end > len(page):
-            raise self._damaged(f"page {number} is cut off")
+            raise self._damaged(f"page {number} is truncated")
         for _, _, child in _BranchElement.iter_unpack(page[_PageHead.size : end]):
             yield from self._walk(child, depth + 1)
 
@@ -238,19 +238,19 @@ class DatabaseReader:
             raise self._damaged(f"page {number} is missing")
         stored_number, _, _, overflow = _PageHead.unpack_from(page)
         if stored_number != number:
-            raise self._damaged(f"page {number} says that it is page {stored_number}")
+            raise self._damaged(f"page {number} has the ID of page {stored_number}")
         return page + self._file.read(overflow * self._page_size) if overflow else page
 
     def _elements(self, page: bytes) -> Iterator[tuple[bytes, bytes]]:
         _, _, count, _ = _PageHead.unpack_from(page.ljust(_PageHead.size, b"\0"))
         if _PageHead.size + count * _LeafElement.size > len(page):
-            raise self._damaged("a page is cut off")
+            raise self._damaged("a page is truncated")
         for number in range(count):
             at = _PageHead.size + number * _LeafElement.size
             _, position, key_size, value_size = _LeafElement.unpack_from(page, at)
             value_start = at + position + key_size
             if value_start + value_size > len(page):
-                raise self._damaged("a value is cut off")
+                raise self._damaged("a value is truncated")
             yield page[at + position : value_start], page[value_start : value_start + value_size]
 
     def _damaged(self, what: str) -> TransferError:

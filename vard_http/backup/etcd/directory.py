@@ -49,7 +49,7 @@ def read_data_directory(
     wal_directory = wal_dir or data_dir / "member" / "wal"
     if not wal_directory.is_dir():
         raise TransferError(
-            f"{data_dir} is not a data directory of etcd: there is no {wal_directory}"
+            f"{data_dir} is not an etcd data directory: there is no {wal_directory}"
         )
     files = wal_files(wal_directory)
     with ExitStack() as open_files, _temporary_v3_store(target) as applier:
@@ -103,7 +103,7 @@ def _read(data_dir: Path, files: Sequence[Path], applier: V3Applier) -> Content:
     last = Position(log[-1].index, log[-1].term) if log else start
     if last.index < wal.state.commit:
         raise TransferError(
-            f"the log of etcd ends at entry {last.index}, but {wal.state.commit} were committed;"
+            f"etcd's log ends at entry {last.index}, but {wal.state.commit} were committed;"
             " use another member's directory"
         )
     roots = map(store.peek, (KEYS_PREFIX, USERS_PATH, ROLES_PATH))

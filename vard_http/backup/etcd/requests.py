@@ -171,7 +171,7 @@ def command_of(request: pb.EtcdRequest, now: int) -> v2.Command:
         case b"PUT":
             return v2.Set(now, path, value, request.directory, expires, request.refresh)
         case method:
-            raise TransferError(f"the log of etcd has a request of the unknown method {method!r}")
+            raise TransferError(f"etcd's log has a request with the unknown method {method!r}")
 
 
 def _apply_conf_change(store: Store, change: pb.ConfChange) -> None:
@@ -207,6 +207,6 @@ def _apply_conf_change(store: Store, change: pb.ConfChange) -> None:
 
 def _invalid_entry(entry: pb.EtcdEntry, why: str) -> TransferError:
     return TransferError(
-        f"entry {entry.index} of etcd's log cannot be understood ({why}); it was not written by"
+        f"entry {entry.index} of etcd's log cannot be decoded ({why}); it was not written by"
         " etcd 2.x to 3.7"
     )

@@ -99,7 +99,7 @@ def restore_snapshot(store: Store, path: Path, position: Position) -> None:
         snapshot = decode(EtcdSnapshot, file.data)
         metadata = decode(SnapshotMetadata, snapshot.metadata)
         if Position(metadata.index, metadata.term) != position:
-            raise damaged(path, "it is not the snapshot that its name says")
+            raise damaged(path, "its contents do not match its file name")
         store.restore(encode_store_snapshot(read_store(snapshot.data)))
     except OverflowError:
         raise damaged(path, "it has a number of more than 64 bits") from None
@@ -142,7 +142,7 @@ def read_time(text: str) -> int:
     whole = int(datetime.fromisoformat(seconds + zone).timestamp())
     nanoseconds = whole * _NANOSECONDS_PER_SECOND + int((fraction or "0").ljust(9, "0"))
     if not -(1 << 63) <= nanoseconds < 1 << 63:
-        raise ValueError(f"{text!r} is further from 1970 than etcd can count")
+        raise ValueError(f"{text!r} is outside the time range that etcd supports")
     return nanoseconds
 
 

@@ -108,7 +108,7 @@ def entries_after(entries: Sequence[pb.EtcdEntry], start: int) -> list[pb.EtcdEn
             continue
         if offset > len(log):
             raise TransferError(
-                f"the log of etcd lacks entry {start + len(log) + 1}; use another member's data"
+                f"etcd's log lacks entry {start + len(log) + 1}; use another member's data"
                 " directory"
             )
         del log[offset:]
@@ -159,7 +159,7 @@ def _frames(path: Path, content: bytes) -> Iterator[tuple[pb.Record, bool]]:
         size = length & _SIZE_MASK
         padding = (length >> _SIZE_BITS) & _PADDING_MASK if length & _HAS_PADDING else 0
         if size > _MAX_RECORD_BYTES:
-            raise damaged(path, f"a record of {size} bytes is announced at {position}")
+            raise damaged(path, f"it declares a record of {size} bytes at {position}")
         start = position + _FRAME_HEADER_BYTES
         position = start + size + padding
         if position > end:

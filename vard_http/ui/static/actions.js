@@ -11,7 +11,7 @@ const count = (n, singular) => `${n} ${n === 1 ? singular : `${singular}s`}`;
 
 // Describes how many more failures a cluster of `voters` tolerates while `alive` of them are up.
 const faultTolerance = (voters, alive) =>
-  `Of ${count(voters, "member")} ${majority(voters)} must be up. ${alive >= majority(voters) ? `With ${alive} up, ${alive - majority(voters) || "no"} more may fail.` : `With only ${alive} up, the cluster would stop taking writes.`}`;
+  `Of ${count(voters, "member")}, ${majority(voters)} must be up. ${alive >= majority(voters) ? `With ${alive} up, ${alive - majority(voters) || "no"} more may fail.` : `With only ${alive} up, the cluster would stop accepting writes.`}`;
 
 // Returns the Authorization header for HTTP Basic authentication.
 const basic = (user, password) =>
@@ -52,7 +52,7 @@ export async function moveLeader(cluster, member) {
   const confirmed = await confirm(
     `Make ${member.label} the leader?`,
     [
-      `${leader.label} transfers leadership once ${member.label} has its whole log; writes wait for some milliseconds. The quorum stays as it is.`,
+      `${leader.label} transfers leadership once ${member.label} has caught up; writes pause for a few milliseconds. The quorum does not change.`,
     ],
     "Move leader",
     { danger: false },
@@ -70,10 +70,10 @@ export async function moveLeader(cluster, member) {
 export async function removeMember(cluster, member) {
   const voters = cluster.list.filter((candidate) => !candidate.learner);
   const alive = voters.filter((candidate) => candidate.responding && candidate !== member).length;
-  const left = voters.length - (member.learner ? 0 : 1);
+  const remaining = voters.length - (member.learner ? 0 : 1);
   const texts = [
-    `${member.label} leaves for ever: its process ends, and its id never comes back. To have it again, add it as a new member with empty data.`,
-    left ? faultTolerance(left, alive) : "It is the last member.",
+    `${member.label} is removed permanently: its process exits, and its ID cannot be reused. To bring it back, add it as a new member with an empty data directory.`,
+    remaining ? faultTolerance(remaining, alive) : "It is the last member.",
   ];
   if (member.status?.role === "Leader" && member.responding)
     texts.push("It is the leader: another is elected first.");
@@ -109,12 +109,12 @@ export async function addMember(cluster) {
           );
         },
       },
-      h("label", { for: "peer-urls" }, "Its peer URLs, with commas between them"),
+      h("label", { for: "peer-urls" }, "Peer URLs, separated by commas"),
       input,
       h(
         "p",
         {},
-        `It counts from now on, before it has started. ${faultTolerance(voters + 1, cluster.respondingMembers.filter((candidate) => !candidate.learner).length)}`,
+        `It counts towards the quorum immediately, even before it starts. ${faultTolerance(voters + 1, cluster.respondingMembers.filter((candidate) => !candidate.learner).length)}`,
       ),
       h(
         "p",
@@ -177,7 +177,7 @@ export async function signIn(cluster, api) {
       h(
         "p",
         { class: "dim" },
-        "Kept until this page is closed, and sent to the members of this cluster only.",
+        "Credentials are held until this page is closed, and sent only to this cluster.",
       ),
       buttons(
         close,
@@ -203,7 +203,7 @@ export async function signIn(cluster, api) {
   notice(
     "action",
     cluster.auth.v2 && cluster.auth.v3 && open.length === 1
-      ? `${user} is known to ${open[0]} only: the other API has users of its own.`
+      ? `${user} is signed in to ${open[0]} only: the other API has separate users.`
       : "",
   );
   cluster.dispatchEvent(new Event("credentials"));

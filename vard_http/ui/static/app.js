@@ -15,22 +15,35 @@ import { Watch } from "./watch.js";
 
 const VIEWS = ["cluster", "keys", "events"];
 const THEMES = ["auto", "light", "dark"];
-const THEME_TEXTS = { auto: ["◐", "as the system"], light: ["☀", "light"], dark: ["☾", "dark"] };
+const THEME_TEXTS = { auto: ["◐", "system default"], light: ["☀", "light"], dark: ["☾", "dark"] };
 const SHORTCUTS = [
   ["1 2 3", "Cluster, keys, events"],
   ["/", "Search keys, or filter events"],
   ["n", "New key"],
-  ["↑ ↓ ← →", "Walk through the tree"],
+  ["↑ ↓ ← →", "Navigate the tree"],
   ["Enter", "Open the key, or the directory"],
   ["e", "Edit the value"],
   ["Ctrl Enter", "Save the value"],
-  ["Delete", "Delete what is open"],
-  ["r", "Read only, or not"],
+  ["Delete", "Delete the open key or directory"],
+  ["r", "Toggle read-only mode"],
   ["p", "Pause or resume the events"],
   ["t", "Colours"],
   ["Esc", "Close a dialog, leave a field"],
-  ["?", "This list"],
+  ["?", "Show this list"],
 ];
+
+// Returns the CSS class and the text of the status badge.
+function describeState({ leader, respondingMembers, check }) {
+  if (!respondingMembers.length) return ["bad", "no member responds"];
+  if (!leader) return ["bad", "no leader"];
+  if (!check) return ["", "checking"];
+  const states = {
+    ok: ["good", "healthy"],
+    warn: ["warn", "warnings"],
+    fail: ["bad", "not healthy"],
+  };
+  return states[check.level];
+}
 
 const cluster = new Cluster();
 const feed = new Feed(cluster);
@@ -239,17 +252,9 @@ $("read-only").addEventListener("click", () => setReadOnly(!cluster.readOnly));
 $("sign-in").addEventListener("click", () => signIn(cluster));
 
 function renderClusterState() {
-  const { leader, respondingMembers, check } = cluster;
+  const { leader } = cluster;
   const state = $("state");
-  const [kind, text] = !respondingMembers.length
-    ? ["bad", "no member responds"]
-    : !leader
-      ? ["bad", "no leader"]
-      : !check
-        ? ["", "checking"]
-        : { ok: ["good", "healthy"], warn: ["warn", "warnings"], fail: ["bad", "not healthy"] }[
-            check.level
-          ];
+  const [kind, text] = describeState(cluster);
   setText(state, text);
   state.className = `pill ${kind}`;
   $("sign-in").hidden = !cluster.auth.v2 && !cluster.auth.v3;

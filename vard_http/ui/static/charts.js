@@ -2,7 +2,7 @@
 
 // `h` creates an HTML element and `s` an SVG element.
 import { h, s, setAttribute, setText } from "./dom.js";
-import { niceCeiling, span } from "./measure.js";
+import { duration, niceCeiling } from "./measure.js";
 
 // These sizes are in pixels.
 const HEIGHT = 132;
@@ -76,8 +76,8 @@ export class LineChart {
       s("text", { x: MARGIN.left - 6, y: y(v) + 3.5, "text-anchor": "end" }, this.axis(v)),
     ]);
     const times = [
-      [0, `−${span(this.seconds)}`, "start"],
-      [0.5, `−${span(this.seconds / 2)}`, "middle"],
+      [0, `−${duration(this.seconds)}`, "start"],
+      [0.5, `−${duration(this.seconds / 2)}`, "middle"],
       [1, "now", "end"],
     ].map(([part, text, anchor]) =>
       s(

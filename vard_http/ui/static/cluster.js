@@ -170,13 +170,10 @@ export class Cluster extends EventTarget {
     clearTimeout(this.timer);
     this.pollStartedAt = Date.now();
     for (const member of this.members.values()) this.#poll(member);
+    const interval = this.leader ? POLL_INTERVAL_MS : ELECTION_POLL_INTERVAL_MS;
     this.timer = setTimeout(
       () => this.#pollAll(),
-      document.hidden
-        ? HIDDEN_POLL_INTERVAL_MS
-        : this.leader
-          ? POLL_INTERVAL_MS
-          : ELECTION_POLL_INTERVAL_MS,
+      document.hidden ? HIDDEN_POLL_INTERVAL_MS : interval,
     );
     this.dispatchEvent(new Event("change"));
   }
@@ -383,13 +380,13 @@ export class Cluster extends EventTarget {
     const signal = options.signal
       ? AbortSignal.any([options.signal, AbortSignal.timeout(timeout)])
       : AbortSignal.timeout(timeout);
+    const crossOriginCredentials = base.startsWith("https:") ? "include" : "omit";
     return fetch(base + path, {
       ...options,
       signal,
       mode: "cors",
       cache: "no-store",
-      credentials:
-        base === location.origin ? "same-origin" : base.startsWith("https:") ? "include" : "omit",
+      credentials: base === location.origin ? "same-origin" : crossOriginCredentials,
       redirect: "error",
     });
   }

@@ -3,7 +3,7 @@
 
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { PLAIN, h, onPress, setText } from "./dom.js";
-import { bytes, integer, left, span } from "./measure.js";
+import { bytes, duration, integer, remainingSeconds } from "./measure.js";
 
 // The table loads this many entries until the user presses "Read all".
 const INITIAL_ENTRIES = 1000;
@@ -111,13 +111,11 @@ export class Directory {
     );
     found.sort((a, b) => {
       const [x, y] = [value(a), value(b)];
-      return (x < y ? -1 : x > y ? 1 : 0) * (this.down ? -1 : 1);
+      return (Number(x > y) - Number(x < y)) * (this.down ? -1 : 1);
     });
+    const order = this.down ? "descending" : "ascending";
     this.heads.forEach((head) =>
-      head.setAttribute(
-        "aria-sort",
-        head.textContent !== this.by ? "none" : this.down ? "descending" : "ascending",
-      ),
+      head.setAttribute("aria-sort", head.textContent !== this.by ? "none" : order),
     );
     const number =
       found.length === this.entries.size
@@ -133,7 +131,7 @@ export class Directory {
   }
 
   #row(entry) {
-    const secondsLeft = left(entry, this.api.cluster.view?.offset ?? 0);
+    const secondsLeft = remainingSeconds(entry, this.api.cluster.view?.offset ?? 0);
     const link = h(
       "a",
       { href: this.api.link(entry.key) },
@@ -152,7 +150,7 @@ export class Directory {
           ? `${integer(entry.count ?? 0)} ${entry.count === 1 ? "key" : "keys"}`
           : bytes(entry.bytes),
       ),
-      h("td", { class: "number" }, secondsLeft === null ? "" : span(secondsLeft)),
+      h("td", { class: "number" }, secondsLeft === null ? "" : duration(secondsLeft)),
       h("td", { class: "number" }, integer(entry.modifiedIndex)),
     );
   }

@@ -64,7 +64,7 @@ export function onPress(root, selector, act) {
 
 // Makes `wanted` the children of `root`. Elements that stay are not detached, because that would
 // lose a click in progress.
-export function keep(root, wanted) {
+export function syncChildren(root, wanted) {
   const staying = new Set(wanted);
   for (const old of [...root.children]) if (!staying.has(old)) old.remove();
   let next = root.firstElementChild;

@@ -6,8 +6,8 @@ import { Unreachable } from "./cluster.js";
 import { Directory } from "./directory.js";
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { NUMBER, confirm, h, setText } from "./dom.js";
-import { bytes, integer, left, span } from "./measure.js";
-import { showPointInTime, copyOrRename, exportFile, importFile } from "./transfer.js";
+import { bytes, duration, integer, remainingSeconds } from "./measure.js";
+import { copyOrRename, exportFile, importFile, showPointInTime } from "./transfer.js";
 import { KeyHistory } from "./history.js";
 import { Value } from "./value.js";
 
@@ -31,7 +31,7 @@ export class Editor {
     this.ttl = h("input", {
       id: `ttl-${this.api.name}`,
       ...NUMBER,
-      placeholder: "as it is",
+      placeholder: "unchanged",
       oninput: () => this.#updateControls(),
     });
     this.editButton = button("Edit", "primary writes", () => this.edit(), { title: "e" });
@@ -83,7 +83,7 @@ export class Editor {
         "div",
         { class: "row" },
         this.directoryButtons,
-        button("As it was", "quiet", () => showPointInTime(this.api, this.node.key)),
+        button("Point in time", "quiet", () => showPointInTime(this.api, this.node.key)),
         button("Import", "quiet writes", () => importFile(this.api)),
         button("Export", "quiet", () =>
           exportFile(this.api, this.node.key).catch((error) =>
@@ -118,9 +118,9 @@ export class Editor {
     return (
       !this.dirty ||
       confirm(
-        "Leave the changes behind?",
+        "Discard your changes?",
         [`The value of ${this.api.show(this.node.key)} is not saved.`],
-        "Leave them",
+        "Discard changes",
       )
     );
   }
@@ -183,13 +183,13 @@ export class Editor {
     setText(this.title, this.api.show(this.node.key) || "All keys");
     this.form.hidden = Boolean(node.dir);
     this.directory.hidden = !node.dir;
-    for (const element of this.directoryButtons) element.hidden = !this.isPart;
+    for (const element of this.directoryButtons) element.hidden = !this.isDeletable;
     this.table.show(node.dir ? this.node.key : null);
     if (!node.dir) {
       this.value.show(this.node);
       if (this.value.lossy)
         this.#showMessage(
-          "The value holds bytes that a text field cannot keep; saving changes them.",
+          "The value contains bytes that a text field cannot represent; saving will alter them.",
           "warn",
         );
       if (node.escaped) this.#showMessage("The value is binary: \\xNN stands for a byte.");
@@ -201,7 +201,7 @@ export class Editor {
   }
 
   // Returns whether the shown node can be deleted, which the root and a v3 prefix cannot.
-  get isPart() {
+  get isDeletable() {
     return !this.node.dir || ![null, this.node.key].includes(this.api.parent(this.node.key));
   }
 
@@ -216,7 +216,7 @@ export class Editor {
         ["Created", integer(node.createdIndex)],
       );
     if (node.version) metadata.push(["Version", integer(node.version)]);
-    this.metadata.hidden = !this.isPart;
+    this.metadata.hidden = !this.isDeletable;
     this.metadata.replaceChildren(
       ...[...metadata, ["Expires", this.countdown]].map(([name, value]) =>
         h("div", {}, h("dt", {}, name), h("dd", {}, value)),
@@ -226,11 +226,9 @@ export class Editor {
 
   #updateCountdown() {
     if (!this.node) return;
-    const secondsLeft = left(this.node, this.offset ?? 0);
-    setText(
-      this.countdown,
-      this.gone ? "deleted" : secondsLeft === null ? "never" : `in ${span(secondsLeft)}`,
-    );
+    const secondsLeft = remainingSeconds(this.node, this.offset ?? 0);
+    const expires = secondsLeft === null ? "never" : `in ${duration(secondsLeft)}`;
+    setText(this.countdown, this.gone ? "deleted" : expires);
     this.countdown.classList.toggle("soon", secondsLeft !== null && secondsLeft < 10);
   }
 
@@ -284,7 +282,7 @@ export class Editor {
     this.table.apply({ action, node });
     if (
       !this.node ||
-      !this.isPart ||
+      !this.isDeletable ||
       (node.key !== this.node.key &&
         !(this.api.parent(this.node.key) && this.node.key.startsWith(`${node.key}/`)))
     )
@@ -294,7 +292,7 @@ export class Editor {
     if (node.key !== this.node.key && !removed) return;
     if (this.node.dir) {
       this.node.expiration = removed ? null : node.expiration;
-      if (removed) this.#clear(this.node.key, `Gone: ${action}.`);
+      if (removed) this.#clear(this.node.key, `Removed: ${action}.`);
       return;
     }
     if (removed) this.#showDeleted(action === "expire" ? "expired" : "was deleted");
@@ -311,14 +309,14 @@ export class Editor {
     this.#updateControls();
     this.#updateCountdown();
     this.#showConflict([
-      h("p", {}, `The key ${how}. What is above is not stored any more.`),
+      h("p", {}, `The key ${how}. The value above is no longer stored.`),
       h(
         "div",
         { class: "buttons" },
         h(
           "button",
           { class: "quiet", onclick: () => this.leave(this.api.parent(this.node.key)) },
-          "Let it go",
+          "Dismiss",
         ),
         h(
           "button",
@@ -338,7 +336,7 @@ export class Editor {
   // Shows a conflict between the edit and a concurrent write. Both survive until the user
   // chooses.
   #showConflictWith(theirs) {
-    const keep = () => {
+    const overwrite = () => {
       this.#hideConflict();
       this.#show(theirs);
       this.save();
@@ -349,13 +347,13 @@ export class Editor {
         h(
           "p",
           {},
-          `Another client changed this key while you edited it (${this.api.counter} ${integer(this.node.modifiedIndex)} → ${integer(theirs.modifiedIndex)}). Above is what yours changes of theirs.`,
+          `Another client changed this key while you edited it (${this.api.counter} ${integer(this.node.modifiedIndex)} → ${integer(theirs.modifiedIndex)}). The diff above compares their value with yours.`,
         ),
         h(
           "div",
           { class: "buttons" },
-          h("button", { class: "quiet", onclick: () => this.#cancelEdit() }, "Take theirs"),
-          h("button", { class: "writes", onclick: keep }, "Save mine over it"),
+          h("button", { class: "quiet", onclick: () => this.#cancelEdit() }, "Use their value"),
+          h("button", { class: "writes", onclick: overwrite }, "Overwrite with mine"),
         ),
       ],
       theirs,
@@ -389,7 +387,7 @@ export class Editor {
     if (!this.node || this.node.dir || this.saving || (!this.dirty && !this.gone)) return;
     const ttl = this.ttl.value.trim();
     if (ttl && !/^[0-9]+$/.test(ttl))
-      return this.#showMessage("The TTL is a whole number of seconds.", "bad");
+      return this.#showMessage("The TTL must be a whole number of seconds.", "bad");
     await this.#write({
       value: this.value.text,
       ttl,
@@ -401,7 +399,7 @@ export class Editor {
   async #write(wanted) {
     this.saving = true;
     this.saveButton.disabled = true;
-    const typed = this.value.field.value;
+    const submitted = this.value.field.value;
     try {
       const saved = await (this.gone
         ? this.api.create(this.node.key, wanted)
@@ -411,7 +409,7 @@ export class Editor {
       this.offset = saved.offset;
       this.#hideConflict();
       // Stay in edit mode if the user typed more while the request was in flight.
-      if (this.value.field.value === typed) this.#stopEditing();
+      if (this.value.field.value === submitted) this.#stopEditing();
       this.#show(saved.node);
       this.#showMessage(`Saved: ${this.api.counter} ${integer(saved.node.modifiedIndex)}.`, "good");
     } catch (error) {
@@ -430,7 +428,7 @@ export class Editor {
       this.#showMessage("You may not write this key.", "bad");
       if (await signIn(this.api.cluster, this.api.name)) await this.save();
     } else if (is === "changed") {
-      this.#showMessage("Not saved: the key was changed meanwhile.", "bad");
+      this.#showMessage("Not saved: another client changed the key.", "bad");
       if (!node.dir) {
         this.gone = false;
         this.#showConflictWith(node);
@@ -455,11 +453,15 @@ export class Editor {
       this.#show(current.node);
       this.#showMessage("The member did not respond, but the value is saved.", "good");
     } else if (changed) this.#showConflictWith(current.node);
-    else this.#showMessage("Not saved so far. Save again to be sure: it compares first.", "warn");
+    else
+      this.#showMessage(
+        "Not saved yet. It is safe to save again: the write is conditional.",
+        "warn",
+      );
   }
 
   async remove() {
-    if (!this.node || !this.isPart) return;
+    if (!this.node || !this.isDeletable) return;
     const { key, dir, modifiedIndex, count } = this.node;
     const confirmed = await confirm(
       `Delete ${this.api.show(key)}?`,
@@ -468,7 +470,7 @@ export class Editor {
           ? `The directory is deleted with its ${integer(count)} entries and everything below them.`
           : `The key is deleted if it is still at ${this.api.counter} ${integer(modifiedIndex)}.`,
       ],
-      dir ? "Delete all of it" : "Delete",
+      dir ? "Delete everything" : "Delete",
     );
     if (!confirmed) return;
     try {
@@ -481,7 +483,10 @@ export class Editor {
         await this.remove();
       else if (is === "changed") {
         this.#show(node);
-        this.#showMessage("Not deleted: it was changed meanwhile. This is what it is now.", "bad");
+        this.#showMessage(
+          "Not deleted: another client changed the key. Its current value is shown.",
+          "bad",
+        );
       } else this.#showMessage(`Not deleted: ${text}`, "bad");
     } catch (error) {
       this.#showMessage(error.message, "bad");

@@ -1,7 +1,7 @@
 // This module shows the live event table, newest first, with a filter and a pause button.
 
 // `h(tag, attributes, ...children)` creates an HTML element.
-import { PLAIN, h, keep, onPress, setText } from "./dom.js";
+import { PLAIN, h, onPress, setText, syncChildren } from "./dom.js";
 import { clock, integer } from "./measure.js";
 import { masked } from "./secrets.js";
 
@@ -10,10 +10,15 @@ const MAX_SHOWN_ROWS = 200;
 // New rows are highlighted for this long, unless so many arrive that nothing would stand out.
 const HIGHLIGHT_MS = 500;
 
+// Returns the text of the value column for an event whose node has no value.
+function describeWithoutValue(node, prevNode) {
+  if (node.dir) return "directory";
+  return prevNode?.value === undefined ? "" : `was ${masked(node.key, prevNode.value)}`;
+}
+
 // Events is the view that lists changes of keys as they happen.
 export class Events {
-  // `sources` is a list of [feed, api] pairs, where `api` is V2Keys or V3Keys. Only V2Keys has
-  // `find`, so `api.find` distinguishes v2 from v3.
+  // `sources` is a list of [feed, api] pairs, where `api` is V2Keys or V3Keys.
   constructor(root, sources) {
     this.buffer = [];
     this.rows = new Map();
@@ -170,7 +175,7 @@ export class Events {
     const inside = ({ key, api }) =>
       below === "/" ||
       !key ||
-      (api.find
+      (api.isV2
         ? key === below || key.startsWith(`${below}/`) || below.startsWith(`${key}/`)
         : key.startsWith(this.below.value.trim()));
     const rows = new Map();
@@ -180,13 +185,7 @@ export class Events {
       if (event.number > until || !inside(event)) continue;
       const { node, prevNode } = event;
       const value =
-        event.text ??
-        masked(node.key, node.value) ??
-        (node.dir
-          ? "directory"
-          : prevNode?.value !== undefined
-            ? `was ${masked(node.key, prevNode.value)}`
-            : "");
+        event.text ?? masked(node.key, node.value) ?? describeWithoutValue(node, prevNode);
       if (wanted && !`${event.action} ${event.key} ${value}`.toLowerCase().includes(wanted))
         continue;
       const row = this.rows.get(event.number) ?? this.#row(event, value);
@@ -195,7 +194,7 @@ export class Events {
       if (rows.size === MAX_SHOWN_ROWS) break;
     }
     this.rows = rows;
-    keep(this.body, [...rows.values()]);
+    syncChildren(this.body, [...rows.values()]);
   }
 
   #row(event, value) {
@@ -211,7 +210,7 @@ export class Events {
         h(
           "span",
           { class: `action ${event.action}` },
-          event.api.find ? event.action : `v3 ${event.action}`,
+          event.api.isV2 ? event.action : `v3 ${event.action}`,
         ),
       ),
       h("td", { class: "key-cell" }, key),

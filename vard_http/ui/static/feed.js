@@ -42,13 +42,8 @@ export class Feed extends EventTarget {
         if (after === "" && (response.ok || response.status === 404))
           this.dispatchEvent(new Event("live"));
         if (!response.ok) {
-          this.#report(
-            response.status === 401
-              ? "You may read no keys: sign in."
-              : response.status === 404
-                ? ""
-                : reason(response),
-          );
+          const problems = { 401: "Sign in to read keys.", 404: "" };
+          this.#report(problems[response.status] ?? reason(response));
           await pause(5 * RETRY_DELAY_MS, stop);
           continue;
         }

@@ -41,7 +41,8 @@ function indentTokens(tokens) {
     if (token === "}" || token === "]") {
       indent = indent.slice(0, -2);
       text += opens ? token : indent + token;
-    } else text += (opens || before === "," ? indent : before === ":" ? " " : "") + token;
+    } else if (opens || before === ",") text += indent + token;
+    else text += before === ":" ? ` ${token}` : token;
     if (token === "{" || token === "[") indent += "  ";
   });
   return text;

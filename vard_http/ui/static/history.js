@@ -3,11 +3,11 @@
 
 import { difference, rendered } from "./diff.js";
 // `h(tag, attributes, ...children)` creates an HTML element.
-import { h, keep, onPress, setText } from "./dom.js";
+import { h, onPress, setText, syncChildren } from "./dom.js";
 import { renderLease } from "./leases.js";
 import { bytes, integer } from "./measure.js";
 import { masked } from "./secrets.js";
-import { value, written } from "./text.js";
+import { escapeBytes, value } from "./text.js";
 
 const LEASE_REFRESH_INTERVAL_MS = 2000;
 // This limits the reloads of the history of a key that changes constantly.
@@ -31,7 +31,7 @@ export class KeyHistory {
         hidden: true,
         onclick: () => this.#load(this.changes[this.changes.length - 1].revision),
       },
-      "Older ones",
+      "Load older changes",
     );
     this.change = h("div", { class: "change", hidden: true });
     this.element = h(
@@ -116,13 +116,13 @@ export class KeyHistory {
       row.firstChild.setAttribute("aria-pressed", String(revision === this.chosen?.revision));
       setText(row.firstChild.lastChild, this.#summary(row.change));
     }
-    keep(this.list, [...rows.values()]);
+    syncChildren(this.list, [...rows.values()]);
   }
 
   #summary(change) {
     return change.deleted
       ? change.action
-      : masked(this.key, written(atob(change.value), "\n\t").slice(0, 160));
+      : masked(this.key, escapeBytes(atob(change.value), "\n\t").slice(0, 160));
   }
 
   #row(change) {
@@ -180,6 +180,9 @@ export class KeyHistory {
     const same = old && now && old.value === now.value && old.escaped === now.escaped;
     // Restoring the latest change would do nothing, so the button undoes it instead.
     const undo = !deleted && before && revision === now?.modifiedIndex;
+    const differs = lines.some(([sign]) => "+-".includes(sign));
+    const placeholder = hidden ? 'The value is masked: "Show" it first.' : "No difference.";
+    const restoreLabel = deleted ? "Restore deleted value" : "Restore this value";
     this.change.replaceChildren(
       h(
         "div",
@@ -188,15 +191,11 @@ export class KeyHistory {
         h(
           "div",
           { class: "group" },
-          toggle("What it changed", false),
-          toggle("From it to now", true),
+          toggle("This change", false),
+          toggle("Compare with current", true),
         ),
       ),
-      hidden
-        ? h("p", { class: "dim" }, 'The value is masked: "Show" it first.')
-        : lines.some(([sign]) => "+-".includes(sign))
-          ? rendered(lines)
-          : h("p", { class: "dim" }, "No difference."),
+      !hidden && differs ? rendered(lines) : h("p", { class: "dim" }, placeholder),
       h(
         "div",
         { class: "buttons" },
@@ -210,7 +209,7 @@ export class KeyHistory {
                 .restore(undo ? before : old, seen)
                 .then(() => this.#choose(change, withNow)),
           },
-          undo ? "Undo this change" : deleted ? "Put back what was deleted" : "Put this back",
+          undo ? "Undo this change" : restoreLabel,
         ),
       ),
     );

@@ -10,15 +10,15 @@ import {
   buttons,
   dialog,
   h,
-  keep,
   onPress,
   s,
   setAttribute,
   setText,
+  syncChildren,
 } from "./dom.js";
 import { Editor } from "./editor.js";
 import { showLeases } from "./leases.js";
-import { integer, left, span } from "./measure.js";
+import { duration, integer, remainingSeconds } from "./measure.js";
 
 const ROW_HEIGHT_PX = 28;
 // This many rows are rendered above and below the visible ones.
@@ -29,8 +29,7 @@ const SEARCH_DELAY_MS = 250;
 
 // Keys is the view that browses the keys of one API.
 export class Keys {
-  // `api` is V2Keys or V3Keys. The element `more` is added to the toolbar. Only V2Keys has `find`,
-  // so `api.find` also serves to distinguish v2 from v3.
+  // `api` is V2Keys or V3Keys. The element `more` is added to the toolbar.
   constructor(root, api, more) {
     const { cluster, feed, tree, name } = api;
     Object.assign(this, { api, cluster, tree });
@@ -60,7 +59,7 @@ export class Keys {
     this.stale = h(
       "p",
       { class: "problem", hidden: true },
-      "There is no leader: nothing can be written, and what is shown may be old.",
+      "There is no leader: nothing can be written, and the data shown may be stale.",
     );
     cluster.addEventListener("change", () => {
       this.stale.hidden = !cluster.respondingMembers.length || Boolean(cluster.leader);
@@ -87,8 +86,8 @@ export class Keys {
         { class: "toolbar" },
         more,
         this.search,
-        api.find
-          ? h("label", { class: "check", for: `values-${name}` }, this.values, "values too")
+        api.isV2
+          ? h("label", { class: "check", for: `values-${name}` }, this.values, "include values")
           : null,
         h("button", { class: "primary writes", onclick: () => this.create() }, "New key"),
         api.leases
@@ -168,7 +167,9 @@ export class Keys {
     await this.tree.reload();
     if (this.found) await this.#find();
     if (this.editor.node && !this.editor.dirty)
-      await (this.editor.isPart ? this.editor.open(this.editor.node.key) : this.editor.close());
+      await (this.editor.isDeletable
+        ? this.editor.open(this.editor.node.key)
+        : this.editor.close());
     this.#scheduleDraw();
   }
 
@@ -201,8 +202,8 @@ export class Keys {
   async #find() {
     const text = this.search.value.trim();
     this.searching?.abort();
-    if (!this.api.find)
-      return this.tree.narrow(this.api.bytes(text)).then(() => {
+    if (!this.api.isV2)
+      return this.tree.narrow(this.api.parseInput(text)).then(() => {
         if (this.editor.node?.dir) this.editor.close();
         this.list.scrollTop = this.active = 0;
         this.#scheduleDraw();
@@ -244,10 +245,10 @@ export class Keys {
     }
     if (event.key !== "Enter") return;
     const text = this.search.value.trim();
-    if (!text || (this.api.find && !text.startsWith("/"))) return;
-    if (this.api.find) this.#endSearch();
+    if (!text || (this.api.isV2 && !text.startsWith("/"))) return;
+    if (this.api.isV2) this.#endSearch();
     this.list.focus();
-    this.open(this.api.bytes(text));
+    this.open(this.api.parseInput(text));
   }
 
   // The following methods render the list. Only the visible rows are in the DOM.
@@ -289,7 +290,7 @@ export class Keys {
       if (["more", "problem"].includes(rows[i].kind)) this.#loadMore(rows[i].of);
     }
     this.rendered = rendered;
-    keep(this.space, [...rendered.values()]);
+    syncChildren(this.space, [...rendered.values()]);
     if (rows.length) this.list.setAttribute("aria-activedescendant", `row-${this.active}`);
     else this.list.removeAttribute("aria-activedescendant");
   }
@@ -354,7 +355,7 @@ export class Keys {
     element.style.paddingLeft = `${row.level * 16 - 8}px`;
     const text = {
       more: "more…",
-      before: "Those before…",
+      before: "Previous keys…",
       empty: row.of === "/" ? "No keys yet." : "empty",
       problem: row.text,
     }[kind];
@@ -364,10 +365,11 @@ export class Keys {
     }
     const entry = row.node ?? this.tree.entry(row.key);
     const [, name, summary, ttl] = element.children;
-    const secondsLeft = left(entry, this.cluster.view?.offset ?? 0);
+    const secondsLeft = remainingSeconds(entry, this.cluster.view?.offset ?? 0);
     setText(name, this.found ? row.key : this.api.short(row.key));
     setText(summary, kind === "dir" ? integer(entry.count) : this.api.preview(entry));
-    setText(ttl, secondsLeft === null ? (entry.lease ? "lease" : "") : span(secondsLeft));
+    const leaseLabel = entry.lease ? "lease" : "";
+    setText(ttl, secondsLeft === null ? leaseLabel : duration(secondsLeft));
     ttl.classList.toggle("soon", secondsLeft !== null && secondsLeft < 10);
   }
 
@@ -470,8 +472,8 @@ export class Keys {
     const message = h("p", { class: "message bad", role: "alert" });
     const submit = async (event) => {
       event?.preventDefault();
-      const name = api.bytes(key.value);
-      if (!name || (api.find && name === "/")) return setText(message, "A key needs a name.");
+      const name = api.parseInput(key.value);
+      if (!name || (api.isV2 && name === "/")) return setText(message, "A key needs a name.");
       try {
         const created = await api.create(name, {
           value: value.value,
@@ -483,7 +485,7 @@ export class Keys {
         return setText(
           message,
           created.is === "changed"
-            ? `${api.show(name)} exists already; nothing was written.`
+            ? `${api.show(name)} already exists; nothing was written.`
             : created.text,
         );
       } catch (error) {
@@ -506,7 +508,7 @@ export class Keys {
         { class: "row" },
         h("label", { for: "new-ttl" }, "TTL, seconds"),
         ttl,
-        api.find ? h("label", { class: "check", for: "new-dir" }, directory, "directory") : null,
+        api.isV2 ? h("label", { class: "check", for: "new-dir" }, directory, "directory") : null,
       ),
       message,
       buttons(close, h("button", { class: "primary" }, "Create")),

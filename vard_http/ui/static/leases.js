@@ -2,7 +2,7 @@
 
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { dialog, h, setText } from "./dom.js";
-import { integer, left, span } from "./measure.js";
+import { duration, integer, remainingSeconds } from "./measure.js";
 
 const PAGE_SIZE = 50;
 const MAX_SHOWN_KEYS = 20;
@@ -13,7 +13,7 @@ const hex = (id) => BigInt.asUintN(64, BigInt(id)).toString(16);
 // Renders a lease into `element`. The links are reused while the keys stay the same, because
 // replacing them would lose a click in progress.
 export function renderLease(element, v3, lease) {
-  const text = `: ${span(left(lease, 0))} left of ${span(lease.granted)}. `;
+  const text = `: ${duration(remainingSeconds(lease, 0))} left of ${duration(lease.granted)}. `;
   const content = JSON.stringify([lease.ID, lease.keys]);
   if (element.dataset.content === content) return setText(element.children[2], text);
   element.dataset.content = content;
@@ -26,11 +26,12 @@ export function renderLease(element, v3, lease) {
     lease.keys?.length > MAX_SHOWN_KEYS
       ? `and ${integer(lease.keys.length - MAX_SHOWN_KEYS)} more`
       : "";
+  const keysLabel = keys.length ? "Attached keys: " : "No key is attached.";
   return element.replaceChildren(
     h("b", {}, "Lease "),
     h("code", {}, hex(lease.ID)),
     h("span", {}, text),
-    lease.keys ? (keys.length ? "Attached keys: " : "No key is attached.") : "",
+    lease.keys ? keysLabel : "",
     ...keys,
     more,
   );
@@ -52,8 +53,8 @@ export async function showLeases(v3) {
   setText(
     count,
     ids.length
-      ? `${integer(ids.length)} ${ids.length === 1 ? "lease" : "leases"}, each with what it has left now.`
-      : "There are none. A key gets one with its TTL.",
+      ? `${integer(ids.length)} ${ids.length === 1 ? "lease" : "leases"}, with remaining TTL.`
+      : "There are no leases. Setting a TTL on a key creates one.",
   );
   await load();
   await dialog(

@@ -58,7 +58,7 @@ export function bytes(n) {
 }
 
 // Formats whole seconds as a countdown or an age.
-export function span(total) {
+export function duration(total) {
   total = Math.max(0, Math.round(total));
   const [d, hours, m, sec] = [
     Math.floor(total / 86400),
@@ -69,7 +69,8 @@ export function span(total) {
   const two = (n) => String(n).padStart(2, "0");
   if (d) return `${d} d ${hours} h`;
   if (hours) return m ? `${hours} h ${two(m)} min` : `${hours} h`;
-  return !m ? `${sec} s` : sec ? `${m} min ${two(sec)} s` : `${m} min`;
+  if (!m) return `${sec} s`;
+  return sec ? `${m} min ${two(sec)} s` : `${m} min`;
 }
 
 // Formats a timestamp as a local time of day.
@@ -84,5 +85,5 @@ export function niceCeiling(value) {
 
 // Returns the seconds until a key expires, or null if it has no TTL. `offset` is how many
 // milliseconds the browser's clock is ahead of the member's.
-export const left = ({ expiration }, offset) =>
+export const remainingSeconds = ({ expiration }, offset) =>
   expiration ? (Date.parse(expiration) + offset - Date.now()) / 1000 : null;

@@ -5,7 +5,7 @@ import { addMember, moveLeader, removeMember } from "./actions.js";
 import { LineChart, sparkline } from "./charts.js";
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { h, setText } from "./dom.js";
-import { bytes, integer, rate, seconds, shortSeconds, span } from "./measure.js";
+import { bytes, duration, integer, rate, seconds, shortSeconds } from "./measure.js";
 import { Timeline } from "./timeline.js";
 
 // These are the kinds of request in the chart, as [method, label, CSS class of the colour].
@@ -31,7 +31,7 @@ export class Overview {
       "Member",
       "State",
       "Term",
-      "Heard",
+      "Contact",
       "Commit",
       "Applied",
       "Lag",
@@ -62,7 +62,7 @@ export class Overview {
       },
     );
     this.charts = {
-      kinds: new LineChart("Requests a second", "whole cluster, by kind", rate),
+      kinds: new LineChart("Requests per second", "whole cluster, by kind", rate),
       requests: new LineChart(
         "Request time",
         "p99, and p50 dashed, by member",
@@ -70,7 +70,7 @@ export class Overview {
         shortSeconds,
       ),
       fsync: new LineChart("fsync time", "p99, and p50 dashed, by member", seconds, shortSeconds),
-      commits: new LineChart("Entries committed a second", "by member, as it hears of them", rate),
+      commits: new LineChart("Entries committed per second", "as seen by each member", rate),
     };
     this.findings = h("ul", { class: "findings" });
     this.by = h("span", { class: "dim" });
@@ -174,7 +174,7 @@ export class Overview {
     const key = JSON.stringify(check);
     if (key === this.findingsKey) return;
     this.findingsKey = key;
-    setText(this.by, check ? `as ${check.by} sees it` : "");
+    setText(this.by, check ? `reported by ${check.by}` : "");
     const wrong = (check?.findings ?? [])
       .filter((result) => result.level !== "ok")
       .sort((a, b) => a.level.localeCompare(b.level));
@@ -194,9 +194,7 @@ export class Overview {
         h(
           "li",
           { class: "dim" },
-          check
-            ? `Nothing is wrong: ${check.findings.length} checks.`
-            : "No member has reported yet.",
+          check ? `All ${check.findings.length} checks passed.` : "No member has reported yet.",
         ),
       );
   }
@@ -262,7 +260,7 @@ export class Overview {
       ),
       h("td", { "data-label": "State" }, row.state),
       row.term,
-      h("td", { "data-label": "Heard", class: "number" }, h("span", {}, row.heard, row.beat)),
+      h("td", { "data-label": "Contact", class: "number" }, h("span", {}, row.heard, row.beat)),
       row.commit,
       row.applied,
       row.lag,
@@ -281,54 +279,32 @@ export class Overview {
     const progress = leader?.status?.progress[member.id];
     setText(row.name, member.label);
     setText(row.where, member.url ?? member.clientURLs?.[0] ?? "not started yet");
-    const state = alive
-      ? member.learner
-        ? "Learner"
-        : status.role
-      : status || !member.clientURLs?.length
-        ? "no response"
-        : "connecting";
-    setText(
-      row.state,
-      !alive && member.lostAt && status
-        ? `no response for ${span((Date.now() - member.lostAt) / 1000)}`
-        : state,
-    );
+    setText(row.state, stateText(member));
     row.state.className = `state ${alive ? status.role.toLowerCase() : "silent"}`;
     setText(row.term, alive ? integer(status.term) : "–");
     // For a member that does not respond, show what the leader knows about it.
-    const heard = alive
-      ? status.role === "Leader"
-        ? 0
-        : status.leader
-          ? status.heard
-          : null
-      : progress
-        ? progress.contact
-        : null;
-    setText(
-      row.heard,
-      alive && status.role === "Leader"
-        ? "leads"
-        : heard === null
-          ? "–"
-          : heard > 9999
-            ? span(heard / 1000)
-            : `${heard} ms`,
-    );
-    row.beat.className = `beat ${alive && status.leader ? (heard < LATE_HEARTBEAT_MS ? "on" : "late") : ""}`;
+    let heard = null;
+    let applied = "–";
+    let lag = null;
+    if (alive) {
+      if (status.role === "Leader") heard = 0;
+      else if (status.leader) heard = status.heard;
+      applied = integer(status.applied);
+      lag = Math.max(0, furthest - status.applied);
+    } else if (progress) {
+      heard = progress.contact;
+      if (progress.match) {
+        applied = `≥ ${integer(progress.match)}`;
+        lag = furthest - progress.match;
+      }
+    }
+    setText(row.heard, alive && status.role === "Leader" ? "leads" : contactText(heard));
+    const beat = heard < LATE_HEARTBEAT_MS ? "on" : "late";
+    row.beat.className = `beat ${alive && status.leader ? beat : ""}`;
     setText(row.commit, alive ? integer(status.commit) : "–");
-    setText(
-      row.applied,
-      alive ? integer(status.applied) : progress?.match ? `≥ ${integer(progress.match)}` : "–",
-    );
-    const lag = alive
-      ? Math.max(0, furthest - status.applied)
-      : progress?.match
-        ? furthest - progress.match
-        : null;
+    setText(row.applied, applied);
     setText(row.lag, lag === null ? "–" : integer(Math.max(0, lag)));
-    row.lag.className = `number ${lag > 1000 ? "bad" : lag > 100 ? "warn" : ""}`;
+    row.lag.className = `number ${lagClass(lag)}`;
     setText(row.rate, alive ? rate(last?.rate) : "–");
     row.spark.replaceChildren(
       sparkline(
@@ -393,4 +369,22 @@ export class Overview {
     while (entries.length > 1 && entries[entries.length - 1][1].seen < expected) entries.pop();
     return entries;
   }
+}
+
+function stateText(member) {
+  const { status } = member;
+  if (member.responding) return member.learner ? "Learner" : status.role;
+  if (member.lostAt && status)
+    return `no response for ${duration((Date.now() - member.lostAt) / 1000)}`;
+  return status || !member.clientURLs?.length ? "no response" : "connecting";
+}
+
+function contactText(ms) {
+  if (ms === null) return "–";
+  return ms > 9999 ? duration(ms / 1000) : `${ms} ms`;
+}
+
+function lagClass(entries) {
+  if (entries > 1000) return "bad";
+  return entries > 100 ? "warn" : "";
 }

@@ -28,7 +28,7 @@ export function below(prefix) {
 // A Range caches the loaded v3 keys with one prefix. It takes the place of Tree for v3.
 export class Range {
   // `entries` maps keys to nodes. `opened` has the only listing under the key "", where Tree has
-  // one for each open directory. A listing's `left` holds the ranges that are still to be read.
+  // one for each open directory. A listing's `unread` holds the ranges that are still to be read.
   constructor(v3) {
     Object.assign(this, { v3, prefix: "", entries: new Map(), opened: new Map() });
   }
@@ -46,11 +46,10 @@ export class Range {
   // Returns the line that says how many keys there are.
   get note() {
     const { total } = this.opened.get("") ?? {};
-    return this.part
-      ? "You may read a part of the keys."
-      : total === undefined
-        ? ""
-        : `${total.toLocaleString("en-GB")} key${total === 1 ? "" : "s"}`;
+    if (this.part) return "You may read only some of the keys.";
+    return total === undefined
+      ? ""
+      : `${total.toLocaleString("en-GB")} key${total === 1 ? "" : "s"}`;
   }
 
   // Lists the keys that begin with `prefix`, starting at `from` if that is given.
@@ -60,7 +59,7 @@ export class Range {
     this.opened.set("", listing);
     this.pendingEvents = [];
     const [first, end] = below(prefix);
-    this.spans = listing.left = [[from || first, end]];
+    this.spans = listing.unread = [[from || first, end]];
     // This becomes true if the user may read only a part of the range.
     this.part = false;
     await this.load("");
@@ -104,7 +103,7 @@ export class Range {
   }
 
   async #read(listing, limit) {
-    const [first, end] = listing.left[0];
+    const [first, end] = listing.unread[0];
     const response = await this.v3.call("kv/range", {
       key: btoa(first),
       range_end: btoa(end),
@@ -129,18 +128,18 @@ export class Range {
       listing.keys.push(node.key);
     }
     if (more)
-      listing.left = [
+      listing.unread = [
         [`${listing.keys[listing.keys.length - 1]}\0`, end],
-        ...listing.left.slice(1),
+        ...listing.unread.slice(1),
       ];
-    else listing.left = listing.left.slice(1);
-    listing.more = listing.left.length > 0;
+    else listing.unread = listing.unread.slice(1);
+    listing.more = listing.unread.length > 0;
     return undefined;
   }
 
   // Lists the readable parts of a range that the user may not read in full.
   async #readPart(listing, limit) {
-    const [[first, end]] = listing.left;
+    const [[first, end]] = listing.unread;
     this.part = true;
     const spans = [];
     for (const [from, to] of await this.v3.readable()) {
@@ -150,7 +149,7 @@ export class Range {
         if (earlier(last[1], span[1])) last[1] = span[1];
       } else if (span[1] === END || span[0] < span[1]) spans.push(span);
     }
-    this.spans = listing.left = spans;
+    this.spans = listing.unread = spans;
     if (spans.length) return this.#read(listing, limit);
     listing.more = false;
     listing.problem = "You may read none of these keys.";

@@ -30,7 +30,7 @@ export function encoded(text) {
 
 // Returns bytes in the form that the user reads and types. The invisible characters in `spared` are
 // not escaped.
-export function written(bytes, spared = "") {
+export function escapeBytes(bytes, spared = "") {
   const text = decoded(bytes);
   if (text !== null && !HIDDEN.test(text) && !/\\x[0-9a-f]{2}/i.test(text)) return text;
   return bytes.replace(CHARACTER, (sequence) => {
@@ -43,14 +43,14 @@ export function written(bytes, spared = "") {
   });
 }
 
-// Reverses `written`: returns the bytes that the user typed.
-export const typed = (text) =>
+// Reverses `escapeBytes`: returns the bytes that the user typed.
+export const unescapeBytes = (text) =>
   encoded(text).replace(/\\x([0-9a-f]{2})/gi, (_, hex) => String.fromCharCode(parseInt(hex, 16)));
 
 // Prepares a value for a text field. `escaped` says that it is binary and uses \xNN escapes.
 export function value(bytes) {
   const text = decoded(bytes);
   return text === null || /[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]/.test(text)
-    ? { value: written(bytes, "\n\t"), escaped: true }
+    ? { value: escapeBytes(bytes, "\n\t"), escaped: true }
     : { value: text, escaped: false };
 }

@@ -3,7 +3,7 @@
 
 // `h` creates an HTML element and `s` an SVG element.
 import { h, s, setAttribute } from "./dom.js";
-import { clock, span } from "./measure.js";
+import { clock, duration } from "./measure.js";
 
 const LANE_HEIGHT_PX = 26;
 const BOTTOM_MARGIN_PX = 18;
@@ -57,7 +57,7 @@ export class Timeline {
     Object.assign(this, { colour, chosen });
     this.seconds = 120;
     this.svg = s("svg", { class: "timeline", role: "img", "aria-label": "Leaders over time" });
-    this.log = h("ol", { class: "log", "aria-label": "Changes of leader, the latest first" });
+    this.log = h("ol", { class: "log", "aria-label": "Leader changes, newest first" });
     const choices = SPANS.map(([seconds, text]) =>
       h(
         "button",
@@ -76,7 +76,7 @@ export class Timeline {
         "div",
         { class: "head" },
         h("h2", {}, "Elections"),
-        h("div", { class: "group", role: "group", "aria-label": "Span" }, choices),
+        h("div", { class: "group", role: "group", "aria-label": "Time range" }, choices),
       ),
       this.svg,
       this.log,
@@ -148,7 +148,7 @@ export class Timeline {
             s(
               "title",
               {},
-              `${member.label} led term ${leadership.term} from ${clock(leadership.from)}${leadership.to ? ` for ${span((leadership.to - leadership.from) / 1000)}` : ""}`,
+              `${member.label} led term ${leadership.term} from ${clock(leadership.from)}${leadership.to ? ` for ${duration((leadership.to - leadership.from) / 1000)}` : ""}`,
             ),
           ),
           x(leadership.to ?? now) - x(leadership.from) > 30

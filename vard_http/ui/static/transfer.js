@@ -4,7 +4,7 @@
 import { rendered } from "./diff.js";
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { PLAIN, buttons, dialog, h, notice, setText } from "./dom.js";
-import { integer, left } from "./measure.js";
+import { integer, remainingSeconds } from "./measure.js";
 import { masked } from "./secrets.js";
 
 const MAX_CONCURRENT_WRITES = 8;
@@ -30,7 +30,7 @@ const listed = (lines) =>
 
 // Returns a key's remaining TTL in seconds as a string, which is empty if it has none.
 function ttl(api, node) {
-  const secondsLeft = left(node, api.cluster.view?.offset ?? 0);
+  const secondsLeft = remainingSeconds(node, api.cluster.view?.offset ?? 0);
   return secondsLeft === null ? "" : String(Math.max(1, Math.round(secondsLeft)));
 }
 
@@ -45,7 +45,7 @@ async function forEachNode(nodes, act) {
         text: error.message,
       }));
       if (is !== "ok")
-        problem ??= `${node.key}: ${is === "changed" ? "it was there already, or was changed meanwhile" : text}`;
+        problem ??= `${node.key}: ${is === "changed" ? "it already exists, or another client changed it" : text}`;
     }
   };
   const parts = [nodes.filter((node) => node.dir), nodes.filter((node) => !node.dir)];
@@ -77,7 +77,7 @@ export const copyOrRename = (api, { key }) =>
       const submit = async (event) => {
         event.preventDefault();
         const rename = event.submitter?.value !== "copy";
-        const to = api.bytes(name.value);
+        const to = api.parseInput(name.value);
         try {
           const nodes = await api.all(key);
           const problem =
@@ -87,7 +87,7 @@ export const copyOrRename = (api, { key }) =>
             (rename
               ? await forEachNode(nodes.reverse(), (node) => api.remove(node, { recursive: false }))
               : null);
-          if (problem) setText(message, `Not all of it was done. ${problem}`);
+          if (problem) setText(message, `The operation is incomplete. ${problem}`);
           else close(to);
         } catch (error) {
           setText(message, error.message);
@@ -98,11 +98,7 @@ export const copyOrRename = (api, { key }) =>
         { onsubmit: submit },
         h("label", { for: "new-name" }, "New name"),
         name,
-        h(
-          "p",
-          { class: "dim" },
-          "Nothing that is there already is overwritten. TTLs are preserved.",
-        ),
+        h("p", { class: "dim" }, "Existing keys are not overwritten. TTLs are preserved."),
         message,
         buttons(
           close,
@@ -116,14 +112,12 @@ export const copyOrRename = (api, { key }) =>
 
 // Downloads a directory and everything in it as a JSON file.
 export async function exportFile(api, top) {
+  const valueField = (node) =>
+    node.escaped ? { value_base64: btoa(api.parseInput(node.value)) } : { value: node.value };
   const lines = (await api.all(top)).map((node) =>
     JSON.stringify({
       key: api.show(node.key),
-      ...(node.dir
-        ? { dir: true }
-        : node.escaped
-          ? { value_base64: btoa(api.bytes(node.value)) }
-          : { value: node.value }),
+      ...(node.dir ? { dir: true } : valueField(node)),
       ...(node.expiration ? { ttl: Number(ttl(api, node)) } : {}),
     }),
   );
@@ -172,20 +166,20 @@ const importNodes = (api, file) =>
       const into = h("input", { id: "into", value: file.key, ...PLAIN, onchange: () => preview() });
       const plan = h("div", { class: "plan" });
       const message = h("p", { class: "message bad", role: "alert" });
-      const add = h("button", { onclick: () => write(added) }, "Add what is new");
+      const add = h("button", { onclick: () => write(added) }, "Add new keys only");
       const all = h(
         "button",
         { class: "primary", onclick: () => write([...added, ...changed]) },
-        "Import all of it",
+        "Import everything",
       );
       let [added, changed] = [[], []];
       const preview = async () => {
-        const to = api.bytes(into.value);
-        const from = api.bytes(file.key);
+        const to = api.parseInput(into.value);
+        const from = api.parseInput(file.key);
         const wanted = file.nodes.map(({ value_base64: raw, ...node }) => ({
           ...node,
           ...(raw === undefined ? {} : api.value(atob(raw))),
-          key: to + api.bytes(node.key).slice(from.length),
+          key: to + api.parseInput(node.key).slice(from.length),
         }));
         const existing = new Map((await api.all(to)).map((node) => [node.key, node]));
         added = wanted.filter(({ key }) => !existing.has(key));
@@ -205,7 +199,7 @@ const importNodes = (api, file) =>
           h(
             "p",
             {},
-            `${integer(added.length)} new, ${integer(changed.length)} changed, ${integer(wanted.length - added.length - changed.length)} there already.`,
+            `${integer(added.length)} new, ${integer(changed.length)} changed, ${integer(wanted.length - added.length - changed.length)} unchanged.`,
           ),
           listed(lines),
         );
@@ -217,7 +211,7 @@ const importNodes = (api, file) =>
             ? api.write(node, { ...node.wanted, ttl: String(node.wanted.ttl ?? 0) })
             : api.create(node.key, { ...node, ttl: String(node.ttl ?? "") }),
         );
-        if (problem) setText(message, `Not all of it was written. ${problem}`);
+        if (problem) setText(message, `The import is incomplete. ${problem}`);
         else close(true);
       };
       preview().catch((error) => setText(message, error.message));
@@ -230,7 +224,7 @@ const importNodes = (api, file) =>
 // written only if it still matches the preview.
 export const showPointInTime = (api, top) =>
   dialog(
-    `${api.show(top) || "Everything"} as it was`,
+    `${api.show(top) || "All keys"} at a point in time`,
     (close) => {
       const when = h("input", {
         id: "when",
@@ -245,7 +239,7 @@ export const showPointInTime = (api, top) =>
       const back = h(
         "button",
         { type: "button", class: "primary writes", disabled: true, onclick: () => write() },
-        "Put all of it back",
+        "Restore everything",
       );
       let changed = [];
       const preview = async () => {
@@ -255,7 +249,7 @@ export const showPointInTime = (api, top) =>
           ? { then: Number(text) }
           : { at: Date.parse(text.replace(" ", "T")) + 999 };
         if (Number.isNaN(moment.at))
-          throw new Error("That is neither a time such as 2026-12-24 18:00 nor a number.");
+          throw new Error("Enter a time such as 2026-12-24 18:00, or an index or revision.");
         const existing = new Map((await api.all(top)).map((node) => [node.key, node]));
         const found = await api.was(top, moment);
         if (text !== when.value.trim()) return;
@@ -295,7 +289,7 @@ export const showPointInTime = (api, top) =>
                 ? api.write(now, { ...old, ...ttlOptions })
                 : api.create(key, { ...old, ...ttlOptions }),
           ));
-        if (problem) setText(message, `Not all of it was put back. ${problem}`);
+        if (problem) setText(message, `The restore is incomplete. ${problem}`);
         else close(true);
       };
       const submit = (event) => {
@@ -312,7 +306,7 @@ export const showPointInTime = (api, top) =>
       return h(
         "form",
         { onsubmit: submit },
-        h("label", { for: "when" }, "At a time, or a number from a key's history"),
+        h("label", { for: "when" }, "Time, index or revision"),
         when,
         plan,
         message,

@@ -3,7 +3,7 @@
 // (`node` is then the current state), "forbidden" or "failed", and `text` is the error message.
 
 import { path, reason, unpath } from "./cluster.js";
-import { left } from "./measure.js";
+import { remainingSeconds } from "./measure.js";
 import { preview } from "./secrets.js";
 import { decoded, encoded } from "./text.js";
 import { Tree, nameOf, parentOf } from "./tree.js";
@@ -14,11 +14,9 @@ const API = "/ui/v2/keys";
 // 105 is "Key already exists".
 function toResult(response) {
   const { errorCode, node } = response.value;
-  const is = response.ok
-    ? "ok"
-    : response.status === 401
-      ? "forbidden"
-      : ({ 100: "missing", 101: "changed", 105: "changed" }[errorCode] ?? "failed");
+  let is = { 100: "missing", 101: "changed", 105: "changed" }[errorCode] ?? "failed";
+  if (response.ok) is = "ok";
+  else if (response.status === 401) is = "forbidden";
   return { is, node, text: reason(response), offset: response.member.offset };
 }
 
@@ -29,6 +27,7 @@ export class V2Keys {
       cluster,
       feed,
       name: "v2",
+      isV2: true,
       view: "keys",
       counter: "index",
       hint: "Search keys, or a /path and Enter",
@@ -63,7 +62,7 @@ export class V2Keys {
     return parentOf(key);
   }
   // Converts what the user typed into a key.
-  bytes(text) {
+  parseInput(text) {
     return `/${text.trim().replace(/^\/+|\/+$/g, "")}`;
   }
 
@@ -78,7 +77,8 @@ export class V2Keys {
 
   // Returns the path that the "New key" dialog suggests while `node` is shown.
   start(node) {
-    const at = node ? (node.dir ? node.key : parentOf(node.key)) : "/";
+    if (!node) return "/";
+    const at = node.dir ? node.key : parentOf(node.key);
     return at === "/" ? at : `${at}/`;
   }
 
@@ -155,8 +155,7 @@ export class V2Keys {
     if (!response.ok) throw new Error(reason(response));
     const text = (raw) => {
       const found = decoded(atob(raw));
-      if (found === null)
-        throw new Error("Some of it is binary: `vardctl restore` can put it back.");
+      if (found === null) throw new Error("Some keys or values are binary: use `vardctl restore`.");
       return found;
     };
     // Hidden keys are omitted, as in `all`.
@@ -175,7 +174,7 @@ export class V2Keys {
 
   // Writes a value unless `node` has changed. An empty `ttl` preserves the remaining TTL.
   write(node, { value, ttl, offset }) {
-    const secondsLeft = left(node, offset);
+    const secondsLeft = remainingSeconds(node, offset);
     return this.#put(
       node.key,
       value,

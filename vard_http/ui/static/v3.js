@@ -4,7 +4,7 @@
 import { reason } from "./cluster.js";
 import { Range, below } from "./range.js";
 import { preview } from "./secrets.js";
-import { encoded, typed, value as shownValue, written } from "./text.js";
+import { encoded, escapeBytes, unescapeBytes, value as shownValue } from "./text.js";
 import { Watch } from "./watch.js";
 
 // These are gRPC status codes.
@@ -53,7 +53,7 @@ function why(response) {
   if (response.status === 404)
     return "The v3 API is not served as JSON here (--enable-grpc-gateway).";
   return isAnonymous(response.value)
-    ? "You may read no keys: sign in."
+    ? "Sign in to read keys."
     : reason(response).replace("etcdserver: ", "");
 }
 
@@ -61,7 +61,8 @@ function why(response) {
 function toResult(response, kv) {
   const { code } = response.value;
   const forbidden = code === DENIED || code === UNAUTHENTICATED || isAnonymous(response.value);
-  const is = !response.ok ? (forbidden ? "forbidden" : "failed") : kv ? "ok" : "missing";
+  let is = kv ? "ok" : "missing";
+  if (!response.ok) is = forbidden ? "forbidden" : "failed";
   return { is, node: kv && nodeOf(kv), text: why(response), offset: 0 };
 }
 
@@ -71,6 +72,7 @@ export class V3Keys {
     Object.assign(this, {
       cluster,
       name: "v3",
+      isV2: false,
       view: "v3",
       counter: "revision",
       hint: "Keys that begin with…",
@@ -137,7 +139,8 @@ export class V3Keys {
       range_end: btoa(all[1]),
       count_only: true,
     });
-    return response.status === 403 ? this.readable() : response.status === 404 ? [] : [all];
+    if (response.status === 403) return this.readable();
+    return response.status === 404 ? [] : [all];
   }
 
   // Loads the first page of keys.
@@ -146,19 +149,19 @@ export class V3Keys {
   }
   // Returns the URL fragment that opens a key.
   link(key) {
-    return `#v3/${encodeURIComponent(written(key))}`;
+    return `#v3/${encodeURIComponent(escapeBytes(key))}`;
   }
   // Returns the key for the part of a URL fragment that follows the view's name.
   linked(text) {
-    return typed(decodeURIComponent(text.slice(1)));
+    return unescapeBytes(decodeURIComponent(text.slice(1)));
   }
   // Returns a key as text for display.
   show(key) {
-    return written(key);
+    return escapeBytes(key);
   }
   // Returns the label of a key in a list.
   short(key) {
-    return written(key);
+    return escapeBytes(key);
   }
   preview(entry) {
     return preview(entry) || `version ${entry.version}`;
@@ -177,12 +180,12 @@ export class V3Keys {
     return null;
   }
   // Converts what the user typed into a key.
-  bytes(text) {
-    return typed(text);
+  parseInput(text) {
+    return unescapeBytes(text);
   }
   // Returns the key that the "New key" dialog suggests.
   start() {
-    return written(this.tree.prefix);
+    return escapeBytes(this.tree.prefix);
   }
 
   // Loads the list up to `key`.
@@ -259,7 +262,7 @@ export class V3Keys {
   }
 
   async #put(key, { value, escaped, ttl, lease }, revision) {
-    const put = { key: btoa(key), value: btoa(escaped ? typed(value) : encoded(value)) };
+    const put = { key: btoa(key), value: btoa(escaped ? unescapeBytes(value) : encoded(value)) };
     if (ttl && ttl !== "0") {
       const granted = await this.call("lease/grant", { TTL: ttl }, { write: true });
       if (!granted.ok) return toResult(granted);
@@ -306,7 +309,7 @@ export class V3Keys {
 
   // Returns the keys with a prefix that have changed since `moment`, in the form of V2Keys.was.
   async was(prefix, moment) {
-    if (!prefix) throw new Error("First type into the search how the keys begin.");
+    if (!prefix) throw new Error("Enter a key prefix in the search field first.");
     const response = await this.call("history", { key: btoa(prefix), below: true, ...moment });
     if (!response.ok) throw new Error(reason(response));
     return response.value.keys.map(({ key, value }) => ({

@@ -5,7 +5,7 @@ import { difference, rendered } from "./diff.js";
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { PLAIN, h, setText } from "./dom.js";
 import { detectFormat } from "./formats.js";
-import { reveal, isSecret, masked } from "./secrets.js";
+import { isSecret, masked, reveal } from "./secrets.js";
 
 const unixLines = (text) => text.replaceAll("\r\n", "\n").replaceAll("\r", "\n");
 
@@ -148,16 +148,7 @@ export class Value {
     const { key, value } = this.stored;
     const form = this.hidden ? null : detectFormat(key, this.field.value);
     this.formatted = form?.formatted;
-    setText(
-      this.form,
-      !form
-        ? ""
-        : form.problem
-          ? `${form.name}: ${form.problem}`
-          : form.formatted === null
-            ? form.name
-            : `${form.name}, well-formed`,
-    );
+    setText(this.form, describeFormat(form));
     this.form.className = `form ${form?.problem ? "bad" : "good"}`;
     this.formatButton.hidden =
       !this.editing || !form?.formatted || form.formatted === this.field.value;
@@ -166,11 +157,15 @@ export class Value {
     setText(this.mask, this.hidden ? "Show" : "Hide");
     this.changes.replaceChildren(
       ...(this.changed
-        ? [
-            h("h3", {}, "What saving changes"),
-            rendered(difference(unixLines(value), this.field.value)),
-          ]
+        ? [h("h3", {}, "Unsaved changes"), rendered(difference(unixLines(value), this.field.value))]
         : []),
     );
   }
+}
+
+// Returns the status text for a result of `detectFormat`.
+function describeFormat(format) {
+  if (!format) return "";
+  if (format.problem) return `${format.name}: ${format.problem}`;
+  return format.formatted === null ? format.name : `${format.name}, well-formed`;
 }

@@ -53,7 +53,7 @@ function indented(lines) {
       continue;
     }
     let column = line.search(/[^ ]/);
-    if (line[column] === "\t") fail("a tab cannot indent");
+    if (line[column] === "\t") fail("tabs cannot be used for indentation");
     let rest = line.slice(column);
     let shown = "";
     levels = levels.filter((level) => level.column <= column);
@@ -72,7 +72,7 @@ function indented(lines) {
       const key = item ? null : KEY.exec(rest);
       if (level.column < column || (item && !level.list)) {
         if (!level.open) {
-          if (key) fail("it is indented like no line before it");
+          if (key) fail("the indentation matches no earlier line");
           return null;
         }
         level.open = false;
@@ -84,7 +84,7 @@ function indented(lines) {
           keys: new Set(),
         });
         level = levels[levels.length - 1];
-      } else if (level.list !== Boolean(item)) fail("an item of a list begins with -");
+      } else if (level.list !== Boolean(item)) fail("a list item must begin with -");
       if (first) {
         shown = " ".repeat(level.to);
         for (const commentIndex of comments)
@@ -101,7 +101,7 @@ function indented(lines) {
         if (/^-(\s|$)/.test(rest) || KEY.test(rest)) continue;
       } else {
         if (!key) fail("a colon is missing");
-        if (level.keys.has(key[1]) && key[1] !== "<<") fail(`the key ${key[1]} is there twice`);
+        if (level.keys.has(key[1]) && key[1] !== "<<") fail(`the key ${key[1]} is a duplicate`);
         level.keys.add(key[1]);
         shown += `${key[1]}: `;
         rest = rest.slice(key[0].length).trimStart();

@@ -122,7 +122,7 @@ def decode_store_snapshot(chunks: Iterable[bytes]) -> DecodedStoreSnapshot:
     bodies = _decode_chunks(chunks)
     head = next(bodies, None)
     if not isinstance(head, _Head) or head.version != _FORMAT_VERSION:
-        raise StoreSnapshotError("the first chunk is not a head of this version")
+        raise StoreSnapshotError("the first chunk is not a header of this version")
     history: list[Event] = []
     clients: list[Any] = []
     other_bodies: list[_Body] = []
@@ -142,7 +142,7 @@ def decode_store_snapshot(chunks: Iterable[bytes]) -> DecodedStoreSnapshot:
 
     root, ttl = _build_tree(chain.from_iterable(tree_batches()))
     if root is None or [type(body) for body in other_bodies] != [_End]:
-        raise StoreSnapshotError("the dump is not complete, or something comes after its end")
+        raise StoreSnapshotError("the dump is not complete, or has trailing data")
     indexes = [event.index for event in history]
     first = head.index - len(indexes) + 1
     if len(indexes) > MAX_HISTORY_EVENTS or indexes != list(range(first, head.index + 1)):
@@ -166,7 +166,7 @@ def _decode_chunks(chunks: Iterable[bytes]) -> Iterator[_Chunk]:
                 f"chunk {number} is not part of a dump: nested too deeply"
             ) from None
         if body.number != number:
-            raise StoreSnapshotError(f"chunk {body.number} where chunk {number} was due")
+            raise StoreSnapshotError(f"chunk {body.number} where chunk {number} was expected")
         yield body
 
 
@@ -189,7 +189,7 @@ def _build_tree(entries: Iterable[_TreeEntry]) -> tuple[Directory | None, TTLInd
             del ancestors[depth:], names[depth:]
         siblings = ancestors[-1].children
         if name in siblings:
-            raise StoreSnapshotError(f"node {name!r} is there twice")
+            raise StoreSnapshotError(f"node {name!r} is a duplicate")
         siblings[name] = entry
         if isinstance(entry, Directory):
             ancestors.append(entry)

@@ -116,13 +116,13 @@ def read_with_an_older_confirmation(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(LinearizableReads, "add", add)
 
 
-def number_reads_from_one(patch: pytest.MonkeyPatch) -> None:
+def restart_read_ids_at_zero(patch: pytest.MonkeyPatch) -> None:
     """Read IDs restart from zero, although replies to an earlier run may be in flight."""
     original = LinearizableReads.__init__
     patch.setattr(LinearizableReads, "__init__", lambda reads, first: original(reads, 0))
 
 
-def number_requests_from_one(patch: pytest.MonkeyPatch) -> None:
+def restart_request_ids_at_zero(patch: pytest.MonkeyPatch) -> None:
     """Request IDs restart from zero, although an earlier run's requests may still commit."""
     original = PendingProposals.__init__
     patch.setattr(
@@ -179,7 +179,7 @@ def expire_by_the_local_clock(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ReplicaReadyHandler, "apply_pending", apply_pending)
 
 
-def expire_on_every_node(patch: pytest.MonkeyPatch) -> None:
+def expire_on_every_member(patch: pytest.MonkeyPatch) -> None:
     """Each member deletes expired keys locally, without a log entry."""
     original = RaftLoop._step_inputs
 
