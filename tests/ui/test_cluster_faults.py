@@ -44,7 +44,7 @@ def test_a_partitioned_member_is_unhealthy_although_it_responds(
         expect(page.locator("#state")).to_have_text("not healthy")
         findings = page.locator(".findings")
         expect(findings).to_contain_text(f"node{lost}: it follows nobody, not node{leader}")
-        expect(findings).to_contain_text("Look at the network between the peer URLs of the two")
+        expect(findings).to_contain_text("Check the network between the two members' peer URLs")
         dev.send(f"heal {lost}")
         expect_healthy(page)
 
