@@ -43,7 +43,7 @@ def test_a_partitioned_member_is_unhealthy_although_it_responds(
         dev.send(f"partition {lost}")
         expect(page.locator("#state")).to_have_text("not healthy")
         findings = page.locator(".findings")
-        expect(findings).to_contain_text(f"node{lost}: it follows nobody, not node{leader}")
+        expect(findings).to_contain_text(f"node{lost}: follows no leader instead of node{leader}")
         expect(findings).to_contain_text("Check the network between the two members' peer URLs")
         dev.send(f"heal {lost}")
         expect_healthy(page)
