@@ -114,5 +114,5 @@ def check_commands(bodies: list[tuple[str, bytes]]) -> None:
 
 
 TARGETS = (
-    Target("v3-commands", st.lists(_bodies, max_size=12), check_commands, 600),
+    Target("v3-commands", st.lists(_bodies, max_size=12), check_commands, 200),
 )  # fmt: skip

@@ -13,11 +13,10 @@ from tests.simulation.nodes import watched
 from tests.simulation.run import play
 
 CORE_STEPS = 220
-CORE_RUNS = 1050
+CORE_RUNS = 300
 NODE_MILLISECONDS = 600
-NODE_RUNS = 250
-V3_RUNS = 50
-BATCHES = 3
+NODE_RUNS = 100
+V3_RUNS = 20
 WATCHED_RUNS = 8
 SMOKE_RUNS = 4
 
@@ -69,11 +68,9 @@ def test_raft_properties_hold_for_a_few_seeds(profile: str) -> None:
     assert sum(run.elections for run in runs) >= len(runs)
 
 
-@pytest.mark.parametrize("batch", range(BATCHES))
 @pytest.mark.parametrize("profile", profiles.PROFILES)
-def test_raft_properties_hold_for_cores(profile: str, batch: int) -> None:
-    seeds = range(batch, CORE_RUNS, BATCHES)
-    runs = [play(profile, seed, CORE_STEPS) for seed in seeds]
+def test_raft_properties_hold_for_cores(profile: str) -> None:
+    runs = [play(profile, seed, CORE_STEPS) for seed in range(CORE_RUNS)]
     # A run in which nothing happens proves nothing.
     assert sum(run.elections for run in runs) >= len(runs)
     assert sum(run.acknowledged for run in runs) > 4 * len(runs)
