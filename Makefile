@@ -93,7 +93,7 @@ etcd: $(VENV)/.dev
 
 # None of these packages runs a service. Tests that need a missing one are skipped.
 system-deps: $(VENV)/.dev
-	@missing=; for program in chromium curl openssl strace tmux; do \
+	@missing=; for program in chromium-headless-shell curl openssl strace tmux; do \
 	    command -v $$program >/dev/null || missing="$$missing $$program"; done; \
 	command -v cc >/dev/null || missing="$$missing gcc libc6-dev"; \
 	$(BIN)/playwright --version >/dev/null 2>&1 || missing="$$missing libatomic1"; \
@@ -159,8 +159,7 @@ test-unit: unit
 test-reckoning: test-verification
 test-rest: test-e2e
 
-screenshots: $(VENV)/.dev
-	@command -v chromium >/dev/null || $(call debian,chromium)
+screenshots: system-deps
 	@$(BIN)/python -m scripts.screenshots
 	@$(BIN)/python -m scripts.ui_walkthroughs
 	@$(BIN)/python -m scripts.terminal_images

@@ -58,7 +58,7 @@ def test_a_gateway_responds_as_recorded(name: str) -> None:
     rejected = {
         mismatch.step.step
         for mismatch in mismatches
-        if re.search("got 403$|of the v3 API", mismatch.what)
+        if re.search("got 403$|belong to the v3 API", mismatch.what)
     }
     assert rejected == changes
     unexpected = (

@@ -76,25 +76,36 @@ class Counts(NamedTuple):
     statements: float
 
 
-async def count_all() -> dict[str, Counts]:
-    """Returns the counts of every script, by its name."""
+async def count_v2(requests: int = REQUESTS) -> dict[str, Counts]:
+    """Returns the counts of every v2 script, by its name."""
     async with (
         running_replica(RARE_HEARTBEATS) as replica,
         client_handler(make_service(replica)) as handler,
     ):
-        counts = {name: await _count(replica, handler, script) for name, script in SCRIPTS.items()}
+        return {
+            name: await _count(replica, handler, script, requests)
+            for name, script in SCRIPTS.items()
+        }
+
+
+async def count_all() -> dict[str, Counts]:
+    """Returns the counts of every script, by its name."""
+    counts = await count_v2()
+    async with running_replica(RARE_HEARTBEATS) as replica:
         for name, script in V3_SCRIPTS.items():
             async with server_of(replica) as server:
                 counts[name] = await _count_v3(V3Client(server=server), *script)
     return counts
 
 
-async def _count(replica: ServerReplica, handler: RequestHandler, script: Script) -> Counts:
+async def _count(
+    replica: ServerReplica, handler: RequestHandler, script: Script, requests: int
+) -> Counts:
     clients = [Client(handler) for _ in range(script.connections)]
     # The first round fills the caches, as the first requests of a client do.
     await _run_round(clients, script)
     rounds = []
-    for _ in range(REQUESTS // script.connections):
+    for _ in range(requests // script.connections):
         with _counted_statements(replica.storage) as sql, _counted_calls() as calls:
             await _run_round(clients, script)
         rounds.append((calls[0] / script.connections, sql[0] / script.connections))

@@ -8,8 +8,9 @@ import asyncio
 
 import pytest
 
-from tests.perf.counting import SCRIPTS, count_all, read_budget
+from tests.perf.counting import SCRIPTS, count_v2, read_budget
 
+REQUESTS = 320
 TOLERANCE = 1.1
 
 ADVICE = "if the increase is intended, record it with `python -m tests.perf --record`"
@@ -17,7 +18,7 @@ ADVICE = "if the increase is intended, record it with `python -m tests.perf --re
 
 @pytest.fixture(scope="module")
 def counts():
-    return asyncio.run(count_all())
+    return asyncio.run(count_v2(REQUESTS))
 
 
 @pytest.mark.parametrize("name", SCRIPTS)

@@ -37,9 +37,10 @@ document.addEventListener("securitypolicyviolation",
 
 def chromium_path() -> str:
     """Returns the path of Chromium. Without one the test is skipped, or fails in CI."""
-    path = shutil.which("chromium")
+    # The headless shell has no browser window to draw, and needs far less CPU.
+    path = shutil.which("chromium-headless-shell") or shutil.which("chromium")
     if path is None and os.environ.get("CI"):
-        pytest.fail("The browser tests need Debian's chromium.")
+        pytest.fail("The browser tests need Debian's chromium-headless-shell.")
     if path is None:
         pytest.skip("chromium is not installed: skipping the browser tests")
     return path
@@ -58,6 +59,8 @@ def running_browser() -> Iterator[Browser]:
 @contextlib.contextmanager
 def open_page(browser: Browser, url: str, path: str = "/ui", **context: Any) -> Iterator[Page]:
     """Opens the UI at `url`. On exit it asserts that there was no CSP violation or script error."""
+    # An endless animation would be rendered in software for as long as the page is open.
+    context.setdefault("reduced_motion", "reduce")
     with contextlib.closing(browser.new_context(**context)) as browser_context:
         browser_context.set_default_timeout(TIMEOUT_MS)
         page = browser_context.new_page()
