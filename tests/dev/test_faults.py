@@ -29,7 +29,7 @@ def leader(dev: Dev, ports: dict[int, int]) -> int:
 
 
 def put(port: int, seconds: float = DEV_TIMEOUT_SECONDS) -> int:
-    """Returns the status of a write. Raises Deadline without a response within `seconds`."""
+    """Returns the status of a write. Raises ReadTimeout without a response within `seconds`."""
     with Connection(port, timeout=seconds) as connection:
         return connection.request("PUT", "/v2/keys/k", {"Content-Type": FORM}, b"value=1").status
 

@@ -454,9 +454,9 @@ static struct timespec shifted(struct timespec at) {
 }
 
 int clock_gettime(clockid_t clock, struct timespec *at) {
-    static __typeof__(&clock_gettime) ask;
-    if (!ask) ask = REAL(clock_gettime);
-    int result = ask(clock, at);
+    static __typeof__(&clock_gettime) real_clock;
+    if (!real_clock) real_clock = REAL(clock_gettime);
+    int result = real_clock(clock, at);
     if (!result && (clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE)) *at = shifted(*at);
     return result;
 }

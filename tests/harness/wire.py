@@ -92,11 +92,11 @@ class Connection:
         return self.read(method)
 
     def read(self, method: str, timeout: float | None = None) -> Response:
-        """Reads one complete response. Raises ConnectionEnded, Deadline or MalformedResponse."""
+        """Reads one complete response. Raises ConnectionEnded, ReadTimeout or MalformedResponse."""
         return Incoming(self, method).wait_end(timeout)
 
     def read_to_end(self, timeout: float | None = None) -> bytes:
-        """Reads until the server closes the connection. Raises Deadline if it does not."""
+        """Reads until the server closes the connection. Raises ReadTimeout if it does not."""
         deadline = time.monotonic() + (self.timeout if timeout is None else timeout)
         data = self._leftover
         self._leftover = b""

@@ -170,7 +170,7 @@ class Clients:
         if process.loop.dead:
             return
         process.crash_if_at("before a response")
-        require(request in self.open, "answered_once", request.description)
+        require(request in self.open, "responded_once", request.description)
         self.open.remove(request)
         self.completed += 1
         if self._world.is_tracing:

@@ -163,7 +163,7 @@ class Nemesis:
             def lift() -> None:
                 quota.limit = 0
                 quota.refresh()
-                require(not quota.alarm, "room_again", f"{host.name} still rejects writes")
+                require(not quota.alarm, "writes_resume", f"{host.name} still rejects writes")
 
             duration = self._rng.randrange(200, 2000) * MILLISECOND
             self._world.scheduler.after(duration, lift)

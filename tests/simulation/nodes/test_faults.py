@@ -156,7 +156,7 @@ FAULTS: tuple[tuple[PlantBug, str, set[str]], ...] = (
     (discard_unwritten_rows_immediately, "nodes-compaction-v3", {"v3_crash_consistency"}),
     (expire_a_second_early, "nodes", {"nothing_expires_early"}),
     (expire_depending_on_member_id, "nodes", {"state_machine_safety"}),
-    (respond_twice, "nodes", {"answered_once"}),
+    (respond_twice, "nodes", {"responded_once"}),
     (never_time_out, "nodes-network", {"liveness"}),
     (number_requests_by_the_date, "nodes", {"state_machine_safety", "output_correct"}),
     (apply_repeated_vard_requests, "nodes", {"vard_once"}),

@@ -120,7 +120,7 @@ NODE = (
     ),
     caught(
         node.respond_to_the_oldest_request,
-        nodes("nodes", "answered_once", "output_correct", "vard_once"),
+        nodes("nodes", "responded_once", "output_correct", "vard_once"),
     ),
     caught(
         node.propose_timed_out_requests,
