@@ -49,11 +49,11 @@ def check_health(browser: Browser, cluster: Cluster) -> Steps:
             expect(findings).to_contain_text(f"{victim.endpoint.name}: unreachable")
             expect(findings).to_contain_text("the next failure stops all writes")
             expect(findings).to_contain_text("Start it, or check its process")
-            yield page, "A member has died: Health says which, what that means, and what to do"
+            yield page, "A member is down: Health names it and gives advice"
         finally:
             victim.start()
         expect_healthy(page)
-        yield page, "It was started again"
+        yield page, "The member has been restarted"
 
 
 def find_key(page: Page) -> Steps:
@@ -84,7 +84,7 @@ def change_value(browser: Browser) -> Steps:
         expect(page.locator(".message")).to_contain_text("Saved")
         assert value(server, KEY) == "45"
         expect(node(page, KEY)).to_contain_text("45")
-        yield page, "Save writes it, unless somebody else has changed it meanwhile"
+        yield page, "Save writes the value, unless it was changed concurrently"
 
 
 def undo_change(browser: Browser) -> Steps:
