@@ -41,6 +41,7 @@ from tests.harness.ports import lease_port
 from tests.harness.processes import Server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.v3 import post_v3, to_base64
+from vard_http.ctl.pidfd import pidfd_open, pidfd_send_signal
 
 # These are the smallest ttl and loop_wait that Patroni accepts, which makes the failover fast.
 TTL_SECONDS = 20
@@ -420,9 +421,9 @@ def _pids_running_in(directory: Path) -> list[int]:
 def _kill(pid: int) -> None:
     """Kills a process, which need not be a child, and waits for it to exit."""
     with contextlib.suppress(ProcessLookupError):
-        handle = os.pidfd_open(pid)
+        handle = pidfd_open(pid)
         try:
-            signal.pidfd_send_signal(handle, signal.SIGKILL)
+            pidfd_send_signal(handle, signal.SIGKILL)
             select.select([handle], [], [])
         finally:
             os.close(handle)

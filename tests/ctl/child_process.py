@@ -15,6 +15,7 @@ from collections.abc import Iterator, Sequence
 
 from tests.harness.processes import Server
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from vard_http.ctl.pidfd import pidfd_open
 
 
 class Process:
@@ -95,7 +96,7 @@ def wait_until_gone(pid: int) -> None:
     """Waits for a process that is not our child to exit. Raises TimeoutError."""
     deadline = time.monotonic() + TIMEOUT_SECONDS
     try:
-        descriptor = os.pidfd_open(pid)
+        descriptor = pidfd_open(pid)
     except ProcessLookupError:
         return
     try:

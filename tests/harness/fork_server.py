@@ -27,6 +27,7 @@ from pathlib import Path
 import coverage
 
 from tests.harness.children import die_with_parent
+from vard_http.ctl.pidfd import pidfd_open
 
 ROOT = Path(__file__).parents[2]
 
@@ -95,7 +96,7 @@ class ForkedProcess:
             if self.returncode is not None:
                 return self.returncode
             # Only `poll` reaps the process, so the pid cannot belong to another one yet.
-            pidfd = os.pidfd_open(self.pid)
+            pidfd = pidfd_open(self.pid)
         try:
             exited = select.poll()
             exited.register(pidfd, select.POLLIN)

@@ -40,7 +40,7 @@ def cluster() -> Iterator[Cluster]:
 
 @contextlib.contextmanager
 def traced(server: Server, report: Path) -> Iterator[None]:
-    command = ["strace", "-f", "-e", f"trace={','.join(LEADER)}", "-o", str(report)]
+    command = ["strace", "-f", "-e", f"trace=fsync,{','.join(LEADER)}", "-o", str(report)]
     command += ["-p", str(server.pid)]
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as tracer:
         assert tracer.stderr is not None
@@ -63,7 +63,8 @@ def counts(report: Path) -> Counter[str]:
     """
     lines = report.read_text(errors="replace").splitlines()
     called = (_CALL.match(line) for line in lines if not _WAKES.search(line))
-    return Counter(call[1] for call in called if call)
+    # SQLite uses fdatasync or fsync, depending on how it was built.
+    return Counter(call[1].replace("fsync", "fdatasync") for call in called if call)
 
 
 @pytest.mark.skipif(shutil.which("strace") is None, reason="needs strace")

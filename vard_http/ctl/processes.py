@@ -18,6 +18,7 @@ from typing import Final, Self
 import click
 
 from vard_http.client.sync import SIGNAL_CHECK_INTERVAL_SECONDS
+from vard_http.ctl.pidfd import pidfd_open, pidfd_send_signal
 
 TERMINATING_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT)
 """These are forwarded to the child and to all its descendants."""
@@ -53,7 +54,7 @@ class ChildProcess:
 
         _LIBC.prctl(_PR_SET_CHILD_SUBREAPER, 1)
         self._process = subprocess.Popen(command, env=environment, preexec_fn=die_with_parent)
-        self._pidfd = os.pidfd_open(self._process.pid)
+        self._pidfd = pidfd_open(self._process.pid)
         self._signalled_pidfds: list[int] = []
 
     def wait(self, grace: float) -> int:
@@ -86,9 +87,9 @@ class ChildProcess:
     def _signal_descendants(self, number: int) -> None:
         for pid in descendants(os.getpid()):
             with contextlib.suppress(ProcessLookupError):  # it has already exited
-                pidfd = os.pidfd_open(pid)
+                pidfd = pidfd_open(pid)
                 self._signalled_pidfds.append(pidfd)
-                signal.pidfd_send_signal(pidfd, number)
+                pidfd_send_signal(pidfd, number)
 
 
 def _wait_for_exit(pidfds: Sequence[int], timeout: float) -> bool:

@@ -24,6 +24,21 @@ _GO_SYNTAX_ERRORS: Final = {
 }
 """Maps Python's messages for syntax errors to the matching part of Go's."""
 
+_TRAILING_COMMA_ERRORS: Final = {
+    "Illegal trailing comma before end of object": (
+        "invalid character '}' looking for beginning of object key string"
+    ),
+    "Illegal trailing comma before end of array": (
+        "invalid character ']' looking for beginning of value"
+    ),
+}
+"""Python 3.13 and later report a trailing comma, where Go reports the bracket after it."""
+
+_MAX_DEPTH: Final = 10_000
+"""This is Go's limit. Python 3.14 can exceed it; earlier versions raise RecursionError sooner."""
+
+_STRING_OR_BRACKET: Final = re.compile(r'"(?:[^"\\]++|\\.)*+"?|[\[\]{}]')
+
 
 class GoJsonError(ValueError):
     """Reports invalid JSON. The message is Go's, or close to it."""
@@ -48,6 +63,10 @@ def to_go_error(error: Exception, at_end: str = "unexpected end of JSON input") 
         return GoJsonError("exceeded max depth")
     if not isinstance(error, json.JSONDecodeError):
         return GoJsonError(str(error))
+    if _exceeds_max_depth(error.doc[: error.pos]):
+        return GoJsonError("exceeded max depth")
+    if error.msg in _TRAILING_COMMA_ERRORS:
+        return GoJsonError(_TRAILING_COMMA_ERRORS[error.msg])
     if error.pos >= len(error.doc) or error.msg.startswith("Unterminated string"):
         return GoJsonError(at_end)
     byte = error.doc[error.pos].encode("utf-8", "surrogateescape")[:1]
@@ -61,9 +80,27 @@ def to_go_error(error: Exception, at_end: str = "unexpected end of JSON input") 
 def decode_value(text: str, decoder: json.JSONDecoder = _decoder) -> object:
     """Decodes a document that consists of exactly one JSON value. Raises GoJsonError."""
     try:
-        return decoder.decode(text)
+        value = decoder.decode(text)
     except (RecursionError, ValueError) as error:
         raise to_go_error(error) from None
+    if len(text) > _MAX_DEPTH and _exceeds_max_depth(text):
+        raise GoJsonError("exceeded max depth")
+    return value
+
+
+def _exceeds_max_depth(text: str) -> bool:
+    """Returns whether valid JSON, or the start of it, is nested more deeply than Go allows."""
+    if text.count("[") + text.count("{") <= _MAX_DEPTH:
+        return False
+    depth = 0
+    for token in _STRING_OR_BRACKET.finditer(text):
+        if token[0] in ("[", "{"):
+            depth += 1
+            if depth > _MAX_DEPTH:
+                return True
+        elif token[0] in ("]", "}"):
+            depth -= 1
+    return False
 
 
 def read_peer_urls(text: bytes) -> Sequence[str]:

@@ -27,7 +27,10 @@ STRUCT = r'struct { PeerURLs []string "json:\"peerURLs\"" }'
         (b"01", "invalid character '1' after top-level value"),
         (b'"\n"', r"invalid character '\n' in string literal"),
         (b"[1 2]", "invalid character '2' in a value"),
+        (b"[1,]", "invalid character ']' looking for beginning of value"),
         (b"[" * 10_001, "exceeded max depth"),
+        (b"[" * 10_001 + b"]" * 10_001, "exceeded max depth"),
+        (b'"' + b"[" * 10_001 + b'" x', "invalid character 'x' after top-level value"),
         (b"[]", f"json: cannot unmarshal array into Go value of type {STRUCT}"),
         (b"1", f"json: cannot unmarshal number into Go value of type {STRUCT}"),
         (

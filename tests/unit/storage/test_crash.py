@@ -126,9 +126,11 @@ def test_each_append_is_synced(tmp_path: Path) -> None:
 def test_a_failed_sync_is_final(tmp_path: Path) -> None:
     data_dir = tmp_path / "data"
     open_storage(data_dir, IDENTITY).close()
-    opening = run_traced(copy(data_dir, 1)).syncs_to_open
-    number = sum("fdatasync" in call for call in opening) + 5
-    traced = run_traced(data_dir, "-e", f"inject=fdatasync:error=EIO:when={number}")
+    rehearsal = run_traced(copy(data_dir, 1))
+    # SQLite uses fdatasync or fsync, depending on how it was built.
+    sync = rehearsal.syncs_to_append[0].partition("(")[0]
+    number = sum(call.startswith(sync) for call in rehearsal.syncs_to_open) + 5
+    traced = run_traced(data_dir, "-e", f"inject={sync}:error=EIO:when={number}")
     assert [line.split(":")[0] for line in traced.failures] == [f"failed {n}" for n in range(5, 11)]
     assert all("disk I/O error" in line and "check the disk" in line for line in traced.failures)
     assert len(traced.syncs_to_append) == 5, "nothing is synced after the failure"

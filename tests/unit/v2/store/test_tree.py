@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import sys
 
 from tests.unit.v2.store.support import NOW, SECOND, store_with, swept
 from vard_http.v2.store import Directory, Store
@@ -18,7 +19,8 @@ def test_the_garbage_collector_tracks_no_part_of_the_tree() -> None:
         seen += 1
         assert not gc.is_tracked(entry)
         if isinstance(entry, Directory):
-            assert not gc.is_tracked(entry.children)
+            # Python 3.14 tracks every dict.
+            assert not gc.is_tracked(entry.children) or sys.version_info >= (3, 14)
             pending.extend(entry.children.values())
     assert seen == 6
 
