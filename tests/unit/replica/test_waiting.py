@@ -11,6 +11,7 @@ import pytest
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.unit.replica.support import (
+    SLOW_ELECTIONS,
     AdjustableClock,
     Network,
     make_replica,
@@ -52,12 +53,14 @@ async def test_without_a_leader_proposals_and_reads_time_out(tmp_path: Path) -> 
 async def test_a_timed_out_proposal_is_not_sent_later(tmp_path: Path) -> None:
     network = Network()
     clock = AdjustableClock()
-    first = make_replica(new_storage(tmp_path / "1", 1, 3), network, clock=clock)
+    # An election can drop a member's publish proposal, which is repeated only after the timeout.
+    make = partial(make_replica, network=network, settings=SLOW_ELECTIONS, timeout=1.0)
+    first = make(new_storage(tmp_path / "1", 1, 3), clock=clock)
     first.start()
     proposed = propose(first, put(b"late"))
     clock.ahead += first.settings.request_timeout
     assert isinstance(await proposed, ReplicaError)
-    others = [make_replica(new_storage(tmp_path / f"{me}", me, 3), network) for me in (2, 3)]
+    others = [make(new_storage(tmp_path / f"{me}", me, 3)) for me in (2, 3)]
     for replica in others:
         replica.start()
     await until(lambda: all(replica.presence.published.done() for replica in (first, *others)))
