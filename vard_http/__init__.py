@@ -8,7 +8,7 @@ and docs/etcd-v3-contract.md, which specify the behaviour of etcd that this serv
 "vard" is the key-value store of the Verdi project, whose wire protocol is served too.
 """
 
-__version__ = "0.6.0"
+__version__ = "0.7.0"
 
 ETCD_VERSION = "3.4.23"
 """The server implements the API of this etcd version and reports it in /version."""
