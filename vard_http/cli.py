@@ -22,8 +22,8 @@ from vard_http.net.tls import TlsError
 from vard_http.replica import StartError
 from vard_http.server import gateway, process
 from vard_http.server.discovery.common import ClusterFull, DiscoveryError
-from vard_http.server.member import run_member
 from vard_http.server.proxy.main import PROXY_DIRECTORY, run_proxy
+from vard_http.server.standalone import run_member
 from vard_http.statemachine import UnknownCommand
 from vard_http.storage import StorageError, StorageFailed, exists
 

@@ -176,7 +176,7 @@ def _import_server():
     sys.argv[1:] = ["--version"]
     with contextlib.redirect_stdout(io.StringIO()), contextlib.suppress(SystemExit):
         runpy.run_module("vard_http", run_name="__main__")
-    importlib.import_module("vard_http.server.member")
+    importlib.import_module("vard_http.server.standalone")
     # Otherwise each child's first collection would copy every page that holds an object.
     gc.freeze()
 

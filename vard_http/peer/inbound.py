@@ -30,12 +30,14 @@ _NOT_HTTP_REASON = "this is not HTTP"
 
 
 class HandshakeGuard:
-    """A HandshakeGuard limits unfinished handshakes, and rate-limits the logging of rejections."""
+    """A HandshakeGuard tracks inbound connections, and limits handshakes and their logging."""
 
     def __init__(self) -> None:
         self._logged: dict[tuple[str, str], float] = {}
         self._pending: dict[PeerListener, None] = {}
         """This is an ordered set of the connections without a handshake, oldest first."""
+        self.accepted: set[PeerListener] = set()
+        """These are the open connections that have completed a handshake."""
 
     def add_pending(self, connection: "PeerListener") -> None:
         """Tracks a new connection. If too many are pending, it aborts the oldest one."""
@@ -48,6 +50,11 @@ class HandshakeGuard:
     def remove_pending(self, connection: "PeerListener") -> None:
         """Stops tracking a connection that has been identified or closed."""
         self._pending.pop(connection, None)
+
+    def close(self) -> None:
+        """Aborts all connections, whether or not they have completed a handshake."""
+        for connection in (*self._pending, *self.accepted):
+            connection.abort()
 
     def log_rejection(self, host: str, reason: str) -> None:
         """Logs a rejection, at most once per host and reason every LOG_REPEAT_SECONDS."""
@@ -93,6 +100,7 @@ class PeerListener(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._end_handshake()
+        self.guard.accepted.discard(self)
         if self._frames is not None:
             log.info("peer disconnected", peer=self._peer, error=str(exc) if exc else None)
 
@@ -128,6 +136,7 @@ class PeerListener(asyncio.Protocol):
             self._reject(error)
             return
         self._end_handshake()
+        self.guard.accepted.add(self)
         self._handshake = handshake
         self._frames = FrameDecoder()
         self._transport.write(hs.ACCEPTED)

@@ -301,9 +301,9 @@ class Replica(Generic[M]):
         self.presence.publish()
         self.schedule()
 
-    async def stop(self) -> None:
+    async def stop(self, *, transfer_leadership: bool = True) -> None:
         """Transfers leadership if possible, then closes the transport and the storage."""
-        if not self._raft_loop.stopped:
+        if transfer_leadership and not self._raft_loop.stopped:
             await self.leadership.transfer()
         self._raft_loop.stop()
         await self.transport.close()

@@ -18,8 +18,14 @@ from vard_http.httpapi.handler import serve_clients
 from vard_http.httpapi.routes import EndpointRoute, Route, route
 from vard_http.net import BoundSocket, ConnectionLimiter, bind
 from vard_http.net.tls import TlsContexts, client_settings, peer_settings
-from vard_http.server.member import raise_open_file_limit
-from vard_http.server.process import notify, run_watchdog, stop_signal, unless_stopped
+from vard_http.server.process import (
+    max_connections,
+    notify,
+    raise_open_file_limit,
+    run_watchdog,
+    stop_signal,
+    unless_stopped,
+)
 from vard_http.statemachine import Cluster, Member
 from vard_http.v2.api.execution import ClientLimits
 from vard_http.v2.api.request import CONTENT_JSON, Request, Response, not_found
@@ -83,7 +89,8 @@ async def serve(
     listening: Sequence[BoundSocket],
 ) -> None:
     """Loads the mirror and starts serving clients until `stack` is closed. Raises TlsError."""
-    connections = raise_open_file_limit()
+    raise_open_file_limit()
+    connections = max_connections()
     connections = min(config.max_connections or connections, connections)
     client_tls = TlsContexts(client_settings(config))
     stack.callback(asyncio.ensure_future(upstream.run()).cancel)

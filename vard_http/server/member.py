@@ -1,20 +1,17 @@
-"""This module runs one cluster member: it wires up its components, serves, and shuts down.
+"""This module defines `Member`, which wires up the components of one cluster member.
 
-`run_member` binds all ports, starts the replica and the peer listener, and builds the v2 and v3
-APIs. Clients are accepted only after the member has published its attributes to the cluster.
+A member affects nothing but its sockets and its data directory, so several can share a process or
+an event loop. `server.standalone` adds what concerns a whole process, such as signals.
 
 Besides etcd's APIs, a member can serve the protocol of vard, Verdi's key-value store.
 """
 
 import asyncio
-import gc
-import resource
-import signal
-from collections.abc import Callable
-from contextlib import AsyncExitStack
+from collections.abc import Callable, Coroutine, Iterable
+from contextlib import AsyncExitStack, ExitStack
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Any, Final, Self
 
 import structlog
 
@@ -25,7 +22,7 @@ from vard_http.httpapi import purge
 from vard_http.httpapi.handler import serve_clients
 from vard_http.httpapi.peers import PeerHandler
 from vard_http.httpapi.routes import monitoring_route
-from vard_http.net import ConnectionLimiter, Http1Connection, MemoryBudget, bind, serve
+from vard_http.net import BoundSocket, ConnectionLimiter, Http1Connection, MemoryBudget, bind, serve
 from vard_http.net.tls import TlsContexts, TlsSettings, client_settings, peer_settings
 from vard_http.net.tls.server import MAX_HANDSHAKES
 from vard_http.peer import HandshakeGuard, PeerListener
@@ -34,7 +31,7 @@ from vard_http.replica.history_erasure import HistoryEraser
 from vard_http.replica.join import SslContextFactory
 from vard_http.replica.log_gap import close_log_gap
 from vard_http.server.discovery import discover_cluster
-from vard_http.server.process import notify, run_watchdog, stop_signal, unless_stopped
+from vard_http.server.process import max_connections
 from vard_http.server.stalls import StallMonitor
 from vard_http.server.v2_data import LocalV3Client, V2OnV3, agree_on_v2_data
 from vard_http.storage import exists
@@ -54,122 +51,289 @@ from vard_http.vard import VardServer
 
 log = structlog.get_logger("server")
 
-RESERVED_FILES: Final = 150
-"""The member reserves this many file descriptors for its own use, as etcd does."""
-
 MAX_AUXILIARY_CONNECTIONS: Final = 32
 """Limits the HTTP connections to the metrics port and to the peer port. The oldest is evicted."""
 
 VARD_CONNECTION_DIVISOR: Final = 4
 """If vard's protocol is served, it gets this fraction (1/n) of all possible connections."""
 
+BackgroundJob = Callable[[], Coroutine[Any, Any, object]]
 
-async def run_member(config: Config) -> signal.Signals | None:
-    """Runs a member. Returns the signal that stopped it, or None if it was removed.
 
-    Raises OSError if an address cannot be bound, and ConfigError, TlsError, StartError,
-    StorageError, DiscoveryError or Stopped during startup. Raises StorageFailed if the disk fails
-    later.
+class Member:
+    """A Member is one member of a cluster. It runs once, within one event loop.
+
+    `start` is short for the steps `bind`, `discover`, `load` and `serve`. Call `stop` even if one
+    of them has failed. `async with Member(config)` does all of this.
     """
-    max_connections = raise_open_file_limit()
-    peer_tls = TlsContexts(peer_settings(config))
-    peer_context = peer_tls.client_context
-    # Without a TLS listener the certificate files are ignored, even if they are missing.
-    client_tls = TlsContexts(client_settings(config) if _has_tls(config) else TlsSettings())
-    tokens = make_tokens(config)
-    memory = MemoryBudget()
-    peer_sockets = bind(config.listen_peer_urls)
-    client_sockets = bind(config.listen_client_urls)
-    metrics_sockets = bind(config.listen_metrics_urls)
-    vard_sockets = bind(config.listen_vard_urls)
-    try:
-        config = await _discover_if_new(config)
-    except BaseException:
-        for bound in (*peer_sockets, *client_sockets, *metrics_sockets, *vard_sockets):
-            bound.socket.close()
-        raise
-    # Exempt the modules and the loaded data from garbage collection. They never become garbage,
-    # but scanning them takes 40 ms or more, and under load a scan is due every second.
-    gc.disable()
-    try:
-        replica = start_replica(config, peer_context)
-    finally:
-        gc.freeze()
-        gc.enable()
-    stop = stop_signal()
-    peers = PeerHandler(replica)
-    servers = await serve(peer_sockets, _peer_protocol_factory(replica, peers, memory), peer_tls)
-    replica.start()
-    connections, vard_connections = _divide_connections(max_connections, config)
-    v2_on_v3 = None
-    if config.v2_data.startswith("v3:"):
-        v2_on_v3 = V2OnV3(replica, config.v2_data, LocalV3Client(lambda: v3))
-    service = _make_service(config, replica, v2_on_v3, client_tls, connections, tokens)
-    passwords = service.authorizer.passwords
-    v3: V3Api = V3Api(
-        replica, config, peer_context, passwords, service.client_cert_auth, memory, tokens
-    )
-    eraser = HistoryEraser(replica)
-    service.mount(purge.PATH, partial(purge.purge, eraser), purge.MAX_BODY_BYTES)
-    _mount_v3(v3, service, peers)
-    hash_check = _mount_hash_check(config, replica, peer_context, service, peers)
-    metrics_limiter = ConnectionLimiter(MAX_AUXILIARY_CONNECTIONS, evict_oldest=True, memory=memory)
-    monitoring = await serve_clients(
-        service, metrics_sockets, client_tls, metrics_limiter, monitoring_route
-    )
-    for url in config.listen_metrics_urls:
-        log.info(f"listening for metrics on {url}")
-    frontend = AsyncExitStack()
-    vard = VardServer(replica, ConnectionLimiter(vard_connections, memory=memory))
-    stalls = StallMonitor()
-    service.metric_sources.append(stalls.metrics)
-    background = (
-        run_watchdog(),
-        stalls.watch(),
-        close_log_gap(replica),
-        hash_check.run(),
-        eraser.run(),
-    )
-    tasks = [asyncio.ensure_future(job) for job in background]
-    ready = asyncio.ensure_future(_prepare_v2_keys(replica, config, v2_on_v3))
-    try:
-        notify("STATUS=waiting for a quorum of the members")
-        await asyncio.wait((ready, replica.finished, stop), return_when=asyncio.FIRST_COMPLETED)
-        # cancel() returns False if the task has finished, which means that startup is complete.
-        if not ready.cancel():
-            ready.result()
-            client_limiter = ConnectionLimiter(service.limits.connections, memory=memory)
-            frontend = await serve_clients(
-                service,
-                client_sockets,
-                client_tls,
-                client_limiter,
-                http2_factory=v3.make_connection,
-            )
-            servers += await serve(vard_sockets, vard.make_session, client_tls)
-            _log_listeners(config)
-            notify("READY=1\nSTATUS=serving clients")
-            await asyncio.wait((replica.finished, stop), return_when=asyncio.FIRST_COMPLETED)
-        if replica.finished.done():
-            replica.finished.result()
-            return None
-        received = stop.result()
-        log.info("stopping", signal=received.name)
-        return received
-    finally:
-        notify("STOPPING=1\nSTATUS=stopping")
-        for job in tasks:
-            job.cancel()
-        await monitoring.aclose()
-        vard.limiter.close()
-        if v2_on_v3 is not None:
-            v2_on_v3.close()
-        await v3.close()
-        await frontend.aclose()
-        passwords.close()
-        await replica.stop()
-        for server in servers:
-            server.close()
+
+    # `bind` sets these attributes.
+    client_tls: TlsContexts
+    peer_tls: TlsContexts
+
+    # `load` sets these attributes.
+    replica: ServerReplica
+    service: Service
+    """This serves v2 and the other HTTP endpoints of the client ports."""
+    v3: V3Api
+    peers: PeerHandler
+    """This serves the HTTP endpoints of the peer ports."""
+
+    def __init__(self, config: Config) -> None:
+        self.config = config
+        self.memory = MemoryBudget()
+        self.sockets: dict[str, list[BoundSocket]] = {}
+        """This maps the kinds of listeners, such as "client" and "peer", to their sockets."""
+        self._cleanup = AsyncExitStack()
+        self._peer_cleanup = ExitStack()
+        self._jobs: list[BackgroundJob] = []
+        self._tasks: list[asyncio.Task[object]] = []
+        self._transfer_leadership = True
+
+    async def __aenter__(self) -> Self:
+        await self.start()
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.stop()
+
+    @property
+    def client_urls(self) -> list[str]:
+        """Returns the client URLs that are bound, with the actual port in place of a port 0."""
+        return _urls_of(self.sockets["client"])
+
+    @property
+    def peer_urls(self) -> list[str]:
+        """Returns the peer URLs that are bound, with the actual port in place of a port 0."""
+        return _urls_of(self.sockets["peer"])
+
+    @property
+    def finished(self) -> asyncio.Future[None]:
+        """Returns a future that completes if the member cannot continue. Do not cancel it.
+
+        Its result is None after the member's removal from the cluster. Its exception is
+        StorageFailed if the disk has failed, or UnknownCommand if this version is too old.
+        """
+        return self.replica.finished
+
+    async def start(self) -> None:
+        """Starts the member and waits until it serves clients, which takes a quorum.
+
+        If a step fails, it stops the member and raises that step's error.
+        """
+        try:
+            self.bind()
+            await self.discover()
+            self.load()
+            if not await self.serve():
+                raise StartError("the member has been permanently removed from the cluster")
+        except BaseException:
+            await self.stop()
+            raise
+
+    def bind(self) -> None:
+        """Reads the certificates and keys, and binds all ports.
+
+        Raises OSError, ConfigError or TlsError.
+        """
+        config = self.config
+        self.peer_tls = TlsContexts(peer_settings(config))
+        # Without a TLS listener the certificate files are ignored, even if they are missing.
+        self.client_tls = TlsContexts(
+            client_settings(config) if _has_tls(config) else TlsSettings()
+        )
+        self._tokens = make_tokens(config)
+        self._bind("peer", config.listen_peer_urls)
+        self._bind("client", config.listen_client_urls)
+        self._bind("metrics", config.listen_metrics_urls)
+        self._bind("vard", config.listen_vard_urls)
+
+    @property
+    def is_new(self) -> bool:
+        """Returns whether the member has no data yet."""
+        return not exists(Path(self.config.data_dir))
+
+    async def discover(self) -> None:
+        """Finds the cluster, if the member is new and uses discovery. Raises DiscoveryError."""
+        if self.is_new:
+            self.config = await discover_cluster(self.config)
+        elif self.config.discovery:
+            log.warning("discovery token ignored: this member already has data")
+
+    def load(self) -> None:
+        """Opens the data directory and builds the APIs. It blocks the event loop meanwhile.
+
+        Raises ConfigError, StartError or StorageError.
+        """
+        config = self.config
+        self._connections, self._vard_connections = _divide_connections(max_connections(), config)
+        self.replica = start_replica(config, self.peer_tls.client_context)
+        # The transfer of leadership needs the peers' connections, so they outlive the replica.
+        self.on_stop(self._peer_cleanup.close)
+        self._cleanup.push_async_callback(
+            lambda: self.replica.stop(transfer_leadership=self._transfer_leadership)
+        )
+        self.peers = PeerHandler(self.replica)
+        self._build_apis()
+        self._add_maintenance()
+
+    async def serve(self) -> bool:
+        """Joins the cluster, and accepts clients once the member has published its attributes.
+
+        Returns False if the member was removed before that. Raises StartError, or the exception of
+        `finished`.
+        """
+        await self._serve_peers()
+        self.replica.start()
+        await self._serve_metrics()
+        for job in self._jobs:
+            self.spawn(job())
+        ready = self.spawn(_prepare_v2_keys(self.replica, self.config, self._v2_on_v3))
+        await asyncio.wait((ready, self.finished), return_when=asyncio.FIRST_COMPLETED)
+        if not ready.done():
+            self.finished.result()
+            return False
+        ready.result()
+        await self._serve_clients()
+        await self._serve_vard()
+        _log_listeners(self.config)
+        return True
+
+    async def stop(self, *, transfer_leadership: bool = True) -> None:
+        """Closes all connections and the data directory. Calling it again does nothing.
+
+        Without `transfer_leadership`, the other members see the same as after a crash.
+        """
+        self._transfer_leadership = transfer_leadership
+        tasks, self._tasks = self._tasks, []
+        for task in tasks:
+            task.cancel()
+        await self._cleanup.aclose()
+        if tasks:
+            await asyncio.wait(tasks)
+
+    def spawn(self, job: Coroutine[Any, Any, object]) -> asyncio.Task[object]:
+        """Runs `job` in a task that `stop` cancels."""
+        task = asyncio.create_task(job)
+        self._tasks.append(task)
+        return task
+
+    def on_stop(self, close: Callable[[], object]) -> None:
+        """Registers a function for `stop` to call. The one registered last is called first."""
+        self._cleanup.callback(close)
+
+    def _bind(self, kind: str, urls: Iterable[str]) -> None:
+        self.sockets[kind] = bind(urls)
+        for bound in self.sockets[kind]:
+            self.on_stop(bound.socket.close)
+
+    def _build_apis(self) -> None:
+        """Builds the v2 service and the v3 API."""
+        config = self.config
+        replica = self.replica
+        self._v2_on_v3 = None
+        if config.v2_data.startswith("v3:"):
+            self._v2_on_v3 = V2OnV3(replica, config.v2_data, LocalV3Client(lambda: self.v3))
+        self.service = _make_service(
+            config, replica, self._v2_on_v3, self.client_tls, self._connections, self._tokens
+        )
+        passwords = self.service.authorizer.passwords
+        self.on_stop(passwords.close)
+        self.v3 = V3Api(
+            replica,
+            config,
+            self.peer_tls.client_context,
+            passwords,
+            self.service.client_cert_auth,
+            self.memory,
+            self._tokens,
+        )
+        self._cleanup.push_async_callback(self.v3.close)
+        if self._v2_on_v3 is not None:
+            self.on_stop(self._v2_on_v3.close)
+        _mount_v3(self.v3, self.service, self.peers)
+
+    def _add_maintenance(self) -> None:
+        """Builds the components that work in the background, and mounts their endpoints."""
+        eraser = HistoryEraser(self.replica)
+        self.service.mount(purge.PATH, partial(purge.purge, eraser), purge.MAX_BODY_BYTES)
+        self._jobs.append(eraser.run)
+
+        hash_check = _mount_hash_check(
+            self.config, self.replica, self.peer_tls.client_context, self.service, self.peers
+        )
+        self._jobs.append(hash_check.run)
+
+        stalls = StallMonitor()
+        self.service.metric_sources.append(stalls.metrics)
+        self._jobs.append(stalls.watch)
+
+        self._jobs.append(partial(close_log_gap, self.replica))
+
+    async def _serve_peers(self) -> None:
+        """Serves the peer ports, which carry Raft traffic and plain HTTP."""
+        replica = self.replica
+        limiter = self._auxiliary_limiter()
+        guard = HandshakeGuard()
+        make_protocol = partial(
+            PeerListener,
+            replica.receive,
+            replica.accept_peer,
+            partial(Http1Connection, self.peers, limiter),
+            guard,
+            replica.transport.count_received,
+        )
+        self._peer_cleanup.callback(limiter.close)
+        self._peer_cleanup.callback(guard.close)
+        for listener in await serve(self.sockets["peer"], make_protocol, self.peer_tls):
+            self._peer_cleanup.callback(listener.close)
+
+    async def _serve_metrics(self) -> None:
+        limiter = self._auxiliary_limiter()
+        frontend = await serve_clients(
+            self.service, self.sockets["metrics"], self.client_tls, limiter, monitoring_route
+        )
+        self._cleanup.push_async_callback(frontend.aclose)
+        for url in self.config.listen_metrics_urls:
+            log.info(f"listening for metrics on {url}")
+
+    async def _serve_clients(self) -> None:
+        frontend = await serve_clients(
+            self.service,
+            self.sockets["client"],
+            self.client_tls,
+            ConnectionLimiter(self.service.limits.connections, memory=self.memory),
+            http2_factory=self.v3.make_connection,
+        )
+        self._cleanup.push_async_callback(frontend.aclose)
+
+    async def _serve_vard(self) -> None:
+        limiter = ConnectionLimiter(self._vard_connections, memory=self.memory)
+        self.on_stop(limiter.close)
+        vard = VardServer(self.replica, limiter)
+        for listener in await serve(self.sockets["vard"], vard.make_session, self.client_tls):
+            self.on_stop(listener.close)
+
+    def _auxiliary_limiter(self) -> ConnectionLimiter:
+        return ConnectionLimiter(MAX_AUXILIARY_CONNECTIONS, evict_oldest=True, memory=self.memory)
+
+
+def _urls_of(sockets: Iterable[BoundSocket]) -> list[str]:
+    """Returns the URLs at which `sockets` accept connections."""
+    urls = []
+    for bound in sockets:
+        address = bound.socket.getsockname()
+        if isinstance(address, str):
+            scheme = "unix"
+        else:
+            scheme = "http"
+            host, port, *_ = address
+            address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+        if bound.plain:
+            urls.append(f"{scheme}://{address}")
+        if bound.secure:
+            urls.append(f"{scheme}s://{address}")
+    return urls
 
 
 def _has_tls(config: Config) -> bool:
@@ -178,12 +342,12 @@ def _has_tls(config: Config) -> bool:
     return any(scheme_of(url) in ("https", "unixs", "tls") for url in urls)
 
 
-def _divide_connections(max_connections: int, config: Config) -> tuple[int, int]:
+def _divide_connections(available: int, config: Config) -> tuple[int, int]:
     """Returns the connection limits for HTTP clients and for vard's clients."""
     vard_connections = (
-        max(1, max_connections // VARD_CONNECTION_DIVISOR) if config.listen_vard_urls else 0
+        max(1, available // VARD_CONNECTION_DIVISOR) if config.listen_vard_urls else 0
     )
-    connections = max_connections - vard_connections
+    connections = available - vard_connections
     if _has_tls(config):
         # A pending handshake uses two descriptors and is not yet counted as a connection.
         connections -= min(2 * MAX_HANDSHAKES, connections // 4)
@@ -260,30 +424,6 @@ def _mount_hash_check(
     return check
 
 
-async def _discover_if_new(config: Config) -> Config:
-    """Returns `config` with the discovered cluster. Discovery is skipped if the member has data."""
-    if not exists(Path(config.data_dir)):
-        return await unless_stopped(discover_cluster(config))
-    if config.discovery:
-        log.warning("discovery token ignored: this member already has data")
-    return config
-
-
-def raise_open_file_limit() -> int:
-    """Raises the soft limit on open files to the hard limit, as Go programs do.
-
-    Returns the number of client connections that this allows, or raises StartError if none.
-    """
-    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-    if hard <= RESERVED_FILES:
-        raise StartError(
-            f"file descriptor limit[{hard}] is too low, and should be set higher than"
-            f" {RESERVED_FILES} to ensure internal usage"
-        )
-    return hard - RESERVED_FILES
-
-
 def _log_listeners(config: Config) -> None:
     """Logs the client listeners in etcd's wording, which wrapper scripts wait for."""
     log.info("ready to serve client requests")
@@ -294,23 +434,3 @@ def _log_listeners(config: Config) -> None:
         log.info(f"serving {insecure}client requests on {address_of(url)}{warning}", notice=plain)
     for url in config.listen_vard_urls:
         log.info(f"serving vard's clients on {address_of(url)}")
-
-
-def _peer_protocol_factory(
-    replica: ServerReplica, handler: PeerHandler, memory: MemoryBudget
-) -> Callable[[], PeerListener]:
-    """Returns the protocol factory for the peer port, which carries Raft traffic and plain HTTP."""
-    make_http_connection = partial(
-        Http1Connection,
-        handler,
-        ConnectionLimiter(MAX_AUXILIARY_CONNECTIONS, evict_oldest=True, memory=memory),
-    )
-    count = replica.transport.count_received
-    return partial(
-        PeerListener,
-        replica.receive,
-        replica.accept_peer,
-        make_http_connection,
-        HandshakeGuard(),
-        count,
-    )

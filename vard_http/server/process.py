@@ -1,17 +1,23 @@
-"""This module handles stop signals and sends status and watchdog notifications to systemd."""
+"""This module handles stop signals, the limit on open files, and notifications to systemd."""
 
 import asyncio
 import os
+import resource
 import signal
 import socket
 from collections.abc import Awaitable, Mapping
-from typing import TypeVar
+from typing import Final, TypeVar
 
 import structlog
+
+from vard_http.replica import StartError
 
 log = structlog.get_logger("notify")
 
 T = TypeVar("T")
+
+RESERVED_FILES: Final = 150
+"""A server reserves this many file descriptors for its own use, as etcd does."""
 
 
 class Stopped(Exception):
@@ -60,6 +66,23 @@ def exit_by_signal(received: signal.Signals) -> int:
         signal.signal(received, signal.SIG_DFL)
         os.kill(os.getpid(), received)
     return 0
+
+
+def raise_open_file_limit() -> None:
+    """Raises the soft limit on open files to the hard limit, as Go programs do."""
+    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+
+
+def max_connections() -> int:
+    """Returns how many client connections the limit on open files allows. Raises StartError."""
+    limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if limit <= RESERVED_FILES:
+        raise StartError(
+            f"file descriptor limit[{limit}] is too low, and should be set higher than"
+            f" {RESERVED_FILES} to ensure internal usage"
+        )
+    return limit - RESERVED_FILES
 
 
 def notify(state: str, environ: Mapping[str, str] = os.environ) -> None:

@@ -23,7 +23,6 @@ from vard_http.v3.services.batching import PutBatcher
 from vard_http.v3.services.compaction import Compactor
 from vard_http.v3.services.deferred_responses import send_deferred
 from vard_http.v3.services.eligibility import Eligibility
-from vard_http.v3.services.index_gc import IndexFreezer
 from vard_http.v3.services.proposals import (
     ETCD_PROPOSAL_OVERHEAD_BYTES,
     LARGE_REQUEST_BYTES,
@@ -55,7 +54,6 @@ class MemberHost:
         proposer = Proposer(replica, self.batcher, request_limit, memory)
         self._quota = SpaceQuota(replica, proposer, quota_bytes)
         self._compactor = Compactor(replica, self.applier)
-        self._index_freezer = IndexFreezer(self.applier)
 
         # These are bound methods rather than wrappers, which saves a call for each request.
         self.propose = proposer.propose
@@ -153,5 +151,4 @@ class MemberHost:
     def _tick(self) -> None:
         self._timer = self._loop.call_later(TICK_INTERVAL_SECONDS, self._tick)
         self._compactor.wake()  # A read that was blocking compaction may have finished.
-        self._index_freezer.freeze_if_grown()
         self._quota.check_growth()

@@ -1,0 +1,65 @@
+"""This module runs a member that has a process to itself, as the `vard-http` command does.
+
+It adds to `Member` what affects the whole process: stop signals, the limit on open files, the
+garbage collector, and notifications to systemd.
+"""
+
+import asyncio
+import signal
+
+import structlog
+
+from vard_http.config import Config
+from vard_http.server.heap import freeze_growing_index, frozen_afterwards
+from vard_http.server.member import Member
+from vard_http.server.process import (
+    notify,
+    raise_open_file_limit,
+    run_watchdog,
+    stop_signal,
+    unless_stopped,
+)
+
+log = structlog.get_logger("server")
+
+
+async def run_member(config: Config) -> signal.Signals | None:
+    """Runs a member. Returns the signal that stopped it, or None if it was removed.
+
+    Raises OSError if an address cannot be bound, and ConfigError, TlsError, StartError,
+    StorageError, DiscoveryError or Stopped during startup. Raises StorageFailed if the disk fails
+    later.
+    """
+    raise_open_file_limit()
+    member = Member(config)
+    try:
+        member.bind()
+        # Only a new member waits here. For the others no signal handler is installed yet, so that
+        # a signal ends the process even while it loads a large data directory.
+        await (unless_stopped(member.discover()) if member.is_new else member.discover())
+        with frozen_afterwards():
+            member.load()
+        return await _serve(member)
+    finally:
+        await member.stop()
+
+
+async def _serve(member: Member) -> signal.Signals | None:
+    """Serves until a signal arrives, which it returns, or until the member has finished."""
+    stop = stop_signal()
+    member.spawn(run_watchdog())
+    member.spawn(freeze_growing_index(member.replica.v3))
+    serving = member.spawn(member.serve())
+    try:
+        notify("STATUS=waiting for a quorum of the members")
+        await asyncio.wait((serving, stop), return_when=asyncio.FIRST_COMPLETED)
+        if serving.done() and serving.result():
+            notify("READY=1\nSTATUS=serving clients")
+            await asyncio.wait((member.finished, stop), return_when=asyncio.FIRST_COMPLETED)
+        if member.finished.done():
+            member.finished.result()
+            return None
+        log.info("stopping", signal=stop.result().name)
+        return stop.result()
+    finally:
+        notify("STOPPING=1\nSTATUS=stopping")
