@@ -22,6 +22,7 @@ from tests.harness.processes import Server, start_server
 from tests.harness.tables import tables
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.v3 import log_in, post_v3, put
+from vard_http.httpapi.probes import PATHS as PROBE_PATHS
 from vard_http.v3.pb import administration as admin
 from vard_http.v3.pb import messages as pb
 from vard_http.v3.pb.jsonpb import to_json
@@ -65,6 +66,7 @@ ROUTES = {
     # Open in etcd, too. So is /config/local/log, although it changes the log level.
     "/version": probes("GET", "/version", Access.PUBLIC),
     "/health": probes("GET", "/health", Access.PUBLIC),
+    **{path.decode(): probes("GET", path.decode(), Access.PUBLIC) for path in PROBE_PATHS},
     "/metrics": probes("GET", "/metrics", Access.PUBLIC),
     "/debug/vars": probes("GET", "/debug/vars", Access.PUBLIC),
     "/config/local/log": probes("PUT", "/config/local/log", Access.PUBLIC),

@@ -1,4 +1,4 @@
-"""Serves /version, /health, /v2/stats, /debug/vars and /config/local/log."""
+"""Serves /version, /v2/stats, /debug/vars and /config/local/log."""
 
 import gc
 import resource
@@ -10,6 +10,7 @@ from typing import Final
 import orjson
 import structlog
 
+from vard_http.claim import Claim, claim_of
 from vard_http.config.identity import format_id
 from vard_http.gocompat.formatting import (
     format_duration,
@@ -18,17 +19,15 @@ from vard_http.gocompat.formatting import (
 )
 from vard_http.gocompat.gojson import decode_first_value, object_fields, string_or
 from vard_http.logs import Level, set_level
-from vard_http.net.urls import parse_parameters
 from vard_http.raft import NOBODY, Raft
 from vard_http.replica import Latency, Rate
+from vard_http.statemachine import Cluster
 from vard_http.v2.api.request import (
     CONTENT_JSON,
     JSON,
-    TEXT,
     Request,
     Response,
     message_response,
-    plain_error,
 )
 from vard_http.v2.api.service import Service
 
@@ -47,22 +46,16 @@ _CONTENT_TYPE = (b"Content-Type", JSON + b"; charset=utf-8")
 
 async def version(service: Service, _: Request) -> Response:
     """Serves GET /version, which reports the etcd version that this member claims to be."""
-    cluster = service.backend.cluster.version or "not_decided"
-    body = {"etcdserver": service.backend.claimed_version, "etcdcluster": cluster}
+    return version_response(claim_of(service.backend.claimed_version), service.backend.cluster)
+
+
+def version_response(claim: Claim, cluster: Cluster) -> Response:
+    """Returns the response to GET /version, for the client port and the peer port."""
+    cluster_version = claim.cluster_version if cluster.version else "not_decided"
+    body = {"etcdserver": claim.version, "etcdcluster": cluster_version}
+    if claim.storage_version:
+        body["storage"] = claim.storage_version
     return Response(200, (CONTENT_JSON,), orjson.dumps(body))
-
-
-async def health(service: Service, request: Request) -> Response:
-    """Serves GET /health, which requires a leader, no alarm, and a linearizable read within 1 s.
-
-    The query `exclude=NOSPACE` ignores that alarm. No other alarm can be excluded.
-    """
-    check_space = (b"exclude", b"NOSPACE") not in parse_parameters(request.query)
-    healthy = await service.backend.is_healthy(check_space=check_space)
-    service.health_counts[healthy] += 1
-    if not healthy:
-        return plain_error(503, b'{"health":"false"}')
-    return Response(200, (), b'{"health":"true"}', sniffed_type=TEXT)
 
 
 async def config_log(_: Service, request: Request) -> Response:

@@ -164,7 +164,7 @@ def _network_metrics(replica: ServerReplica) -> Iterator[Metric]:
 def _server_metrics(service: Service) -> Iterator[Metric]:
     replica = service.replica
     counters = service.replica.metrics
-    version = (replica.cluster.version or "").rpartition(".")[0]
+    version = replica.settings.claim.minor_version if replica.cluster.version else ""
     yield family("etcd_cluster_version", {(version,): 1} if version else {}, "cluster_version")
     yield family("etcd_server_has_leader", replica.leader != NOBODY)
     yield family("etcd_server_is_leader", replica.is_leader)

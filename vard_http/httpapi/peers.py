@@ -7,6 +7,7 @@ from typing import Final
 import orjson
 
 from vard_http.config.identity import format_id
+from vard_http.httpapi.diagnostics import version_response
 from vard_http.httpapi.scans import scan
 from vard_http.net import BrokenBody, Cors, Head, RequestHandler, ResponseWriter
 from vard_http.replica import ServerReplica
@@ -78,10 +79,7 @@ class PeerHandler(RequestHandler):
         return Response(200, (CONTENT_JSON, cluster), orjson.dumps(members) + b"\n")
 
     async def _version(self) -> Response:
-        cluster = self._replica.cluster.version or "not_decided"
-        version = self._replica.settings.claimed_version
-        body = orjson.dumps({"etcdserver": version, "etcdcluster": cluster})
-        return Response(200, (CONTENT_JSON,), body)
+        return version_response(self._replica.settings.claim, self._replica.cluster)
 
     async def _state(self) -> Response:
         """Returns a digest of the state machine, and the position at which it was taken."""

@@ -8,7 +8,7 @@ from typing import Final
 import msgspec
 
 from vard_http.gocompat.govalues import quote
-from vard_http.httpapi import diagnostics
+from vard_http.httpapi import diagnostics, probes
 from vard_http.httpapi.backup import backup
 from vard_http.httpapi.key_history import history
 from vard_http.httpapi.metrics import metrics
@@ -155,7 +155,8 @@ ENDPOINTS: Final[Mapping[bytes, Endpoint]] = {
     b"/v2/auth/roles/": Endpoint(_ANY_METHOD, roles, _MAX_AUTH_BODY_BYTES),
     b"/v2/auth/enable": Endpoint((b"GET", b"PUT", b"DELETE"), enable),
     b"/version": Endpoint(_GET, diagnostics.version),
-    b"/health": Endpoint(_GET, diagnostics.health),
+    b"/health": Endpoint(_GET, probes.health),
+    **dict.fromkeys(probes.PATHS, Endpoint(_GET, probes.probe)),
     b"/metrics": Endpoint(_ANY_METHOD, metrics),
     b"/debug/vars": Endpoint(_GET, diagnostics.debug_vars),
     b"/config/local/log": Endpoint((b"PUT",), diagnostics.config_log),
@@ -179,11 +180,11 @@ def find_endpoint(path: bytes, *, v2: bool) -> Endpoint | None:
     return None
 
 
-_MONITORING_PATHS: Final = (b"/metrics", b"/health")
+_MONITORING_PATHS: Final = (b"/metrics", b"/health", *probes.PATHS)
 
 
 def monitoring_route(service: Service, method: bytes, target: bytes, host: bytes | None) -> Route:
-    """Routes requests on --listen-metrics-urls, which serves only /metrics and /health.
+    """Routes requests on --listen-metrics-urls, which serves only /metrics and the probes.
 
     Unlike the client port, it sends no CORS headers and accepts any Host.
     """

@@ -5,7 +5,7 @@ they are read.
 """
 
 from bisect import bisect_left
-from collections import defaultdict, deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from math import sqrt
@@ -95,6 +95,15 @@ class Metrics:
         """This times each whole snapshot, including the work that ran between its slices."""
         self.round_trips: dict[int, Histogram] = {}
         """This maps member ids to their round-trip times, as measured by the kernel's TCP."""
+        self.probe_results: dict[tuple[str, str], bool] = {}
+        """This maps the names of a probe and one of its checks to whether that last passed."""
+        self.probe_counts: Counter[tuple[str, str, bool]] = Counter()
+        """This counts the runs of each check, by the same names and by whether it passed."""
+
+    def record_probe_check(self, probe: str, check: str, *, passed: bool) -> None:
+        """Records the result of one check of /livez or /readyz."""
+        self.probe_results[probe, check] = passed
+        self.probe_counts[probe, check, passed] += 1
 
     def record_round_trips(self, peers: Mapping[int, Peer]) -> None:
         """Samples the current round-trip time of each connected peer."""

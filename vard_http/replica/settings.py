@@ -5,6 +5,7 @@ from typing import Final
 import msgspec
 
 from vard_http import ETCD_VERSION
+from vard_http.claim import Claim, claim_of
 
 CATCH_UP_ENTRIES: Final = 5000
 """As in etcd, this many entries before a snapshot stay in the log for followers that lag."""
@@ -25,6 +26,11 @@ class ReplicaSettings(msgspec.Struct, frozen=True):
     claimed_version: str = ETCD_VERSION
     """The member reports this etcd version to clients."""
     catch_up_entries: int = CATCH_UP_ENTRIES
+
+    @property
+    def claim(self) -> Claim:
+        """Returns the behaviours of the claimed version."""
+        return claim_of(self.claimed_version)
 
     @property
     def request_timeout(self) -> float:

@@ -4,7 +4,7 @@ v2/on_v3/ has the other implementation, which stores the v2 keys in a v3 cluster
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Container
 from typing import Final, Protocol, TypeVar
 
 import structlog
@@ -96,11 +96,23 @@ class Backend(Protocol):
     async def remove_member(self, member: int) -> None:
         """Removes a member. Raises MembershipError."""
 
-    async def is_healthy(self, *, check_space: bool) -> bool:
-        """Returns whether there is a leader and a linearizable read completes within a second.
+    async def health_failure(self, *, excluded: Container[AlarmType], serializable: bool) -> str:
+        """Returns the `reason` for /health in etcd's wording, which is empty if all is well.
 
-        With `check_space`, there must also be space for another write.
+        No alarm may be raised except those `excluded`. Unless `serializable`, there must also be a
+        leader, and a linearizable read must complete within a second.
         """
+
+
+async def read_failure(read_barrier: Callable[[], Awaitable[None]]) -> str:
+    """Returns the `reason` for /health if a linearizable read fails or is too slow, or else ""."""
+    try:
+        await asyncio.wait_for(read_barrier(), HEALTH_TIMEOUT_SECONDS)
+    except ReplicaError as error:
+        return f"RANGE ERROR:{error.cause.decode()}"
+    except TimeoutError:
+        return "RANGE ERROR:context deadline exceeded"
+    return ""
 
 
 class MemberBackend:
@@ -156,20 +168,21 @@ class MemberBackend:
             count_lookups(self.store)
             raise
 
-    async def is_healthy(self, *, check_space: bool) -> bool:
-        """Implements `Backend.is_healthy`. As in etcd, a success counts as a get in the stats."""
+    async def health_failure(self, *, excluded: Container[AlarmType], serializable: bool) -> str:
+        """Implements `Backend.health_failure`. As in etcd, a success counts as a v2 get."""
         replica = self._replica
         alarms = replica.v3.store.alarms
-        out_of_space = replica.quota.alarm or alarms.has(AlarmType.NOSPACE)
-        if (
-            replica.leader == NOBODY
-            or (check_space and out_of_space)
-            or alarms.has(AlarmType.CORRUPT)
-        ):
-            return False
-        try:
-            await asyncio.wait_for(replica.read_barrier(), HEALTH_TIMEOUT_SECONDS)
-        except (ReplicaError, TimeoutError):
-            return False
+        is_raised = {
+            AlarmType.NOSPACE: replica.quota.alarm or alarms.has(AlarmType.NOSPACE),
+            AlarmType.CORRUPT: alarms.has(AlarmType.CORRUPT),
+        }
+        for alarm, raised in is_raised.items():
+            if raised and alarm not in excluded:
+                return f"ALARM {alarm.name}"
+        if not serializable:
+            if replica.leader == NOBODY:
+                return "RAFT NO LEADER"
+            if reason := await read_failure(replica.read_barrier):
+                return reason
         self.store.get(b"/", now=0)
-        return True
+        return ""

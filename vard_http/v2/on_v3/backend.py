@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 import secrets
 import time
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Container, Coroutine
 from copy import copy
 from itertools import count
 from typing import Any, Final, Self
@@ -20,7 +20,7 @@ from vard_http.client.v3.messages import PERMISSION_DENIED, Refused
 from vard_http.raft import NOBODY
 from vard_http.replica import MemberConflict, ReplicaError
 from vard_http.statemachine import Cluster, Member
-from vard_http.v2.api.backend import HEALTH_TIMEOUT_SECONDS, Outcome, OutcomeCallback
+from vard_http.v2.api.backend import Outcome, OutcomeCallback, read_failure
 from vard_http.v2.on_v3.layout import KEYS_ROOT, lease_id, subtree_end
 from vard_http.v2.on_v3.planning import PlannedWrite
 from vard_http.v2.on_v3.upstream import UpstreamWatcher
@@ -28,6 +28,7 @@ from vard_http.v2.store import Command, Create, Directory, Event, Store, StoreEr
 from vard_http.v2.store.auth_store import Accounts
 from vard_http.v2.store.errors import UNAUTHORIZED
 from vard_http.v3.mvcc.permissions import RangeAccess, UserPermissions
+from vard_http.v3.pb.messages import AlarmType
 
 WRITE_TIMEOUT_SECONDS: Final = 7.0
 """A write that keeps conflicting with other writes fails after this long."""
@@ -168,16 +169,9 @@ class GatewayBackend:
 
     update_member = remove_member
 
-    async def is_healthy(self, *, check_space: bool) -> bool:
-        """Returns whether the mirror catches up in time.
-
-        Only a write would reveal a full upstream.
-        """
-        try:
-            await asyncio.wait_for(self.read_barrier(), HEALTH_TIMEOUT_SECONDS)
-        except (ReplicaError, TimeoutError):
-            return False
-        return True
+    async def health_failure(self, *, excluded: Container[AlarmType], serializable: bool) -> str:
+        """Requires that the mirror catches up in time. A gateway has no alarms of its own."""
+        return "" if serializable else await read_failure(self.read_barrier)
 
     async def run_expiry(self) -> None:
         """Deletes expired nodes until cancelled. If several gateways try, one of them succeeds.
