@@ -9,7 +9,7 @@ from collections.abc import Iterator
 import yaml
 
 from vard_http.config.setting import DURATION, TEXT, RawValue, Setting, verification_error
-from vard_http.config.table import ETCD_SETTINGS, hint
+from vard_http.config.table import FILE_SETTINGS, hint
 
 _TLS_SECTIONS = {"client-transport-security": "", "peer-transport-security": "peer-"}
 """Maps each section to the prefix of the corresponding flags."""
@@ -44,10 +44,10 @@ def _read_document(document: object, path: str) -> tuple[dict[str, RawValue], li
         location = f"{path}: {key}"
         if key in _TLS_SECTIONS:
             values.update(_read_tls_section(key, value, location))
-        elif key in ETCD_SETTINGS:
-            values[key] = _to_raw_value(ETCD_SETTINGS[key], value, location)
+        elif key in FILE_SETTINGS:
+            values[key] = _to_raw_value(FILE_SETTINGS[key], value, location)
         else:
-            warnings.append(f"{path}: unknown key {key} is ignored{hint(key, ETCD_SETTINGS)}")
+            warnings.append(f"{path}: unknown key {key} is ignored{hint(key, FILE_SETTINGS)}")
     return {name: raw for name, raw in values.items() if raw is not None}, warnings
 
 
@@ -56,7 +56,7 @@ def _read_tls_section(
 ) -> Iterator[tuple[str, RawValue | None]]:
     for key, value in _entries(mapping, location):
         if key in _TLS_SECTION_KEYS:
-            setting = ETCD_SETTINGS[_TLS_SECTIONS[section] + key]
+            setting = FILE_SETTINGS[_TLS_SECTIONS[section] + key]
             yield setting.name, _to_raw_value(setting, value, f"{location}.{key}")
         elif value not in (None, ""):
             # This is an error, because a server must not silently ignore a security setting.

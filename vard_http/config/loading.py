@@ -23,6 +23,7 @@ from vard_http.config.setting import (
     parse_value,
     verification_error,
 )
+from vard_http.config.synonyms import resolve_synonyms
 from vard_http.config.table import ETCD_SETTINGS
 from vard_http.config.validation import collect_warnings, may_be_proxy, validate
 from vard_http.config.vard_flags import translate_vard_flags
@@ -68,7 +69,8 @@ def _find_config_file(flags: Flags, variables: Mapping[str, str]) -> RawValue | 
 
 def _load_file(file: RawValue, flags_and_variables: Sequence[str]) -> Config:
     """Loads the file, and warns about the flags and variables that are ignored because of it."""
-    raw_values, warnings = read_config_file(file)
+    from_file, warnings = read_config_file(file)
+    raw_values = resolve_synonyms(from_file)
     ignored = [name for name in flags_and_variables if name not in ("--config-file", file.source)]
     if ignored:
         warnings.insert(
@@ -81,7 +83,8 @@ def _load_file(file: RawValue, flags_and_variables: Sequence[str]) -> Config:
 
 def _load_flags_and_variables(flags: Flags, variables: Mapping[str, str]) -> Config:
     from_variables, warnings = settings_from_variables(variables, flags)
-    raw_values = {name: values[-1] for name, values in flags.items()} | from_variables
+    from_flags = {name: values[-1] for name, values in flags.items()}
+    raw_values = resolve_synonyms(from_flags | from_variables)
     for name, derived in translate_vard_flags(flags).items():
         # A setting may come from both vard's and etcd's flags only if they agree.
         setting = ETCD_SETTINGS[name]
@@ -107,8 +110,9 @@ def _parse_values(raw_values: RawValues) -> Config:
     for name, setting in ETCD_SETTINGS.items():
         if name in raw_values:
             value = parse_value(setting, raw_values[name])
-            if not setting.no_effect:
-                fields[name.replace("-", "_")] = value
+            # The feature gates have already been resolved to the settings that they control.
+            if not setting.no_effect and name != "feature-gates":
+                fields[setting.field_name] = value
     config = Config(**fields)
     uses_discovery = config.discovery or config.discovery_srv or config.discovery_srv_name
     if uses_discovery and "initial-cluster" not in raw_values:
@@ -133,7 +137,7 @@ def _finalize(config: Config, raw_values: RawValues, warnings: list[str]) -> Con
 
 
 def _no_effect_warnings(raw_values: RawValues) -> Iterator[str]:
-    for name, setting in table.VARIABLE_SETTINGS.items():
+    for name, setting in (table.FEATURE_GATES | table.VARIABLE_SETTINGS).items():
         if name in raw_values and setting.no_effect:
             yield f"{raw_values[name].source} has no effect: {setting.no_effect}"
         elif name in raw_values and name in table.IGNORED_SETTINGS:

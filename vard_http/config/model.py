@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from vard_http.config.log_rotation import LogRotation
 from vard_http.config.table import ETCD_SETTINGS
 
 MAX_REQUEST_BYTES = int(ETCD_SETTINGS["max-request-bytes"].default)
@@ -27,16 +28,18 @@ class Config:
 
     Intervals and timeouts of the kind "unsigned" are in the unit that their help names, mostly
     milliseconds. Those of the kind "duration" are in nanoseconds. URL lists are sorted, and each
-    URL has the form `scheme://host:port`. `initial_cluster` maps names to peer URLs in the order
-    given, and is empty with discovery.
+    URL has the form `scheme://host:port` or `unix://path`. `initial_cluster` maps names to peer
+    URLs in the order given, and is empty with discovery.
     """
 
     name: str = _setting("name")
     data_dir: str = _setting("data-dir")
     snapshot_count: int = _setting("snapshot-count")
     quota_backend_bytes: int = _setting("quota-backend-bytes")
+    auto_disarm_nospace: bool = _setting("auto-disarm-nospace")
     max_request_bytes: int = _setting("max-request-bytes")
     max_connections: int = _setting("max-connections")
+    max_concurrent_streams: int = _setting("max-concurrent-streams")
     max_watchers: int = _setting("max-watchers")
     heartbeat_interval: int = _setting("heartbeat-interval")
     election_timeout: int = _setting("election-timeout")
@@ -48,15 +51,22 @@ class Config:
     grpc_keepalive_interval: int = _setting("grpc-keepalive-interval")
     grpc_keepalive_timeout: int = _setting("grpc-keepalive-timeout")
     enable_grpc_gateway: bool = _setting("enable-grpc-gateway")
+    watch_progress_notify_interval: int = _setting("watch-progress-notify-interval")
     claim_version: str = _setting("claim-version")
     listen_peer_urls: tuple[str, ...] = _setting("listen-peer-urls")
     listen_client_urls: tuple[str, ...] = _setting("listen-client-urls")
+    listen_client_http_urls: tuple[str, ...] = _setting("listen-client-http-urls")
+    http_server: str = _setting("http-server")
+    listen_grpc_urls: tuple[str, ...] = _setting("listen-grpc-urls")
     listen_vard_urls: tuple[str, ...] = _setting("listen-vard-urls")
+    socket_reuse_port: bool = _setting("socket-reuse-port")
+    socket_reuse_address: bool = _setting("socket-reuse-address")
     initial_advertise_peer_urls: tuple[str, ...] = _setting("initial-advertise-peer-urls")
     initial_cluster: Mapping[str, tuple[str, ...]] = _setting("initial-cluster")
     initial_cluster_state: str = _setting("initial-cluster-state")
     initial_cluster_token: str = _setting("initial-cluster-token")
     advertise_client_urls: tuple[str, ...] = _setting("advertise-client-urls")
+    max_learners: int = _setting("max-learners")
     discovery: str = _setting("discovery")
     discovery_fallback: str = _setting("discovery-fallback")
     discovery_proxy: str = _setting("discovery-proxy")
@@ -72,31 +82,59 @@ class Config:
     history_retention: int = _setting("history-retention")
     history_exclude: tuple[str, ...] = _setting("history-exclude")
     enable_ui: bool = _setting("enable-ui")
+    discovery_token: str = _setting("discovery-token")
+    discovery_endpoints: tuple[str, ...] = _setting("discovery-endpoints")
+    discovery_dial_timeout: int = _setting("discovery-dial-timeout")
+    discovery_request_timeout: int = _setting("discovery-request-timeout")
+    discovery_keepalive_time: int = _setting("discovery-keepalive-time")
+    discovery_keepalive_timeout: int = _setting("discovery-keepalive-timeout")
+    discovery_insecure_transport: bool = _setting("discovery-insecure-transport")
+    discovery_insecure_skip_tls_verify: bool = _setting("discovery-insecure-skip-tls-verify")
+    discovery_cert: str = _setting("discovery-cert")
+    discovery_key: str = _setting("discovery-key")
+    discovery_cacert: str = _setting("discovery-cacert")
+    discovery_user: str = _setting("discovery-user")
+    discovery_password: str = _setting("discovery-password")
+    backup_dir: str = _setting("backup-dir")
+    backup_interval: int = _setting("backup-interval")
+    backup_keep: int = _setting("backup-keep")
     cert_file: str = _setting("cert-file")
     key_file: str = _setting("key-file")
+    client_cert_file: str = _setting("client-cert-file")
+    client_key_file: str = _setting("client-key-file")
     client_cert_auth: bool = _setting("client-cert-auth")
     client_crl_file: str = _setting("client-crl-file")
-    client_cert_allowed_hostname: str = _setting("client-cert-allowed-hostname")
+    client_cert_allowed_cn: tuple[str, ...] = _setting("client-cert-allowed-cn")
+    client_cert_allowed_hostname: tuple[str, ...] = _setting("client-cert-allowed-hostname")
     trusted_ca_file: str = _setting("trusted-ca-file")
     auto_tls: bool = _setting("auto-tls")
     peer_cert_file: str = _setting("peer-cert-file")
     peer_key_file: str = _setting("peer-key-file")
+    peer_client_cert_file: str = _setting("peer-client-cert-file")
+    peer_client_key_file: str = _setting("peer-client-key-file")
     peer_client_cert_auth: bool = _setting("peer-client-cert-auth")
     peer_trusted_ca_file: str = _setting("peer-trusted-ca-file")
-    peer_cert_allowed_cn: str = _setting("peer-cert-allowed-cn")
-    peer_cert_allowed_hostname: str = _setting("peer-cert-allowed-hostname")
+    peer_cert_allowed_cn: tuple[str, ...] = _setting("peer-cert-allowed-cn")
+    peer_cert_allowed_hostname: tuple[str, ...] = _setting("peer-cert-allowed-hostname")
     peer_auto_tls: bool = _setting("peer-auto-tls")
     peer_crl_file: str = _setting("peer-crl-file")
-    experimental_peer_skip_client_san_verification: bool = _setting(
-        "experimental-peer-skip-client-san-verification"
-    )
+    peer_skip_client_san_verification: bool = _setting("peer-skip-client-san-verification")
+    self_signed_cert_validity: int = _setting("self-signed-cert-validity")
+    tls_min_version: str = _setting("tls-min-version")
+    tls_max_version: str = _setting("tls-max-version")
     cipher_suites: tuple[str, ...] = _setting("cipher-suites")
     cors: tuple[str, ...] = _setting("cors")
     host_whitelist: tuple[str, ...] = _setting("host-whitelist")
     listen_metrics_urls: tuple[str, ...] = _setting("listen-metrics-urls")
+    metrics: str = _setting("metrics")
+    warning_apply_duration: int = _setting("warning-apply-duration")
+    warning_unary_request_duration: int = _setting("warning-unary-request-duration")
     logger: str = _setting("logger")
+    log_format: str = _setting("log-format")
     log_outputs: tuple[str, ...] = _setting("log-outputs")
     log_level: str = _setting("log-level")
+    enable_log_rotation: bool = _setting("enable-log-rotation")
+    log_rotation_config_json: LogRotation = _setting("log-rotation-config-json")  # noqa: RUF009
     debug: bool = _setting("debug")
     proxy: str = _setting("proxy")
     proxy_failure_wait: int = _setting("proxy-failure-wait")
@@ -104,14 +142,12 @@ class Config:
     proxy_dial_timeout: int = _setting("proxy-dial-timeout")
     proxy_write_timeout: int = _setting("proxy-write-timeout")
     proxy_read_timeout: int = _setting("proxy-read-timeout")
-    experimental_watch_progress_notify_interval: int = _setting(
-        "experimental-watch-progress-notify-interval"
-    )
-    experimental_initial_corrupt_check: bool = _setting("experimental-initial-corrupt-check")
-    experimental_compact_hash_check_enabled: bool = _setting(
-        "experimental-compact-hash-check-enabled"
-    )
-    experimental_corrupt_check_time: int = _setting("experimental-corrupt-check-time")
+    enable_lease_checkpoint: bool = _setting("experimental-enable-lease-checkpoint")
+    enable_lease_checkpoint_persist: bool = _setting("experimental-enable-lease-checkpoint-persist")
+    initial_corrupt_check: bool = _setting("experimental-initial-corrupt-check")
+    compact_hash_check_enabled: bool = _setting("experimental-compact-hash-check-enabled")
+    compact_hash_check_time: int = _setting("compact-hash-check-time")
+    corrupt_check_time: int = _setting("corrupt-check-time")
     force_new_cluster: bool = _setting("force-new-cluster")
 
     warnings: tuple[str, ...] = ()
@@ -122,6 +158,8 @@ class Config:
 class TlsSettings:
     """Holds the TLS files and requirements for either clients or peers. An empty string is unset.
 
+    - `client_cert_file`: the certificate for outgoing connections, instead of `cert_file`.
+    - `allowed_cns`, `allowed_hostnames`: a caller's certificate must match one, if there are any.
     - `auto`: generate a self-signed certificate if none is given.
     - `unverified`: such a certificate is in use. The other side's will be self-signed too, so it
       cannot be verified.
@@ -130,15 +168,19 @@ class TlsSettings:
 
     cert_file: str = ""
     key_file: str = ""
+    client_cert_file: str = ""
+    client_key_file: str = ""
     trusted_ca_file: str = ""
     client_cert_auth: bool = False
     crl_file: str = ""
-    allowed_cn: str = ""
-    allowed_hostname: str = ""
+    allowed_cns: tuple[str, ...] = ()
+    allowed_hostnames: tuple[str, ...] = ()
     check_address: bool = False
     auto: bool = False
     unverified: bool = False
     cipher_suites: tuple[str, ...] = ()
+    min_version: str = "TLS1.2"
+    max_version: str = ""
 
     @property
     def requires_client_cert(self) -> bool:
@@ -151,12 +193,17 @@ def client_tls_settings(config: Config) -> TlsSettings:
     return TlsSettings(
         cert_file=config.cert_file,
         key_file=config.key_file,
+        client_cert_file=config.client_cert_file,
+        client_key_file=config.client_key_file,
         trusted_ca_file=config.trusted_ca_file,
         client_cert_auth=config.client_cert_auth,
         crl_file=config.client_crl_file,
-        allowed_hostname=config.client_cert_allowed_hostname,
+        allowed_cns=config.client_cert_allowed_cn,
+        allowed_hostnames=config.client_cert_allowed_hostname,
         auto=config.auto_tls,
         cipher_suites=config.cipher_suites,
+        min_version=config.tls_min_version,
+        max_version=config.tls_max_version,
     )
 
 
@@ -165,12 +212,16 @@ def peer_tls_settings(config: Config) -> TlsSettings:
     return TlsSettings(
         cert_file=config.peer_cert_file,
         key_file=config.peer_key_file,
+        client_cert_file=config.peer_client_cert_file,
+        client_key_file=config.peer_client_key_file,
         trusted_ca_file=config.peer_trusted_ca_file,
         client_cert_auth=config.peer_client_cert_auth,
         crl_file=config.peer_crl_file,
-        allowed_cn=config.peer_cert_allowed_cn,
-        allowed_hostname=config.peer_cert_allowed_hostname,
-        check_address=not config.experimental_peer_skip_client_san_verification,
+        allowed_cns=config.peer_cert_allowed_cn,
+        allowed_hostnames=config.peer_cert_allowed_hostname,
+        check_address=not config.peer_skip_client_san_verification,
         auto=config.peer_auto_tls,
         cipher_suites=config.cipher_suites,
+        min_version=config.tls_min_version,
+        max_version=config.tls_max_version,
     )

@@ -8,7 +8,8 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Any, Final, Generic, TypeVar
 
-from vard_http.config.urls import MAX_PORT, parse_urls, split_host_port
+from vard_http.config.log_rotation import parse_log_rotation
+from vard_http.config.urls import MAX_PORT, parse_client_urls, parse_urls, split_host_port
 from vard_http.gocompat.govalues import (
     parse_bool,
     parse_duration,
@@ -107,6 +108,20 @@ def _check_prefixes(texts: list[str]) -> list[str]:
     return _sorted_unique(texts)
 
 
+def _check_names(texts: list[str]) -> list[str]:
+    """Rejects an empty name, because it would match a certificate that has no name."""
+    names = [text.strip() for text in texts]
+    if "" in names:
+        raise ValueError("an item is empty")
+    return names
+
+
+def _parse_tls_version(text: str) -> str:
+    if text not in ("", "TLS1.2", "TLS1.3"):
+        raise ValueError(f"unexpected TLS version {quote(text)} (must be one of: TLS1.2, TLS1.3)")
+    return text
+
+
 def _parse_origins(text: str) -> tuple[str, ...]:
     return ("*",) if text == "*" else tuple(_sorted_unique(parse_urls(text.split(","))))
 
@@ -123,11 +138,11 @@ def _parse_cluster(text: str) -> Mapping[str, tuple[str, ...]]:
         raise ValueError(f"error setting up initial cluster: {error}") from None
 
 
-def _parse_port(text: str) -> int:
-    port = parse_unsigned(text)
-    if port > MAX_PORT:
+def _parse_at_most(maximum: int, text: str) -> int:
+    number = parse_unsigned(text)
+    if number > maximum:
         raise ValueError("value out of range")
-    return port
+    return number
 
 
 def _parse_node(text: str) -> tuple[int, str, int]:
@@ -136,7 +151,7 @@ def _parse_node(text: str) -> tuple[int, str, int]:
     host, port = split_host_port(address) if comma else ("", "")
     if not host:
         raise ValueError("parse error")
-    return parse_unsigned(number), host, _parse_port(port)
+    return parse_unsigned(number), host, _parse_at_most(MAX_PORT, port)
 
 
 def _parse_retention(text: str) -> int | Nanoseconds:
@@ -168,15 +183,25 @@ KINDS: Final[Mapping[str, Kind[Any]]] = {
     "text": Kind(str, "a string"),
     "bool": Kind(parse_bool, "true or false", (bool,)),
     "unsigned": Kind(parse_unsigned, "a whole number from 0", (int,)),
+    "uint32": Kind(partial(_parse_at_most, 2**32 - 1), "a whole number below 2^32", (int,)),
     "signed": Kind(parse_signed, "a whole number", (int,)),
     "duration": Kind(parse_duration, 'a duration such as "300ms", "5s" or "1h30m"', (str, int)),
     "retention": Kind(_parse_retention, 'a whole number or a duration such as "5m"', (str, int)),
-    "version": Kind(partial(_require_match, r"3\.[45]\.[0-9]{1,3}"), "3.4.N or 3.5.N"),
+    "version": Kind(partial(_require_match, r"3\.[4-7]\.[0-9]{1,3}"), "3.4.N to 3.7.N"),
+    "tls-version": Kind(_parse_tls_version, "TLS1.2 or TLS1.3", empty_is_default=True),
+    "log-rotation": Kind(parse_log_rotation, 'a JSON object such as {"maxsize": 100}'),
     "v2-data": Kind(
         lambda text: _require_match(r"(own|v3:(/[^/]+)+/?)?", text).rstrip("/"),
         "own, or v3: and a prefix such as /legacy",
     ),
     "urls": _url_list_kind("http", "https", "unix", "unixs"),
+    "client-urls": Kind(
+        _list_parser(parse_client_urls),
+        "a comma-separated list of scheme://host:port, scheme http, https, unix or unixs,"
+        " or of unix:///path",
+        (str, list),
+        empty_is_default=True,
+    ),
     "vard-urls": _url_list_kind("tcp", "tls"),
     "origins": Kind(
         _parse_origins, '"*" or a comma-separated list of scheme://host:port', (str, list)
@@ -187,6 +212,7 @@ KINDS: Final[Mapping[str, Kind[Any]]] = {
         (str, list),
     ),
     "words": Kind(_list_parser(_sorted_unique), "a comma-separated list", (str, list)),
+    "names": Kind(_list_parser(_check_names), "a comma-separated list", (str, list)),
     "prefixes": Kind(
         _list_parser(_check_prefixes), "a comma-separated list of key prefixes", (str, list)
     ),
@@ -194,7 +220,7 @@ KINDS: Final[Mapping[str, Kind[Any]]] = {
         _parse_cluster,
         "a comma-separated list of name=scheme://host:port, a name once for each of its URLs",
     ),
-    "port": Kind(_parse_port, "a port number from 0 to 65535"),
+    "port": Kind(partial(_parse_at_most, MAX_PORT), "a port number from 0 to 65535"),
     "node": Kind(_parse_node, "ID,HOST:PORT, for instance 0,10.0.0.1:9000; once for each node"),
     "ciphers": Kind(
         _list_parser(_check_cipher_suites),
@@ -219,6 +245,8 @@ class Setting:
     - `no_effect`, if set, says why the setting does nothing in this server.
     - `late_exit_code` is set if etcd validates the value only after flag parsing. An invalid value
       then exits with this status and without the usage text (v2 contract 16.1).
+    - `old_name` is the setting's name in earlier versions of etcd.
+    - `gate` is the feature gate that sets the same value.
     """
 
     name: str
@@ -229,6 +257,13 @@ class Setting:
     allowed: str = ""
     no_effect: str = ""
     late_exit_code: int = 0
+    old_name: str = ""
+    gate: str = ""
+
+    @property
+    def field_name(self) -> str:
+        """Returns the name of the field of Config that holds the value."""
+        return self.name.removeprefix("experimental-").replace("-", "_")
 
     @property
     def allowed_description(self) -> str:

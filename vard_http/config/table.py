@@ -4,8 +4,10 @@ import platform
 import sys
 import tomllib
 from collections.abc import Callable, Iterable
+from dataclasses import replace
 from difflib import get_close_matches
 from pathlib import Path
+from typing import Any
 
 import msgspec
 
@@ -27,23 +29,32 @@ class _Entry(msgspec.Struct, forbid_unknown_fields=True):
     constraint: str = ""
     late_exit_code: int = 0
     no_effect: str = ""
+    old_name: str = ""
+    gate: str = ""
+
+
+def _kind_of(entry: _Entry) -> Kind[Any]:
+    if entry.choices:
+        return choice(*entry.choices)
+    if entry.no_effect and not entry.kind:
+        # The parser still has to know whether the flag consumes the next argument.
+        return _IGNORED_BOOLEAN if entry.default == "false" else _IGNORED_VALUE
+    return KINDS[entry.kind]
 
 
 def _build_setting(group: str, name: str, entry: _Entry) -> Setting:
-    if entry.no_effect:
-        # The parser still has to know whether the flag consumes the next argument.
-        ignored = _IGNORED_BOOLEAN if entry.default == "false" else _IGNORED_VALUE
-        help_text = f"No effect: {entry.no_effect}."
-        return Setting(name, ignored, entry.default, help_text, group, no_effect=entry.no_effect)
-    kind = choice(*entry.choices) if entry.choices else KINDS[entry.kind]
+    kind = _kind_of(entry)
     return Setting(
         name=name,
         kind=kind,
         default=entry.default.replace("{ETCD_VERSION}", ETCD_VERSION),
-        help=entry.help,
+        help=f"No effect: {entry.no_effect}." if entry.no_effect else entry.help,
         group=group,
         allowed=f"{kind.allowed}; {entry.constraint}" if entry.constraint else entry.allowed,
+        no_effect=entry.no_effect,
         late_exit_code=entry.late_exit_code,
+        old_name=entry.old_name,
+        gate=entry.gate,
     )
 
 
@@ -58,10 +69,29 @@ def _read_settings() -> dict[str, Setting]:
 
 
 ETCD_SETTINGS = _read_settings()
-"""Holds the settings that a configuration file may contain, by name."""
+"""Holds the settings by their current names."""
 
 VARD_SETTINGS = {name: ETCD_SETTINGS.pop(name) for name in ("me", "node", "port", "dbpath")}
 """Holds the flags of vard's own command line, which have no variables or file keys."""
+
+FILE_SETTINGS = ETCD_SETTINGS | {
+    setting.old_name: replace(setting, name=setting.old_name, old_name="")
+    for setting in ETCD_SETTINGS.values()
+    if setting.old_name
+}
+"""Holds the settings that a configuration file may contain, by their current and old names."""
+
+_GATES_WITHOUT_FLAG = (
+    ("FastLeaseKeepAlive", "true", "it concerns etcd's internals"),
+    ("PriorityRequest", "false", "it concerns etcd's internals"),
+    ("SetMemberLocalAddr", "false", "the system chooses the source address for peer connections"),
+)
+
+FEATURE_GATES = {setting.gate: setting for setting in ETCD_SETTINGS.values() if setting.gate} | {
+    gate: _build_setting("", gate, _Entry(default, "bool", no_effect=reason, gate=gate))
+    for gate, default, reason in _GATES_WITHOUT_FLAG
+}
+"""Maps the name of each feature gate to the setting that it controls."""
 
 _NO_LONGER_SUPPORTED = (
     "cluster-active-size cluster-remove-delay cluster-sync-interval config force max-result-buffer"
@@ -75,7 +105,7 @@ IGNORED_SETTINGS = {
 }
 
 VARIABLE_SETTINGS = {
-    **ETCD_SETTINGS,
+    **FILE_SETTINGS,
     **IGNORED_SETTINGS,
     "config-file": Setting("config-file", TEXT, "", "Path to the configuration file."),
     "version": Setting("version", KINDS["bool"], "false", "Print the version and exit."),
@@ -114,6 +144,12 @@ def usage() -> str:
     for setting in settings:
         heading = _NO_EFFECT_HEADING if setting.no_effect else setting.group
         sections[heading] += f"  --{setting.name} '{setting.default}'\n    {setting.help}\n"
+        if setting.old_name:
+            sections[heading] += f"    Also accepted as --{setting.old_name}.\n"
+    sections["Feature gates (for --feature-gates)"] = "".join(
+        f"  {gate}={setting.default}\n    {setting.help}\n"
+        for gate, setting in FEATURE_GATES.items()
+    )
     text = "\n".join(f"{heading}:\n{flags}" for heading, flags in sections.items() if flags)
     return _HELP_TEMPLATE.replace("{settings}", text)
 

@@ -13,8 +13,10 @@ from vard_http.gocompat.govalues import quote
 MAX_PORT = 65535
 
 _DEFAULT_SCHEMES = ("http", "https", "unix", "unixs")
+UNIX_SCHEMES = ("unix", "unixs")
 _SCHEME = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*:")
 _CONTROL = re.compile(r"[\x00-\x1f\x7f]")
+_SOCKET_PATH_URL = re.compile(r"(unixs?)://([^\x00-\x1f\x7f?#]+)", re.IGNORECASE)
 _PORT = re.compile(r"(:[0-9]*)?")
 # Go leaves these characters unescaped when it prints a host.
 _UNESCAPED_IN_HOST = "!$&'()*+,;=:[]<>\"~"
@@ -32,13 +34,29 @@ def parse_urls(texts: Iterable[str], schemes: Sequence[str] = _DEFAULT_SCHEMES) 
     return urls
 
 
+def parse_client_urls(texts: Iterable[str]) -> tuple[str, ...]:
+    """Parses URLs like `parse_urls`, and also accepts a socket's path, as in `unix:///run/a`."""
+    urls: list[str] = []
+    for text in texts:
+        if match := _SOCKET_PATH_URL.fullmatch(text.strip(" \t\r\n")):
+            urls.append(f"{match[1].lower()}://{match[2]}")
+        else:
+            urls += parse_urls([text])
+    return tuple(sorted(urls))
+
+
 def scheme_of(url: str) -> str:
     """Returns the scheme of a URL from `parse_urls`."""
     return url.partition("://")[0]
 
 
 def address_of(url: str) -> str:
-    """Returns `host:port` of a URL from `parse_urls`. An IPv6 host keeps its brackets."""
+    """Returns `host:port` of a parsed URL, or the path of a unix socket.
+
+    An IPv6 host keeps its brackets.
+    """
+    if scheme_of(url) in UNIX_SCHEMES:
+        return url.partition("://")[2]
     return _split_authority(url.partition("://")[2])[0].rpartition("@")[2]
 
 
@@ -74,9 +92,9 @@ def bind_error(url: str) -> str:
 
     The host must be an IP address or localhost, and the port must be in range.
     """
-    host, port = split_host_port(address_of(url))
-    if scheme_of(url) in ("unix", "unixs"):
+    if scheme_of(url) in UNIX_SCHEMES:
         return ""
+    host, port = split_host_port(address_of(url))
     if host != "localhost" and not is_ip(host):
         return f"expected IP in URL for binding ({url})"
     if not port or int(port) > MAX_PORT:

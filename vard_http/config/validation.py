@@ -9,7 +9,14 @@ from typing import NamedTuple
 from vard_http.config.model import Config, TlsSettings, client_tls_settings, peer_tls_settings
 from vard_http.config.setting import ConfigError, RawValue, verification_error
 from vard_http.config.table import ETCD_SETTINGS
-from vard_http.config.urls import address_of, bind_error, resolve_urls, scheme_of, split_host_port
+from vard_http.config.urls import (
+    UNIX_SCHEMES,
+    address_of,
+    bind_error,
+    resolve_urls,
+    scheme_of,
+    split_host_port,
+)
 from vard_http.gocompat.govalues import quote
 
 MAX_ELECTION_TIMEOUT_MS = 50_000
@@ -18,7 +25,13 @@ MAX_ELECTION_TIMEOUT_MS = 50_000
 _MIN_HEARTBEATS_PER_ELECTION_TIMEOUT = 5
 
 _PEER_LISTEN_FLAGS = ("listen-peer-urls",)
-_CLIENT_LISTEN_FLAGS = ("listen-client-urls", "listen-metrics-urls", "listen-vard-urls")
+_CLIENT_LISTEN_FLAGS = (
+    "listen-client-urls",
+    "listen-client-http-urls",
+    "listen-grpc-urls",
+    "listen-metrics-urls",
+    "listen-vard-urls",
+)
 _ADVERTISE_FLAGS = {
     "listen-peer-urls": "initial-advertise-peer-urls",
     "listen-client-urls": "advertise-client-urls",
@@ -133,12 +146,11 @@ def _url_violations(config: Config) -> Iterator[Violation]:
     for name in _ADVERTISE_FLAGS.values():
         urls = _urls_of(config, name)
         for url in urls:
-            host, _ = split_host_port(address_of(url))
-            if not host:
+            if scheme_of(url) not in UNIX_SCHEMES and not split_host_port(address_of(url))[0]:
                 reason = f'must be "host:port" (unexpected empty host ({url}))'
                 yield f"--{name} {quote(','.join(urls))} {reason}", name
     for name in ("listen-peer-urls", "initial-advertise-peer-urls", "initial-cluster"):
-        if any(scheme_of(url) in ("unix", "unixs") for url in _urls_of(config, name)):
+        if any(scheme_of(url) in UNIX_SCHEMES for url in _urls_of(config, name)):
             yield "unix sockets are for clients, members reach each other by TCP", name
 
 
@@ -160,7 +172,7 @@ def _ignored_tls_warnings(config: Config) -> Iterator[str]:
     """Warns about TLS settings that a plaintext or auto-TLS listener ignores."""
     for side, prefix, tls, listen_flags in _tls_sides(config):
         verifies_callers = (
-            tls.requires_client_cert or tls.crl_file or tls.allowed_cn or tls.allowed_hostname
+            tls.requires_client_cert or tls.crl_file or tls.allowed_cns or tls.allowed_hostnames
         )
         if tls.auto and (tls.cert_file or tls.key_file):
             yield f"ignoring {side} auto TLS since certs given"

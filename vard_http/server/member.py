@@ -415,9 +415,9 @@ def _mount_hash_check(
     hashes = PeerHashes(replica, peer_context)
     peers.mount(HASH_PATH, hashes.handle)
     triggers = Triggers(
-        after_start=config.experimental_initial_corrupt_check,
-        after_compaction=config.experimental_compact_hash_check_enabled,
-        period_seconds=config.experimental_corrupt_check_time / NANOSECONDS_PER_SECOND,
+        after_start=config.initial_corrupt_check,
+        after_compaction=config.compact_hash_check_enabled,
+        period_seconds=config.corrupt_check_time / NANOSECONDS_PER_SECOND,
     )
     check = HashCheck(replica, hashes.query, triggers)
     service.metric_sources.append(check.metrics)

@@ -37,10 +37,11 @@ class TlsContexts:
 
     def __init__(self, settings: TlsSettings) -> None:
         self.settings = settings
-        if settings.allowed_cn and settings.allowed_hostname:
+        if settings.allowed_cns and settings.allowed_hostnames:
+            cns, hostnames = ",".join(settings.allowed_cns), ",".join(settings.allowed_hostnames)
             raise TlsError(
                 "AllowedCN and AllowedHostname are mutually exclusive"
-                f" (cn={quote(settings.allowed_cn)}, hostname={quote(settings.allowed_hostname)})"
+                f" (cn={quote(cns)}, hostname={quote(hostnames)})"
             )
         self._versions = self._read_versions()
         try:
@@ -99,14 +100,15 @@ class TlsContexts:
                 raise HandshakeFailed(f"certificate serial {serial:x} revoked")
 
     def _check_name(self, session: ssl.SSLObject) -> None:
-        """Raises HandshakeFailed unless the certificate has the allowed CN or host name, if any."""
+        """Raises HandshakeFailed unless the certificate has an allowed CN or host name, if any."""
         certificate = session.getpeercert() or {}
-        cn = self.settings.allowed_cn
-        hostname = self.settings.allowed_hostname
-        if cn and common_name(certificate) != cn:
+        cns = self.settings.allowed_cns
+        hostnames = self.settings.allowed_hostnames
+        if cns and common_name(certificate) not in cns:
             raise HandshakeFailed(f"common name {quote(common_name(certificate))} is not allowed")
-        if hostname and not is_valid_for(certificate, hostname):
-            raise HandshakeFailed(f"the certificate is not valid for {quote(hostname)}")
+        if hostnames and not any(is_valid_for(certificate, name) for name in hostnames):
+            allowed = " or ".join(map(quote, hostnames))
+            raise HandshakeFailed(f"the certificate is not valid for {allowed}")
 
 
 @lru_cache(maxsize=4)

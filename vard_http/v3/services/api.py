@@ -133,7 +133,7 @@ class V3Api:
     ) -> Methods:
         """Creates all services, and returns their methods behind the interceptors."""
         member = self._member
-        progress_interval = config.experimental_watch_progress_notify_interval
+        progress_interval = config.watch_progress_notify_interval
         limits = ServiceLimits(
             txn_ops=config.max_txn_ops,
             request_bytes=config.max_request_bytes,

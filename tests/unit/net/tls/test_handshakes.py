@@ -102,11 +102,11 @@ def test_tls_1_1_is_rejected(ca: trustme.CA, pair: CertificateFiles) -> None:
 @pytest.mark.parametrize(
     ("settings", "name", "reason"),
     [
-        ({"allowed_cn": "alice"}, "alice", ""),
-        ({"allowed_cn": "alice"}, "eve", 'common name "eve" is not allowed'),
-        ({"allowed_hostname": "alice.test"}, "alice", ""),
+        ({"allowed_cns": ("bob", "alice")}, "alice", ""),
+        ({"allowed_cns": ("bob", "alice")}, "eve", 'common name "eve" is not allowed'),
+        ({"allowed_hostnames": ("bob.test", "alice.test")}, "alice", ""),
         (
-            {"allowed_hostname": "alice.test"},
+            {"allowed_hostnames": ("alice.test",)},
             "eve",
             'the certificate is not valid for "alice.test"',
         ),
@@ -133,7 +133,7 @@ def test_only_the_allowed_name_is_accepted(
 def test_the_client_side_also_requires_the_allowed_name(
     ca: trustme.CA, pair: CertificateFiles, ca_file: str, tmp_path: Path
 ) -> None:
-    client_end = contexts_for(pair, trusted_ca_file=ca_file, allowed_cn="peer")
+    client_end = contexts_for(pair, trusted_ca_file=ca_file, allowed_cns=("peer",))
     other = contexts_for(issue(ca, tmp_path, "other"))
     with pytest.raises(HandshakeFailed, match='common name "other" is not allowed'):
         handshake(other.server_context(), client_end.client_context())
@@ -215,7 +215,7 @@ def test_unusable_settings_raise_an_error_with_the_reason(
             cipher_suites=("TLS_RSA_WITH_RC4_128_SHA",),
         ),
         "AllowedCN and AllowedHostname are mutually exclusive": TlsSettings(
-            allowed_cn="a", allowed_hostname="b"
+            allowed_cns=("a",), allowed_hostnames=("b",)
         ),
     }
     for text, settings in cases.items():
