@@ -11,13 +11,13 @@ from collections.abc import Coroutine, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-import structlog
 import uvloop
 
 from vard_http import logs
 from vard_http.config import Config, ConfigError, InformationRequested, load
 from vard_http.config.setting import verification_error
 from vard_http.gocompat.govalues import quote
+from vard_http.logger import Logger
 from vard_http.net.tls import TlsError
 from vard_http.replica import StartError
 from vard_http.server import gateway, process
@@ -27,7 +27,7 @@ from vard_http.server.standalone import run_member
 from vard_http.statemachine import UnknownCommand
 from vard_http.storage import StorageError, StorageFailed, exists
 
-log = structlog.get_logger("main")
+log = Logger("main")
 
 _FATAL_ERRORS: Final = (
     ConfigError,

@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Final
 
 import orjson
-import structlog
 
 from vard_http.claim import Claim, claim_of
 from vard_http.config.identity import format_id
@@ -18,6 +17,7 @@ from vard_http.gocompat.formatting import (
     format_local_time,
 )
 from vard_http.gocompat.gojson import decode_first_value, object_fields, string_or
+from vard_http.logger import Logger
 from vard_http.logs import Level, set_level
 from vard_http.raft import NOBODY, Raft
 from vard_http.replica import Latency, Rate
@@ -31,7 +31,7 @@ from vard_http.v2.api.request import (
 )
 from vard_http.v2.api.service import Service
 
-log = structlog.get_logger("api")
+log = Logger("api")
 
 _NAMES: Final = {level.name: level for level in Level}
 _LEVELS: Final = (

@@ -8,12 +8,11 @@ from collections.abc import Iterable
 from contextlib import AsyncExitStack
 from functools import partial
 
-import structlog
-
 from vard_http.httpapi import routes
 from vard_http.httpapi.app import Application, Router, make_app
 from vard_http.httpapi.routes import EndpointRoute, KeysRoute
 from vard_http.httpapi.streaming import EventStream, send_lines, send_parts
+from vard_http.logger import Logger
 from vard_http.net import (
     BadRequest,
     BrokenBody,
@@ -33,7 +32,7 @@ from vard_http.v2.api.request import TOO_LARGE, Request, Response, message_respo
 from vard_http.v2.api.service import Service
 from vard_http.v2.store import StoreError
 
-log = structlog.get_logger("api")
+log = Logger("api")
 
 
 class ClientHandler(RequestHandler):

@@ -7,15 +7,14 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
-import structlog
-
 from vard_http.httpapi.scans import read_when_storage_idle
+from vard_http.logger import Logger
 from vard_http.net import ResponseWriter
 from vard_http.net.responses import Response
 from vard_http.replica import ServerReplica
 from vard_http.v2.store import Event
 
-log = structlog.get_logger("api")
+log = Logger("api")
 
 SEND_TIMEOUT_SECONDS: Final = 60.0
 """A download is aborted if the client does not read for this long."""

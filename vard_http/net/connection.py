@@ -28,8 +28,7 @@ implement. A connection that starts with the HTTP/2 preface is handed over befor
 import asyncio
 from typing import Any, Final, cast
 
-import structlog
-
+from vard_http.logger import Logger
 from vard_http.net.body import BodyReader, BrokenBody
 from vard_http.net.handler import RequestHandler
 from vard_http.net.http1 import MAX_DISCARDED_BYTES, BadRequest, Head, find_head_end
@@ -40,7 +39,7 @@ from vard_http.net.render import CONTINUE
 from vard_http.net.responses import Response
 from vard_http.net.tls import peer_common_names
 
-log = structlog.get_logger("wire")
+log = Logger("wire")
 
 MAX_READ_AHEAD_BYTES: Final = 256 << 10
 """Reading pauses when this many bytes of pipelined requests wait behind the current one."""

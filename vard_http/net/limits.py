@@ -3,12 +3,11 @@
 import asyncio
 from collections.abc import Iterator
 
-import structlog
-
+from vard_http.logger import Logger
 from vard_http.net.memory import Abortable, MemoryBudget
 from vard_http.net.outbox import Outbox
 
-log = structlog.get_logger("wire")
+log = Logger("wire")
 
 
 class UpgradedProtocol(asyncio.Protocol, Abortable):

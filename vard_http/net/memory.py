@@ -17,9 +17,10 @@ from collections.abc import Callable
 from typing import Final, Protocol
 
 import msgspec
-import structlog
 
-log = structlog.get_logger("wire")
+from vard_http.logger import Logger
+
+log = Logger("wire")
 
 DEFAULT_BUDGET_BYTES: Final = 256 << 20
 

@@ -6,13 +6,12 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final, cast
 
-import structlog
-
+from vard_http.logger import Logger
 from vard_http.peer import handshake as hs
 from vard_http.peer.codec import FrameDecoder, FrameError
 from vard_http.raft.messages import AnyMessage
 
-log = structlog.get_logger("transport")
+log = Logger("transport")
 
 HANDSHAKE_TIMEOUT_SECONDS = 5.0
 LOG_REPEAT_SECONDS = 600.0

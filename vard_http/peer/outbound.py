@@ -16,13 +16,12 @@ from dataclasses import dataclass
 from typing import cast
 from urllib.parse import urlsplit
 
-import structlog
-
+from vard_http.logger import Logger
 from vard_http.peer import handshake as hs
 from vard_http.peer.codec import FrameDecoder, FrameError, encode_frame
 from vard_http.raft.messages import AnyMessage, AppendEntries, InstallSnapshot, Propose
 
-log = structlog.get_logger("transport")
+log = Logger("transport")
 
 MIN_RETRY_SECONDS = 0.1
 MAX_RETRY_SECONDS = 1.0

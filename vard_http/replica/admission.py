@@ -7,8 +7,8 @@ from collections import deque
 from collections.abc import Callable, Sequence
 
 import msgspec
-import structlog
 
+from vard_http.logger import Logger
 from vard_http.raft import (
     CONFIGURATION,
     NORMAL,
@@ -28,7 +28,7 @@ from vard_http.statemachine import (
     decode_change_context,
 )
 
-log = structlog.get_logger("node")
+log = Logger("node")
 
 
 class Admission:

@@ -8,9 +8,9 @@ import asyncio
 from collections.abc import Callable
 from typing import Any
 
-import structlog
+from vard_http.logger import Logger
 
-log = structlog.get_logger("node")
+log = Logger("node")
 
 Callback = Callable[[Any], None]
 """A Callback receives the state machine's outcome for a command, or a ReplicaError."""

@@ -21,8 +21,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-import structlog
-
+from vard_http.logger import Logger
 from vard_http.peer import Transport
 from vard_http.raft import Raft, ReadState, Ready, suspension
 from vard_http.replica.admission import Admission
@@ -38,7 +37,7 @@ from vard_http.replica.ready_handler import ReplicaReadyHandler
 from vard_http.replica.writer import StorageWriter
 from vard_http.storage import Storage, StorageFull
 
-log = structlog.get_logger("node")
+log = Logger("node")
 
 RETRY_SECONDS: Final = 0.5
 

@@ -20,14 +20,13 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-import structlog
-
 from vard_http.files import atomic_write
+from vard_http.logger import Logger
 from vard_http.replica.start import ServerReplica
 from vard_http.statemachine.purges import PurgeApplier
 from vard_http.storage import StorageError
 
-log = structlog.get_logger("history")
+log = Logger("history")
 
 ERASED_FILE: Final = "history-erased"
 """This file in the data directory holds the log index of the last erased purge, in decimal."""

@@ -12,13 +12,13 @@ from typing import Final
 from urllib.parse import urlsplit
 
 import msgspec
-import structlog
 
 from vard_http.config.identity import format_id
 from vard_http.config.urls import resolve_urls
+from vard_http.logger import Logger
 from vard_http.replica.errors import StartError
 
-log = structlog.get_logger("start")
+log = Logger("start")
 
 JOIN_TIMEOUT_SECONDS: Final = 10.0
 BOOTSTRAP_CHECK_TIMEOUT_SECONDS: Final = 1.0

@@ -5,16 +5,15 @@ import contextlib
 from collections.abc import Callable
 from typing import Final
 
-import structlog
-
 from vard_http.config.identity import format_id
+from vard_http.logger import Logger
 from vard_http.peer import Transport
 from vard_http.raft import NOBODY, Raft
 from vard_http.replica.clock import Clock
 from vard_http.replica.errors import ReplicaError
 from vard_http.replica.metrics import Metrics
 
-log = structlog.get_logger("node")
+log = Logger("node")
 
 _NANOSECONDS_PER_MILLISECOND: Final = 1_000_000
 

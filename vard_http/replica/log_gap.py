@@ -11,8 +11,7 @@ import asyncio
 import contextlib
 from typing import Final
 
-import structlog
-
+from vard_http.logger import Logger
 from vard_http.replica.callbacks import await_callback
 from vard_http.replica.errors import ReplicaError
 from vard_http.replica.start import ServerReplica
@@ -21,7 +20,7 @@ from vard_http.v3.mvcc.commands import KIND_V3, encode_command
 from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.pb.messages import TxnRequest
 
-log = structlog.get_logger("start")
+log = Logger("start")
 
 POLL_SECONDS: Final = 0.1
 BATCH_ENTRIES: Final = 2000

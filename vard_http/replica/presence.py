@@ -8,8 +8,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-import structlog
-
+from vard_http.logger import Logger
 from vard_http.peer import Transport
 from vard_http.raft import Raft
 from vard_http.replica.clock import Clock
@@ -21,7 +20,7 @@ from vard_http.replica.scheduler import CycleScheduler
 from vard_http.replica.settings import ReplicaSettings
 from vard_http.statemachine import Machine
 
-log = structlog.get_logger("node")
+log = Logger("node")
 
 REMOVAL_GRACE_SECONDS: Final = 1.0
 """As in etcd, a removed member keeps running for this long to finish the requests in flight."""

@@ -4,12 +4,11 @@ import os
 from collections.abc import Callable
 from typing import Final
 
-import structlog
-
+from vard_http.logger import Logger
 from vard_http.statemachine import Machine
 from vard_http.storage import FreeSpace
 
-log = structlog.get_logger("quota")
+log = Logger("quota")
 
 RESERVE_BYTES: Final = 32 << 20
 """This much space is reserved for the Raft log, in addition to the space for a snapshot."""

@@ -7,8 +7,7 @@ entries to the state machine, and passes each outcome to the client that is wait
 from collections import deque
 from collections.abc import Sequence
 
-import structlog
-
+from vard_http.logger import Logger
 from vard_http.peer import Transport
 from vard_http.raft import CONFIGURATION, NORMAL, Raft, Ready, decode_data
 from vard_http.raft.messages import AnyMessage, Entry, InstallSnapshot, ReadState, SnapshotMeta
@@ -24,7 +23,7 @@ from vard_http.replica.writer import StorageWriter, WrittenCallback
 from vard_http.statemachine import REQUEST_NUMBER_BYTES, UNFINISHED, Machine
 from vard_http.storage import Storage, StorageFull
 
-log = structlog.get_logger("node")
+log = Logger("node")
 
 
 class ReplicaReadyHandler:

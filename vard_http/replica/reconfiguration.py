@@ -6,9 +6,8 @@ import random
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-import structlog
-
 from vard_http.config.identity import format_id, member_id
+from vard_http.logger import Logger
 from vard_http.peer import Transport
 from vard_http.raft import Change, ChangeRejected, Operation, Raft
 from vard_http.replica.admission import Admission
@@ -24,7 +23,7 @@ from vard_http.statemachine import (
     encode_change_context,
 )
 
-log = structlog.get_logger("membership")
+log = Logger("membership")
 
 HEALTH_INTERVAL_SECONDS: Final = 5.0
 """A member counts as healthy once it has been connected for this long (etcd's HealthInterval)."""

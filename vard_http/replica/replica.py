@@ -12,8 +12,7 @@ import time
 from collections.abc import Callable
 from typing import Final, Generic, TypeVar
 
-import structlog
-
+from vard_http.logger import Logger
 from vard_http.peer import Handshake, InboundConnection, Transport, check
 from vard_http.raft import Raft
 from vard_http.replica.admission import Admission
@@ -36,7 +35,7 @@ from vard_http.replica.writer import StorageWriter
 from vard_http.statemachine import Cluster, M
 from vard_http.storage import Storage
 
-log = structlog.get_logger("node")
+log = Logger("node")
 
 T = TypeVar("T")
 

@@ -10,8 +10,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Final
 
-import structlog
-
+from vard_http.logger import Logger
 from vard_http.raft import Raft
 from vard_http.replica.metrics import Metrics
 from vard_http.replica.quota import Quota
@@ -20,7 +19,7 @@ from vard_http.replica.snapshot_sender import SnapshotSender
 from vard_http.statemachine import Machine
 from vard_http.storage import SnapshotWriter, Storage, StorageError, StorageFailed, StorageFull
 
-log = structlog.get_logger("snapshot")
+log = Logger("snapshot")
 
 RETAINED_LOG_BYTES: Final = 32 << 20
 """At most this much of the log before a snapshot is retained, for followers that lag.

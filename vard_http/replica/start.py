@@ -14,11 +14,10 @@ from collections.abc import Iterable, Mapping
 from functools import cached_property
 from pathlib import Path
 
-import structlog
-
 from vard_http import raft
 from vard_http.config import Config, check_bootstrap
 from vard_http.config.identity import cluster_id, format_id, member_id
+from vard_http.logger import Logger
 from vard_http.peer import Transport
 from vard_http.raft.messages import NOOP
 from vard_http.replica.clock import Clock
@@ -32,7 +31,7 @@ from vard_http.storage import Durable, Identity, Storage, exists, open_storage
 from vard_http.v2.store import Store
 from vard_http.v3.mvcc.apply import V3Applier
 
-log = structlog.get_logger("start")
+log = Logger("start")
 
 EMPTY_SNAPSHOT = raft.SnapshotMeta(0, 0, raft.Configuration(()))
 

@@ -9,13 +9,13 @@ from typing import Final
 
 import msgspec
 import orjson
-import structlog
 
 from vard_http.client.v3 import AsyncClient
 from vard_http.config import Config
 from vard_http.config.identity import format_id, member_id
 from vard_http.httpapi.handler import serve_clients
 from vard_http.httpapi.routes import EndpointRoute, Route, route
+from vard_http.logger import Logger
 from vard_http.net import BoundSocket, ConnectionLimiter, bind
 from vard_http.net.tls import TlsContexts, client_settings, peer_settings
 from vard_http.server.process import (
@@ -34,7 +34,7 @@ from vard_http.v2.on_v3.backend import GatewayBackend
 from vard_http.v2.on_v3.upstream import UpstreamWatcher
 from vard_http.v2.on_v3.users import GatewayService
 
-log = structlog.get_logger("gateway")
+log = Logger("gateway")
 
 _SERVED_PATHS: Final = re.compile(
     rb"(?s)/v2/(auth/.*|machines|members(/.*)?|stats/store)|/version|/health|/config/local/log"

@@ -13,8 +13,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, Self
 
-import structlog
-
 from vard_http.config import Config
 from vard_http.config.model import MAX_REQUEST_BYTES
 from vard_http.config.urls import address_of, scheme_of
@@ -22,6 +20,7 @@ from vard_http.httpapi import purge
 from vard_http.httpapi.handler import serve_clients
 from vard_http.httpapi.peers import PeerHandler
 from vard_http.httpapi.routes import monitoring_route
+from vard_http.logger import Logger
 from vard_http.net import BoundSocket, ConnectionLimiter, Http1Connection, MemoryBudget, bind, serve
 from vard_http.net.tls import TlsContexts, TlsSettings, client_settings, peer_settings
 from vard_http.net.tls.server import MAX_HANDSHAKES
@@ -49,7 +48,7 @@ from vard_http.v3.services.peer_hashes import PeerHashes
 from vard_http.v3.services.tokens import JwtTokens, SimpleTokens, make_tokens
 from vard_http.vard import VardServer
 
-log = structlog.get_logger("server")
+log = Logger("server")
 
 MAX_AUXILIARY_CONNECTIONS: Final = 32
 """Limits the HTTP connections to the metrics port and to the peer port. The oldest is evicted."""

@@ -8,11 +8,10 @@ import socket
 from collections.abc import Awaitable, Mapping
 from typing import Final, TypeVar
 
-import structlog
-
+from vard_http.logger import Logger
 from vard_http.replica import StartError
 
-log = structlog.get_logger("notify")
+log = Logger("notify")
 
 T = TypeVar("T")
 

@@ -13,12 +13,12 @@ from collections.abc import Iterator
 from types import FrameType
 from typing import Final
 
-import structlog
 from prometheus_client import Metric
 
 from vard_http.httpapi.metrics import family
+from vard_http.logger import Logger
 
-log = structlog.get_logger("server")
+log = Logger("server")
 
 TICK_INTERVAL_SECONDS: Final = 0.05
 MIN_STALL_SECONDS: Final = 0.1

@@ -7,9 +7,8 @@ garbage collector, and notifications to systemd.
 import asyncio
 import signal
 
-import structlog
-
 from vard_http.config import Config
+from vard_http.logger import Logger
 from vard_http.server.heap import freeze_growing_index, frozen_afterwards
 from vard_http.server.member import Member
 from vard_http.server.process import (
@@ -20,7 +19,7 @@ from vard_http.server.process import (
     unless_stopped,
 )
 
-log = structlog.get_logger("server")
+log = Logger("server")
 
 
 async def run_member(config: Config) -> signal.Signals | None:

@@ -4,11 +4,11 @@ from collections.abc import Mapping
 from typing import Final
 
 import msgspec
-import structlog
 
 from vard_http.config.identity import format_id
 from vard_http.httpapi.key_history import history
 from vard_http.httpapi.routes import find_endpoint
+from vard_http.logger import Logger
 from vard_http.net.tls import TlsContexts
 from vard_http.ui.access import account, uncached_json
 from vard_http.ui.events import events
@@ -29,7 +29,7 @@ from vard_http.v2.api.request import (
 )
 from vard_http.v2.api.service import Handler, Service
 
-log = structlog.get_logger("ui")
+log = Logger("ui")
 
 PREFIX: Final = b"/ui"
 

@@ -8,8 +8,7 @@ import contextlib
 import socket
 from typing import Final, cast
 
-import structlog
-
+from vard_http.logger import Logger
 from vard_http.net import ConnectionLimiter
 from vard_http.replica import ServerReplica
 from vard_http.vard.codec import (
@@ -22,7 +21,7 @@ from vard_http.vard.codec import (
 )
 from vard_http.vard.requests import RequestProposer
 
-log = structlog.get_logger("vard")
+log = Logger("vard")
 
 MAX_PENDING_REQUESTS: Final = 64
 """Limits the requests that one connection may have in flight."""

@@ -9,10 +9,9 @@ import ssl
 from functools import lru_cache
 from typing import Any
 
-import structlog
-
 from vard_http.config.model import TlsSettings
 from vard_http.gocompat.govalues import quote
+from vard_http.logger import Logger
 from vard_http.net.tls import contexts
 from vard_http.net.tls.contexts import Context, HandshakeFailed, TlsError, read_file
 from vard_http.net.tls.names import (
@@ -20,7 +19,7 @@ from vard_http.net.tls.names import (
     is_valid_for,
 )
 
-log = structlog.get_logger("tls")
+log = Logger("tls")
 
 
 FileVersion = tuple[int, int, int, int] | None

@@ -7,7 +7,6 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Final
 
-import structlog
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
@@ -15,8 +14,9 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from vard_http.files import atomic_write, fsync_directory
+from vard_http.logger import Logger
 
-log = structlog.get_logger("tls")
+log = Logger("tls")
 
 VALIDITY: Final = timedelta(days=365)
 

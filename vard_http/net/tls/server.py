@@ -6,14 +6,13 @@ import socket
 from collections.abc import Callable, Coroutine
 from typing import Final, cast
 
-import structlog
-
 from vard_http.gocompat.govalues import quote
+from vard_http.logger import Logger
 from vard_http.net.tls.contexts import HandshakeFailed
 from vard_http.net.tls.names import certificate_matches_address
 from vard_http.net.tls.security import TlsContexts
 
-log = structlog.get_logger("tls")
+log = Logger("tls")
 
 HANDSHAKE_TIMEOUT_SECONDS: Final = 10.0
 ALERT_LINGER_SECONDS: Final = 0.5

@@ -13,7 +13,6 @@ from urllib.parse import quote as percent_encode
 from urllib.parse import unquote, urlencode, urlsplit, urlunsplit
 
 import aiohttp
-import structlog
 from yarl import URL
 
 from vard_http.client import ClientError, EtcdError, Node, NodeExists, Response, Result
@@ -21,9 +20,10 @@ from vard_http.client.model import read_result
 from vard_http.config.identity import format_id
 from vard_http.config.setting import CLUSTER
 from vard_http.gocompat.govalues import quote
+from vard_http.logger import Logger
 from vard_http.server.discovery.common import ClusterFull, DiscoveryError, Members
 
-log = structlog.get_logger("discovery")
+log = Logger("discovery")
 
 STALE_WATCH_ERROR_CODES: Final = frozenset({400, 401})
 """A watch fails with these codes if its index has left the history. The list is then read again."""

@@ -5,13 +5,12 @@ from collections.abc import Mapping
 from itertools import count
 from typing import Final
 
-import structlog
-
 from vard_http.config import Config
 from vard_http.config.urls import address_of, scheme_of, split_host_port
+from vard_http.logger import Logger
 from vard_http.server.discovery.common import DiscoveryError, Members
 
-log = structlog.get_logger("discovery")
+log = Logger("discovery")
 
 SRV_SERVICES: Final = (("etcd-server-ssl", "https"), ("etcd-server", "http"))
 

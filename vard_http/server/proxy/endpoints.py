@@ -10,14 +10,14 @@ from typing import Final
 
 import aiohttp
 import msgspec
-import structlog
 
 from vard_http.config import Config
 from vard_http.files import atomic_write
+from vard_http.logger import Logger
 from vard_http.net.tls import TlsContexts
 from vard_http.replica.join import RemoteMember
 
-log = structlog.get_logger("proxy")
+log = Logger("proxy")
 
 MEMBERS_TIMEOUT_SECONDS: Final = 10.0
 DEFAULT_REFRESH_INTERVAL_SECONDS: Final = 30.0

@@ -8,7 +8,6 @@ from typing import Final
 
 import aiohttp
 import orjson
-import structlog
 from multidict import CIMultiDict
 from prometheus_client.core import Metric
 from yarl import URL
@@ -16,6 +15,7 @@ from yarl import URL
 from vard_http.config import Config
 from vard_http.httpapi.metrics import exposition, family
 from vard_http.httpapi.routes import BAD_ASTERISK, GENERAL_OPTIONS, redirect
+from vard_http.logger import Logger
 from vard_http.net import (
     BadRequest,
     BrokenBody,
@@ -41,7 +41,7 @@ from vard_http.v2.api.request import (
     without_cors,
 )
 
-log = structlog.get_logger("proxy")
+log = Logger("proxy")
 
 WRITE_CHUNK_BYTES: Final = 1 << 16
 """A request body is written in chunks of this size, and the write timeout applies to each."""

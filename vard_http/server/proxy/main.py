@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import Final
 
 import aiohttp
-import structlog
 
 from vard_http.config import Config
+from vard_http.logger import Logger
 from vard_http.net import (
     ConnectionLimiter,
     Http1Connection,
@@ -23,7 +23,7 @@ from vard_http.server.process import notify, run_watchdog, stop_signal, unless_s
 from vard_http.server.proxy.endpoints import Upstreams, read_peer_urls
 from vard_http.server.proxy.forwarding import ProxyHandler
 
-log = structlog.get_logger("proxy")
+log = Logger("proxy")
 
 PROXY_DIRECTORY: Final = "proxy"
 IDLE_TIMEOUT_SECONDS: Final = 90.0

@@ -5,8 +5,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-import structlog
-
+from vard_http.logger import Logger
 from vard_http.replica import ReplicaError, await_callback
 from vard_http.v2.api.backend import Backend
 from vard_http.v2.api.passwords import PasswordChecker
@@ -26,7 +25,7 @@ from vard_http.v2.store.errors import KEY_EXISTS, KEY_NOT_FOUND
 _USER_PREFIX: Final = auth_store.USERS_PATH + b"/"
 _ROLE_PREFIX: Final = auth_store.ROLES_PATH + b"/"
 
-log = structlog.get_logger("auth")
+log = Logger("auth")
 
 
 class AuthAdministration:

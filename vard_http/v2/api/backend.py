@@ -7,8 +7,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Container
 from typing import Final, Protocol, TypeVar
 
-import structlog
-
+from vard_http.logger import Logger
 from vard_http.raft import NOBODY
 from vard_http.replica import (
     MemberConflict,
@@ -23,7 +22,7 @@ from vard_http.v2.store import Command, Event, Store, StoreError, Watcher, added
 from vard_http.v2.store.auth_store import Accounts
 from vard_http.v3.pb.messages import AlarmType
 
-log = structlog.get_logger("api")
+log = Logger("api")
 
 HEALTH_TIMEOUT_SECONDS: Final = 1.0
 

@@ -5,11 +5,11 @@ from collections.abc import Mapping
 from typing import Final
 
 import orjson
-import structlog
 
 from vard_http.config.identity import format_id
 from vard_http.config.urls import parse_urls
 from vard_http.gocompat.gojson import read_peer_urls
+from vard_http.logger import Logger
 from vard_http.replica import MemberConflict, MemberRemoved, MembershipError, MemberUnknown
 from vard_http.statemachine import Member
 from vard_http.v2.api.admin_access import require_administrator
@@ -28,7 +28,7 @@ PREFIX: Final = b"/v2/members"
 _MAX_ID_DIGITS: Final = 16  # A member id has 64 bits.
 _HEX = re.compile(rb"[0-9a-fA-F]+")
 
-log = structlog.get_logger("membership")
+log = Logger("membership")
 
 
 async def members(service: Service, request: Request) -> Response:

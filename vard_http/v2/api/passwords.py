@@ -20,8 +20,8 @@ from ipaddress import IPv6Address
 from typing import Final, TypeVar
 
 import bcrypt
-import structlog
 
+from vard_http.logger import Logger
 from vard_http.replica import await_callback
 from vard_http.v2.store import StoreError, errors
 from vard_http.v2.store.auth_model import User
@@ -46,7 +46,7 @@ REJECTED_CACHE_ENTRIES: Final = 1 << 12
 T = TypeVar("T")
 CheckCallback = Callable[[bool], None]
 
-log = structlog.get_logger("auth")
+log = Logger("auth")
 
 
 @dataclass(frozen=True, slots=True, repr=False)

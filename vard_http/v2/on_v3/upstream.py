@@ -15,19 +15,19 @@ from itertools import count
 from typing import Any, Final, Protocol, TypeVar
 
 import msgspec
-import structlog
 
 from vard_http.client import ClientError
 from vard_http.client.requests import Call, Request, json_request
 from vard_http.client.v3 import messages as v3
 from vard_http.client.v3.keys import read_page
+from vard_http.logger import Logger
 from vard_http.v2.on_v3.layout import LAST_ACTION_KEY, SYNC_KEY, subtree_end
 from vard_http.v2.on_v3.mirror import KeyChange, ReloadRequired, TreeMirror, build_content
 from vard_http.v2.store import Event
 
 T = TypeVar("T")
 
-log = structlog.get_logger("gateway")
+log = Logger("gateway")
 
 REPLAYED_REVISIONS: Final = 1000
 """The mirror starts this far in the past, so a client can resume a watch from another gateway."""

@@ -14,13 +14,12 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple, Protocol
 
-import structlog
-
+from vard_http.logger import Logger
 from vard_http.v3.mvcc.errors import INTERNAL, StatusError
 from vard_http.v3.pb.protobuf import Message
 from vard_http.v3.rpc.streaming import LargeResponse
 
-log = structlog.get_logger("v3")
+log = Logger("v3")
 
 NO_SUFFIXES: Final = (b"",)
 """Passing this to `Call.send` sends the response once, unchanged."""

@@ -22,8 +22,8 @@ from time import monotonic
 from typing import Final, cast
 
 import msgspec
-import structlog
 
+from vard_http.logger import Logger
 from vard_http.net.http2 import (
     Connection,
     DataReceived,
@@ -45,7 +45,7 @@ from vard_http.v3.rpc.grpc_call import LARGE_MESSAGE_BYTES, GrpcCall
 from vard_http.v3.rpc.grpc_pings import PingPolicy
 from vard_http.v3.rpc.grpc_wire import MESSAGE_PREFIX_BYTES, OK_CODE, OK_TRAILERS, RESPONSE_HEADERS
 
-log = structlog.get_logger("grpc")
+log = Logger("grpc")
 
 MAX_UNSENT_BYTES: Final = 8 << 20
 """Once this many response bytes wait for a client, its further requests wait too.

@@ -10,11 +10,10 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final, TypeVar
 
-import structlog
-
+from vard_http.logger import Logger
 from vard_http.v3.mvcc.readers import Pause
 
-log = structlog.get_logger("v3")
+log = Logger("v3")
 
 MAX_RUN_SECONDS: Final = 0.005
 """After running slices for this long, the scheduler yields to the event loop."""

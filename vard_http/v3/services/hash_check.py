@@ -20,11 +20,11 @@ from collections.abc import Awaitable, Callable, Collection, Hashable, Iterator,
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-import structlog
 from prometheus_client.core import Metric
 
 from vard_http.config.identity import format_id
 from vard_http.httpapi.metrics import family
+from vard_http.logger import Logger
 from vard_http.replica import ReplicaError, ServerReplica, await_callback
 from vard_http.statemachine import ApplierCommand, UnsupportedByCluster
 from vard_http.v3.mvcc import commands
@@ -38,7 +38,7 @@ from vard_http.v3.services.peer_hashes import (
     Unsupported,
 )
 
-log = structlog.get_logger("hashcheck")
+log = Logger("hashcheck")
 
 UNKNOWN_MEMBER: Final = 0
 """An alarm names this member id if no majority shows which member is wrong."""

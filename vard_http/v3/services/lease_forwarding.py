@@ -23,8 +23,8 @@ from typing import Final
 
 import aiohttp
 import msgspec
-import structlog
 
+from vard_http.logger import Logger
 from vard_http.replica import ServerReplica, await_callback
 from vard_http.replica.callbacks import run_callback
 from vard_http.v3.mvcc import errors
@@ -47,7 +47,7 @@ MAX_PENDING_QUERIES: Final = 100_000
 _QUERY_BYTES: Final = 32
 """A query takes at most this many bytes as JSON, not counting its user name."""
 
-log = structlog.get_logger("leases")
+log = Logger("leases")
 
 ResultCallback = Callable[[int | StatusError], None]
 SendQueries = Callable[[int, Sequence[LeaseQuery]], Awaitable[list[int] | None]]

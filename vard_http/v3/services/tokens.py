@@ -14,14 +14,13 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-import structlog
-
 from vard_http.config import Config, ConfigError
 from vard_http.gocompat.govalues import parse_duration, quote
+from vard_http.logger import Logger
 from vard_http.v3.mvcc.auth_store import AuthStore
 from vard_http.v3.mvcc.errors import INVALID_TOKEN, UNKNOWN, Status
 
-log = structlog.get_logger("auth")
+log = Logger("auth")
 
 DEFAULT_TOKEN_TTL_SECONDS: Final = 300.0
 

@@ -10,8 +10,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
-import structlog
-
+from vard_http.logger import Logger
 from vard_http.v3.mvcc.errors import INTERNAL, StatusError
 from vard_http.v3.mvcc.pending import PendingResponse
 from vard_http.v3.mvcc.watch_stream import WatchStream
@@ -23,7 +22,7 @@ from vard_http.v3.services.authorizer import Authorizer
 from vard_http.v3.services.limits import GRPC_OVERHEAD_BYTES, ServiceLimits
 from vard_http.v3.services.member import MemberHost
 
-log = structlog.get_logger("v3")
+log = Logger("v3")
 
 _MIN_PROGRESS_INTERVAL_SECONDS: Final = 0.1
 
