@@ -5,11 +5,9 @@ from collections.abc import Iterator, Mapping
 from http import HTTPStatus
 from typing import Any, BinaryIO, Final, TypeVar
 
-import orjson
-
 from vard_http.client.requests import Call, json_request
 from vard_http.client.v3 import Client, KeyValue, Refused, V3Missing, keys
-from vard_http.client.v3.messages import LineSplitter, rpc_call
+from vard_http.client.v3.messages import LineSplitter, read_stream_message, rpc_call
 
 T = TypeVar("T")
 
@@ -55,10 +53,11 @@ class V3Server:
         request = json_request("POST", "/v3/maintenance/snapshot", {})
         lines = LineSplitter()
         for piece in self._client.stream(request, self.url):
-            for message in map(orjson.loads, lines.feed(piece)):
-                if "error" in message:
-                    raise Refused(f"{self.url}: {message['error']}", 0)
-                file.write(b64decode(message["result"].get("blob", "")))
+            for line in lines.feed(piece):
+                try:
+                    file.write(b64decode(read_stream_message(line).get("blob", "")))
+                except Refused as error:
+                    raise Refused(f"{self.url}: {error}", error.code) from None
 
     def all_keys(self) -> Iterator[KeyValue]:
         """Yields all keys in order, at one revision. Raises Refused if that gets compacted."""

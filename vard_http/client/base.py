@@ -6,12 +6,12 @@ import os
 import ssl
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import Any, Self, TypeVar
+from typing import Any, Self, TypedDict, TypeVar, Unpack
 
 from vard_http.client import requests
 from vard_http.client.authorization import basic_auth_header
 from vard_http.client.connections import Connections
-from vard_http.client.endpoints import DEFAULT_ENDPOINTS, Endpoints
+from vard_http.client.endpoints import DEFAULT_ENDPOINTS, DEFAULT_TLS_ENDPOINT, Endpoints
 from vard_http.client.exchange import BodyReader, Operation, exchange
 from vard_http.client.keepalive import AsyncKeepAlive, KeepAlive
 from vard_http.client.key_api import KeyApi
@@ -19,7 +19,7 @@ from vard_http.client.locks import AsyncElection, AsyncLock, Election, Lock
 from vard_http.client.methods import call_method, coroutine_method, factory_method, operation_method
 from vard_http.client.mirror import AsyncMirror, Mirror
 from vard_http.client.requests import Call, Request
-from vard_http.client.streams import stream_method
+from vard_http.client.streams import EventSource, stream_method
 from vard_http.client.sync import Asynchronous, Blocking, ClientResource
 from vard_http.client.tls import Tls
 
@@ -27,6 +27,19 @@ T = TypeVar("T")
 
 _BLOCKING_STREAM_TIMEOUT_SECONDS = 60.0
 _UNLIMITED_SECONDS = 1e6
+
+
+class ClientOptions(TypedDict, total=False):
+    """ClientOptions lists the arguments of a client's constructor, for type checkers."""
+
+    endpoints: str | Sequence[str]
+    username: str | None
+    password: str | None
+    tls: Tls | ssl.SSLContext | None
+    timeout: float
+    connect_timeout: float
+    on_connection: Callable[[str, bool], object] | None
+    unix_socket: str | None
 
 
 class BaseClient(ClientResource):
@@ -49,12 +62,13 @@ class BaseClient(ClientResource):
         `endpoints` are client URLs, as a sequence or a comma-separated string. They are tried in
         order, starting with the one that responded last. `timeout` limits each request and
         `connect_timeout` each connection attempt, in seconds. `tls` applies to https endpoints.
+        An endpoint may also be `host:port`, which means https if `tls` is given and otherwise http.
         With `unix_socket`, all requests go to that path, without TLS.
 
         `on_connection` is called with an endpoint and True when it starts or resumes responding,
         and with False when it stops. It must not block.
         """
-        self._endpoints = Endpoints(endpoints)
+        self._endpoints = Endpoints(endpoints, tls=tls is not None and unix_socket is None)
         context = tls.context() if isinstance(tls, Tls) else tls
         self._connections = Connections(
             context,
@@ -64,10 +78,10 @@ class BaseClient(ClientResource):
             on_connection,
             unix_socket,
         )
-        self._key_api = KeyApi(self._endpoints)
+        self._set_up_api(None if username is None else (username, password or ""))
 
     @classmethod
-    def from_env(cls, **options: Any) -> Self:
+    def from_env(cls, **options: Unpack[ClientOptions]) -> Self:
         """Returns a client configured by etcdctl's environment variables; `options` override them.
 
         It reads ETCDCTL_ENDPOINTS, _USER (`name:password`), _PASSWORD, _CACERT, _CERT, _KEY and
@@ -79,11 +93,13 @@ class BaseClient(ClientResource):
         key = _etcdctl_variable("KEY", "KEY_FILE")
         skip_verify = _etcdctl_variable("INSECURE_SKIP_TLS_VERIFY") or ""
         verify = skip_verify.lower() not in ("1", "t", "true")
-        settings = {
-            "endpoints": _etcdctl_variable("ENDPOINTS", "ENDPOINT"),
+        tls = Tls(ca, cert, key, verify) if ca or cert or key or not verify else None
+        local = (DEFAULT_TLS_ENDPOINT, *DEFAULT_ENDPOINTS) if tls else DEFAULT_ENDPOINTS
+        settings: dict[str, Any] = {
+            "endpoints": _etcdctl_variable("ENDPOINTS", "ENDPOINT") or local,
             "username": name,
             "password": password or _etcdctl_variable("PASSWORD"),
-            "tls": Tls(ca, cert, key, verify) if ca or cert or key or not verify else None,
+            "tls": tls,
         }
         defaults = {option: value for option, value in settings.items() if value}
         return cls(**{**defaults, **options})
@@ -110,18 +126,18 @@ class BaseClient(ClientResource):
         return self._endpoints.urls
 
     @stream_method
-    def stream(self, request: Request, endpoint: str | None = None) -> BodyReader:
+    def stream(self, request: Request, endpoint: str | None = None) -> EventSource[bytes]:
         """Yields the response body from one endpoint in pieces, for bodies too large for memory.
 
         Raises ApiError if the request is rejected, and ClusterUnavailable if the response is
         missing or incomplete. The blocking client waits a minute for each piece, the async one
         indefinitely.
         """
-        first = endpoint or self._endpoints.order()[0]
+        first = self._endpoints.normalize(endpoint) if endpoint else self._endpoints.order()[0]
         timeout = (
             _BLOCKING_STREAM_TIMEOUT_SECONDS if isinstance(self, Blocking) else _UNLIMITED_SECONDS
         )
-        return BodyReader(self._endpoints, first, self._with_credentials(request), timeout)
+        return self._body_reader(first, request, timeout)
 
     @coroutine_method
     async def close(self) -> None:
@@ -131,14 +147,18 @@ class BaseClient(ClientResource):
     async def _end(self) -> None:
         await self._connections.close()
 
+    def _set_up_api(self, login: tuple[str, str] | None) -> None:
+        """Creates the objects that depend on the API. `login` is a name and a password."""
+        self._key_api = KeyApi(self._endpoints)
+
     def _client_urls(self) -> Operation[list[str]]:
         raise NotImplementedError
 
     def _exchange(self, call: Call[T]) -> Operation[T]:
         return exchange(call, self._endpoints)
 
-    def _with_credentials(self, request: Request) -> Request:
-        return request
+    def _body_reader(self, endpoint: str, request: Request, timeout: float) -> EventSource[bytes]:
+        return BodyReader(self._endpoints, endpoint, request, timeout)
 
 
 class BlockingBaseClient(Blocking, BaseClient):

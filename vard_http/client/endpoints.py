@@ -5,14 +5,19 @@ from urllib.parse import urlsplit
 
 DEFAULT_ENDPOINTS = ("http://127.0.0.1:2379",)
 
+DEFAULT_TLS_ENDPOINT = "https://127.0.0.1:2379"
+"""etcdctl connects to this if it has TLS options but no endpoints."""
+
 
 class Endpoints:
     """Endpoints holds the client URLs of members. The one that responded last is tried first.
 
-    It raises ValueError for a URL that is not `http(s)://host[:port]`.
+    `host:port` stands for an https URL if `tls` is true, and otherwise for an http URL. Anything
+    else that is not `http(s)://host[:port]` raises ValueError.
     """
 
-    def __init__(self, urls: str | Sequence[str]) -> None:
+    def __init__(self, urls: str | Sequence[str], *, tls: bool = False) -> None:
+        self._tls = tls
         self._preferred = ""
         self.replace(urls)
 
@@ -22,6 +27,10 @@ class Endpoints:
         preferred = self._preferred
         start = urls.index(preferred) if preferred in urls else 0
         return urls[start:] + urls[:start]
+
+    def normalize(self, url: str) -> str:
+        """Returns `url` in the form that `urls` has. Raises ValueError."""
+        return normalize_endpoint(url, tls=self._tls)
 
     def prefer(self, url: str) -> None:
         """Tries `url` first from now on, if it is one of the endpoints."""
@@ -39,16 +48,21 @@ class Endpoints:
         listed = urls.split(",") if isinstance(urls, str) else urls
         if not listed:
             raise ValueError("at least one endpoint is needed")
-        self.urls: tuple[str, ...] = tuple(dict.fromkeys(map(normalize_endpoint, listed)))
+        self.urls: tuple[str, ...] = tuple(dict.fromkeys(map(self.normalize, listed)))
         self._preferred = self.order()[0]
 
 
-def normalize_endpoint(url: str) -> str:
-    """Returns `url` without a trailing slash. Raises ValueError unless it is http(s)://host:port."""
+def normalize_endpoint(url: str, *, tls: bool = False) -> str:
+    """Returns `url` with a scheme and without a trailing slash. Raises ValueError.
+
+    As in etcdctl, `host:port` gets the scheme https if the client has TLS options, or else http.
+    """
     text = url.strip().rstrip("/")
+    if "://" not in text and text.rpartition(":")[2].isdigit() and ":" in text:
+        text = f"{'https' if tls else 'http'}://{text}"
     parts = urlsplit(text)
     if parts.scheme not in ("http", "https") or not parts.hostname:
-        raise ValueError(f"an endpoint is http://host:port or https://host:port, not {url!r}")
+        raise ValueError(f"an endpoint is host:port or http(s)://host:port, not {url!r}")
     if parts.path or parts.query or parts.fragment or "@" in parts.netloc:
         raise ValueError(f"an endpoint has no path, query or user: {url!r}")
     _ = parts.port  # raises ValueError for an invalid port

@@ -13,7 +13,7 @@ from typing import TypeAlias, TypeVar
 from urllib.parse import urljoin, urlsplit
 
 from vard_http.client.compat import renamed_keywords
-from vard_http.client.endpoints import Endpoints, normalize_endpoint
+from vard_http.client.endpoints import Endpoints
 from vard_http.client.errors import ClusterUnavailable, EtcdError, OutcomeUnknown
 from vard_http.client.model import Response, error_from_response
 from vard_http.client.requests import Call, Request
@@ -130,7 +130,7 @@ def exchange(call: Call[T], endpoints: Endpoints, timeout: float | None = None) 
     """
     errors: dict[str, str] = {}
     timeout = call.timeout if timeout is None else timeout
-    order = endpoints.order() if call.endpoint is None else (normalize_endpoint(call.endpoint),)
+    order = endpoints.order() if call.endpoint is None else (endpoints.normalize(call.endpoint),)
     for endpoint in order:
         attempt = Attempt(endpoint, call.request, timeout)
         outcome = yield from send_with_redirects(attempt, endpoints)
@@ -183,6 +183,11 @@ class BodyReader:
 
     def start(self) -> Operation[None]:
         self._outcome = yield self._attempt
+
+    def raise_if_rejected(self) -> None:
+        """Raises ApiError if the response that `start` received has an error status."""
+        if isinstance(self._outcome, Response) and self._outcome.status != HTTPStatus.OK:
+            raise error_from_response(self._outcome)
 
     def next(self) -> Operation[bytes]:
         assert self._attempt.request.hold is not None

@@ -39,6 +39,10 @@ class KeyApi:
         """Returns the key prefix of directory `name` below `kind`, such as "/_locks"."""
         return clean_key(f"{kind}/{name}").rstrip("/") + "/"
 
+    def entry_prefix(self, name: str, kind: str) -> str:
+        """Returns how this client's keys in the queue `name` begin. It starts with `prefix`."""
+        return self.prefix(name, kind)
+
     def read(self, prefix: str, *, deep: bool = False) -> Operation[tuple[list[Node], int]]:
         """Returns the keys in `prefix` and the current index. `deep` includes subdirectories."""
         try:
@@ -73,6 +77,10 @@ class KeyApi:
     def watch(self, key: str, index: int) -> BaseWatcher[Any]:
         """Returns a watcher for changes after `index`; it is recursive if `key` ends in a slash."""
         return Watcher(self.endpoints, key, recursive=key.endswith("/"), after_index=index)
+
+    def has_changed(self, watch: BaseWatcher[Any], seconds: float) -> Operation[bool]:
+        """Waits up to `seconds`, and returns whether a watched key may have changed."""
+        return (yield from watch.poll(seconds)) is not None
 
     def change(self, watch: BaseWatcher[Any]) -> Operation[Node | None]:
         """Returns the next changed key, whose value is None if it was deleted.

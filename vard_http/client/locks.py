@@ -51,10 +51,12 @@ class BaseLock(ClientResource):
         if not name.strip("/"):
             raise ValueError("a lock or election needs a name")
         super().__init__(client)
-        if prefix is None:
-            self._queue = Queue(self._key_api, self._key_api.prefix(name, self._kind))
-        else:
-            self._queue = Queue(self._key_api, self._key_api.prefix(f"{prefix.rstrip('/')}/{name}"))
+        kind = self._kind
+        if prefix is not None:
+            name = f"{prefix.rstrip('/')}/{name}"
+            kind = ""
+        key_api = self._key_api
+        self._queue = Queue(key_api, key_api.prefix(name, kind), key_api.entry_prefix(name, kind))
         self._text = text or owner()
         self._entry = QueueEntry(self._queue, self._text, ttl, self._connections.timeout)
         self._refresh_task: asyncio.Task[None] | None = None

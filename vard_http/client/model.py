@@ -165,8 +165,10 @@ def error_from_response(response: Response) -> ClientError:
             code = int(body["errorCode"])
             index = int(body.get("index", 0))
             return etcd_error(code, message, cause, index)
+        if isinstance(body.get("error"), dict):  # a v3 stream wraps its error
+            body = body["error"]
         return ApiError(response.status, str(body["message"]))
-    except (ValueError, KeyError, TypeError):
+    except (AttributeError, ValueError, KeyError, TypeError):
         text = response.body[:_MAX_QUOTED_BYTES].decode(errors="replace").strip()
         return ApiError(response.status, text or "no reason given")
 

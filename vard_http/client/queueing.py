@@ -57,10 +57,14 @@ class Leader:
 
 @dataclass(frozen=True, slots=True)
 class Queue:
-    """A Queue consists of the keys that begin with `prefix`; `space` is the API to reach them."""
+    """A Queue consists of the keys that begin with `prefix`; `space` is the API to reach them.
+
+    This client's own keys begin with `entry_prefix`, if that is given.
+    """
 
     space: KeyApi
     prefix: str
+    entry_prefix: str = ""
 
     def read(self) -> Operation[tuple[list[Node], int]]:
         """Returns the entries in queue order, and the index at which they were read."""
@@ -104,7 +108,7 @@ class QueueEntry:
 
     def __post_init__(self) -> None:
         self._lease = Lease(self.ttl)
-        self._key = f"{self.queue.prefix}{self._lease.id:x}"
+        self._key = f"{self.queue.entry_prefix or self.queue.prefix}{self._lease.id:x}"
         self._posted = False
         self._lost = False
         self._refreshed_at = 0.0
@@ -200,7 +204,7 @@ class QueueEntry:
                 seconds = min(
                     self._refresh_due - current, end - current, LEADER_CHECK_INTERVAL_SECONDS
                 )
-                if (yield from watch.poll(seconds)) is not None:
+                if (yield from self.queue.space.has_changed(watch, seconds)):
                     return
             elif not (yield from self._refresh()):
                 yield Pause(RETRY_SECONDS)

@@ -3,20 +3,27 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import Any, Generic, TypeVar
+from typing import Generic, TypeVar
 
 from vard_http.client.base import AsyncBaseClient, BaseClient, BlockingBaseClient
-from vard_http.client.errors import KeyNotFound
+from vard_http.client.errors import ClusterUnavailable, InvalidAnswer, KeyNotFound
 from vard_http.client.exchange import Operation
 from vard_http.client.key_api import KeyApi, Lease
 from vard_http.client.methods import call_method, operation_method
 from vard_http.client.model import Node
 from vard_http.client.requests import Call, Data, Request, raw
-from vard_http.client.streams import stream_method
+from vard_http.client.streams import EventSource, stream_method
 from vard_http.client.sync import Asynchronous, Blocking, ClientResource
-from vard_http.client.v3 import keys
+from vard_http.client.v3 import keys, leases, maintenance
 from vard_http.client.v3.keys import Range
-from vard_http.client.v3.messages import Api, KeyValue, Refused, to_base64
+from vard_http.client.v3.messages import (
+    NOT_FOUND,
+    Api,
+    AuthenticatedBodyReader,
+    KeyValue,
+    Refused,
+    to_base64,
+)
 from vard_http.client.v3.watching import Compacted, Event, Watcher
 from vard_http.client.watching import BaseWatcher
 
@@ -35,6 +42,10 @@ class V3KeyApi(KeyApi):
 
     def prefix(self, name: str, kind: str = "") -> str:
         return name.rstrip("/") + "/"
+
+    def entry_prefix(self, name: str, kind: str) -> str:
+        # etcd's clients append a slash even to a name that ends with one, and see only such keys.
+        return name + "/"
 
     def read(self, prefix: str, *, deep: bool = False) -> Operation[tuple[list[Node], int]]:
         kvs = yield from keys.read_range(self._api, prefix, None, 0)
@@ -55,9 +66,19 @@ class V3KeyApi(KeyApi):
         return value
 
     def refresh(self, key: str, lease: Lease, timeout: float) -> Operation[None]:
-        response = yield from self._api.rpc("lease/keepalive", {"ID": lease.id}, timeout)
-        alive = int(response.get("result", {}).get("TTL", 0)) > 0
-        if not alive or (yield from self._api.exchange(keys.get(key), timeout)) is None:
+        try:
+            yield from self._api.exchange(leases.keep_alive(lease.id), timeout)
+            exists = (yield from self._api.exchange(keys.get(key), timeout)) is not None
+        except (Refused, InvalidAnswer) as error:
+            # A member that is stopping may also end the stream without any message.
+            if isinstance(error, InvalidAnswer) or error.is_transient:
+                endpoint = self.endpoints.order()[0]
+                self.endpoints.avoid(endpoint)
+                raise ClusterUnavailable({endpoint: str(error)}) from error
+            if error.code != NOT_FOUND:
+                raise
+            exists = False
+        if not exists:
             raise KeyNotFound(100, "Key not found", key)
 
     def remove(self, key: str, lease: Lease) -> Operation[None]:
@@ -65,6 +86,12 @@ class V3KeyApi(KeyApi):
 
     def watch(self, key: str, index: int) -> Watcher:
         return Watcher(self._api, key, prefix=key.endswith("/"), revision=index + 1)
+
+    def has_changed(self, watch: BaseWatcher[Event], seconds: float) -> Operation[bool]:
+        try:
+            return (yield from super().has_changed(watch, seconds))
+        except Compacted:
+            return True
 
     def change(self, watch: BaseWatcher[Event]) -> Operation[Node | None]:
         try:
@@ -145,19 +172,21 @@ class Operations(BaseClient, Generic[TxnT]):
     """Operations defines the v3 methods once, for both the blocking and the async client."""
 
     _txn: Callable[..., TxnT]
-
-    def __init__(self, *endpoints: Any, **options: Any) -> None:
-        super().__init__(*endpoints, **options)
-        name = options.get("username")
-        password = options.get("password")
-        self.api = Api(self._endpoints, None if name is None else (name, password or ""))
-        self._key_api = V3KeyApi(self.api)
+    api: Api
 
     get = call_method(keys.get)
     put = call_method(keys.put)
     delete = call_method(keys.delete)
     grant = call_method(keys.grant)
     revoke = call_method(keys.revoke)
+    keep_alive = call_method(leases.keep_alive)
+    time_to_live = call_method(leases.time_to_live)
+    leases = call_method(leases.leases)
+
+    compact = call_method(maintenance.compact)
+    defragment = call_method(maintenance.defragment)
+    alarms = call_method(maintenance.alarms)
+    disarm = call_method(maintenance.disarm)
 
     @operation_method
     def range(self, first: Data, end: Data | None = None, *, revision: int = 0) -> Operation[Range]:
@@ -168,14 +197,17 @@ class Operations(BaseClient, Generic[TxnT]):
         return keys.read_range(self.api, first, end, revision)
 
     @stream_method
-    def watch(self, key: Data, *, prefix: bool = False, revision: int = 0) -> Watcher:
+    def watch(
+        self, key: Data, *, prefix: bool = False, revision: int = 0, previous: bool = False
+    ) -> Watcher:
         """Yields each event of a key, or of all keys with that prefix, exactly once.
 
         `revision` is the first revision to report. Without it, events start after everything
         committed at the time of the call, or when an AsyncWatch is first awaited. Raises Compacted
-        if the cluster no longer has the next events.
+        if the cluster no longer has the next events. With `previous`, each event also has the key
+        as it was before.
         """
-        return Watcher(self.api, key, prefix=prefix, revision=revision)
+        return Watcher(self.api, key, prefix=prefix, revision=revision, previous=previous)
 
     def txn(self) -> TxnT:
         """Returns a transaction for `with`, which raises Conflict on a concurrent change."""
@@ -191,15 +223,19 @@ class Operations(BaseClient, Generic[TxnT]):
             txn = self._txn(self, self.api, again=True)
             yield txn
 
+    def _set_up_api(self, login: tuple[str, str] | None) -> None:
+        self.api = Api(self._endpoints, login)
+        self._key_api = V3KeyApi(self.api)
+
     def _client_urls(self) -> Operation[list[str]]:
-        response = yield from self.api.rpc("cluster/member/list", {})
-        return [url for member in response["members"] for url in member.get("clientURLs", ())]
+        members = yield from self.api.exchange(maintenance.members())
+        return [url for member in members for url in member.client_urls]
 
     def _exchange(self, call: Call[T]) -> Operation[T]:
         return self.api.exchange(call)
 
-    def _with_credentials(self, request: Request) -> Request:
-        return self.api.signed(request)
+    def _body_reader(self, endpoint: str, request: Request, timeout: float) -> EventSource[bytes]:
+        return AuthenticatedBodyReader(self.api, endpoint, request, timeout)
 
 
 class Client(BlockingBaseClient, Operations[Txn]):

@@ -1,4 +1,4 @@
-"""This module builds the v3 calls for keys and leases. Strings are encoded as UTF-8."""
+"""This module builds the v3 calls that read and write keys. Strings are encoded as UTF-8."""
 
 from __future__ import annotations
 
@@ -97,9 +97,12 @@ def delete(key: Data, *, prefix: bool = False) -> Call[int]:
     return call.returning(lambda response: int(response.get("deleted", 0)))
 
 
-def grant(ttl: int) -> Call[int]:
-    """Grants a lease that expires after `ttl` seconds, and returns its ID."""
-    call = rpc_call("lease/grant", {"TTL": ttl}, repeatable=False)
+def grant(ttl: int, *, lease: int = 0) -> Call[int]:
+    """Grants a lease that expires after `ttl` seconds, and returns its ID.
+
+    `lease` chooses the ID. If that is in use, Refused is raised and its `lease_exists` is true.
+    """
+    call = rpc_call("lease/grant", {"TTL": ttl, "ID": lease}, repeatable=False)
     return call.returning(lambda response: int(response["ID"]))
 
 
@@ -116,8 +119,20 @@ class Page(NamedTuple):
     next: bytes | None
 
 
-def read_page(first: bytes, end: bytes, revision: int) -> Call[Page]:
-    """Returns the first page of the range [`first`, `end`) at `revision`; 0 means the latest."""
+def read_page(
+    first: bytes,
+    end: bytes,
+    revision: int,
+    *,
+    limit: int | None = None,
+    keys_only: bool = False,
+    serializable: bool = False,
+) -> Call[Page]:
+    """Returns the first page of the range [`first`, `end`) at `revision`; 0 means the latest.
+
+    The page has at most `limit` keys, by default PAGE_KEYS. `keys_only` leaves their values empty.
+    A `serializable` read needs no quorum, and may be stale.
+    """
 
     def read(response: Mapping[str, Any]) -> Page:
         kvs = list(read_keys(response.get("kvs", ())))
@@ -127,8 +142,10 @@ def read_page(first: bytes, end: bytes, revision: int) -> Call[Page]:
     request = {
         "key": to_base64(first),
         "range_end": to_base64(end),
-        "limit": PAGE_KEYS,
+        "limit": limit or PAGE_KEYS,
         "revision": revision,
+        "keys_only": keys_only,
+        "serializable": serializable,
     }
     return rpc_call("kv/range", request).returning(read)
 

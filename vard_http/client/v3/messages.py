@@ -2,24 +2,34 @@
 
 from __future__ import annotations
 
+import json
 from base64 import b64decode, b64encode
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from http import HTTPStatus
 from typing import Any, NamedTuple, TypeVar
 
 from vard_http.client.endpoints import Endpoints
-from vard_http.client.errors import ClientError
-from vard_http.client.exchange import Operation, exchange
+from vard_http.client.errors import ApiError, ClientError, InvalidAnswer
+from vard_http.client.exchange import BodyReader, Operation, exchange
 from vard_http.client.model import Response
 from vard_http.client.requests import Call, Request, json_request
 
+UNKNOWN = 2
 INVALID_ARGUMENT = 3
+NOT_FOUND = 5
 PERMISSION_DENIED = 7
 AUTH_NOT_ENABLED = 9
 COMPACTED = 11
 """These are gRPC status codes. etcd uses FailedPrecondition (9) when auth is not enabled, and
 OutOfRange (11) for a compacted revision."""
+
+_TRANSIENT_CODES = (1, UNKNOWN, 4, 8, 13, 14)
+"""A member that is stopping, overloaded or without a leader responds with Canceled (1), Unknown,
+DeadlineExceeded (4), ResourceExhausted (8), Internal (13) or Unavailable (14)."""
+
+_MAX_QUOTED_BYTES = 200
 
 
 class Refused(ClientError):
@@ -33,6 +43,11 @@ class Refused(ClientError):
     def lease_exists(self) -> bool:
         """Returns whether a lease could not be granted because its ID is already in use."""
         return "lease already exists" in str(self)
+
+    @property
+    def is_transient(self) -> bool:
+        """Returns whether the error is about the member's state, so that a retry may succeed."""
+        return self.code in _TRANSIENT_CODES
 
 
 class V3Missing(ClientError):
@@ -72,14 +87,55 @@ def rpc_call(
 
 
 def read_response(response: Response) -> Mapping[str, Any]:
-    """Returns the message in a response. Raises Refused and V3Missing."""
+    """Returns the message in a response, or the first one of a stream.
+
+    Raises Refused, V3Missing and InvalidAnswer.
+    """
+    not_found = response.status == HTTPStatus.NOT_FOUND
     # etcd also uses 404 for a lease that does not exist, but then with a JSON body.
-    if response.status == HTTPStatus.NOT_FOUND and not response.body.startswith(b"{"):
+    if not_found and not response.body.startswith(b"{"):
         raise V3Missing("there is no v3 API")
-    body: Mapping[str, Any] = response.json()
-    if response.status != HTTPStatus.OK:
-        raise Refused(str(body.get("message")), int(body.get("code", 0)))
-    return body
+    message = _decode_first_message(response.body)
+    error = read_error(message)
+    if error is None and response.status != HTTPStatus.OK:
+        error = Refused(f"unexpected HTTP status {response.status}", UNKNOWN)
+    if error is None:
+        return message
+    if not_found and str(error) == HTTPStatus.NOT_FOUND.phrase:  # from etcd 3.6 on
+        raise V3Missing("there is no v3 API")
+    raise error
+
+
+def read_stream_message(line: bytes) -> Mapping[str, Any]:
+    """Returns the result in one line of a stream. Raises Refused and InvalidAnswer."""
+    message = _decode_first_message(line)
+    if error := read_error(message):
+        raise error
+    result: Mapping[str, Any] = message.get("result") or {}
+    return result
+
+
+def read_error(message: Mapping[str, Any]) -> Refused | None:
+    """Returns the error that a message of the JSON gateway reports, or None.
+
+    A call's error is `{"code": N, "message": T}`, and up to etcd 3.5 also has `"error": T`. A
+    stream's error is an object in `error`, which up to etcd 3.5 has `grpc_code` in place of `code`.
+    """
+    status = message["error"] if isinstance(message.get("error"), dict) else message
+    text = status.get("message", status.get("error"))
+    code = status.get("grpc_code", status.get("code"))
+    if text is None and code is None:
+        return None
+    return Refused(str(text or f"gRPC status {code}"), code if isinstance(code, int) else UNKNOWN)
+
+
+def _decode_first_message(body: bytes) -> Mapping[str, Any]:
+    """Returns the JSON object at the start of `body`. Raises InvalidAnswer."""
+    with suppress(ValueError, RecursionError):
+        message, _ = json.JSONDecoder().raw_decode(body.decode(errors="replace").lstrip())
+        if isinstance(message, dict):
+            return message
+    raise InvalidAnswer(f"not a v3 response: {body[:_MAX_QUOTED_BYTES]!r}")
 
 
 def to_base64(data: bytes) -> str:
@@ -121,8 +177,12 @@ T = TypeVar("T")
 _STALE_TOKEN_MESSAGES = (
     "invalid auth token",
     "revision of auth store is old",
+    "revision in header is old",  # etcd 3.4 sends this one with status 500
     "user name is empty",
 )
+
+_MAX_LOGINS_PER_CALL = 3
+"""A new token can be stale already, because each change of a user or role invalidates JWTs."""
 
 
 class Api:
@@ -138,17 +198,32 @@ class Api:
         self._login = login
 
     def exchange(self, call: Call[T], timeout: float | None = None) -> Operation[T]:
-        """Sends a call and returns its result. Logs in and retries once if the token is stale."""
-        if self.token is not None or call.request.token is not None:
-            signed = replace(call, request=self.signed(call.request))
+        """Sends a call and returns its result. Logs in and retries if the token is stale."""
+
+        def send(request: Request) -> Operation[T]:
+            return exchange(replace(call, request=request), self.endpoints, timeout)
+
+        return self.with_token(call.request, send)
+
+    def with_token(self, request: Request, send: Callable[[Request], Operation[T]]) -> Operation[T]:
+        """Runs `send` with the signed request, and again after a login if the token is stale.
+
+        A member applies no request whose token it rejects, so this is safe for writes too.
+        """
+        if request.token is not None:
+            return (yield from send(request))
+        if self.token is None:
+            yield from self.log_in()
+        for _ in range(_MAX_LOGINS_PER_CALL):
+            signed = self.signed(request)
             try:
-                return (yield from exchange(signed, self.endpoints, timeout))
-            except Refused as error:
-                if call.request.token is not None or not self.is_stale_token(error):
+                return (yield from send(signed))
+            except ClientError as error:
+                if not self.is_stale_token(error):
                     raise
-        yield from self.log_in()
-        signed = replace(call, request=self.signed(call.request))
-        return (yield from exchange(signed, self.endpoints, timeout))
+            if self.token == signed.token:  # otherwise a concurrent call has logged in already
+                yield from self.log_in()
+        return (yield from send(self.signed(request)))
 
     def signed(self, request: Request) -> Request:
         """Returns the request with the current token, unless it already has a token."""
@@ -160,7 +235,7 @@ class Api:
         """Calls a method that is safe to repeat, and returns the response message."""
         return self.exchange(rpc_call(path, message), timeout)
 
-    def is_stale_token(self, error: Refused) -> bool:
+    def is_stale_token(self, error: ClientError) -> bool:
         """Returns whether logging in again may resolve the error."""
         return self._login is not None and any(
             message in str(error) for message in _STALE_TOKEN_MESSAGES
@@ -183,6 +258,29 @@ class Api:
     def forgives(self, refusal: Refused) -> bool:
         """Calls `is_stale_token`, which had this name in earlier releases."""
         return self.is_stale_token(refusal)
+
+
+class AuthenticatedBodyReader:
+    """An AuthenticatedBodyReader is a `BodyReader` that logs in if its token is rejected."""
+
+    def __init__(self, api: Api, endpoint: str, request: Request, timeout: float) -> None:
+        self._api = api
+        self._endpoint = endpoint
+        self._request = request
+        self._timeout = timeout
+
+    def start(self) -> Operation[None]:
+        # If the rejection is final, `next` raises it, as that of a BodyReader does.
+        with suppress(ApiError):
+            yield from self._api.with_token(self._request, self._open)
+
+    def next(self) -> Operation[bytes]:
+        return self._reader.next()
+
+    def _open(self, request: Request) -> Operation[None]:
+        self._reader = BodyReader(self._api.endpoints, self._endpoint, request, self._timeout)
+        yield from self._reader.start()
+        self._reader.raise_if_rejected()
 
 
 # Earlier releases used these names, and programs may still import them.

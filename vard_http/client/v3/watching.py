@@ -5,16 +5,27 @@ is silent, the watcher sends it a linearizable read every ten seconds, which suc
 member has a leader.
 """
 
-import json
 from collections import deque
+from collections.abc import Mapping
 from dataclasses import replace
+from http import HTTPStatus
 from typing import Any, NamedTuple
 
 from vard_http.client.errors import ClientError, ClusterUnavailable
 from vard_http.client.exchange import Open, Operation
+from vard_http.client.model import Response
 from vard_http.client.requests import Data, json_request
 from vard_http.client.v3.keys import key_range
-from vard_http.client.v3.messages import Api, KeyValue, LineSplitter, Refused, read_keys, rpc_call
+from vard_http.client.v3.messages import (
+    Api,
+    KeyValue,
+    LineSplitter,
+    Refused,
+    read_keys,
+    read_response,
+    read_stream_message,
+    rpc_call,
+)
 from vard_http.client.watching import LEADER_CHECK_INTERVAL_SECONDS, BaseWatcher
 
 
@@ -33,21 +44,30 @@ class Compacted(ClientError):
         return f"there are no events of revision {self.wanted} any more: {self.revision} is next"
 
 
-class Event(NamedTuple):
-    """An Event reports that a key was put or `deleted`. A deleted key has an empty value."""
-
+class _EventFields(NamedTuple):
     kv: KeyValue
     deleted: bool
+
+
+class Event(_EventFields):
+    """An Event reports that a key was put or `deleted`. A deleted key has an empty value."""
+
+    previous: KeyValue | None = None
+    """The key before the event, if it existed and the watch requested it. This is not a field of
+    the tuple, so `kv, deleted = event` works."""
 
 
 class Watcher(BaseWatcher[Event]):
     """A Watcher holds the state of one v3 watch of a key or a prefix."""
 
-    def __init__(self, api: Api, key: Data, *, prefix: bool, revision: int) -> None:
+    def __init__(
+        self, api: Api, key: Data, *, prefix: bool, revision: int, previous: bool = False
+    ) -> None:
         """`revision` is the first revision to report; 0 means the next one to be committed."""
         super().__init__(api.endpoints, revision - 1)
         self._api = api
         self._range = key_range(key, prefix)
+        self._wants_previous = previous
         self._lines = LineSplitter()
         self._token = api.token
         """The token with which the current stream was opened."""
@@ -78,34 +98,48 @@ class Watcher(BaseWatcher[Event]):
             self._lines = LineSplitter()
             self._token = self._api.token
         create = {**self._range, "start_revision": self.after + 1, "progress_notify": True}
+        if self._wants_previous:
+            create["prev_kv"] = True
         request = json_request("POST", "/v3/watch", {"create_request": create}, self._api.token)
         outcome = yield from self._listen(replace(request, streamed=True), seconds)
-        if not isinstance(outcome, Open):
-            if outcome is not None:  # the member ended the stream
-                yield from self._fail_over()
+        if outcome is None:
             return
         try:
-            for line in self._lines.feed(outcome.head.body):
-                self._handle_message(json.loads(line))
+            self._handle_response(outcome.head if isinstance(outcome, Open) else outcome)
         except Refused as error:
-            self._open = None
-            is_stale = self._api.is_stale_token(error)
-            # etcd 3.5.1 reports an expired token as "permission denied", so any token is suspect.
-            if self._token or is_stale:
-                yield from self._current_revision(self._current_endpoint())  # logs in if needed
-            if self._api.token == self._token and not is_stale:
-                raise
-        if self._silent_seconds >= LEADER_CHECK_INTERVAL_SECONDS:
+            yield from self._recover(error)
+            return
+        if not isinstance(outcome, Open):  # the member ended the stream
+            yield from self._fail_over()
+        elif self._silent_seconds >= LEADER_CHECK_INTERVAL_SECONDS:
             self._silent_seconds = 0.0
             revision = yield from self._current_revision(self._current_endpoint())
             if revision < self.after:  # the cluster was restored from a backup
                 raise Compacted(self.after + 1, revision + 1)
 
-    def _handle_message(self, message: Any) -> None:
+    def _recover(self, error: Refused) -> Operation[None]:
+        """Prepares to reopen the stream after an error, or raises it if that cannot help."""
+        self._open = None
+        is_stale = self._api.is_stale_token(error)
+        # etcd 3.5.1 reports an expired token as "permission denied", so any token is suspect.
+        if is_stale or (self._token and not error.is_transient):
+            yield from self._current_revision(self._current_endpoint())  # logs in if needed
+            if self._api.token != self._token:
+                return
+        if not (is_stale or error.is_transient):
+            raise error
+        yield from self._fail_over()
+
+    def _handle_response(self, response: Response) -> None:
+        """Queues the events in a piece of the stream. Raises Compacted, Refused and V3Missing."""
+        if response.status != HTTPStatus.OK:
+            read_response(response)  # raises the error
+        for line in self._lines.feed(response.body):
+            if line.strip():
+                self._handle_result(read_stream_message(line))
+
+    def _handle_result(self, result: Mapping[str, Any]) -> None:
         """Queues the events of one WatchResponse. Raises Compacted and Refused."""
-        result = message.get("result")
-        if result is None:
-            return  # this is an error message, after which the stream ends
         if "compact_revision" in result:
             raise Compacted(self.after + 1, int(result["compact_revision"]))
         if result.get("canceled"):
@@ -114,6 +148,8 @@ class Watcher(BaseWatcher[Event]):
         for event in result.get("events", ()):
             (kv,) = read_keys((event["kv"],))
             self._events.append(Event(kv, event.get("type") == "DELETE"))
+            if "prev_kv" in event:
+                (self._events[-1].previous,) = read_keys((event["prev_kv"],))
         is_progress_notification = not result.get("events") and not result.get("created")
         if is_progress_notification and not self._events:
             self.after = max(self.after, int(result["header"]["revision"]))
