@@ -13,6 +13,10 @@ from typing import Final
 
 from vard_http import ETCD_VERSION
 
+# These are gRPC status codes.
+_FAILED_PRECONDITION: Final = 9
+_UNAVAILABLE: Final = 14
+
 
 class Claim:
     """A Claim says how a member behaves that reports itself as this etcd version.
@@ -59,21 +63,17 @@ class Claim:
         # Error codes.
         self.maintenance_has_auth_codes: Final = since_3_6
         """Maintenance rejects a caller with the same statuses as KV, instead of with Unknown."""
-        self.unsupported_is_failed_precondition: Final = since_3_6
-        """`not capable` and a learner's rejection are FailedPrecondition instead of Unavailable."""
+        self.unsupported_code: Final = _FAILED_PRECONDITION if since_3_6 else _UNAVAILABLE
+        """The errors `not capable` and `rpc not supported for learner` have this gRPC code."""
 
         # The JSON gateway.
-        self.json_error_fields: Final = (
-            ("code", "message")
-            if since_3_6
-            else ("error", "code", "message")
-            if since_3_5
-            else ("error", "message", "code")
-        )
+        older_fields = ("error", "code", "message") if since_3_5 else ("error", "message", "code")
+        self.json_error_fields: Final = ("code", "message") if since_3_6 else older_fields
         """The error of a unary call has these fields, in this order."""
         self.json_error_has_trailer: Final = not since_3_5
         """An error from a method has the header `Trailer`."""
         self.failed_precondition_http_status: Final = 400 if since_3_5 else 412
+        """The gRPC code FailedPrecondition becomes this HTTP status."""
         self.json_errors_are_statuses: Final = since_3_6
         """Errors of streams, of paths and of HTTP methods have the form of a unary call's error."""
         self.parses_json_as_protojson: Final = since_3_6

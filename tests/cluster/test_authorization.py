@@ -131,7 +131,10 @@ _URLS = ["http://127.0.0.1:1"]
 _REQUESTS: dict[Access, dict[str, Message]] = {
     Access.PUBLIC: {
         "Auth/Authenticate": admin.AuthenticateRequest(name="norole", password="norole"),
+        "Auth/AuthStatus": admin.AuthStatusRequest(),
         "Health/Check": pb.HealthCheckRequest(),
+        "Health/List": pb.HealthListRequest(),
+        "Health/Watch": pb.HealthCheckRequest(),
     },
     Access.V3_USER: {
         "Lease/LeaseGrant": pb.LeaseGrantRequest(TTL=60),
@@ -141,6 +144,7 @@ _REQUESTS: dict[Access, dict[str, Message]] = {
     },
     Access.V3_RIGHTS: {
         "KV/Range": _RANGE,
+        "KV/RangeStream": _RANGE,
         "KV/Put": pb.PutRequest(key=KEY, value=b"v"),
         "KV/DeleteRange": pb.DeleteRangeRequest(key=KEY),
         "KV/Txn": pb.TxnRequest(success=[pb.RequestOp(request_range=_RANGE)]),
@@ -162,6 +166,7 @@ _REQUESTS: dict[Access, dict[str, Message]] = {
         "Cluster/MemberPromote": admin.MemberPromoteRequest(ID=1),
         "Maintenance/Alarm": pb.AlarmRequest(action=pb.AlarmAction.DEACTIVATE),
         "Maintenance/Defragment": admin.DefragmentRequest(),
+        "Maintenance/Downgrade": admin.DowngradeRequest(),
         "Maintenance/Hash": admin.HashRequest(),
         "Maintenance/HashKV": admin.HashKVRequest(),
         "Maintenance/Snapshot": admin.SnapshotRequest(),

@@ -36,6 +36,14 @@ COMPARED_HEADERS: Final = (
 
 Json = Any
 
+_HEALTH_CHECK_TYPES: Final = (messages.HealthCheckRequest, messages.HealthCheckResponse)
+_IRREGULAR_TYPES: Final = {
+    "etcdserverpb.KV/RangeStream": (messages.RangeRequest, messages.RangeStreamResponse),
+    "grpc.health.v1.Health/Check": _HEALTH_CHECK_TYPES,
+    "grpc.health.v1.Health/List": (messages.HealthListRequest, messages.HealthListResponse),
+    "grpc.health.v1.Health/Watch": _HEALTH_CHECK_TYPES,
+}
+
 
 def expand(value: Json) -> Json:
     """Expands the $fill and $repeat directives in a recorded request."""
@@ -63,8 +71,10 @@ def types_of(method: str) -> tuple[type[Message], type[Message]]:
 
     v3 contract 2.1 lists the methods.
     """
+    if method in _IRREGULAR_TYPES:
+        return _IRREGULAR_TYPES[method]
     service, name = method.split("/")
-    name = {"Compact": "Compaction", "Observe": "Leader", "Check": "HealthCheck"}.get(name, name)
+    name = {"Compact": "Compaction", "Observe": "Leader"}.get(name, name)
     if service.endswith(".Auth") and name.startswith(("User", "Role")):
         name = f"Auth{name}"
     module = messages if hasattr(messages, f"{name}Request") else administration
@@ -79,7 +89,11 @@ def to_message(kind: type[Message], value: Json) -> bytes:
 
 def to_value(kind: type[Message], data: bytes) -> Json:
     """Decodes a protobuf message to a JSON value."""
-    return json.loads(to_json(decode(kind, data)))
+    value = json.loads(to_json(decode(kind, data)))
+    if kind is messages.HealthListResponse:
+        # The only protobuf map is declared as a list of its entries.
+        return {"statuses": {entry.get("key", ""): entry["value"] for entry in value["statuses"]}}
+    return value
 
 
 class Stream:
@@ -122,7 +136,7 @@ class Stream:
         elif "message" in request:
             self.send(request["message"])
         result: dict[str, Json] = {"messages": []}
-        if request.get("method", "").endswith("/Snapshot"):
+        if request.get("method", "").endswith("/Snapshot") and request.get("expect") != 1:
             return self._snapshot()
         for _ in range(request.get("expect", 0)):
             message = self.receive(TIMEOUT_SECONDS)
@@ -158,7 +172,10 @@ class Stream:
 
 
 def _summary(message: Json) -> Json:
-    """Replaces the values in a watch response with their sizes."""
+    """Replaces the values in a watch response, or the blob of a snapshot, with their sizes."""
+    if "blob" in message:
+        size = len(base64.b64decode(message.pop("blob")))
+        return {"remaining_bytes": "0", **message, "blob_bytes": size}
     events = [
         {
             "type": event.get("type", "PUT"),

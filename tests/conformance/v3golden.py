@@ -1,6 +1,6 @@
-"""Replays v3 exchanges recorded from etcd 3.4.23 against a server. data/ORIGIN has the format.
+"""Replays v3 exchanges recorded from etcd against a server. data/ORIGIN has the format.
 
-Usage: python -m tests.conformance.v3golden etcd|vard [SCENARIO...]
+Usage: python -m tests.conformance.v3golden etcd|vard [SCENARIO...]   (replays those of etcd 3.4.23)
 """
 
 from __future__ import annotations
@@ -25,15 +25,16 @@ from tests.conformance.v3client import (
 from tests.harness.processes import Kind, Server, start_server
 
 GOLDEN_FILE: Final = Path(__file__).parent / "data" / "etcd-v3-golden.jsonl"
+TODAY_GOLDEN_FILE: Final = GOLDEN_FILE.with_name("etcd-today-golden.jsonl")
 
 
 Step = Mapping[str, Json]
 
 
 @cache
-def load() -> Mapping[str, tuple[Step, ...]]:
+def load(path: Path = GOLDEN_FILE) -> Mapping[str, tuple[Step, ...]]:
     """Returns the steps of each scenario, by name."""
-    steps = [json.loads(line) for line in GOLDEN_FILE.read_text().splitlines()]
+    steps = [json.loads(line) for line in path.read_text().splitlines()]
     return {name: tuple(group) for name, group in groupby(steps, lambda step: step["scenario"])}
 
 
@@ -153,14 +154,18 @@ def _lookup(path: str, value: Json) -> str:
 
 
 def equal(expected: Json, received: Json, mode: str) -> bool:
-    """Compares two results: exactly, `unordered` (lists as multisets), or by `shape` and types."""
+    """Compares two results: exactly, as `json`, `unordered` (lists as multisets), or by `shape`."""
     if not mode:
         return bool(expected == received)
+    if mode == "json":
+        return bool(_parsed(expected) == _parsed(received))
     normalize = _sorted if mode == "unordered" else _shape
     return bool(normalize(_parsed(expected)) == normalize(_parsed(received)))
 
 
 def _parsed(value: Json) -> Json:
+    if "lines" in value:
+        return {**value, "lines": [json.loads(line) for line in value["lines"]]}
     return {**value, "body": json.loads(value["body"])} if value.get("body") else value
 
 

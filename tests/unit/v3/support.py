@@ -6,6 +6,7 @@ import ssl
 import time
 
 from tests.unit.v3.mvcc.rows import MemoryRows
+from vard_http.claim import DEFAULT_CLAIM
 from vard_http.net.hpack import Encoder
 from vard_http.net.http2 import PREFACE
 from vard_http.net.http2_frames import DATA, END_HEADERS, END_STREAM, HEADERS, frame
@@ -28,6 +29,7 @@ from vard_http.v3.services.lease_forwarding import LeaseForwarder, PeerClient
 from vard_http.v3.services.lessor import TTL_NOT_FOUND, Lessor
 from vard_http.v3.services.limits import ServiceLimits
 from vard_http.v3.services.member import MemberHost
+from vard_http.v3.services.range_stream import range_stream_methods
 from vard_http.v3.services.watch import WatchService
 
 
@@ -35,6 +37,7 @@ class FakeMember(MemberHost):
     """Has a store but no replica. It applies each proposal in the next event loop iteration."""
 
     has_leader = True
+    claim = DEFAULT_CLAIM
 
     def __init__(self):
         self.applier = V3Applier(MemoryRows())
@@ -45,6 +48,9 @@ class FakeMember(MemberHost):
 
     def identify(self, header):
         header.raft_term = 2
+
+    def is_learner(self):
+        return False
 
     def check_space(self, request):
         """Accepts every request, because there is no quota."""
@@ -111,7 +117,12 @@ class Services:
 def methods_of(member, lessor=None, forwarder=None):
     """Returns the methods of the KV, Watch and Lease services."""
     services = Services(member, lessor, forwarder)
-    return {**services.kv.methods(), **services.watch.methods(), **services.lease.methods()}
+    return {
+        **services.kv.methods(),
+        **range_stream_methods(member, Authorizer(member)),
+        **services.watch.methods(),
+        **services.lease.methods(),
+    }
 
 
 class NoFastPath:

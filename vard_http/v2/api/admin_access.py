@@ -59,7 +59,7 @@ async def _v3_caller(service: Service, request: Request, v3_auth: AuthStore) -> 
         return _text(request.peer_names[0]) if request.peer_names else ""
     if (basic := parse_basic_auth(credential)) is None:
         try:
-            return service.user_of_token(v3_auth, _text(credential))
+            return service.user_of_token(v3_auth, _text(credential.removeprefix(b"Bearer ")))
         except StatusError:
             return ""
     name, password = basic

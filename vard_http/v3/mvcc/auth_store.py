@@ -29,6 +29,9 @@ ROOT: Final = "root"
 LoginListener = Callable[[str, str], None]
 """A login listener receives the user name and the token of every applied login."""
 
+_PUBLIC_REQUESTS: Final = (pb.Session, pb.AuthStatusRequest)
+"""These requests need no user."""
+
 _permission_key: Final = attrgetter("key")
 
 _STATE_FORMAT: Final = struct.Struct(">?QQ")
@@ -94,7 +97,7 @@ class AuthStore:
         `revision` is the auth revision at which the user authenticated. If it is not the current
         one, the user has to log in again before accessing keys.
         """
-        if not self.enabled or isinstance(request, pb.Session):
+        if not self.enabled or isinstance(request, _PUBLIC_REQUESTS):
             return
         if not user:
             if isinstance(request, LeaseTimeToLiveRequest) and leases.get(request.ID) is None:
@@ -298,6 +301,9 @@ class AuthStore:
 
     # Reads.
 
+    def status(self, _: pb.AuthStatusRequest) -> pb.AuthStatusResponse:
+        return pb.AuthStatusResponse(enabled=self.enabled, authRevision=self.revision)
+
     def get_user(self, request: pb.AuthUserGetRequest) -> pb.AuthUserGetResponse:
         return pb.AuthUserGetResponse(roles=self._require_user(request.name).roles)
 
@@ -339,6 +345,7 @@ _METHODS: Final[Sequence[tuple[int, type[Message], Any]]] = (
     (25, pb.AuthRoleDeleteRequest, AuthStore.delete_role),
     (26, pb.AuthRoleGrantPermissionRequest, AuthStore.grant_permission),
     (27, pb.AuthRoleRevokePermissionRequest, AuthStore.revoke_permission),
+    (_NOT_LOGGED, pb.AuthStatusRequest, AuthStore.status),
     (_NOT_LOGGED, pb.AuthUserGetRequest, AuthStore.get_user),
     (_NOT_LOGGED, pb.AuthUserListRequest, AuthStore.list_users),
     (_NOT_LOGGED, pb.AuthRoleGetRequest, AuthStore.get_role),

@@ -36,6 +36,10 @@ class Status(NamedTuple):
         """Returns a new exception with this status."""
         return StatusError(self.code, self.text)
 
+    def error_with_code(self, code: int) -> "StatusError":
+        """Returns a new exception with this text, for a status whose code depends on the claim."""
+        return StatusError(code, self.text)
+
 
 class StatusError(Exception):
     """A request was rejected. The exception carries the code and the text of its gRPC status."""

@@ -209,6 +209,7 @@ class MvccStore:
         self._delete(items)
         if len(items) < len(candidates) or len(candidates) == DELETE_SLICE_KEYS:
             return None
+        self.counters.deletes += 1
         prev_kvs = self._deleted
         self._deleted = DeferredValues()
         response = pb.DeleteRangeResponse(header=self._header(), deleted=revisions.changed)

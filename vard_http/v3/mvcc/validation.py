@@ -29,6 +29,16 @@ def check_range(request: pb.RangeRequest) -> None:
         raise errors.INVALID_SORT.error()
 
 
+def check_sort_orders(request: pb.RangeRequest | pb.TxnRequest) -> None:
+    """Rejects a `sort_order` outside the enum. The store itself treats such an order as NONE."""
+    if isinstance(request, pb.TxnRequest):
+        for operation in (*request.success, *request.failure):
+            if (inner := operation.request_range or operation.request_txn) is not None:
+                check_sort_orders(inner)
+    elif not 0 <= request.sort_order <= pb.SortOrder.DESCEND:
+        raise errors.INVALID_SORT.error()
+
+
 def check_put(request: pb.PutRequest) -> None:
     if not request.key:
         raise errors.EMPTY_KEY.error()

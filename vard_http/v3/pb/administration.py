@@ -20,6 +20,12 @@ class PermissionType(enum.IntEnum):
     READWRITE = 2
 
 
+class DowngradeAction(enum.IntEnum):
+    VALIDATE = 0
+    ENABLE = 1
+    CANCEL = 2
+
+
 # Cluster.
 
 
@@ -67,6 +73,7 @@ class HashKVRequest(Message):
 
 class HashKVResponse(HashResponse):
     compact_revision: Annotated[int, 3] = 0
+    hash_revision: Annotated[int, 4] = 0
 
 
 class SnapshotRequest(Message): ...
@@ -75,10 +82,16 @@ class SnapshotRequest(Message): ...
 class SnapshotResponse(Headed):
     remaining_bytes: Annotated[int, 2, UINT64] = 0
     blob: Annotated[bytes, 3] = b""
+    version: Annotated[str, 4] = ""
 
 
 class MoveLeaderRequest(Message):
     targetID: Annotated[int, 1, UINT64] = 0
+
+
+class DowngradeRequest(Message):
+    action: Annotated[int, 1, DowngradeAction] = 0
+    version: Annotated[str, 2] = ""
 
 
 class StoredLease(Message):
@@ -129,6 +142,14 @@ class AuthEnableRequest(Message): ...
 
 
 class AuthDisableRequest(Message): ...
+
+
+class AuthStatusRequest(Message): ...
+
+
+class AuthStatusResponse(Headed):
+    enabled: Annotated[bool, 2] = False
+    authRevision: Annotated[int, 3, UINT64] = 0
 
 
 class AuthenticateRequest(_WithName):

@@ -5,7 +5,9 @@ A field is accepted under its original name and in lowerCamelCase, and unknown f
 enums are written by name.
 
 Clients see the parse errors, so their texts match those of Go's encoding/json. Emulating Go needs
-the hooks of the standard library's `json`, which is why it is used here.
+the hooks of the standard library's `json`, which is why it is used here. protojson.py parses
+requests
+by the rules of etcd 3.6 and later.
 """
 
 import enum
@@ -32,11 +34,11 @@ from vard_http.v3.pb.protobuf import (
 )
 
 _WHITESPACE: Final = re.compile(r"[ \t\r\n]*")
-_SURROGATE: Final = re.compile("[\ud800-\udfff]")
+SURROGATE: Final = re.compile("[\ud800-\udfff]")
 _INTEGER: Final = re.compile(r"-?(0|[1-9][0-9]*)")
 _MAX_INTEGER_CHARACTERS: Final = 20
 """No 64-bit integer is longer, so a longer number is rejected without converting it."""
-_LIMITS: Final = {
+INTEGER_LIMITS: Final = {
     "int64": (-(1 << 63), (1 << 63) - 1),
     "uint64": (0, (1 << 64) - 1),
     "uint32": (0, (1 << 32) - 1),
@@ -45,17 +47,17 @@ _LIMITS: Final = {
 }
 
 
-class _Number(str):
+class Number(str):
     """Holds a JSON number exactly as it was written."""
 
 
-def _reject_constant(name: str) -> NoReturn:
+def reject_constant(name: str) -> NoReturn:
     """Rejects NaN and Infinity, which Python accepts but JSON does not."""
     raise ValueError(name)
 
 
 _decoder: Final = json.JSONDecoder(
-    parse_int=_Number, parse_float=_Number, parse_constant=_reject_constant, strict=True
+    parse_int=Number, parse_float=Number, parse_constant=reject_constant, strict=True
 )
 
 
@@ -66,7 +68,9 @@ def skip_whitespace(text: str, start: int) -> int:
     return match.end()
 
 
-def read_value(text: str, start: int = 0) -> tuple[object, int]:
+def read_value(
+    text: str, start: int = 0, decoder: json.JSONDecoder = _decoder
+) -> tuple[object, int]:
     """Parses the JSON value at `start`, after any whitespace, and returns it with its end.
 
     The value is None at the end of the text. Raises GoJsonError.
@@ -75,13 +79,22 @@ def read_value(text: str, start: int = 0) -> tuple[object, int]:
     if start == len(text):
         return None, start
     try:
-        value, end = _decoder.raw_decode(text, start)
+        value, end = decoder.raw_decode(text, start)
     except (RecursionError, ValueError) as error:
         raise to_go_error(error, "unexpected EOF") from None
     return value, end
 
 
 M = TypeVar("M", bound=Message)
+
+
+def parse(message: type[M], text: str, start: int = 0) -> tuple[M, int]:
+    """Parses the message at `start`, and returns it with its end. Raises GoJsonError.
+
+    An empty text is the default message.
+    """
+    value, end = read_value(text, start)
+    return from_json(message, value), end
 
 
 def from_json(message: type[M], value: object, depth: int = MAX_DEPTH) -> M:
@@ -96,7 +109,7 @@ def from_json(message: type[M], value: object, depth: int = MAX_DEPTH) -> M:
         return message()
     if not isinstance(value, dict):
         raise _mismatch(value, "map[string]json.RawMessage")
-    declared, ranks = _field_ranks(message)
+    declared, ranks = field_ranks(message)
     given = {
         ranks[name]: item for name, item in value.items() if name in ranks and item is not None
     }
@@ -119,7 +132,7 @@ def from_json(message: type[M], value: object, depth: int = MAX_DEPTH) -> M:
 
 
 @functools.cache
-def _field_ranks(message: type[Message]) -> tuple[Sequence[Field], dict[str, int]]:
+def field_ranks(message: type[Message]) -> tuple[Sequence[Field], dict[str, int]]:
     """Returns a message's fields, and maps each accepted JSON name to its rank in reading order.
 
     The field at index i has rank 2i under its lowerCamelCase name, and 2i + 1 under its original
@@ -144,7 +157,7 @@ def _read(kind: Any, message: type[Message], value: object, depth: int) -> Any:
         return kind() if kind in (bytes, str) else 0
     if type(value) is str and not value.isascii():
         # Go replaces an unpaired surrogate with U+FFFD.
-        value = _SURROGATE.sub("\ufffd", value)
+        value = SURROGATE.sub("\ufffd", value)
     if kind is bytes:
         return _read_bytes(value)
     if kind is str or kind is bool:
@@ -160,15 +173,15 @@ def _read_integer(value: object, kind: str, name: str = "") -> int:
     """Converts a JSON number or string to an integer. `name` overrides the Go type in errors."""
     if type(value) is str and kind != "uint8":
         if _INTEGER.fullmatch(value):
-            value = _Number(value)
+            value = Number(value)
         else:
             # Go parses the content of the string as JSON, so "null" is zero.
             value = decode_value(value, _decoder)
             if value is None:
                 return 0
-    if not isinstance(value, _Number):
+    if not isinstance(value, Number):
         raise _mismatch(value, kind)
-    minimum, maximum = _LIMITS[kind]
+    minimum, maximum = INTEGER_LIMITS[kind]
     is_integer = len(value) <= _MAX_INTEGER_CHARACTERS and _INTEGER.fullmatch(value)
     if not is_integer or not minimum <= int(value) <= maximum:
         target = f"Go value of type {name or kind}"
@@ -183,7 +196,7 @@ def _read_enum(kind: enum.EnumType, message: type[Message], value: object) -> in
         if value not in kind.__members__:
             raise GoJsonError(f"unknown value {quote(value)} for enum {name}")
         return int(kind.__members__[value])
-    if not isinstance(value, _Number):
+    if not isinstance(value, Number):
         raise _mismatch(value, name)
     return _read_integer(value, "int32", name)
 

@@ -125,6 +125,10 @@ class RangeResponse(Headed):
     count: Annotated[int, 4] = 0
 
 
+class RangeStreamResponse(Message):
+    range_response: Annotated[RangeResponse | None, 1] = None
+
+
 class PutRequest(Message):
     key: Annotated[bytes, 1] = b""
     value: Annotated[bytes, 2] = b""
@@ -316,6 +320,11 @@ class StatusRequest(Message):
     """Requests a member's status."""
 
 
+class DowngradeInfo(Message):
+    enabled: Annotated[bool, 1] = False
+    targetVersion: Annotated[str, 2] = ""
+
+
 class StatusResponse(Headed):
     version: Annotated[str, 2] = ""
     dbSize: Annotated[int, 3] = 0
@@ -326,6 +335,9 @@ class StatusResponse(Headed):
     errors: Annotated[Sequence[str], 8] = ()
     dbSizeInUse: Annotated[int, 9] = 0
     isLearner: Annotated[bool, 10] = False
+    storageVersion: Annotated[str, 11] = ""
+    dbSizeQuota: Annotated[int, 12] = 0
+    downgradeInfo: Annotated[DowngradeInfo | None, 13] = None
 
 
 class AlarmRequest(Message):
@@ -349,3 +361,18 @@ class HealthCheckRequest(Message):
 
 class HealthCheckResponse(Message):
     status: Annotated[int, 1, ServingStatus] = 0
+
+
+class HealthListRequest(Message):
+    """Requests the health of all services."""
+
+
+class ServiceHealth(Message):
+    """This is an entry of a protobuf map from the name of a service to its health."""
+
+    key: Annotated[str, 1] = ""
+    value: Annotated[HealthCheckResponse | None, 2] = None
+
+
+class HealthListResponse(Message):
+    statuses: Annotated[Sequence[ServiceHealth], 1] = ()

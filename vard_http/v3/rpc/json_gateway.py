@@ -8,21 +8,22 @@ URL paths.
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
-from http import HTTPStatus
 from itertools import islice
 from typing import Final
 
+from vard_http.claim import DEFAULT_CLAIM, Claim
 from vard_http.gocompat.gojson import GoJsonError
 from vard_http.net.http1_writer import MAX_UNCHECKED_CHUNK_BYTES
 from vard_http.net.memory import MemoryBudget
 from vard_http.net.responses import Response, header_block
-from vard_http.v2.store import json_string
 from vard_http.v3.mvcc import errors
 from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.mvcc.readers import Pause
-from vard_http.v3.pb.jsonpb import from_json, read_value, skip_whitespace, to_json
+from vard_http.v3.pb import jsonpb, protojson
+from vard_http.v3.pb.jsonpb import skip_whitespace, to_json
 from vard_http.v3.pb.protobuf import Message, decode, encode
 from vard_http.v3.rpc.calls import NO_SUFFIXES, LocalCall, Method, Streaming, parse_grpc_timeout
+from vard_http.v3.rpc.json_errors import error_line, gateway_error, method_error, stream_error
 from vard_http.v3.rpc.streaming import LargeResponse
 
 MAX_COMMAS_PER_REQUEST: Final = 50_000
@@ -37,28 +38,8 @@ _MAX_REQUESTS_PER_BURST: Final = 64
 _LARGE_RESPONSE_BYTES: Final = 64 << 10
 """A larger response is sent only if the memory budget of all clients allows it."""
 
-_HTTP_STATUS: Final = {
-    2: 500,  # Unknown
-    3: 400,  # InvalidArgument
-    4: 504,  # DeadlineExceeded
-    5: 404,  # NotFound
-    7: 403,  # PermissionDenied
-    8: 429,  # ResourceExhausted
-    9: 412,  # FailedPrecondition
-    11: 400,  # OutOfRange
-    12: 501,  # Unimplemented
-    13: 500,  # Internal
-    14: 503,  # Unavailable
-    15: 500,  # DataLoss
-    16: 401,  # Unauthenticated
-}
-"""Maps gRPC status codes to HTTP statuses."""
-
 _JSON: Final = (b"Content-Type", b"application/json")
 SUCCESS_HEADERS: Final = header_block((_JSON, (b"Grpc-Metadata-Content-Type", b"application/grpc")))
-
-SERVER_ERROR_HEADER: Final = (b"Trailer", b"Grpc-Trailer-Content-Type")
-"""etcd sends this header with an error that comes from a method rather than from the gateway."""
 
 _METADATA_PREFIX: Final = b"grpc-metadata-"
 
@@ -71,6 +52,7 @@ async def handle_request(
     names: tuple[bytes, ...] = (),
     *,
     memory: MemoryBudget | None = None,
+    claim: Claim = DEFAULT_CLAIM,
 ) -> Response:
     """Calls `method` with the JSON in `body`, and returns the HTTP response.
 
@@ -80,19 +62,21 @@ async def handle_request(
     """
     if body.count(b",") > MAX_COMMAS_PER_REQUEST:
         too_many = StatusError(errors.RESOURCE_EXHAUSTED, "too many values in a request")
-        return error_response(too_many)
+        return gateway_error(claim, too_many)
     text = body.decode("utf-8", "surrogateescape")
     metadata = metadata_of(headers)
     try:
         timeout = _timeout_seconds(headers)
         if isinstance(method, Streaming):
-            stream = _JsonStream(method, metadata, peer, names, memory or MemoryBudget())
+            stream = _JsonStream(method, metadata, peer, names, memory or MemoryBudget(), claim)
             return await stream.begin(text)
-        value, _ = read_value(text)
-        request = from_json(method.request_type, value)
+        request, _ = parse_request(claim, method.request_type, text)
     except GoJsonError as error:
-        code = errors.UNKNOWN if isinstance(method, Streaming) else errors.INVALID_ARGUMENT
-        return error_response(StatusError(code, str(error)))
+        lacks_code = isinstance(method, Streaming) and not claim.json_errors_are_statuses
+        code = errors.UNKNOWN if lacks_code else errors.INVALID_ARGUMENT
+        return gateway_error(claim, StatusError(code, str(error)))
+    except StatusError as error:
+        return stream_error(claim, error)  # An interceptor has rejected the stream.
     call = LocalCall(metadata, peer, names)
     try:
         method.handle(call, request)
@@ -104,9 +88,11 @@ async def handle_request(
         if isinstance(message, LargeResponse):
             return await _large_response(message, memory)
     except TimeoutError:
-        return error_response(StatusError(errors.DEADLINE_EXCEEDED, "context deadline exceeded"))
+        return gateway_error(
+            claim, StatusError(errors.DEADLINE_EXCEEDED, "context deadline exceeded")
+        )
     except StatusError as error:
-        return error_response(error, SERVER_ERROR_HEADER)
+        return method_error(claim, error)
     finally:
         if call.on_close is not None:
             call.on_close()
@@ -167,11 +153,12 @@ def _timeout_seconds(headers: Mapping[bytes, bytes]) -> float | None:
         raise GoJsonError(str(error)) from None
 
 
-def error_response(error: StatusError, *extra_headers: tuple[bytes, bytes]) -> Response:
-    """Returns the HTTP response for a call that failed before it sent any message."""
-    text = json_string(error.text.encode("utf-8", "surrogateescape"))
-    body = b'{"error":%b,"message":%b,"code":%d}' % (text, text, error.code)
-    return Response(_HTTP_STATUS.get(error.code, 500), (_JSON, *extra_headers), body)
+def parse_request(
+    claim: Claim, request_type: type[Message], text: str, start: int = 0
+) -> tuple[Message, int]:
+    """Parses the request at `start`, and returns it with its end. Raises GoJsonError."""
+    parse = protojson.parse if claim.parses_json_as_protojson else jsonpb.parse
+    return parse(request_type, text, start)
 
 
 class _JsonStream:
@@ -184,6 +171,7 @@ class _JsonStream:
         peer: str,
         certificate_names: tuple[bytes, ...],
         memory: MemoryBudget,
+        claim: Claim,
     ) -> None:
         self.metadata = metadata
         self.peer = peer
@@ -191,6 +179,7 @@ class _JsonStream:
         self.on_close: Callable[[], object] | None = None
         self.closed = False
         self._memory = memory
+        self._claim = claim
         self._lines: deque[bytes | LargeResponse] = deque()
         self._unread_bytes = 0
         self._error: StatusError | None = None
@@ -244,7 +233,7 @@ class _JsonStream:
 
     async def begin(self, text: str) -> Response:
         """Delivers requests until a response decides the HTTP status. Raises GoJsonError."""
-        self._requests = _parse_requests(self._handler.request_type, text)
+        self._requests = _parse_requests(self._claim, self._handler.request_type, text)
         try:
             while not (self._lines or self.closed):
                 await self._advance()
@@ -256,7 +245,7 @@ class _JsonStream:
         self._close()
         if self._error is None:
             return Response(200, (_JSON,))
-        return Response(_HTTP_STATUS[self._error.code], (_JSON,), _error_line(self._error))
+        return stream_error(self._claim, self._error)
 
     async def _advance(self) -> None:
         """Delivers more requests, or waits for the handler.
@@ -294,7 +283,7 @@ class _JsonStream:
                         yield part
                     self._unread_bytes -= _MAX_UNREAD_BYTES
             if self._error is not None:
-                yield _error_line(self._error)
+                yield error_line(self._claim, self._error)
         finally:
             self._close()
 
@@ -312,7 +301,7 @@ def _result_line(response: Message, suffix: bytes) -> bytes:
     return b'{"result":%b}\n' % to_json(response)
 
 
-def _parse_requests(request_type: type[Message], text: str) -> Iterator[Message]:
+def _parse_requests(claim: Claim, request_type: type[Message], text: str) -> Iterator[Message]:
     """Yields the requests of a stream.
 
     As in etcd, an invalid first request raises GoJsonError, but a later one just ends the stream.
@@ -321,8 +310,7 @@ def _parse_requests(request_type: type[Message], text: str) -> Iterator[Message]
     position = skip_whitespace(text, 0)
     while position < len(text):
         try:
-            value, position = read_value(text, position)
-            request = from_json(request_type, value)
+            request, position = parse_request(claim, request_type, text, position)
         except GoJsonError:
             if is_first:
                 raise
@@ -330,12 +318,3 @@ def _parse_requests(request_type: type[Message], text: str) -> Iterator[Message]
         yield request
         is_first = False
         position = skip_whitespace(text, position)
-
-
-def _error_line(error: StatusError) -> bytes:
-    """Returns the last line of a stream that has failed."""
-    status = _HTTP_STATUS.get(error.code, 500)
-    text = json_string(error.text.encode("utf-8", "surrogateescape"))
-    phrase = json_string(HTTPStatus(status).phrase.encode())
-    fields = (error.code, status, text, phrase)
-    return b'{"error":{"grpc_code":%d,"http_code":%d,"message":%b,"http_status":%b}}' % fields

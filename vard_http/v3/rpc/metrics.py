@@ -35,8 +35,8 @@ CODE_NAMES: Final = (
 )
 """These are the names of the gRPC status codes, indexed by code."""
 
-_SERVER_STREAMS: Final = frozenset({b"Snapshot", b"Observe"})
-"""These streaming methods take a single request. The others are bidirectional."""
+_BIDIRECTIONAL: Final = (b"/etcdserverpb.Watch/Watch", b"/etcdserverpb.Lease/LeaseKeepAlive")
+"""The other streaming methods take a single request."""
 
 
 @dataclass(slots=True)
@@ -83,10 +83,10 @@ def _labels(path: bytes, method: Method) -> tuple[str, str, str]:
     service, _, name = path[1:].rpartition(b"/")
     if isinstance(method, Unary):
         kind = "unary"
-    elif name in _SERVER_STREAMS:
-        kind = "server_stream"
-    else:
+    elif path in _BIDIRECTIONAL:
         kind = "bidi_stream"
+    else:
+        kind = "server_stream"
     return name.decode(), service.decode(), kind
 
 

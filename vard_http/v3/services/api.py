@@ -30,7 +30,7 @@ from vard_http.v3.mvcc.retention import (
     Retention,
     RevisionRetention,
 )
-from vard_http.v3.rpc import json_gateway
+from vard_http.v3.rpc import json_errors, json_gateway
 from vard_http.v3.rpc.calls import Methods
 from vard_http.v3.rpc.grpc import GrpcLimits, GrpcServer
 from vard_http.v3.rpc.grpc_connection import GrpcConnection
@@ -56,6 +56,7 @@ from vard_http.v3.services.limits import GRPC_OVERHEAD_BYTES, ServiceLimits
 from vard_http.v3.services.locks import LockService
 from vard_http.v3.services.maintenance import MaintenanceService
 from vard_http.v3.services.member import MemberHost
+from vard_http.v3.services.range_stream import range_stream_methods
 from vard_http.v3.services.tokens import JwtTokens, SimpleTokens
 from vard_http.v3.services.watch import WatchService
 
@@ -148,15 +149,20 @@ class V3Api:
         lease = LeaseService(member, authorizer, executor, self._lessor, self._forwarder, min_ttl)
         methods = {
             **kv.methods(),
+            **range_stream_methods(member, authorizer),
             **watch.methods(),
             **health_methods(),
             **lease.methods(),
             **LockService(kv, watch, lease).methods(),
-            **AuthService(authorizer, executor, passwords).methods(),
+            **AuthService(authorizer, executor, passwords, member.claim).methods(),
             **ClusterService(replica, member, authorizer).methods(),
-            **MaintenanceService(replica, member, authorizer, executor).methods(),
+            **MaintenanceService(
+                replica, member, authorizer, executor, self._quota_bytes
+            ).methods(),
         }
-        return intercept(methods, lambda: member.has_leader, election_timeout, member.is_learner)
+        return intercept(
+            methods, lambda: member.has_leader, election_timeout, member.is_learner, member.claim
+        )
 
     async def close(self) -> None:
         """Aborts all gRPC connections and stops the background work."""
@@ -184,18 +190,19 @@ class V3Api:
             return not_found()
         if request.path == b"/v3":
             return redirect(request.method, b"/v3/", b"")
+        claim = self._member.claim
         method = self._gateway_methods.get(request.path)
         if method is None:
             # etcd's gateway and its outer router word their 404 responses differently.
             in_gateway = request.path.startswith((b"/v3/", b"/v3beta/"))
-            return plain_error(404, b"Not Found") if in_gateway else not_found()
+            return json_errors.unknown_path(claim) if in_gateway else not_found()
         if request.method != b"POST":
-            return plain_error(405, b"Method Not Allowed")
+            return json_errors.not_a_post(claim)
         if request.peer_names and self._member.store.auth.enabled:
             return plain_error(400, _COMMON_NAME_ERROR)
         peer = request.address or "unix"
         return await json_gateway.handle_request(
-            method, request.headers, request.body, peer, memory=self._memory
+            method, request.headers, request.body, peer, memory=self._memory, claim=claim
         )
 
     async def call_in_process(self, path: str, body: bytes, token: str) -> Response:

@@ -7,18 +7,21 @@ a plaintext password. The changes themselves are applied by `mvcc.auth_store`.
 from base64 import b64decode
 from typing import Any, Final
 
+from vard_http.claim import Claim
 from vard_http.v2.api.passwords import NO_HASH, PasswordChecker, as_v3_user
 from vard_http.v2.store import StoreError
 from vard_http.v2.store.auth_model import ACCEPTED_BCRYPT_HASH
-from vard_http.v3.mvcc.auth_store import AUTH_READ_REQUESTS, AUTH_WRITE_REQUESTS
+from vard_http.v3.mvcc.auth_store import AUTH_READ_REQUESTS, AUTH_WRITE_REQUESTS, ROOT
 from vard_http.v3.mvcc.errors import (
     AUTH_DISABLED,
     AUTH_FAILED,
     INVALID_ARGUMENT,
+    INVALID_MANAGEMENT,
     NO_PASSWORD,
     TOO_MANY_REQUESTS,
     Status,
 )
+from vard_http.v3.mvcc.store import MvccStore
 from vard_http.v3.pb import administration as pb
 from vard_http.v3.pb.protobuf import Message
 from vard_http.v3.rpc.calls import (
@@ -35,6 +38,11 @@ from vard_http.v3.services.executor import RequestExecutor
 
 _BCRYPT_PREFIX: Final = "$2"
 
+_END_OF_KEYSPACE: Final = b"\0"
+"""This `range_end` means that a range has no end."""
+
+_ALL_KEYS: Final = pb.Permission(permType=pb.PermissionType.READWRITE, range_end=_END_OF_KEYSPACE)
+
 _UNUSABLE_HASH: Final = Status(
     INVALID_ARGUMENT, "auth: hashedPassword is not a bcrypt hash with a cost from 4 to 14"
 )
@@ -44,11 +52,16 @@ class AuthService:
     """Serves etcdserverpb.Auth."""
 
     def __init__(
-        self, authorizer: Authorizer, executor: RequestExecutor, passwords: PasswordChecker
+        self,
+        authorizer: Authorizer,
+        executor: RequestExecutor,
+        passwords: PasswordChecker,
+        claim: Claim,
     ) -> None:
         self._authorizer = authorizer
         self._executor = executor
         self._passwords = passwords
+        self._claim = claim
 
     def methods(self) -> Methods:
         methods: dict[str, Method] = {
@@ -59,6 +72,8 @@ class AuthService:
                 continue  # Only `authenticate` may propose a login.
             if request_type in (pb.AuthUserAddRequest, pb.AuthUserChangePasswordRequest):
                 method = Unary(request_type, task_handler(self.set_password))
+            elif request_type is pb.AuthRoleGrantPermissionRequest:
+                method = Unary(request_type, self.grant_permission)
             else:
                 method = Unary(request_type, self._executor.propose)
             methods[_method_name(request_type)] = method
@@ -68,9 +83,27 @@ class AuthService:
 
     def _read(self, call: Call, request: Message) -> None:
         """Serves a request that reads users or roles."""
-        self._executor.read(
-            call, request, lambda store: store.execute_auth(request), serializable=False
-        )
+
+        def query(store: MvccStore) -> pb.Headed:
+            response = store.execute_auth(request)
+            gets_root = isinstance(request, pb.AuthRoleGetRequest) and request.role == ROOT
+            if gets_root and self._claim.root_role_lists_all_keys:
+                return pb.AuthRoleGetResponse(header=response.header, perm=[_ALL_KEYS])
+            return response
+
+        self._executor.read(call, request, query, serializable=False)
+
+    def grant_permission(self, call: Call, request: pb.AuthRoleGrantPermissionRequest) -> None:
+        """Serves RoleGrantPermission. The store accepts a range without keys, but a claim may
+        not."""
+
+        def admitted() -> None:
+            is_empty = request.perm is not None and _covers_no_key(request.perm)
+            if is_empty and self._claim.rejects_empty_permission_range:
+                raise INVALID_MANAGEMENT.error()
+            self._executor.propose(call, request)
+
+        self._authorizer.admit(call, request, admitted)
 
     async def set_password(self, call: Call, request: Any) -> Any:
         """Serves UserAdd and UserChangePassword, proposing only the bare bcrypt hash.
@@ -134,7 +167,14 @@ class AuthService:
 def _method_name(request_type: type[Message]) -> str:
     """Returns the name of the RPC, such as "UserAdd" for AuthUserAddRequest."""
     name = request_type.__name__.removesuffix("Request")
-    return name if name in ("AuthEnable", "AuthDisable") else name.removeprefix("Auth")
+    return name.removeprefix("Auth") if name.startswith(("AuthUser", "AuthRole")) else name
+
+
+def _covers_no_key(permission: pb.Permission) -> bool:
+    """Returns whether a permission has no key, or a range that does not end after its key."""
+    if permission.range_end in (b"", _END_OF_KEYSPACE):
+        return not permission.key
+    return not permission.key or permission.range_end <= permission.key
 
 
 def _ip_address(peer: str) -> str:

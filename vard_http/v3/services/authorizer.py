@@ -27,12 +27,15 @@ class Authorizer:
     def caller(self, call: Call) -> Caller:
         """Identifies the user by token, or else by certificate. Without either, the name is empty.
 
-        Raises StatusError for an invalid token, even while auth is disabled.
+        Raises StatusError for an invalid token. While auth is disabled, the claim decides whether
+        every token is invalid or is ignored.
         """
         token = call.metadata.get(b"token") or call.metadata.get(b"authorization")
         auth = self._member.store.auth
-        if token:
-            return self.tokens.caller(auth, token.decode("utf-8", "replace"))
+        if token and (auth.enabled or not self._member.claim.ignores_token_without_auth):
+            return self.tokens.caller(
+                auth, token.removeprefix(b"Bearer ").decode("utf-8", "replace")
+            )
         if auth.enabled and call.certificate_names:
             return call.certificate_names[0].decode(), auth.revision
         return "", auth.revision
@@ -85,9 +88,12 @@ class Authorizer:
     def authorize_locally(self, call: Call, request: Message) -> None:
         """Raises StatusError unless the local state allows `request`.
 
-        This matches etcd's Maintenance service, which contacts no other member and reports a
-        rejection with the code Unknown and the prefix "auth".
+        This matches etcd's Maintenance service, which contacts no other member. Before 3.6, it
+        reports a rejection with the code Unknown and the prefix "auth".
         """
         rejection = self.rejection(call, request)
-        if rejection is not None:
-            raise StatusError(UNKNOWN, rejection.text.replace("etcdserver", "auth", 1))
+        if rejection is None:
+            return
+        if self._member.claim.maintenance_has_auth_codes:
+            raise rejection
+        raise StatusError(UNKNOWN, rejection.text.replace("etcdserver", "auth", 1))

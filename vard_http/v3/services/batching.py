@@ -13,10 +13,10 @@ from typing import Any, Final
 from vard_http.replica import ReplicaError, ServerReplica
 from vard_http.replica.callbacks import Callback, run_callback
 from vard_http.statemachine import ApplierCommand
-from vard_http.v3.mvcc import commands, errors, put_batches
+from vard_http.v3.mvcc import commands, put_batches
 from vard_http.v3.mvcc.revisions import Put
 from vard_http.v3.services.eligibility import Eligibility
-from vard_http.v3.services.write_errors import status_of_failed_write
+from vard_http.v3.services.write_errors import not_capable, status_of_failed_write
 
 _KEY_OVERHEAD_BYTES: Final = 256
 """The quota check adds this much to the size of each write, like `validation.added_bytes`."""
@@ -83,7 +83,7 @@ class PutBatcher:
             puts, conditions, callbacks = self._batches.pop(0)
             if not self._eligibility.cluster_qualifies():
                 # A member of an older version has joined since these requests were accepted.
-                self._complete(callbacks, errors.NOT_CAPABLE.error())
+                self._complete(callbacks, not_capable(self._replica))
                 continue
             kind = commands.KIND_SWAPS if conditions else commands.KIND_PUTS
             body = put_batches.encode_puts(puts, self._replica.clock.time_ns(), conditions)

@@ -17,6 +17,7 @@ from vard_http.v3.pb.messages import Member, MemberListRequest, MemberListRespon
 from vard_http.v3.rpc.calls import Call, Methods, Unary, service_methods, task_handler
 from vard_http.v3.services.authorizer import Authorizer
 from vard_http.v3.services.member import MemberHost
+from vard_http.v3.services.write_errors import not_capable
 
 _TRANSLATED_ERRORS: Final = {
     "membership: ID exists": (FAILED_PRECONDITION, "member ID already exist"),
@@ -82,7 +83,7 @@ class ClusterService:
                 # Support for learners came in the same version as this kind of command.
                 self._replica.machine.require_supported(KIND_ACCESS)
             except UnsupportedByCluster:
-                raise errors.NOT_CAPABLE.error() from None
+                raise not_capable(self._replica) from None
         change = self._replica.reconfiguration.add(urls, learner=request.isLearner)
         added = await _await_change(change)
         member = Member(ID=added.id, peerURLs=urls, isLearner=added.learner)

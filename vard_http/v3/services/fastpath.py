@@ -21,6 +21,7 @@ from typing import Final
 
 import msgspec
 
+from vard_http.claim import Claim
 from vard_http.net import Head, ResponseWriter
 from vard_http.net.responses import SuccessResponse
 from vard_http.replica import ServerReplica
@@ -37,7 +38,8 @@ from vard_http.v3.pb.messages import PutRequest, ResponseHeader
 from vard_http.v3.pb.protobuf import encode
 from vard_http.v3.rpc.grpc_call import FastHandler, GrpcCall
 from vard_http.v3.rpc.grpc_wire import MESSAGE_PREFIX_BYTES
-from vard_http.v3.rpc.json_gateway import SERVER_ERROR_HEADER, SUCCESS_HEADERS, error_response
+from vard_http.v3.rpc.json_errors import method_error
+from vard_http.v3.rpc.json_gateway import SUCCESS_HEADERS
 from vard_http.v3.services.deferred_responses import SMALL_RESPONSE_BYTES
 from vard_http.v3.services.member import MemberHost
 
@@ -69,9 +71,10 @@ class _JsonCall(msgspec.Struct):
 
     writer: ResponseWriter
     fall_back: Callable[[], None]
+    claim: Claim
 
     def fail(self, error: StatusError) -> None:
-        self.writer.respond(error_response(error, SERVER_ERROR_HEADER))
+        self.writer.respond(method_error(self.claim, error))
 
 
 class FastPath:
@@ -171,7 +174,10 @@ class FastPath:
             request = _decode_json_request(body)
         except (msgspec.MsgspecError, UnicodeDecodeError):
             return False  # The gateway knows the other fields, and etcd's error messages.
-        call = _JsonCall(writer, fall_back)
+        # Base64 has no colons, so each is a field. The claim decides about one that is repeated.
+        if body.count(b":") > 1 + bool(request.value) + request.serializable:
+            return False
+        call = _JsonCall(writer, fall_back, self._member.claim)
         if head.target.endswith(b"/put"):
             put = encode(PutRequest(key=request.key, value=request.value))
             peer = writer.address or "unix"

@@ -9,6 +9,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Any, Final
 
+from vard_http.claim import DEFAULT_CLAIM, Claim
 from vard_http.v3.mvcc.errors import NO_LEADER, NOT_FOR_LEARNERS
 from vard_http.v3.rpc.calls import Call, Method, Methods, StreamHandler, Streaming, Unary
 
@@ -18,7 +19,13 @@ MAX_NO_LEADER_CHECKS: Final = 3
 The checks are one election timeout apart.
 """
 
-LEARNER_METHODS: Final = (b"/etcdserverpb.Maintenance/Status", b"/grpc.health.v1.Health/Check")
+LEARNER_METHODS: Final = (
+    b"/etcdserverpb.KV/RangeStream",  # It rejects a linearizable request itself.
+    b"/etcdserverpb.Maintenance/Status",
+    b"/grpc.health.v1.Health/Check",
+    b"/grpc.health.v1.Health/List",
+    b"/grpc.health.v1.Health/Watch",
+)
 """A learner serves these methods in addition to serializable reads."""
 
 
@@ -27,13 +34,14 @@ def intercept(
     has_leader: Callable[[], bool],
     election_timeout: float,
     is_learner: Callable[[], bool] = lambda: False,
+    claim: Claim = DEFAULT_CLAIM,
 ) -> Methods:
     """Returns `methods` with both checks in front of each. `election_timeout` is in seconds."""
 
     def check(call: Call, allowed_on_learner: bool) -> bool:
         """Returns whether the call requires a leader. Raises StatusError to reject it."""
         if not allowed_on_learner and is_learner():
-            raise NOT_FOR_LEARNERS.error()
+            raise NOT_FOR_LEARNERS.error_with_code(claim.unsupported_code)
         requires_leader = call.metadata.get(b"hasleader") == b"true"
         if requires_leader and not has_leader():
             raise NO_LEADER.error()

@@ -47,6 +47,8 @@ class KvService:
 
     def range(self, call: Call, request: pb.RangeRequest) -> None:
         validation.check_range(request)
+        if self._member.claim.rejects_unknown_sort_order:
+            validation.check_sort_orders(request)
         if request.serializable:
             self._finish_range(call, request, None)
         else:
@@ -76,6 +78,8 @@ class KvService:
         """Proposes a Txn, unless it consists of Ranges only and can be served as a read."""
         self._member.check_space(request)
         validation.check_txn(request, self._limits.txn_ops)
+        if self._member.claim.rejects_unknown_sort_order:
+            validation.check_sort_orders(request)
         operations = [*request.success, *request.failure]
         ranges = [op.request_range for op in operations if op.request_range is not None]
         if len(ranges) < len(operations):

@@ -1,11 +1,13 @@
 """This module implements the Maintenance service.
 
-It covers status, alarms, leadership transfer, defragmentation, hashes and snapshots. Except for
+It covers status, alarms, leadership transfer, defragmentation, hashes, snapshots and downgrades.
+Except for
 alarms, each method concerns only the member that receives the request.
 """
 
 import asyncio
 import hashlib
+import re
 from collections.abc import Iterator
 from typing import Final
 
@@ -19,7 +21,9 @@ from vard_http.v3.pb import administration as pb
 from vard_http.v3.pb.messages import (
     AlarmAction,
     AlarmRequest,
+    AlarmResponse,
     AlarmType,
+    DowngradeInfo,
     StatusRequest,
     StatusResponse,
 )
@@ -29,10 +33,12 @@ from vard_http.v3.rpc.calls import (
     ServerStream,
     Streaming,
     Unary,
+    call_locally,
     service_methods,
     task_handler,
 )
 from vard_http.v3.services.authorizer import Authorizer
+from vard_http.v3.services.compaction_hash import KeysHash
 from vard_http.v3.services.etcd_database import EtcdDatabase
 from vard_http.v3.services.executor import RequestExecutor
 from vard_http.v3.services.member import MemberHost
@@ -50,6 +56,16 @@ _ALARM_NAMES: Final = {alarm.value: alarm.name for alarm in AlarmType}
 
 _TOO_SLOW: Final = Status(UNAVAILABLE, "the client read the snapshot too slowly")
 _BAD_TRANSFEREE: Final = Status(errors.FAILED_PRECONDITION, "etcdserver: bad leader transferee")
+_NO_DOWNGRADE: Final = Status(errors.FAILED_PRECONDITION, "etcdserver: no inflight downgrade job")
+_MALFORMED_TARGET: Final = Status(
+    errors.INVALID_ARGUMENT, "etcdserver: wrong downgrade target version format"
+)
+_INVALID_TARGET: Final = Status(
+    errors.INVALID_ARGUMENT, "etcdserver: invalid downgrade target version"
+)
+
+_DOWNGRADE_TARGET: Final = re.compile(r"[0-9]+\.[0-9]+(\.[0-9]+([-+][0-9A-Za-z.+-]+)?)?")
+"""Matches MAJOR.MINOR or a semantic version."""
 
 
 class MaintenanceService:
@@ -61,11 +77,14 @@ class MaintenanceService:
         member: MemberHost,
         authorizer: Authorizer,
         executor: RequestExecutor,
+        quota_bytes: int,
     ) -> None:
         self._replica = replica
         self._member = member
         self._authorizer = authorizer
         self._executor = executor
+        self._quota_bytes = quota_bytes
+        self._claim = member.claim
         self._snapshot_slots = asyncio.Semaphore(MAX_CONCURRENT_SCANS)
         self._hash_slots = asyncio.Semaphore(MAX_CONCURRENT_SCANS)
 
@@ -73,10 +92,11 @@ class MaintenanceService:
         return service_methods(
             "etcdserverpb.Maintenance",
             {
-                "Alarm": Unary(AlarmRequest, self.alarm),
+                "Alarm": Unary(AlarmRequest, task_handler(self.alarm)),
                 "Status": Unary(StatusRequest, self.status),
                 "MoveLeader": Unary(pb.MoveLeaderRequest, task_handler(self.move_leader)),
                 "Defragment": Unary(pb.DefragmentRequest, task_handler(self.defragment)),
+                "Downgrade": Unary(pb.DowngradeRequest, self.downgrade),
                 "Hash": Unary(pb.HashRequest, task_handler(self.hash)),
                 "HashKV": Unary(pb.HashKVRequest, task_handler(self.hash_kv)),
                 "Snapshot": Streaming(
@@ -85,9 +105,15 @@ class MaintenanceService:
             },
         )
 
-    def alarm(self, call: Call, request: AlarmRequest) -> None:
+    async def alarm(self, call: Call, request: AlarmRequest) -> AlarmResponse:
         """Lists, raises or disarms alarms."""
         self._authorizer.authorize_locally(call, request)
+        response: AlarmResponse = await call_locally(call, self._execute_alarm, request)
+        if self._claim.alarm_has_header:
+            response.header = self._member.header()
+        return response
+
+    def _execute_alarm(self, call: Call, request: AlarmRequest) -> None:
         if request.action == AlarmAction.GET:
             self._executor.read(
                 call, request, lambda store: store.alarm(request), serializable=False
@@ -104,9 +130,9 @@ class MaintenanceService:
         for alarm, member_id in sorted(self._member.store.alarms.raised):
             # etcd prints an AlarmMember in protobuf's text format, with the trailing space.
             problems.append(f"memberID:{member_id} alarm:{_ALARM_NAMES.get(alarm, alarm)} ")
-        return StatusResponse(
+        status = StatusResponse(
             header=self._member.header(),
-            version=replica.settings.claimed_version,
+            version=self._claim.version,
             dbSize=replica.storage.file_bytes,
             leader=replica.leader,
             raftIndex=replica.raft.commit_index,
@@ -115,7 +141,21 @@ class MaintenanceService:
             errors=problems,
             dbSizeInUse=min(replica.storage.file_bytes, replica.machine.snapshot_bytes),
             isLearner=self._member.is_learner(),
+            storageVersion=self._claim.storage_version,
         )
+        if self._claim.status_has_quota:
+            status.dbSizeQuota = self._quota_bytes
+            status.downgradeInfo = DowngradeInfo()
+        return status
+
+    def downgrade(self, call: Call, request: pb.DowngradeRequest) -> None:
+        """Rejects every request: the stored format does not depend on the claimed version."""
+        self._authorizer.authorize_locally(call, request)
+        if request.action == pb.DowngradeAction.CANCEL:
+            raise _NO_DOWNGRADE.error()
+        if not _DOWNGRADE_TARGET.fullmatch(request.version):
+            raise _MALFORMED_TARGET.error()
+        raise _INVALID_TARGET.error()
 
     async def move_leader(self, call: Call, request: pb.MoveLeaderRequest) -> pb.Headed:
         """Transfers leadership to a voter. Only the leader accepts this request."""
@@ -155,17 +195,30 @@ class MaintenanceService:
         """Hashes the keys as etcd does. `compact_revision` is -1 before the first compaction."""
         self._authorizer.authorize_locally(call, request)
         async with self._hash_slots:
-            with pinned(self._member.store) as store:
-                revisions = store.revisions
-                compacted = revisions.compacted
-                if request.revision > revisions.revision:
-                    raise errors.FUTURE_REVISION.error()
-                if 0 < request.revision <= compacted:
-                    raise errors.COMPACTED.error()
-                header = self._member.header()
-                revision = request.revision or revisions.revision
-                checksum = await self._final_checksum(hash_kv(revisions, revision, compacted))
-        return pb.HashKVResponse(header=header, hash=checksum, compact_revision=compacted)
+            # The revision is chosen after this wait, during which it could have been compacted.
+            recorded = await self._member.compaction_hasher.hash_of(request.revision)
+            header = self._member.header()
+            revision = request.revision or header.revision
+            result = recorded or await self._hash_keys(revision, is_current=not request.revision)
+        response = pb.HashKVResponse(
+            header=header, hash=result.hash, compact_revision=result.compacted
+        )
+        if self._claim.hash_has_revision:
+            response.hash_revision = revision
+        return response
+
+    async def _hash_keys(self, revision: int, *, is_current: bool) -> KeysHash:
+        """Hashes the stored keys at `revision`. Raises StatusError if it cannot be read."""
+        with pinned(self._member.store) as store:
+            revisions = store.revisions
+            compacted = revisions.compacted
+            if revision > revisions.revision:
+                raise errors.FUTURE_REVISION.error()
+            oldest = compacted if self._claim.hashes_compacted_revision else compacted + 1
+            if 0 < revision < oldest and not is_current:
+                raise errors.COMPACTED.error()
+            checksum = await self._final_checksum(hash_kv(revisions, revision, compacted))
+        return KeysHash(checksum, compacted)
 
     async def _final_checksum(self, checksums: Iterator[int]) -> int:
         """Computes a running checksum slice by slice, and returns its last value."""
@@ -189,6 +242,7 @@ class MaintenanceService:
 
     async def _send_database(self, stream: ServerStream, database: EtcdDatabase) -> None:
         """Sends the file in blobs, then its digest. Raises TimeoutError if the client stalls."""
+        version = self._claim.storage_version
         digest = hashlib.sha256()
         sent = 0
         buffer = bytearray()
@@ -200,6 +254,9 @@ class MaintenanceService:
                 blob = bytes(buffer[:_BLOB_BYTES])
                 del buffer[:_BLOB_BYTES]
                 sent += len(blob)
-                response = pb.SnapshotResponse(remaining_bytes=database.size - sent, blob=blob)
+                remaining = database.size - sent
+                response = pb.SnapshotResponse(
+                    remaining_bytes=remaining, blob=blob, version=version
+                )
                 await stream.send(response, SNAPSHOT_STALL_TIMEOUT_SECONDS)
-        stream.call.send(pb.SnapshotResponse(blob=digest.digest()))
+        stream.call.send(pb.SnapshotResponse(blob=digest.digest(), version=version))

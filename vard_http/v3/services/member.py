@@ -21,6 +21,7 @@ from vard_http.v3.rpc.calls import Call
 from vard_http.v3.rpc.slices import SliceScheduler
 from vard_http.v3.services.batching import PutBatcher
 from vard_http.v3.services.compaction import Compactor
+from vard_http.v3.services.compaction_hash import CompactionHasher
 from vard_http.v3.services.deferred_responses import send_deferred
 from vard_http.v3.services.eligibility import Eligibility
 from vard_http.v3.services.proposals import (
@@ -44,6 +45,7 @@ class MemberHost:
         self._replica = replica
         self._loop = asyncio.get_running_loop()
         self.applier = replica.v3
+        self.claim = replica.settings.claim
         self.slices = SliceScheduler(replica.when_free, replica.clock.monotonic)
         self.eligibility = Eligibility(replica)
 
@@ -54,6 +56,7 @@ class MemberHost:
         proposer = Proposer(replica, self.batcher, request_limit, memory)
         self._quota = SpaceQuota(replica, proposer, quota_bytes)
         self._compactor = Compactor(replica, self.applier)
+        self.compaction_hasher = CompactionHasher(replica, self._compactor.wake)
 
         # These are bound methods rather than wrappers, which saves a call for each request.
         self.propose = proposer.propose
@@ -67,6 +70,7 @@ class MemberHost:
         """Stops the background work."""
         self._timer.cancel()
         self._compactor.close()
+        self.compaction_hasher.close()
 
     @property
     def store(self) -> MvccStore:
@@ -145,6 +149,7 @@ class MemberHost:
         self._compactor.when_done(done)
 
     def _wake_background_work(self) -> None:
+        self.compaction_hasher.notice_compaction()
         self._compactor.wake()
         self.catch_up()
 

@@ -14,7 +14,7 @@ from vard_http.v3.mvcc.transactions import value_ranges
 from vard_http.v3.pb import messages as pb
 from vard_http.v3.pb.protobuf import Message, encode
 from vard_http.v3.services.batching import PutBatcher
-from vard_http.v3.services.write_errors import status_of_failed_write
+from vard_http.v3.services.write_errors import not_capable, status_of_failed_write
 
 LARGE_REQUEST_BYTES: Final = 8 << 10
 """A larger request is charged to the memory budget until it is applied, even if its client left."""
@@ -89,7 +89,7 @@ class Proposer:
         try:
             self._replica.propose(command, applied)
         except UnsupportedByCluster:
-            raise errors.NOT_CAPABLE.error() from None
+            raise not_capable(self._replica) from None
         if reservation is not None:
             self._memory.reserve(reservation, len(body), None, server_bytes=len(body))
 

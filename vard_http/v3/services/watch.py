@@ -11,7 +11,7 @@ from functools import partial
 from typing import Final
 
 from vard_http.logger import Logger
-from vard_http.v3.mvcc.errors import INTERNAL, StatusError
+from vard_http.v3.mvcc.errors import COMPACTED, INTERNAL, StatusError
 from vard_http.v3.mvcc.pending import PendingResponse
 from vard_http.v3.mvcc.watch_stream import WatchStream
 from vard_http.v3.pb.messages import WatchRequest, WatchResponse
@@ -74,6 +74,8 @@ class WatchCall:
         create = request.create_request
         if create is None:
             self._execute(request, None)  # Cancel and progress requests need no permission.
+        elif create.start_revision < 0 and self._member.claim.rejects_negative_watch_revision:
+            self._stream.reject(COMPACTED.text)
         else:
             self._authorizer.check(self._call, create, partial(self._execute, request))
 

@@ -14,3 +14,8 @@ def status_of_failed_write(replica: ServerReplica, error: ReplicaError) -> Statu
     if replica.leader == NOBODY and not isinstance(error, DiskFull):
         return errors.DEADLINE.error()
     return StatusError(errors.UNAVAILABLE, error.cause.decode())
+
+
+def not_capable(replica: ServerReplica) -> StatusError:
+    """Returns the error for a request that an older member of the cluster could not apply."""
+    return errors.NOT_CAPABLE.error_with_code(replica.settings.claim.unsupported_code)

@@ -6,6 +6,7 @@ import bcrypt
 import pytest
 
 from tests.unit.v3.services.support import enabled_auth
+from vard_http.claim import DEFAULT_CLAIM
 from vard_http.v2.api.passwords import PasswordChecker
 from vard_http.v3.mvcc.errors import AUTH_FAILED, StatusError
 from vard_http.v3.pb.administration import AuthenticateRequest
@@ -28,7 +29,7 @@ async def test_an_unknown_user_costs_as_much_as_a_wrong_password(monkeypatch):
         return False
 
     monkeypatch.setattr(bcrypt, "checkpw", checkpw)
-    service = AuthService(None, FakeExecutor(), PasswordChecker())
+    service = AuthService(None, FakeExecutor(), PasswordChecker(), DEFAULT_CLAIM)
     for name in ("u", "nobody", "nobody else"):
         request = AuthenticateRequest(name=name, password="bad")
         with pytest.raises(StatusError) as raised:

@@ -1,0 +1,180 @@
+"""This module implements KV/RangeStream, which sends a Range in pieces (today's contract 4).
+
+The keys are selected once, as for a Range, so all pieces show the same revision. Their values are
+read one batch at a time, and only while the client keeps up. A stream that waits holds no values.
+
+A slice is a short step of work, after which the event loop can run other tasks.
+"""
+
+from collections.abc import Iterator, Sequence
+from functools import partial
+from typing import Final, cast
+
+import msgspec
+
+from vard_http.v3.mvcc import errors, validation
+from vard_http.v3.mvcc.deferred import BATCH_BYTES, Deferred
+from vard_http.v3.mvcc.errors import UNIMPLEMENTED, Status, StatusError
+from vard_http.v3.mvcc.pending import PendingResponse
+from vard_http.v3.mvcc.readers import Pause
+from vard_http.v3.pb import messages as pb
+from vard_http.v3.rpc.calls import Call, Methods, Streaming, service_methods, status_of
+from vard_http.v3.services.authorizer import Authorizer
+from vard_http.v3.services.member import MemberHost
+
+FIRST_PIECE_KEYS: Final = 10
+"""As in etcd, the pieces start this small and then double. None is larger than a batch."""
+
+_CUSTOM_ORDER: Final = Status(UNIMPLEMENTED, "RangeStream does not support custom sort orders")
+_FILTERS: Final = Status(UNIMPLEMENTED, "RangeStream does not support revision filters")
+
+
+def range_stream_methods(member: MemberHost, authorizer: Authorizer) -> Methods:
+    """Returns the method RangeStream of etcdserverpb.KV."""
+    open_stream = partial(RangeStreamCall, member, authorizer)
+    return service_methods("etcdserverpb.KV", {"RangeStream": Streaming(open_stream)})
+
+
+def _validate(request: pb.RangeRequest) -> None:
+    """Raises StatusError unless the request is a valid Range in key order, without filters."""
+    validation.check_range(request)
+    validation.check_sort_orders(request)
+    is_by_key = (request.sort_order, request.sort_target) == (
+        pb.SortOrder.ASCEND,
+        pb.SortTarget.KEY,
+    )
+    if request.sort_order != pb.SortOrder.NONE and not is_by_key:
+        raise _CUSTOM_ORDER.error()
+    if (
+        request.min_mod_revision
+        or request.max_mod_revision
+        or request.min_create_revision
+        or request.max_create_revision
+    ):
+        raise _FILTERS.error()
+
+
+class RangeStreamCall:
+    """Implements `StreamHandler` for one RangeStream call."""
+
+    request_type = pb.RangeRequest
+
+    def __init__(self, member: MemberHost, authorizer: Authorizer, call: Call) -> None:
+        self._member = member
+        self._authorizer = authorizer
+        self._call = call
+        self._has_request = False
+        self._pending: PendingResponse | None = None
+        """This keeps the revision readable until the call closes."""
+        self._steps: Iterator[Pause | None] = iter(())
+        self._waits_for_client = False
+        self._piece_keys = FIRST_PIECE_KEYS
+        self._unsent_keys = 0
+
+    # The transport calls these methods.
+
+    def receive(self, request: pb.RangeRequest) -> None:
+        if self._has_request:
+            return
+        self._has_request = True
+        if not request.serializable and self._member.is_learner():
+            raise errors.NOT_FOR_LEARNERS.error_with_code(self._member.claim.unsupported_code)
+        _validate(request)
+        # Without an order, a Range sorts by its target but a stream does not.
+        request.sort_order = pb.SortOrder.NONE
+        request.sort_target = pb.SortTarget.KEY
+        if request.serializable:
+            self._confirmed(request, None)
+        else:
+            self._member.read(partial(self._confirmed, request))
+
+    def half_close(self) -> None:
+        if not self._has_request:
+            raise StatusError(errors.INTERNAL, "unexpected EOF")
+
+    def resume(self) -> None:
+        if self._waits_for_client:
+            self._waits_for_client = False
+            self._member.slices.schedule(self._step)
+
+    def close(self) -> None:
+        if self._pending is not None:
+            self._pending.close()
+
+    # These are the stages of the call, in order.
+
+    def _confirmed(self, request: pb.RangeRequest, error: StatusError | None) -> None:
+        if error is None:
+            self._authorizer.admit(self._call, request, partial(self._start, request))
+        else:
+            self._call.end(error)
+
+    def _start(self, request: pb.RangeRequest) -> None:
+        """Fixes the revision, in the same state in which the request was authorized."""
+        if self._call.closed:
+            return
+        result = self._member.store.range(request)
+        if isinstance(result, PendingResponse):
+            result.open()
+            self._pending = result
+            self._steps = self._select_and_send(result)
+            self._step()
+        else:
+            self._send_last(result, result.kvs)
+
+    def _step(self) -> None:
+        """Runs one slice, and schedules the next unless the client has to read first."""
+        if self._call.closed:
+            return
+        try:
+            pause = next(self._steps, None)
+        except Exception as error:
+            self._call.end(status_of(error))
+            return
+        if pause is None:
+            self._waits_for_client = True
+        else:
+            self._member.slices.schedule(self._step, pause)
+
+    def _select_and_send(self, pending: PendingResponse) -> Iterator[Pause | None]:
+        """Yields a Pause between slices, and None for backpressure."""
+        yield from pending.select()
+        response = cast(pb.RangeResponse, pending.message)
+        kvs: object = response.kvs
+        if not isinstance(kvs, Deferred):
+            self._send_last(response, ())
+            return
+        self._unsent_keys = kvs.count
+        batches = pending.batches(kvs)
+        while self._unsent_keys:
+            has_space = self._call.can_send(min(kvs.size, BATCH_BYTES))
+            yield self._send_next_batch(response, batches) if has_space else None
+
+    def _send_next_batch(
+        self, response: pb.RangeResponse, batches: Iterator[list[bytes] | Pause]
+    ) -> Pause:
+        """Reads a batch and sends all of it. Returns the pause that must follow."""
+        batch = next(batches)
+        if isinstance(batch, Pause):
+            return batch
+        while len(batch) > self._piece_keys:
+            self._send_piece(batch[: self._piece_keys])
+            batch = batch[self._piece_keys :]
+            self._piece_keys *= 2
+        if len(batch) < self._unsent_keys:
+            self._send_piece(batch)
+        else:
+            self._send_last(response, batch)
+        return Pause.SLICE
+
+    def _send_piece(self, kvs: Sequence[bytes]) -> None:
+        self._unsent_keys -= len(kvs)
+        self._call.send(pb.RangeStreamResponse(range_response=pb.RangeResponse(kvs=kvs)))
+
+    def _send_last(self, response: pb.RangeResponse, kvs: Sequence[bytes]) -> None:
+        """Sends the only piece that has `header`, `more` and `count`, and ends the call."""
+        self._unsent_keys = 0
+        self._member.fill_header(response)
+        last = msgspec.structs.replace(response, kvs=kvs)
+        self._call.send(pb.RangeStreamResponse(range_response=last))
+        self._call.end()
