@@ -12,9 +12,11 @@ from tests.fuzz.mutations import mutated
 from tests.fuzz.target import Target
 from tests.unit.v3.mvcc.outcomes import finished
 from tests.unit.v3.mvcc.rows import MemoryRows
+from tests.unit.v3.mvcc.support import batch_of
 from vard_http.v3.mvcc.apply import V3Applier
-from vard_http.v3.mvcc.commands import KIND_PUTS, KIND_SWAPS, KIND_V3, encode_command
-from vard_http.v3.mvcc.put_batches import encode_puts
+from vard_http.v3.mvcc.batches import KIND_BATCH, WRITE_TYPES
+from vard_http.v3.mvcc.commands import KIND_V3, encode_command
+from vard_http.v3.mvcc.old_batches import KIND_PUTS, KIND_SWAPS
 from vard_http.v3.mvcc.store import MvccStore
 from vard_http.v3.pb.messages import (
     CompactionRequest,
@@ -79,15 +81,18 @@ REQUESTS: st.SearchStrategy[Message] = st.one_of(
 _commands = st.builds(lambda request: encode_command(request, 1, "me"), REQUESTS)
 # "*" is the tag of KeyValue.value. Only the second suffix is valid.
 _suffixes = st.sampled_from((b"", b"*\x01v", b"*\x00", b"*"))
-_batches = st.lists(st.tuples(st.just("me"), _key, _suffixes), max_size=3)
-_put_bodies = st.builds(lambda puts: encode_puts(puts, 1), _batches)
+_old_puts = st.lists(st.tuples(st.just("me"), _key, _suffixes), max_size=3)
+_put_bodies = st.tuples(st.just(1), _old_puts).map(msgspec.msgpack.encode)
 _conditions = st.dictionaries(st.integers(-1, 3), st.tuples(_compares, _flag))
-_swap_bodies = st.builds(encode_puts, _batches, st.just(1), _conditions)
+_swap_bodies = st.tuples(st.just(1), _old_puts, _conditions).map(msgspec.msgpack.encode)
+_writes = REQUESTS.filter(lambda request: type(request) in WRITE_TYPES)
+_batch_bodies = st.lists(_writes, max_size=3).map(lambda requests: batch_of(*requests))
 _bodies = st.one_of(
     *(
         st.tuples(st.just(kind), bodies | mutated(bodies, max_edits=2))
         for kind, bodies in (
             (KIND_V3, _commands),
+            (KIND_BATCH, _batch_bodies),
             (KIND_PUTS, _put_bodies),
             (KIND_SWAPS, _swap_bodies),
         )
@@ -106,8 +111,9 @@ def check_commands(bodies: list[tuple[str, bytes]]) -> None:
             continue
         outcome = finished(applier.apply(index, kind, body))
         assert outcome is not None
-        if isinstance(outcome, Message):
-            encode(outcome)
+        for response in outcome if isinstance(outcome, list) else [outcome]:
+            if isinstance(response, Message):
+                encode(response)
         while applier.sweep() or applier.catch_up():
             pass
     assert list(MvccStore(rows).digest())[-1] == list(applier.digest())[-1]

@@ -15,7 +15,7 @@ from vard_http.replica import ReplicaError, ServerReplica
 from vard_http.v2.api.request import TEXT, Request, Response, plain_error
 from vard_http.v2.api.service import Service
 from vard_http.v3.mvcc.errors import NO_LEADER
-from vard_http.v3.pb.messages import AlarmType
+from vard_http.v3.pb.messages import AlarmType, RangeRequest
 
 Check = Callable[[ServerReplica], Awaitable[str | None]]
 """A Check returns why the member fails it, or None."""
@@ -26,7 +26,7 @@ _SMALLEST_KEY: Final = b"\0"
 
 async def _serializable_read(replica: ServerReplica) -> str | None:
     """Reads from the local store, which needs neither a leader nor a write to the disk."""
-    replica.v3.store.try_get_newest(_SMALLEST_KEY, 0)
+    replica.v3.store.try_read_key(RangeRequest(_SMALLEST_KEY), 0)
     return None
 
 

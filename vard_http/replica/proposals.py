@@ -104,7 +104,7 @@ class Proposals:
     def register_batch_source(self, source: BatchSource) -> None:
         """Proposes the commands that `source` returns in each cycle, replacing any earlier source.
 
-        The v3 API uses this to combine all Puts that arrive between two cycles into few entries.
+        The v3 API uses this to combine all writes that arrive between two cycles into few entries.
         """
         self._batch_source = source
 

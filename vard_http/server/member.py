@@ -397,7 +397,6 @@ def _mount_v3(v3: V3Api, service: Service, peers: PeerHandler) -> None:
     """Mounts v3's JSON gateway for clients, and its lease queries for peers."""
     peers.mount(LEASES_PATH, v3.handle_lease_queries)
     service.metric_sources.append(v3.metrics)
-    service.fast_paths.update(v3.fast_handlers)
     for prefix in V3_PREFIXES:
         service.mount(prefix + b"/kv", v3.handle, v3.max_body, direct=True)
         service.mount(prefix, v3.handle, v3.max_body)

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Sequence
 
-import msgspec
-
 from tests.simulation.durability import require
 from tests.unit.v3.mvcc.outcomes import finished
 from tests.unit.v3.mvcc.rows import MemoryRows
@@ -13,15 +11,11 @@ from vard_http.raft import Entry
 from vard_http.statemachine import ServerMachine, replay
 from vard_http.v2.store import Event, digest_in_slices
 from vard_http.v3.mvcc.apply import V3Applier
-from vard_http.v3.mvcc.commands import Outcome
+from vard_http.v3.mvcc.batches import KIND_BATCH, TOO_COSTLY, decode_batch
 from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.mvcc.events import encode_event
 from vard_http.v3.pb.messages import (
-    PutResponse,
     RangeRequest,
-    ResponseHeader,
-    ResponseOp,
-    TxnResponse,
 )
 from vard_http.v3.pb.protobuf import Message, encode
 
@@ -57,35 +51,24 @@ class V3Reference(V3Applier):
     def revision(self) -> int:
         return self.store.revisions.revision
 
-    def apply(self, index: int, kind: str, body: bytes) -> Outcome:
+    def apply(self, index: int, kind: str, body: bytes) -> object:
         before = self.revision
         while (response := super().apply(index, kind, body)) is None:
             pass  # A long command takes several slices.
         revisions = self.store.revisions
         response = finished(response)
-        if isinstance(response, Message | StatusError):
-            self.responses[revisions.by] = encode_outcome(response)
+        if kind == KIND_BATCH:
+            for write, outcome in zip(decode_batch(body).writes, response, strict=True):
+                if outcome is not TOO_COSTLY:
+                    self.responses[write.client] = encode_outcome(outcome)
         else:
-            _, puts, *swaps = msgspec.msgpack.decode(body)
-            for position, ((by, _, _), result) in enumerate(zip(puts, response, strict=True)):
-                self.responses[by] = encode(
-                    batch_response(result, swap=bool(swaps) and position in swaps[0])
-                )
+            self.responses[revisions.by] = encode_outcome(response)
         self.digests[index] = "".join(self.digest())
         for revision in range(before + 1, self.revision + 1):
             rows = [row for row in revisions.since(revision) if row.revision == revision]
             self.events[revision] = [encode_event(row, None) for row in rows]
             self.keys[revision] = finished(self.store.range(_all_at(revision))).kvs
         return response
-
-
-def batch_response(result: int | TxnResponse, *, swap: bool) -> Message:
-    """Returns the response to one Put, or compare-and-swap Txn, of a batched entry."""
-    if not isinstance(result, int):
-        return result
-    put = PutResponse(header=ResponseHeader(revision=result))
-    txn = TxnResponse(header=put.header, succeeded=True, responses=[ResponseOp(response_put=put)])
-    return txn if swap else put
 
 
 def _all_at(revision: int) -> RangeRequest:

@@ -22,7 +22,6 @@ from vard_http.v3.rpc.grpc_wire import MESSAGE_PREFIX_BYTES
 from vard_http.v3.rpc.slices import SliceScheduler
 from vard_http.v3.services.authorizer import Authorizer
 from vard_http.v3.services.executor import RequestExecutor
-from vard_http.v3.services.fastpath import FastPath
 from vard_http.v3.services.kv import KvService
 from vard_http.v3.services.lease import LeaseService
 from vard_http.v3.services.lease_forwarding import LeaseForwarder, PeerClient
@@ -125,26 +124,15 @@ def methods_of(member, lessor=None, forwarder=None):
     }
 
 
-class NoFastPath:
-    """Implements RangeFastPath by sending every Range down the general path."""
-
-    def __init__(self, member):
-        self.confirm = member.read
-
-    def range_response(self, body):
-        return None
-
-
 @contextlib.asynccontextmanager
 async def server_of(replica):
-    """Yields a gRPC server for a real replica, with the fast path."""
+    """Yields a gRPC server for a real replica."""
     member = MemberHost(replica, 1 << 20, 1 << 30, MemoryBudget())
     lessor = Lessor(replica, None)
     peers = PeerClient(replica, ssl.create_default_context)
     forwarder = LeaseForwarder(replica, lessor, peers.send_queries)
-    fast_path = FastPath(replica, member)
     methods = methods_of(member, lessor, forwarder)
-    server = GrpcServer(methods, GrpcLimits(), fast_path, fast_path.grpc_handlers())
+    server = GrpcServer(methods, GrpcLimits())
     yield server
     server.close()
     member.close()
@@ -194,9 +182,7 @@ class Client:
 
     def __init__(self, member=None, memory_limit=1 << 30, server=None):
         self.member = member or FakeMember()
-        self.server = server or GrpcServer(
-            methods_of(self.member), GrpcLimits(), NoFastPath(self.member)
-        )
+        self.server = server or GrpcServer(methods_of(self.member), GrpcLimits())
         self.memory = MemoryBudget(memory_limit)
         self.transport = FakeTransport()
         self.grpc = GrpcConnection(self.server, ConnectionLimiter(memory=self.memory))

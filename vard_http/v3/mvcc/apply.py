@@ -19,17 +19,16 @@ from typing import Final
 import msgspec
 
 from vard_http.v3.mvcc.auth_store import LoginListener
+from vard_http.v3.mvcc.batches import KIND_BATCH, apply_batch, check_batch, decode_batch
 from vard_http.v3.mvcc.commands import (
     KIND_ACCESS,
     KIND_BOUNDED,
-    KIND_PUTS,
-    KIND_SWAPS,
     KIND_V3,
-    Outcome,
     apply_command,
     check_command,
 )
 from vard_http.v3.mvcc.errors import TIMED_OUT
+from vard_http.v3.mvcc.old_batches import KIND_PUTS, KIND_SWAPS, decode_old_batch
 from vard_http.v3.mvcc.rows import Busy, Row, Rows
 from vard_http.v3.mvcc.store import MvccStore
 from vard_http.v3.mvcc.watch_hub import WatchHub
@@ -65,7 +64,7 @@ class V3Applier:
     """
 
     is_persistent = True
-    kinds = (KIND_V3, KIND_ACCESS, KIND_PUTS, KIND_SWAPS, KIND_BOUNDED)
+    kinds = (KIND_V3, KIND_ACCESS, KIND_PUTS, KIND_SWAPS, KIND_BOUNDED, KIND_BATCH)
 
     def __init__(self, rows: Rows) -> None:
         self.store = MvccStore(rows)
@@ -93,10 +92,17 @@ class V3Applier:
 
     def check(self, kind: str, body: bytes) -> None:
         """Raises ValueError if the command could not be applied."""
-        check_command(body, kind)
+        if kind == KIND_BATCH:
+            check_batch(decode_batch(body))
+        elif kind in (KIND_PUTS, KIND_SWAPS):
+            check_batch(decode_old_batch(body, kind))
+        else:
+            check_command(body, kind)
 
-    def apply(self, index: int, kind: str, body: bytes) -> Outcome | None:
+    def apply(self, index: int, kind: str, body: bytes) -> object:
         """Applies a command, notifies the watchers, and returns the outcome for the client.
+
+        The outcome of a batch is a list with an item for each write.
 
         Returns None if only a slice is done. The caller must then apply the same entry again.
         """
@@ -105,23 +111,27 @@ class V3Applier:
             # The stored rows already include this entry, for example because they came with the
             # leader's snapshot. Its outcome is not known here.
             return TIMED_OUT.error()
-        outcome = apply_command(store, body, kind)
-        if outcome is None:
+        outcome: object
+        if kind == KIND_BATCH:
+            outcome = apply_batch(store, decode_batch(body), self._publish)
+        elif kind in (KIND_PUTS, KIND_SWAPS):
+            outcome = apply_batch(store, decode_old_batch(body, kind), self._publish, bounded=False)
+        elif (outcome := apply_command(store, body, kind)) is None:
             return None
         store.applied = index
         store.persist_state()
         if store.changes:
-            if self.hub.is_watched:
-                # In a batch of Puts, every row is a revision of its own.
-                is_batch = type(outcome) is list
-                by_revision = [[row] for row in store.changes] if is_batch else [store.changes]
-                for changes in by_revision:
-                    if self.hub.publish(changes):
-                        self._on_work()
-            store.changes = ()
+            self._publish()
         elif type(outcome) is CompactionResponse:
             self._on_work()
         return outcome
+
+    def _publish(self) -> None:
+        """Sends the rows of the last write to the watchers."""
+        changes = self.store.changes
+        self.store.changes = ()
+        if self.hub.is_watched and self.hub.publish(changes):
+            self._on_work()
 
     def sweep(self) -> bool:
         """Drops a slice of compacted rows and returns whether more can be dropped now.

@@ -1,4 +1,6 @@
-"""This module encodes v3 write requests as Raft log commands, validates them and applies them.
+"""This module encodes, validates and applies the log commands that hold a single v3 request.
+
+Most writes of clients share an entry instead (batches.py). `services.proposals` lists the others.
 
 A command holds the request in protobuf form, the time it was proposed and the client's address.
 Every command has a kind, which determines the layout of its body:
@@ -7,20 +9,18 @@ Every command has a kind, which determines the layout of its body:
 | --- | --- |
 | KIND_V3 | a header (`_HEADER`), the client's address, the encoded request |
 | KIND_ACCESS, KIND_BOUNDED | the length of a user name, the name, a KIND_V3 body |
-| KIND_PUTS, KIND_SWAPS | a batch of simple Puts; see put_batches.py |
 
 The name of a kind is stored in the log and ends with the version that introduced it.
 """
 
 import struct
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Any, Final, NamedTuple, cast
 
 from vard_http.v3.mvcc import validation
 from vard_http.v3.mvcc.auth_store import AUTH_WRITE_REQUESTS
 from vard_http.v3.mvcc.errors import CORRUPT, NO_SPACE, StatusError
 from vard_http.v3.mvcc.pending import PendingResponse
-from vard_http.v3.mvcc.put_batches import apply_put_batch, check_put_batch, decode_put_batch
 from vard_http.v3.mvcc.store import MvccStore
 from vard_http.v3.pb import messages as pb
 from vard_http.v3.pb.protobuf import DecodeError, Message, decode, encode
@@ -34,17 +34,8 @@ KIND_ACCESS: Final = "access 0.3.0"
 A cluster whose members all support this kind also supports permanent learners.
 """
 
-KIND_PUTS: Final = "puts 0.3.0"
-"""A command of this kind holds a batch of simple Puts."""
-
-KIND_SWAPS: Final = "swaps 0.4.0"
-"""This is like KIND_PUTS, but the batch also holds compare-and-swap transactions."""
-
 KIND_BOUNDED: Final = "bounded 0.6.0"
 """This is like KIND_ACCESS, for a Txn that is rejected at apply if it reads too many values."""
-
-_REPRESENTATIVE_PUT: Final = pb.PutRequest(key=b"\0")
-"""This stands in for a whole batch in checks that depend only on the type of the request."""
 
 _USER_LENGTH_BYTES: Final = 4
 
@@ -55,8 +46,7 @@ _MAX_ADDRESS_BYTES: Final = 255
 
 Response = Message | PendingResponse
 
-Outcome = Response | StatusError | Sequence[int | Response]
-"""The outcome of a batch lists the revision of each Put, or the response of a failed swap."""
+Outcome = Response | StatusError
 
 
 class _Operation(NamedTuple):
@@ -96,46 +86,28 @@ AUTH_AND_ALARM_REQUESTS: Final = frozenset((pb.AlarmRequest, *AUTH_WRITE_REQUEST
 """Commands for these requests always have the kind KIND_ACCESS."""
 
 _BY_NUMBER: Final = {operation.number: operation for operation in _OPERATIONS}
-_BY_REQUEST: Final = {operation.request: operation for operation in _OPERATIONS}
+BY_REQUEST: Final = {operation.request: operation for operation in _OPERATIONS}
 
 
-class CommandBody(bytes):
-    """This is a KIND_V3 body built on this member. It carries its request, to save decoding it."""
-
-    request: Message
-
-
-def encode_command(request: Message, now: int, by: str) -> CommandBody:
+def encode_command(request: Message, now: int, by: str) -> bytes:
     """Returns the KIND_V3 body for `request`.
 
     `now` is in nanoseconds since 1970. `by` is the client's address, or empty for a command that
     the cluster itself proposes.
     """
     address = by.encode("utf-8", "surrogateescape")[:_MAX_ADDRESS_BYTES]
-    header = _HEADER.pack(_BY_REQUEST[type(request)].number, now, len(address))
-    body = CommandBody(header + address + encode(request))
-    body.request = request
-    return body
+    header = _HEADER.pack(BY_REQUEST[type(request)].number, now, len(address))
+    return header + address + encode(request)
 
 
-class UserCommandBody(bytes):
-    """This is a KIND_ACCESS body built on this member. It carries its user and its inner body."""
-
-    parts: tuple[str, bytes]
-
-
-def encode_user_command(user: str, body: CommandBody) -> UserCommandBody:
+def encode_user_command(user: str, body: bytes) -> bytes:
     """Prefixes `body` with the user to authorize when it is applied. An empty name is anonymous."""
     name = user.encode("utf-8", "surrogateescape")
-    prefixed = UserCommandBody(len(name).to_bytes(_USER_LENGTH_BYTES, "big") + name + body)
-    prefixed.parts = (user, body)
-    return prefixed
+    return len(name).to_bytes(_USER_LENGTH_BYTES, "big") + name + body
 
 
 def split_user_command(body: bytes) -> tuple[str, bytes]:
     """Returns the user name and the inner body of a KIND_ACCESS body. Raises DecodeError."""
-    if type(body) is UserCommandBody:
-        return body.parts
     end = _USER_LENGTH_BYTES + int.from_bytes(body[:_USER_LENGTH_BYTES], "big")
     if len(body) < end:
         raise DecodeError("the command's user name is truncated")
@@ -150,11 +122,7 @@ def request_size(body: bytes) -> int:
 
 
 def lease_change(body: bytes, kind: str) -> pb.LeaseGrantRequest | pb.LeaseRevokeRequest | None:
-    """Returns the request of a command that grants or revokes a lease, without decoding others.
-
-    The leader confirms keepalives before it has applied its whole log, so this function must
-    recognize every kind that can hold such a request.
-    """
+    """Returns the request of a command that grants or revokes a lease, without decoding others."""
     if kind == KIND_ACCESS:
         _, body = split_user_command(body)
     elif kind != KIND_V3:
@@ -168,16 +136,18 @@ def lease_change(body: bytes, kind: str) -> pb.LeaseGrantRequest | pb.LeaseRevok
 
 def check_command(body: bytes, kind: str = KIND_V3) -> None:
     """Raises ValueError if the command cannot be applied."""
-    if kind in (KIND_PUTS, KIND_SWAPS):
-        check_put_batch(body, allow_swaps=kind == KIND_SWAPS)
-        return
     if kind != KIND_V3:
         _, body = split_user_command(body)
     operation, request = _decode(body)
     if kind == KIND_V3 and operation.request in AUTH_AND_ALARM_REQUESTS:
         raise DecodeError("the request is not allowed in this kind of command")
+    check_request(request)
+
+
+def check_request(request: Message) -> None:
+    """Raises ValueError if a request that another member has proposed cannot be applied."""
     try:
-        operation.check(request)
+        BY_REQUEST[type(request)].check(request)
     except StatusError as error:
         raise ValueError(error.text) from error
 
@@ -187,13 +157,6 @@ def apply_command(store: MvccStore, body: bytes, kind: str = KIND_V3) -> Outcome
 
     Returns None if only a slice is done. The caller must then apply the same command again.
     """
-    if kind in (KIND_PUTS, KIND_SWAPS):
-        batch = decode_put_batch(body)
-        try:
-            _check_alarms_and_auth(store, "", _REPRESENTATIVE_PUT)
-        except StatusError as error:
-            return error
-        return apply_put_batch(store, batch)
     user = ""
     if kind != KIND_V3:
         user, body = split_user_command(body)
@@ -206,7 +169,7 @@ def apply_command(store: MvccStore, body: bytes, kind: str = KIND_V3) -> Outcome
     try:
         # The cluster's own commands have no address. They need no user and bypass alarms.
         if address:
-            _check_alarms_and_auth(store, user, request)
+            check_alarms_and_auth(store, user, request)
         if user:
             revisions.by = f"{user}@{address}"
         if kind == KIND_BOUNDED and isinstance(request, pb.TxnRequest):
@@ -216,7 +179,7 @@ def apply_command(store: MvccStore, body: bytes, kind: str = KIND_V3) -> Outcome
         return error
 
 
-def _check_alarms_and_auth(store: MvccStore, user: str, request: Message) -> None:
+def check_alarms_and_auth(store: MvccStore, user: str, request: Message) -> None:
     """Raises StatusError if an alarm forbids the request, or if `user` may not execute it.
 
     Alarms can be checked reliably only when the command is applied: a lagging member may still see
@@ -233,8 +196,6 @@ def _check_alarms_and_auth(store: MvccStore, user: str, request: Message) -> Non
 
 def _decode(body: bytes) -> tuple[_Operation, Message]:
     """Returns the operation and the request of a KIND_V3 body. Raises DecodeError."""
-    if type(body) is CommandBody:
-        return _BY_REQUEST[type(body.request)], body.request
     if len(body) < _HEADER.size:
         raise DecodeError("the command's header is truncated")
     number, _, address_length = _HEADER.unpack_from(body)

@@ -20,7 +20,7 @@ oldest open reader.
 
 import hashlib
 from bisect import bisect_left
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from itertools import islice
 from operator import attrgetter
 from typing import Final
@@ -59,9 +59,6 @@ _HASH_SLICE_BYTES: Final = 1 << 20
 
 _ROW_COST_BYTES: Final = 2 << 10
 """Reading a row takes as long as hashing this many bytes, so it is added to each row's size."""
-
-Put = tuple[str, bytes, bytes]
-"""A batched Put is the client's address, the key, and the result of keyvalue.encode_kv_suffix."""
 
 
 def mod_revision_of(item: Item) -> int:
@@ -284,29 +281,6 @@ class Revisions:
         kv = encode_kv(item.key, item.created, revision, version, suffix)
         item.add_stamp(stamp_of(revision, number, len(kv)))
         return Row(number, revision, position, False, kv, self.at, self.by)
-
-    def put_each(self, puts: Sequence[Put], move: Callable[[bytes, int, int], None]) -> list[Row]:
-        """Sets keys without a lease and commits each as its own revision. Returns their rows.
-
-        `move` is Leases.move, which detaches an overwritten key from its lease.
-        """
-        revision = self.revision
-        number = self.next_number
-        index = self._index
-        rows = []
-        for client, key, suffix in puts:
-            self.by = client
-            revision += 1
-            item = index.get(key) or self._get_or_add_item(key)
-            if item.lease:
-                move(key, item.lease, 0)
-                item.lease = 0
-            rows.append(self._put(item, revision, number, 0, suffix))
-            number += 1
-        self.revision = revision
-        self.next_number = number
-        self.rows.add(rows)
-        return rows
 
     def delete(self, items: Sequence[Item]) -> None:
         """Deletes live keys, which must be sorted."""

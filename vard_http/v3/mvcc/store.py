@@ -149,32 +149,27 @@ class MvccStore:
         bound = start_of(revisions.revision + 1) if revisions.is_writing else revisions.end
         return pending.wrap(pending.add_range(request, bound, revisions.revision))
 
-    def try_fast_range(self, request: pb.RangeRequest, max_bytes: int) -> pb.RangeResponse | None:
-        """Executes a read of a single key directly. Returns None if `range` has to handle it."""
-        if not is_single_key_read(request):
-            return None
-        kv = self.try_get_newest(request.key, max_bytes)
-        if kv is None:
-            return None
-        self.counters.ranges += 1
-        kvs = (kv,) if kv else ()
-        return pb.RangeResponse(header=self._header(), kvs=kvs, count=len(kvs))
+    def try_read_key(self, request: pb.RangeRequest, max_bytes: int) -> pb.RangeResponse | None:
+        """Executes a Range of one key's current value at once, if that has at most `max_bytes`.
 
-    def try_get_newest(self, key: bytes, max_bytes: int) -> bytes | None:
-        """Returns a key's current KeyValue, or empty bytes if the key does not exist.
-
-        Returns None if the KeyValue is larger than `max_bytes` or cannot be read right now.
+        Returns None for any other Range, or if the value cannot be read right now. `range` then
+        has to handle it.
         """
         revisions = self.revisions
-        if revisions.is_writing:
+        if not is_single_key_read(request) or revisions.is_writing:
             return None
-        item = revisions.get_live(key)
-        if item is None:
-            return b""
-        try:
-            return revisions.newest(item) if size_of(item.last) <= max_bytes else None
-        except Busy:
-            return None
+        response = pb.RangeResponse(pb.ResponseHeader(revision=revisions.revision))
+        item = revisions.get_live(request.key)
+        if item is not None:
+            if size_of(item.last) > max_bytes:
+                return None
+            try:
+                response.kvs = (revisions.newest(item),)
+            except Busy:
+                return None
+            response.count = 1
+        self.counters.ranges += 1
+        return response
 
     def put(self, request: pb.PutRequest) -> pb.PutResponse | PendingResponse:
         """Executes a Put.

@@ -10,12 +10,18 @@ from typing import Final
 
 from vard_http.v3.mvcc import errors
 from vard_http.v3.pb import messages as pb
+from vard_http.v3.pb.protobuf import MAX_DEPTH
 
 MAX_TXN_OPERATIONS: Final = 128
 """This is etcd's default of --max-txn-ops."""
 
 MAX_NESTED_OPERATIONS: Final = 16_384
 """This limits the operations of a Txn including nested ones. etcd has no such limit."""
+
+_MAX_TXN_DEPTH: Final = MAX_DEPTH // 2
+"""Txns can nest this deep in protobuf, where each level takes a TxnRequest and a RequestOp."""
+
+_INT64_RANGE: Final = range(-(1 << 63), 1 << 63)
 
 # etcd's quota charges these fixed sizes for a Put and for a lease.
 _PUT_OVERHEAD_BYTES: Final = 256
@@ -55,7 +61,7 @@ def check_delete(request: pb.DeleteRangeRequest) -> None:
 
 def check_grant(request: pb.LeaseGrantRequest) -> None:
     """Checks a LeaseGrant after the service has filled in a missing ID and the minimum TTL."""
-    if not request.ID or request.TTL <= 0:
+    if not request.ID or request.ID not in _INT64_RANGE or request.TTL <= 0:
         raise errors.LEASE_NOT_FOUND.error()
 
 
@@ -77,7 +83,7 @@ def _operation_added_bytes(operation: pb.RequestOp) -> int:
 
 def check_txn(request: pb.TxnRequest, limit: int = MAX_TXN_OPERATIONS) -> None:
     """Checks a Txn. `limit` applies to its comparisons and to each branch separately."""
-    if _check_fields(request, limit) > MAX_NESTED_OPERATIONS:
+    if _check_fields(request, limit, _MAX_TXN_DEPTH) > MAX_NESTED_OPERATIONS:
         raise errors.TOO_MANY_OPERATIONS.error()
     for branch in (request.success, request.failure):
         # A single operation cannot conflict with itself, unless it is a nested Txn.
@@ -85,27 +91,32 @@ def check_txn(request: pb.TxnRequest, limit: int = MAX_TXN_OPERATIONS) -> None:
             _collect_writes(branch)
 
 
-def _check_fields(request: pb.TxnRequest, limit: int) -> int:
+def _check_fields(request: pb.TxnRequest, limit: int, depth: int) -> int:
     """Checks each comparison and operation. Returns the operation count, including nested ones."""
     count = len(request.success) + len(request.failure)
     longest = max(len(request.compare), len(request.success), len(request.failure))
-    if longest > limit:
+    if longest > limit or not depth:
         raise errors.TOO_MANY_OPERATIONS.error()
     for compare in request.compare:
         if not compare.key:
             raise errors.EMPTY_KEY.error()
     for operation in (*request.success, *request.failure):
-        if operation.request_range is not None:
-            check_range(operation.request_range)
-        elif operation.request_put is not None:
-            check_put(operation.request_put)
-        elif operation.request_delete_range is not None:
-            check_delete(operation.request_delete_range)
-        elif operation.request_txn is not None:
-            count += _check_fields(operation.request_txn, limit - longest)
-        else:
-            # etcd returns this error for an operation without a request.
+        read = operation.request_range
+        put = operation.request_put
+        delete = operation.request_delete_range
+        txn = operation.request_txn
+        if (read is None) + (put is None) + (delete is None) + (txn is None) != 3:
+            # etcd returns this error for an operation without a request. Only a faulty peer could
+            # propose one with several.
             raise errors.KEY_NOT_FOUND.error()
+        if put is not None:
+            check_put(put)
+        elif read is not None:
+            check_range(read)
+        elif delete is not None:
+            check_delete(delete)
+        elif txn is not None:
+            count += _check_fields(txn, limit - longest, depth - 1)
     return count
 
 

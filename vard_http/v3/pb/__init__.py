@@ -1,5 +1,5 @@
 """This package declares the messages of etcd's v3 API and converts them to protobuf and JSON.
 
 `messages` and `administration` declare each message once, as a class. `protobuf` and `jsonpb` are
-the two general codecs. `tags` and `fast` support hand-written encodings on hot paths.
+the two general codecs. `tags` supports the hand-written encodings of stored values and events.
 """

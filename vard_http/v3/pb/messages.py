@@ -2,7 +2,8 @@
 
 It covers the KV, Watch and Lease services, and member lists, status, alarms and health checks.
 administration.py has the rest. Class and field names are etcd's own and appear in JSON and in error
-texts. protobuf.py explains the annotations.
+texts. Those of writes also appear in the log (mvcc/batches.py). protobuf.py explains
+the annotations.
 
 Responses hold each KeyValue as encoded bytes, because it is encoded only once, when it is written.
 """
@@ -175,7 +176,7 @@ class ResponseOp(Message):
     response_txn: "Annotated[TxnResponse | None, 4]" = None
 
 
-class Compare(Message, omit_defaults=True):
+class Compare(Message):
     ONEOF: ClassVar[frozenset[str]] = frozenset(
         {"version", "create_revision", "mod_revision", "value", "lease"}
     )

@@ -63,7 +63,7 @@ class DecodeError(ValueError):
     """The bytes are not a valid encoding of the expected message."""
 
 
-class Message(msgspec.Struct, gc=False, kw_only=True):
+class Message(msgspec.Struct, gc=False, kw_only=True, omit_defaults=True):
     """This is the base class of all messages. Omitted fields have the default of their type."""
 
     ONEOF: ClassVar[frozenset[str]] = frozenset()

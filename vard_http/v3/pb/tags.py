@@ -28,15 +28,3 @@ KV_LEASE: Final = tag_of(pb.KeyValue, "lease")
 EVENT_TYPE: Final = tag_of(pb.Event, "type")
 EVENT_KV: Final = tag_of(pb.Event, "kv")
 EVENT_PREV_KV: Final = tag_of(pb.Event, "prev_kv")
-
-RANGE_REQUEST_KEY: Final = tag_of(pb.RangeRequest, "key")
-
-PUT_REQUEST_KEY: Final = tag_of(pb.PutRequest, "key")
-PUT_REQUEST_VALUE: Final = tag_of(pb.PutRequest, "value")
-
-TXN_REQUEST_COMPARE: Final = tag_of(pb.TxnRequest, "compare")
-TXN_REQUEST_SUCCESS: Final = tag_of(pb.TxnRequest, "success")
-TXN_REQUEST_FAILURE: Final = tag_of(pb.TxnRequest, "failure")
-
-REQUEST_OP_RANGE: Final = tag_of(pb.RequestOp, "request_range")
-REQUEST_OP_PUT: Final = tag_of(pb.RequestOp, "request_put")

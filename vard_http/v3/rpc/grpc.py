@@ -6,15 +6,13 @@ is served by a `grpc_connection.GrpcConnection`, and each of its RPCs by a `grpc
 
 import asyncio
 import functools
-from collections.abc import Mapping
 from typing import Final, NamedTuple, Protocol
 
 from vard_http.net.http2_frames import Http2Head, read_head
 from vard_http.v3.mvcc.errors import DEADLINE, RESOURCE_EXHAUSTED, UNIMPLEMENTED, StatusError
 from vard_http.v3.rpc.calls import Methods
-from vard_http.v3.rpc.fast_ranges import RANGE_PATH, RangeFastPath
-from vard_http.v3.rpc.grpc_call import CallRoute, FastHandler, HasDeadline
-from vard_http.v3.rpc.grpc_wire import RESPONSE_HEADERS, STATUS_200
+from vard_http.v3.rpc.grpc_call import CallRoute, GrpcCall
+from vard_http.v3.rpc.grpc_wire import STATUS_200
 from vard_http.v3.rpc.metrics import CallCounters
 
 SWEEP_INTERVAL_SECONDS: Final = 0.1
@@ -26,9 +24,6 @@ one is outstanding, and each one costs both sides a write.
 
 KEEPALIVE_CHECK_INTERVAL_SECONDS: Final = 5.0
 """The server checks for silent clients at this interval."""
-
-SLOW_PATH_METADATA: Final = frozenset((b"token", b"authorization", b"hasleader"))
-"""A request with any of this metadata needs checks that only the general path performs."""
 
 _HEAD_CACHE_ENTRIES: Final = 1000
 """This many parsed request header blocks are cached, for all clients together."""
@@ -65,21 +60,16 @@ class GrpcServer:
         self,
         methods: Methods,
         limits: GrpcLimits,
-        ranges: RangeFastPath,
-        fast_handlers: Mapping[bytes, FastHandler] | None = None,
     ) -> None:
-        """`ranges` and `fast_handlers` (keyed by gRPC path) are tried before `methods`."""
         self.methods = methods
         self.limits = limits
-        self.ranges = ranges
-        self._fast_handlers = fast_handlers or {}
         self.read_head = functools.lru_cache(_HEAD_CACHE_ENTRIES)(read_head)
         self.connections: set[_Connection] = set()
         self._services = {path.rpartition(b"/")[0] for path in methods}
         self.counters = {path: CallCounters() for path in methods}
         self._unknown_method_counters = CallCounters()
         """Calls to unknown methods are counted here. These counters are never exported."""
-        self.deadlines: dict[HasDeadline, float] = {}
+        self.deadlines: dict[GrpcCall, float] = {}
         """Maps open calls to their deadlines on the event loop's clock."""
         self._awaiting_pong: set[_Connection] = set()
         self._sweep_scheduled = False
@@ -115,7 +105,7 @@ class GrpcServer:
         self._awaiting_pong.add(connection)
         self._sweep_soon()
 
-    def set_deadline(self, call: HasDeadline, deadline: float) -> None:
+    def set_deadline(self, call: GrpcCall, deadline: float) -> None:
         """Ends `call` at `deadline`, unless it has removed itself from `deadlines` by then."""
         self.deadlines[call] = deadline
         self._sweep_soon()
@@ -163,10 +153,6 @@ class GrpcServer:
         # The response echoes the content type, which may have a suffix such as "+proto".
         headers = (STATUS_200, (b"content-type", content_type))
         route = CallRoute(method, metadata, headers, error, counters)
-        needs_checks = not SLOW_PATH_METADATA.isdisjoint(metadata)
-        if error is None and headers == RESPONSE_HEADERS and not needs_checks:
-            route.fast_handler = self._fast_handlers.get(head.path)
-            route.is_fast_range = head.path == RANGE_PATH
         head.route = route
         return route
 

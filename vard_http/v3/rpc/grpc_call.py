@@ -40,9 +40,6 @@ MAX_MESSAGES_PER_BURST: Final = 32
 LARGE_MESSAGE_BYTES: Final = 64 << 10
 """A larger message is sent only if the memory budget of all clients allows it."""
 
-FastHandler = Callable[["GrpcCall", bytes], bool]
-"""A FastHandler sees an encoded request before its method, and returns whether it handled it."""
-
 
 class CallRoute(msgspec.Struct):
     """Holds what follows from a request's headers. Requests with equal headers share one route."""
@@ -54,15 +51,6 @@ class CallRoute(msgspec.Struct):
     error: StatusError | None
     """If this is set, the call is rejected with it."""
     counters: CallCounters
-    fast_handler: FastHandler | None = None
-    is_fast_range: bool = False
-    """This is true for a Range that `fast_ranges.RangeFastPath` may serve."""
-
-
-class HasDeadline(Protocol):
-    """The server ends such an object when its deadline passes."""
-
-    def end(self, error: StatusError) -> None: ...
 
 
 class CallConnection(Protocol):
@@ -76,7 +64,7 @@ class CallConnection(Protocol):
     held_bytes: int
     incomplete_bytes: int
     calls: dict[int, "GrpcCall"]
-    deadlines: dict[HasDeadline, float]
+    deadlines: dict["GrpcCall", float]
 
     @property
     def is_full(self) -> bool: ...
@@ -214,12 +202,9 @@ class GrpcCall(msgspec.Struct, eq=False):
         self._connection.held_bytes += size
 
     def respond(self, response: Message) -> None:
-        self.respond_encoded(encode(response))
-
-    def respond_encoded(self, message: bytes) -> None:
-        """Sends the already encoded response of a unary call, and ends the call."""
         if self.closed:
             return
+        message = encode(response)
         size = len(message)
         connection = self._connection
         route = self._route
@@ -363,9 +348,6 @@ class GrpcCall(msgspec.Struct, eq=False):
                 self._connection.postpone(self)
             return
         message = self._message
-        fast_handler = self._route.fast_handler
-        if fast_handler is not None and message is not None and fast_handler(self, message):
-            return
         try:
             if self._handler is not None:
                 self._handler.half_close()

@@ -4,24 +4,13 @@ Responses to requests that arrive in one read leave in one write where possible.
 reads slowly or has closed its flow control windows, its requests and large responses wait. If it
 falls far behind, the server stops reading from it. Everything buffered for the client counts
 against the memory budget of all clients (`net.memory`).
-
-| request | is represented by | is served |
-| --- | --- | --- |
-| a serializable single-key Range that arrived complete | nothing | immediately |
-| a linearizable one | a `_PendingRange` | once the read is confirmed, with others of its batch |
-| any other, or one that the fast path declines | a `GrpcCall` | by its method |
-
-Invariant: a linearizable Range is never read from the store before it has been confirmed.
 """
 
 import asyncio
 from collections import deque
 from math import inf
-from operator import attrgetter
 from time import monotonic
 from typing import Final, cast
-
-import msgspec
 
 from vard_http.logger import Logger
 from vard_http.net.http2 import (
@@ -37,13 +26,11 @@ from vard_http.net.http2_frames import ENHANCE_YOUR_CALM, PING, PROTOCOL_ERROR
 from vard_http.net.http2_output import Stream
 from vard_http.net.limits import ConnectionLimiter, UpgradedProtocol
 from vard_http.net.tls import peer_common_names
-from vard_http.v3.mvcc.errors import DEADLINE, StatusError
 from vard_http.v3.rpc.calls import parse_grpc_timeout
-from vard_http.v3.rpc.fast_ranges import KEY_OFFSET, LINEARIZABLE_BODY_SIZES
 from vard_http.v3.rpc.grpc import GrpcServer
 from vard_http.v3.rpc.grpc_call import LARGE_MESSAGE_BYTES, GrpcCall
 from vard_http.v3.rpc.grpc_pings import PingPolicy
-from vard_http.v3.rpc.grpc_wire import MESSAGE_PREFIX_BYTES, OK_CODE, OK_TRAILERS, RESPONSE_HEADERS
+from vard_http.v3.rpc.grpc_wire import OK_TRAILERS, RESPONSE_HEADERS
 
 log = Logger("grpc")
 
@@ -64,27 +51,6 @@ _MIN_ACCOUNTED_BYTES: Final = 16 << 10
 
 _PING_PAYLOAD: Final = bytes(8)
 
-_deadline_of: Final = attrgetter("deadline")
-
-
-class _PendingRange(msgspec.Struct, gc=False):
-    """Holds a linearizable single-key Range until its read is confirmed."""
-
-    event: RequestReceived
-    body: bytes
-    deadline: float
-
-
-class _RangeBatch(msgspec.Struct, eq=False):
-    """Holds Ranges that arrived together and share one confirmation."""
-
-    connection: "GrpcConnection"
-    ranges: list[_PendingRange]
-
-    def end(self, error: StatusError | None = None) -> None:
-        """Is called with the result of the confirmation, or at the earliest deadline."""
-        self.connection.finish_range_batch(self, error)
-
 
 class GrpcConnection(UpgradedProtocol):
     """Implements the asyncio protocol for one client. Times are on the event loop's clock."""
@@ -103,18 +69,12 @@ class GrpcConnection(UpgradedProtocol):
         """Maps stream ids to open calls."""
 
         # Input.
-        self._events: deque[Event | _PendingRange] = deque()
+        self._events: deque[Event] = deque()
         """These events wait to be processed. The socket is not read until they are."""
         self._processing_scheduled = False
         self._reading = True
         self._postponed: deque[GrpcCall] = deque()
         """These complete unary requests wait until the client has read more responses."""
-
-        # Single-key Ranges.
-        self._ranges = server.ranges
-        self._linearizable_ranges: list[_PendingRange] = []
-        """These were found among the events being processed, and form the next batch."""
-        self._unconfirmed: set[_RangeBatch] = set()
 
         # Output.
         self._writing_paused = False
@@ -159,8 +119,6 @@ class GrpcConnection(UpgradedProtocol):
         self.memory.release(self)
         self._server.connections.discard(self)
         self._events.clear()
-        for batch in list(self._unconfirmed):
-            batch.end()
         for call in list(self.calls.values()):
             call.close()
 
@@ -216,14 +174,10 @@ class GrpcConnection(UpgradedProtocol):
                 event = events.popleft()
                 if type(event) is RequestReceived:
                     self._handle_request(event)
-                elif type(event) is _PendingRange:  # It enters `_events` only when confirmed.
-                    self._serve_range(event.event, event.body, event.deadline)
                 else:
-                    self._dispatch_to_call(cast(Event, event))
+                    self._dispatch_to_call(event)
                 if events and monotonic() > burst_end:
                     break
-            if self._linearizable_ranges:
-                self._confirm_ranges()
             while self._postponed and not self.is_full:
                 self._postponed.popleft().half_close()
             if self._blocked and not self.is_full:
@@ -248,7 +202,7 @@ class GrpcConnection(UpgradedProtocol):
         self._process_events()
 
     def _handle_request(self, event: RequestReceived) -> None:
-        """Sends a new request down one of the three paths in the module's docstring."""
+        """Starts the call for a new request."""
         try:
             route = event.head.route or self._server.resolve(event.head)
             timeout = event.varying_value  # This is the grpc-timeout header.
@@ -259,18 +213,10 @@ class GrpcConnection(UpgradedProtocol):
         except ValueError:
             self.http2.output.reset(event.stream, PROTOCOL_ERROR)
             return
-        body = event.body
-        if not route.is_fast_range or body is None:
-            self._begin_call(event, deadline)
-        elif LINEARIZABLE_BODY_SIZES.get(body[:KEY_OFFSET]) == len(body):
-            self._linearizable_ranges.append(_PendingRange(event, body, deadline))
-        else:
-            # Of the remaining Ranges, the fast path accepts only serializable ones.
-            self._serve_range(event, body, deadline)
-
-    def _begin_call(self, event: RequestReceived, deadline: float) -> None:
-        call = self._new_call(event)
-        error = event.head.route.error
+        route.counters.started += 1
+        call = GrpcCall(self, event.stream, route)
+        self.calls[event.stream.id] = call
+        error = route.error
         if error is not None:
             call.end(error)
         elif not call.begin(event.body):
@@ -279,13 +225,6 @@ class GrpcConnection(UpgradedProtocol):
             self._events.extendleft((StreamEnded(stream), DataReceived(stream, event.body or b"")))
         if deadline < inf and not call.closed:
             self._server.set_deadline(call, deadline)
-
-    def _new_call(self, event: RequestReceived) -> GrpcCall:
-        route = event.head.route
-        route.counters.started += 1
-        call = GrpcCall(self, event.stream, route)
-        self.calls[event.stream.id] = call
-        return call
 
     def _dispatch_to_call(self, event: Event) -> None:
         """Passes an event to the call on its stream, if that is still open."""
@@ -315,56 +254,6 @@ class GrpcConnection(UpgradedProtocol):
     def postpone(self, call: GrpcCall) -> None:
         """Executes a complete unary request once the connection is no longer full."""
         self._postponed.append(call)
-
-    # Single-key Ranges.
-
-    def _serve_range(self, event: RequestReceived, body: bytes, deadline: float) -> None:
-        """Responds from the store's current state, or falls back to the general path."""
-        response = None if self.is_full else self._ranges.range_response(body)
-        if response is None:
-            self._begin_call(event, deadline)
-            return
-        counters = event.head.route.counters
-        counters.received_bytes += len(body) - MESSAGE_PREFIX_BYTES
-        if self.http2.output.send_unary_response(event.stream, response):
-            counters.started += 1
-            counters.sent_bytes += len(response) - MESSAGE_PREFIX_BYTES
-            counters.handled[OK_CODE] += 1
-        else:
-            # The response cannot leave in one step, so a call sends it frame by frame.
-            self._new_call(event).respond_encoded(response[MESSAGE_PREFIX_BYTES:])
-
-    def _confirm_ranges(self) -> None:
-        """Requests one confirmation for all linearizable Ranges collected so far."""
-        batch = _RangeBatch(self, self._linearizable_ranges)
-        self._linearizable_ranges = []
-        self._unconfirmed.add(batch)
-        self.held_bytes += _CALL_OVERHEAD_BYTES * len(batch.ranges)
-        deadline = min(map(_deadline_of, batch.ranges))
-        if deadline < inf:
-            self._server.set_deadline(batch, deadline)
-        self._ranges.confirm(batch.end)
-
-    def finish_range_batch(self, batch: _RangeBatch, error: StatusError | None) -> None:
-        """Serves the Ranges of a confirmed batch, or fails them with `error`."""
-        ranges = batch.ranges
-        batch.ranges = []  # The confirmation may still arrive after a deadline has ended the batch.
-        self.held_bytes -= _CALL_OVERHEAD_BYTES * len(ranges)
-        self._unconfirmed.discard(batch)
-        self.deadlines.pop(batch, None)
-        if self._transport is None:
-            return
-        if error is None:
-            self._events.extendleft(reversed(ranges))
-        else:
-            for pending in ranges:
-                if error.status == DEADLINE and pending.deadline > self._loop.time():
-                    # Another Range timed out. This one starts over on the general path.
-                    self._begin_call(pending.event, pending.deadline)
-                else:
-                    self._new_call(pending.event).end(error)
-        if not self._processing_scheduled:
-            self._process_events()
 
     # Backpressure and memory.
 

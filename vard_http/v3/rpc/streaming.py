@@ -13,7 +13,6 @@ from vard_http.v3.mvcc.deferred import Deferred
 from vard_http.v3.mvcc.errors import RESOURCE_EXHAUSTED, StatusError
 from vard_http.v3.mvcc.pending import PendingResponse
 from vard_http.v3.mvcc.readers import Pause
-from vard_http.v3.pb import fast
 from vard_http.v3.pb.jsonpb import to_json
 from vard_http.v3.pb.protobuf import Field, Message, decode, encode, fields, is_message, varint
 from vard_http.v3.rpc.slices import SliceScheduler
@@ -125,7 +124,7 @@ def _lay_out_protobuf(message: Message, layout: _Layout) -> int:
     """Appends `message` to `layout`, and returns its encoded size."""
     size = 0
     for field, value in _present_fields(message):
-        tag = fast.tag(field.number, field.wire_type)
+        tag = varint(field.tag)
         if isinstance(value, Deferred):
             layout.append(_Gap(value, partial(_render_protobuf, tag)))
             size += value.size + value.count * len(tag)

@@ -40,7 +40,6 @@ from vard_http.v3.services.auth import AuthService
 from vard_http.v3.services.authorizer import Authorizer
 from vard_http.v3.services.cluster import ClusterService
 from vard_http.v3.services.executor import RequestExecutor
-from vard_http.v3.services.fastpath import JSON_PATHS, FastPath
 from vard_http.v3.services.health import health_methods
 from vard_http.v3.services.interceptors import intercept
 from vard_http.v3.services.kv import KvService
@@ -104,12 +103,8 @@ class V3Api:
         self._peer_client = PeerClient(replica, make_context)
         self._forwarder = LeaseForwarder(replica, self._lessor, self._peer_client.send_queries)
         self._methods = self._build_methods(replica, config, passwords, tokens)
-
-        fast_path = FastPath(replica, self._member)
-        # The fast path does not count a Txn's operations, so it cannot enforce a limit of zero.
-        grpc_handlers = fast_path.grpc_handlers() if config.max_txn_ops > 0 else {}
         grpc_limits = _grpc_limits(config, by_certificate)
-        self._server = GrpcServer(self._methods, grpc_limits, fast_path, grpc_handlers)
+        self._server = GrpcServer(self._methods, grpc_limits)
 
         self._gateway_enabled = config.enable_grpc_gateway
         self._gateway_methods = {
@@ -117,11 +112,6 @@ class V3Api:
             for prefix in PREFIXES
             for path, name in PATHS.items()
         }
-        fast_targets = [prefix + path for prefix in PREFIXES for path in JSON_PATHS]
-        self.fast_handlers = dict.fromkeys(
-            fast_targets if self._gateway_enabled else (), fast_path.handle_json
-        )
-        """The HTTP server tries these handlers, keyed by request target, before `handle`."""
         self.max_body = 2 * config.max_request_bytes + GRPC_OVERHEAD_BYTES
         """A JSON body may have this many bytes. Base64 alone makes a request a third longer."""
 

@@ -1,7 +1,6 @@
-"""This module implements the KV service on the general path (v3 contract 2.3).
+"""This module implements the KV service (v3 contract 2.3).
 
-Each method validates its request and passes it to `executor`. Simple single-key requests usually
-do not get here, because `fastpath` serves them first.
+Each method validates its request and passes it to `executor`.
 """
 
 from functools import partial
@@ -59,7 +58,7 @@ class KvService:
     ) -> None:
         """Responds immediately if the result is small, and otherwise reads it in slices."""
         if error is None and self._authorizer.rejection(call, request) is None and not call.busy:
-            response = self._member.store.try_fast_range(request, SMALL_RESPONSE_BYTES)
+            response = self._member.store.try_read_key(request, SMALL_RESPONSE_BYTES)
             if response is not None:
                 self._member.respond(call, response)
                 return

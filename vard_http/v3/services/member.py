@@ -19,14 +19,11 @@ from vard_http.v3.mvcc.watch_hub import WatchHub
 from vard_http.v3.pb.messages import ResponseHeader
 from vard_http.v3.rpc.calls import Call
 from vard_http.v3.rpc.slices import SliceScheduler
-from vard_http.v3.services.batching import PutBatcher
 from vard_http.v3.services.compaction import Compactor
 from vard_http.v3.services.compaction_hash import CompactionHasher
 from vard_http.v3.services.deferred_responses import send_deferred
-from vard_http.v3.services.eligibility import Eligibility
 from vard_http.v3.services.proposals import (
     ETCD_PROPOSAL_OVERHEAD_BYTES,
-    LARGE_REQUEST_BYTES,
     Proposer,
 )
 from vard_http.v3.services.quota import SpaceQuota
@@ -47,13 +44,9 @@ class MemberHost:
         self.applier = replica.v3
         self.claim = replica.settings.claim
         self.slices = SliceScheduler(replica.when_free, replica.clock.monotonic)
-        self.eligibility = Eligibility(replica)
 
         request_limit = max_request_bytes - ETCD_PROPOSAL_OVERHEAD_BYTES
-        # Large requests are proposed alone, because they need a memory reservation.
-        batch_limit = min(LARGE_REQUEST_BYTES, request_limit)
-        self.batcher = PutBatcher(replica, self.eligibility, quota_bytes, batch_limit)
-        proposer = Proposer(replica, self.batcher, request_limit, memory)
+        proposer = Proposer(replica, request_limit, memory)
         self._quota = SpaceQuota(replica, proposer, quota_bytes)
         self._compactor = Compactor(replica, self.applier)
         self.compaction_hasher = CompactionHasher(replica, self._compactor.wake)

@@ -1,19 +1,32 @@
-"""This module turns v3 write requests into commands and proposes them to the Raft log."""
+"""This module turns v3 write requests into commands and proposes them to the Raft log.
+
+Clients' writes of keys and leases that arrive between two Ready cycles share a batch
+(`mvcc.batches`), which spreads the cost of an entry over all of them. A request gets an entry of
+its own (`mvcc.commands`) in these cases:
+
+- It is administrative: a compaction, an alarm, or a change of users and roles.
+- It has no client, because the cluster itself makes it.
+- It was too costly to be applied in its batch.
+- A member runs a version that cannot apply batches.
+"""
 
 import contextlib
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, Final
 
+import msgspec
+
 from vard_http.net.memory import MemoryBudget, Reservation
 from vard_http.replica import ReplicaError, ServerReplica
-from vard_http.statemachine import ApplierCommand, UnsupportedByCluster
-from vard_http.v3.mvcc import commands, errors
+from vard_http.replica.callbacks import Callback, run_callback
+from vard_http.statemachine import ApplierCommand, Cluster, UnsupportedByCluster
+from vard_http.v3.mvcc import batches, commands, errors
 from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.mvcc.transactions import value_ranges
 from vard_http.v3.pb import messages as pb
 from vard_http.v3.pb.protobuf import Message, encode
-from vard_http.v3.services.batching import PutBatcher
 from vard_http.v3.services.write_errors import not_capable, status_of_failed_write
 
 LARGE_REQUEST_BYTES: Final = 8 << 10
@@ -25,23 +38,40 @@ ETCD_PROPOSAL_OVERHEAD_BYTES: Final = 15
 Clients can observe the exact limit, so it is reproduced here.
 """
 
+_MAX_PROTOBUF_EXPANSION: Final = 2
+"""A request is less than this many times as large in protobuf as in a batch."""
+
 ResponseCallback = Callable[[commands.Response | StatusError], None]
+
+_Arguments = tuple[Message, str, ResponseCallback, str]
+"""These are the arguments of `Proposer.propose`."""
+
+
+class _PendingBatch(msgspec.Struct):
+    """Holds the requests of one batch until they are applied."""
+
+    requests: list[_Arguments] = []
+    records: list[msgspec.Raw] = []
+    size: int = 0
+    reservation: Reservation | None = None
+    """The batch has a reservation if it holds a large request."""
 
 
 class Proposer:
-    """Proposes requests, in a batch where possible and otherwise as entries of their own."""
+    """Proposes requests, and passes their outcomes to their callbacks."""
 
     def __init__(
-        self,
-        replica: ServerReplica,
-        batcher: PutBatcher,
-        max_request_bytes: int,
-        memory: MemoryBudget,
+        self, replica: ServerReplica, max_request_bytes: int, memory: MemoryBudget
     ) -> None:
         self._replica = replica
-        self._batcher = batcher
         self._max_request_bytes = max_request_bytes
         self._memory = memory
+        self._batches: deque[_PendingBatch] = deque()
+        """These wait for the next Ready cycle. Requests are added to the last one."""
+        self._checked_cluster: Cluster | None = None
+        self._batches_supported = False
+        """This caches whether all members of `_checked_cluster` can apply batches."""
+        replica.proposals.register_batch_source(self._take_batches)
 
     def propose(self, request: Message, peer: str, done: ResponseCallback, user: str = "") -> None:
         """Proposes `request`, and calls `done` with its response or an error.
@@ -49,35 +79,81 @@ class Proposer:
         `peer` is the client's address. It is empty for the cluster's own requests, which need no
         permission. Raises StatusError if the request must not enter the log.
         """
-        swap = type(request) is pb.TxnRequest and len(request.compare) == len(request.success) == 1
-        if peer and (swap or type(request) is pb.PutRequest):
-            batch_applied = partial(_complete_batched, done, swap)
-            if self._batcher.add(encode(request), peer, batch_applied, swap=swap):
-                return
-
-        body = commands.encode_command(request, self._replica.clock.time_ns(), peer)
+        if not (peer and type(request) in batches.WRITE_TYPES and self._supports_batches()):
+            self._propose_alone(request, peer, done, user)
+            return
+        record = batches.encode_write(request, peer, user)
+        size = len(record)
         limit = self._max_request_bytes
-        # The body contains the request, so the first test is a cheap filter for the second.
-        if len(body) > limit and commands.request_size(body) > limit:
+        if size * _MAX_PROTOBUF_EXPANSION > limit and len(encode(request)) > limit:
+            raise errors.TOO_LARGE.error()
+        if size > LARGE_REQUEST_BYTES and self._memory.under_pressure:
+            raise errors.TOO_MANY_REQUESTS.error()
+        batch = self._batches[-1] if self._batches else None
+        if (
+            batch is None
+            or batch.size + size > batches.MAX_BYTES
+            or len(batch.records) == batches.MAX_WRITES
+        ):
+            batch = _PendingBatch()
+            self._batches.append(batch)
+            self._replica.schedule()
+        batch.requests.append((request, peer, done, user))
+        batch.records.append(record)
+        batch.size += size
+        if size > LARGE_REQUEST_BYTES:
+            batch.reservation = batch.reservation or Reservation()
+            self._memory.reserve(batch.reservation, batch.size, None, server_bytes=batch.size)
+
+    def _supports_batches(self) -> bool:
+        machine = self._replica.machine
+        # A Cluster is immutable, so the same object means the same members.
+        if machine.cluster is not self._checked_cluster:
+            self._checked_cluster = machine.cluster
+            self._batches_supported = False
+            with contextlib.suppress(UnsupportedByCluster):
+                machine.require_supported(batches.KIND_BATCH)
+                self._batches_supported = True
+        return self._batches_supported
+
+    def _take_batches(self) -> Iterator[tuple[ApplierCommand, Callback]]:
+        """Yields the command of each waiting batch, with the callback for its outcome."""
+        while self._batches:
+            batch = self._batches.popleft()
+            if not self._supports_batches():
+                # A member of an older version has joined since these requests were accepted.
+                self._complete(batch, batches.TOO_COSTLY)
+                continue
+            body = batches.encode_batch(batch.records, self._replica.clock.time_ns())
+            batch.records.clear()
+            yield ApplierCommand(batches.KIND_BATCH, body), partial(self._complete, batch)
+
+    def _complete(self, batch: _PendingBatch, outcome: Any) -> None:
+        """Finishes a batch's requests. `outcome` is a list with an item for each, or is for all."""
+        if batch.reservation is not None:
+            self._memory.release(batch.reservation)
+        if isinstance(outcome, ReplicaError):
+            outcome = status_of_failed_write(self._replica, outcome)
+        results = outcome if type(outcome) is list else [outcome] * len(batch.requests)
+        for (request, peer, done, user), result in zip(batch.requests, results, strict=True):
+            if result is not batches.TOO_COSTLY:
+                run_callback(done, result)
+                continue
+            try:
+                self._propose_alone(request, peer, done, user)
+            except StatusError as error:
+                run_callback(done, error)
+
+    def _propose_alone(
+        self, request: Message, peer: str, done: ResponseCallback, user: str
+    ) -> None:
+        """Works like `propose`, with an entry for this request alone."""
+        body = commands.encode_command(request, self._replica.clock.time_ns(), peer)
+        if commands.request_size(body) > self._max_request_bytes:
             raise errors.TOO_LARGE.error()
         reservation = Reservation() if len(body) > LARGE_REQUEST_BYTES else None
         if reservation is not None and self._memory.under_pressure:
             raise errors.TOO_MANY_REQUESTS.error()
-
-        store = self._replica.v3.store
-        if (peer and store.auth.enabled) or type(request) in commands.AUTH_AND_ALARM_REQUESTS:
-            # The entry names the user, whose permissions are checked again when it is applied.
-            command = ApplierCommand(commands.KIND_ACCESS, commands.encode_user_command(user, body))
-        else:
-            command = ApplierCommand(commands.KIND_V3, body)
-        if isinstance(request, pb.TxnRequest) and any(value_ranges(request)):
-            # A Txn may read only a bounded amount of values. Older members cannot enforce that
-            # when they apply it, so it is also checked here.
-            store.check_txn(request)
-            with contextlib.suppress(UnsupportedByCluster):
-                self._replica.machine.require_supported(commands.KIND_BOUNDED)
-                user_body = commands.encode_user_command(user, body)
-                command = ApplierCommand(commands.KIND_BOUNDED, user_body)
 
         def applied(outcome: Any) -> None:
             if reservation is not None:
@@ -87,22 +163,24 @@ class Proposer:
             done(outcome)
 
         try:
-            self._replica.propose(command, applied)
+            self._replica.propose(self._command_of(request, body, peer, user), applied)
         except UnsupportedByCluster:
             raise not_capable(self._replica) from None
         if reservation is not None:
             self._memory.reserve(reservation, len(body), None, server_bytes=len(body))
 
-
-def _complete_batched(done: ResponseCallback, swap: bool, outcome: Any) -> None:
-    """Calls `done` for a batched request. A success arrives as a bare revision."""
-    if type(outcome) is not int:
-        done(outcome)
-        return
-    put = pb.PutResponse(header=pb.ResponseHeader(revision=outcome))
-    if swap:
-        header = pb.ResponseHeader(revision=outcome)
-        responses = [pb.ResponseOp(response_put=put)]
-        done(pb.TxnResponse(header=header, succeeded=True, responses=responses))
-    else:
-        done(put)
+    def _command_of(self, request: Message, body: bytes, peer: str, user: str) -> ApplierCommand:
+        """Chooses the kind of command for a single request. Raises StatusError."""
+        store = self._replica.v3.store
+        if isinstance(request, pb.TxnRequest) and any(value_ranges(request)):
+            # A Txn may read only a bounded amount of values. Older members cannot enforce that
+            # when they apply it, so it is also checked here.
+            store.check_txn(request)
+            with contextlib.suppress(UnsupportedByCluster):
+                self._replica.machine.require_supported(commands.KIND_BOUNDED)
+                user_body = commands.encode_user_command(user, body)
+                return ApplierCommand(commands.KIND_BOUNDED, user_body)
+        if (peer and store.auth.enabled) or type(request) in commands.AUTH_AND_ALARM_REQUESTS:
+            # The entry names the user, whose permissions are checked again when it is applied.
+            return ApplierCommand(commands.KIND_ACCESS, commands.encode_user_command(user, body))
+        return ApplierCommand(commands.KIND_V3, body)

@@ -9,6 +9,7 @@ from collections import deque
 from vard_http.raft import NORMAL, Entry
 from vard_http.replica import ServerReplica
 from vard_http.statemachine import REQUEST_NUMBER_BYTES, appliers
+from vard_http.v3.mvcc.batches import KIND_BATCH, decode_batch
 from vard_http.v3.mvcc.commands import lease_change
 from vard_http.v3.pb.messages import LeaseGrantRequest, LeaseRevokeRequest
 
@@ -45,24 +46,31 @@ class UnappliedLeaseChanges:
         log = self._replica.raft.state.log
         while self._in_order and self._in_order[0][0] <= applied:
             index, applied_change = self._in_order.popleft()
-            if self._last_index[applied_change] == index:  # No later entry repeats the change.
+            if self._last_index.get(applied_change) == index:  # No later entry repeats the change.
                 del self._last_index[applied_change]
         if self._scanned == log.last_index:
             return
         for entry in log.slice(max(self._scanned, applied) + 1, log.last_index + 1):
-            change = _change_in(entry)
-            if change is not None:
+            for change in _changes_in(entry):
                 self._in_order.append((entry.index, change))
                 self._last_index[change] = entry.index
         self._scanned = log.last_index
 
 
-def _change_in(entry: Entry) -> _Change | None:
-    """Returns the lease change that a log entry requests, if any."""
+def _changes_in(entry: Entry) -> list[_Change]:
+    """Returns the lease changes that a log entry requests, whatever its kind."""
     if entry.kind != NORMAL:
-        return None
+        return []
     if not entry.data.startswith(appliers.COMMAND_MARKER, REQUEST_NUMBER_BYTES):
-        return None  # This is not a v3 command.
+        return []  # This is not a v3 command.
     command = appliers.decode(entry.data[REQUEST_NUMBER_BYTES:])
-    request = lease_change(command.body, command.kind)
-    return None if request is None else (type(request), request.ID)
+    requests: list[object]
+    if command.kind == KIND_BATCH:
+        requests = [write.request for write in decode_batch(command.body).writes]
+    else:
+        requests = [lease_change(command.body, command.kind)]
+    return [
+        (type(request), request.ID)
+        for request in requests
+        if isinstance(request, LeaseGrantRequest | LeaseRevokeRequest)
+    ]

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from tests.unit.v3.mvcc.outcomes import finished
 from tests.unit.v3.mvcc.rows import MemoryRows
 from vard_http.v3.mvcc.apply import V3Applier
+from vard_http.v3.mvcc.batches import encode_batch, encode_write
 from vard_http.v3.mvcc.commands import KIND_ACCESS, KIND_V3, encode_command, encode_user_command
 from vard_http.v3.mvcc.keyvalue import key_of
 from vard_http.v3.pb import messages as pb
@@ -28,7 +29,12 @@ class Member:
         body = encode_command(request, 1, by)
         if user is None:
             return self.applier.apply(self._index, KIND_V3, body)
-        return self.applier.apply(self._index, KIND_ACCESS, bytes(encode_user_command(user, body)))
+        return self.applier.apply(self._index, KIND_ACCESS, encode_user_command(user, body))
+
+
+def batch_of(*requests: Message, user: str = "") -> bytes:
+    """Returns the body of a batch with the requests of one client."""
+    return encode_batch([encode_write(request, "me", user) for request in requests], 1)
 
 
 @dataclass

@@ -14,7 +14,6 @@ from tests.unit.v3.mvcc.outcomes import finished
 from tests.unit.v3.support import (
     FakeMember,
     FakeTransport,
-    NoFastPath,
     headers,
     message,
     methods_of,
@@ -97,7 +96,7 @@ async def member():
 
 @pytest.fixture
 async def server(member):
-    server = GrpcServer(methods_of(member), GrpcLimits(), NoFastPath(member))
+    server = GrpcServer(methods_of(member), GrpcLimits())
     yield server
     server.close()
 

@@ -7,7 +7,6 @@ import pytest
 from tests.unit.v3.support import (
     Client,
     FakeMember,
-    NoFastPath,
     head,
     message,
     methods_of,
@@ -37,7 +36,7 @@ class KeepAliveClient:
 
     def __init__(self):
         member = FakeMember()
-        server = GrpcServer(methods_of(member, forwarder=self), GrpcLimits(), NoFastPath(member))
+        server = GrpcServer(methods_of(member, forwarder=self), GrpcLimits())
         self.client = Client(member, server=server)
         self.client.send(head(1, "Lease/LeaseKeepAlive"))
         self.pending = []
