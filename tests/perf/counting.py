@@ -133,7 +133,7 @@ async def _count_v3(client: V3Client, method: str, request: Message) -> Counts:
     await run_round(0)
     # On a busy machine the calls of a round would be split over several iterations of the event
     # loop.
-    with patch("vard_http.v3.rpc.grpc_connection.BURST_SECONDS", 60.0), _counted_calls() as counted:
+    with patch("vard_http.net.http2_connection.BURST_SECONDS", 60.0), _counted_calls() as counted:
         for first in range(64, REQUESTS + 64, 64):
             await run_round(first)
     client.close()

@@ -21,19 +21,21 @@ The connection guarantees that:
 - a client cannot make the server buffer bytes or wait without a limit (memory.py);
 - one client cannot monopolize the event loop (MAX_REQUESTS_PER_ITERATION).
 
-The handler sees only the `ResponseWriter` interface (handler.py), which another protocol could
-implement. A connection that starts with the HTTP/2 preface is handed over before any request.
+The handler sees only the `ResponseWriter` interface (handler.py), which HTTP/2 implements too. A
+connection that starts with the HTTP/2 preface is handed over before any request.
 """
 
 import asyncio
 from typing import Any, Final, cast
 
 from vard_http.logger import Logger
+from vard_http.net.addresses import remote_address
 from vard_http.net.body import BodyReader, BrokenBody
-from vard_http.net.handler import RequestHandler
+from vard_http.net.handler import BODY_TIMEOUT_SECONDS, RequestHandler
 from vard_http.net.http1 import MAX_DISCARDED_BYTES, BadRequest, Head, find_head_end
 from vard_http.net.http1_writer import Http1Writer, State
 from vard_http.net.http2 import PREFACE
+from vard_http.net.http2_connection import Http2Connection
 from vard_http.net.limits import ConnectionLimiter, UpgradedProtocol
 from vard_http.net.render import CONTINUE
 from vard_http.net.responses import Response
@@ -49,9 +51,6 @@ MAX_REQUESTS_PER_ITERATION: Final = 64
 
 HEAD_TIMEOUT_SECONDS: Final = 30.0
 """A head must be complete this long after its first byte. etcd has no such timeout."""
-
-BODY_TIMEOUT_SECONDS: Final = 60.0
-"""A client may pause this long in the middle of a body."""
 
 LINGER_SECONDS: Final = 0.5
 """A client has this long to read the last response before the socket is closed."""
@@ -85,8 +84,8 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         self._transport = cast(asyncio.Transport, transport)
         self._secure = transport.get_extra_info("sslcontext") is not None
         self._head_cache = self._handler.head_cache[self._secure]
-        peer = transport.get_extra_info("peername")
-        self.address = str(peer[0]) if isinstance(peer, tuple) else ""  # Unix sockets have none.
+        if remote := remote_address(transport):
+            self.address = remote[0]
         if self._secure and self._handler.client_cert_auth:
             self.peer_names = peer_common_names(transport)
         if not self._limiter.admit(self):
@@ -221,13 +220,10 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         if self._after_post and buffer.startswith((b"\r", b"\n")):
             # Some old clients send a line ending after a POST that Content-Length does not count.
             del buffer[: len(buffer) - len(buffer.lstrip(b"\r\n"))]
-        if (
-            self._is_first_request
-            and buffer.startswith(b"PRI ")  # The HTTP/2 preface starts like this.
-            and handler.http2_factory is not None
-        ):
+        if self._is_first_request and buffer.startswith(b"PRI "):  # This may be HTTP/2's preface.
             if buffer.startswith(PREFACE):
-                self._upgrade(handler.http2_factory(self._limiter))
+                make_protocol = handler.http2_factory or Http2Connection
+                self._upgrade(make_protocol(self._limiter, handler))
                 return False
             if PREFACE.startswith(buffer):
                 return False  # The rest of the preface may still arrive.

@@ -5,7 +5,7 @@ A connection passes each request to a `RequestHandler`, which responds through a
 
 import asyncio
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Coroutine, Iterable
+from collections.abc import Callable, Coroutine
 from typing import Any, Final, Protocol
 
 from vard_http.net.body import BrokenBody
@@ -18,10 +18,17 @@ HEAD_CACHE_ENTRIES: Final = 4096
 MAX_CACHED_HEAD_BYTES: Final = 1024
 """Longer heads are not cached, which limits the cache to a few megabytes."""
 
+BODY_TIMEOUT_SECONDS: Final = 60.0
+"""A client may pause this long in the middle of a body."""
+
+LARGE_WRITE_BYTES: Final = 64 << 10
+"""Larger writes are checked against the memory budget. A reading client takes smaller ones
+immediately."""
+
 WRITE_SLICE_BYTES: Final = 256 << 10
 """A long body is written in slices of this size, and the event loop runs between them."""
 
-Http2Factory = Callable[[ConnectionLimiter], UpgradedProtocol]
+Http2Factory = Callable[[ConnectionLimiter, "RequestHandler"], UpgradedProtocol]
 """Creates the protocol that takes over an HTTP/2 connection, which the limiter already counts."""
 
 
@@ -32,10 +39,12 @@ class ResponseWriter(Protocol):
     """The client's IP address."""
     peer_names: tuple[bytes, ...]
     """The common names in the client's verified certificate."""
-    write_paused: bool
-    """This is true while the client reads more slowly than the server writes."""
     on_disconnect: Callable[[], object] | None
     """A handler may set this to be called if the client leaves before the response ends."""
+
+    @property
+    def write_paused(self) -> bool:
+        """Returns whether the client reads more slowly than the server writes."""
 
     @property
     def unsent_bytes(self) -> int:
@@ -47,13 +56,13 @@ class ResponseWriter(Protocol):
 
     @property
     def disconnected(self) -> bool:
-        """Returns whether the connection is closed or closing."""
+        """Returns whether the client can no longer receive the response."""
 
     async def drained(self) -> None:
         """Waits until the client has read most of the buffered bytes, or has disconnected."""
 
     def abort(self) -> None:
-        """Closes the connection immediately, even in the middle of a response."""
+        """Ends the response abruptly, by closing its connection or resetting its HTTP/2 stream."""
 
     def respond(self, response: Response) -> None:
         """Sends a complete response."""
@@ -67,19 +76,13 @@ class ResponseWriter(Protocol):
     def end(self, part: bytes = b"") -> None:
         """Ends a streamed response, with `part` as its last chunk unless it is empty."""
 
-    def write(self, data: bytes | memoryview) -> None:
-        """Sends bytes of a response that is already serialized, such as a proxied one."""
-
-    def finish_response(self, *, keep_alive: bool) -> None:
-        """Completes a response sent with `write`. Closes the connection unless `keep_alive`."""
-
 
 class RequestHandler(ABC):
     """Routes and serves the requests of all connections to a port.
 
     A route is any object that `find_route` returns. The connection passes it back to `body_limit`
-    and `serve`. With `client_cert_auth`, TLS client certificates identify users. Without an
-    `http2_factory`, the port does not speak HTTP/2.
+    and `serve`. With `client_cert_auth`, TLS client certificates identify users. An `http2_factory`
+    replaces the default protocol for HTTP/2 connections, for example with one that adds gRPC.
     """
 
     def __init__(
@@ -132,16 +135,3 @@ class RequestHandler(ABC):
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         writer.on_disconnect = task.cancel
-
-
-async def write_in_slices(
-    parts: Iterable[bytes | bytearray], writer: ResponseWriter, *, keep_alive: bool
-) -> None:
-    """Writes a serialized response, yielding to the event loop after each slice."""
-    for part in parts:
-        rest = memoryview(part)
-        while rest:
-            writer.write(rest[:WRITE_SLICE_BYTES])
-            rest = rest[WRITE_SLICE_BYTES:]
-            await asyncio.sleep(0)
-    writer.finish_response(keep_alive=keep_alive)

@@ -276,6 +276,7 @@ class Encoder:
         self._common = frozenset(common).difference(_STATIC_TABLE)
         self._added: dict[Field, int] = {}
         self._limited = False
+        self._table_disabled = False
         self.cached_blocks: dict[tuple[Field, ...], bytes] = {}
         """Caches the blocks that consist of indexes only, once those can no longer shift."""
 
@@ -290,8 +291,9 @@ class Encoder:
         if (block := self.cached_blocks.get(fields)) is not None:
             return block
         out = bytearray()
-        if self._limited and self._common:
+        if self._limited and not self._table_disabled:
             # A size update of 0 tells the peer that its table is no longer used.
+            self._table_disabled = True
             self._common = frozenset()
             self._added.clear()
             out.append(_SIZE_UPDATE)

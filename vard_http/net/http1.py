@@ -39,13 +39,18 @@ class BadRequest(Exception):
 
     def __init__(self, status_line: str, body: str | None = None) -> None:
         super().__init__(status_line)
-        self._body = status_line if body is None else body
+        self.body = status_line if body is None else body
+
+    @property
+    def status(self) -> int:
+        """Returns the code in the status line."""
+        return int(str(self).partition(" ")[0])
 
     def to_bytes(self) -> bytes:
         """Returns the response as Go writes it, without Date, Content-Length or CORS headers."""
         return (
             f"HTTP/1.1 {self}\r\nContent-Type: text/plain; charset=utf-8\r\n"
-            f"Connection: close\r\n\r\n{self._body}"
+            f"Connection: close\r\n\r\n{self.body}"
         ).encode()
 
 

@@ -8,18 +8,19 @@ add calls to every request.
 import asyncio
 import enum
 from abc import abstractmethod
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Final
 
-from vard_http.net.handler import WRITE_SLICE_BYTES, RequestHandler, ResponseWriter, write_in_slices
+from vard_http.net.handler import (
+    LARGE_WRITE_BYTES,
+    WRITE_SLICE_BYTES,
+    RequestHandler,
+    ResponseWriter,
+)
 from vard_http.net.http1 import Head
 from vard_http.net.limits import ConnectionLimiter
 from vard_http.net.render import LAST_CHUNK, chunk, render, render_stream, render_success
 from vard_http.net.responses import Response, SuccessResponse
-
-LARGE_WRITE_BYTES: Final = 64 << 10
-"""Larger writes are checked against the memory budget. A reading client takes smaller ones
-immediately."""
 
 MAX_UNCHECKED_CHUNK_BYTES: Final = 1 << 20
 """A client that keeps up with a stream gets chunks of this size even under memory pressure."""
@@ -40,6 +41,8 @@ _STREAM: Final = State.STREAM  # A global is faster than an attribute of an enum
 
 class Http1Writer(ResponseWriter):
     """Implements `ResponseWriter` for HTTP/1: framing, keep-alive and backpressure."""
+
+    write_paused = False  # An attribute is faster than the interface's property.
 
     def __init__(self, handler: RequestHandler, limiter: ConnectionLimiter) -> None:
         self.address = ""
@@ -109,9 +112,21 @@ class Http1Writer(ResponseWriter):
         parts, keep_alive = render(response, head, cors, date, keep_alive=keep_alive)
         if len(parts[1]) > WRITE_SLICE_BYTES:
             # Writing a long body in one call would block the event loop.
-            handler.spawn(write_in_slices(parts, self, keep_alive=keep_alive), self)
+            handler.spawn(self._write_in_slices(parts, keep_alive=keep_alive), self)
             return
         self.write(b"".join(parts))
+        self.finish_response(keep_alive=keep_alive)
+
+    async def _write_in_slices(
+        self, parts: Iterable[bytes | bytearray], *, keep_alive: bool
+    ) -> None:
+        """Writes a serialized response, yielding to the event loop after each slice."""
+        for part in parts:
+            rest = memoryview(part)
+            while rest:
+                self.write(rest[:WRITE_SLICE_BYTES])
+                rest = rest[WRITE_SLICE_BYTES:]
+                await asyncio.sleep(0)
         self.finish_response(keep_alive=keep_alive)
 
     def _write_success(self, data: bytes) -> None:
@@ -157,6 +172,7 @@ class Http1Writer(ResponseWriter):
         self.finish_response(keep_alive=head.minor > 0 and head.fields.keep_alive)
 
     def write(self, data: bytes | memoryview) -> None:
+        """Sends bytes of a response that is already serialized, such as a proxied one."""
         transport = self._transport
         if transport is None or transport.is_closing():
             return
@@ -168,6 +184,7 @@ class Http1Writer(ResponseWriter):
             self._update_reservation()
 
     def finish_response(self, *, keep_alive: bool) -> None:
+        """Completes a response sent with `write`. Closes the connection unless `keep_alive`."""
         if keep_alive and not self._must_close:
             self._finish()
         else:

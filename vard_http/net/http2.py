@@ -15,11 +15,13 @@ Stream ids only increase, so the state of a stream follows from its id and `outp
 |             |                                  | counted and dropped  |                     |
 
 A client can make the server buffer one header block (MAX_HEADER_BLOCK_BYTES in MAX_CONTINUATIONS
-frames), MAX_STREAMS streams, and a window of data per stream. Responses are queued while the
+frames), `max_streams` streams, and a window of data per stream. Responses are queued while the
 client's windows are closed, so their producers must watch `output.unsent_bytes`. A client that
-opens streams only to reset them, or keeps changing the initial window, is disconnected.
+opens streams only to reset them, or floods many streams with changes of their window, is
+disconnected.
 """
 
+import dataclasses
 import struct
 from collections.abc import Callable
 from typing import Final, NamedTuple
@@ -33,14 +35,22 @@ from vard_http.net.http2_output import Output, Stream
 
 PREFACE: Final = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
+STREAM_WINDOW_BYTES: Final = 1 << 20
+"""A client may send this much on a stream in one round trip, as with Go's HTTP server."""
+
+CONNECTION_WINDOW_BYTES: Final = 4 << 20
+"""A client may send this much on all streams in one round trip, unless memory is short."""
+
 MAX_STREAMS: Final = 10_000
+"""A client may have this many streams open, unless the connection is given another limit."""
+
 MAX_HEADER_BLOCK_BYTES: Final = 64 << 10
 MAX_CONTINUATIONS: Final = 8
 MAX_RESETS: Final = 1000
 """Resets may outnumber completed responses by this much, which limits "rapid reset" attacks."""
 
-MAX_WINDOW_CHANGES: Final = 100
-"""Limits the changes of the initial window size, because each one visits every stream."""
+MAX_WINDOW_CHANGES_PER_READ: Final = 50_000
+"""Limits the work of one read. A new initial window size changes the window of every stream."""
 
 _FRAME_HEADER: Final = struct.Struct(">BHHI")
 """Unpacks the length's high byte, its low two bytes, the type and flags, and the stream id."""
@@ -58,6 +68,7 @@ _RST_STREAM_BYTES: Final = 4
 _WINDOW_UPDATE_BYTES: Final = 4
 _MAX_WINDOW_BYTES: Final = (1 << 31) - 1
 _WINDOW_UPDATE_THRESHOLD_BYTES: Final = http2_frames.DEFAULT_WINDOW_BYTES // 2
+_EXTRA_WINDOW_BYTES: Final = CONNECTION_WINDOW_BYTES - http2_frames.DEFAULT_WINDOW_BYTES
 _VALID_MAX_FRAME_SIZES: Final = range(MAX_FRAME_BYTES, 1 << 24)
 """A client may set SETTINGS_MAX_FRAME_SIZE to these values."""
 
@@ -124,6 +135,7 @@ class Connection:
         common_fields: tuple[tuple[Field, ...], tuple[Field, ...]] = ((), ()),
         varying_field: bytes = b"",
         read: http2_frames.ReadHead = http2_frames.read_head,
+        max_streams: int = MAX_STREAMS,
     ) -> None:
         """Creates the connection and queues the server's SETTINGS frame.
 
@@ -132,23 +144,33 @@ class Connection:
         """
         self.output = Output(*common_fields)
         self.pings = 0
-        """Counts the PING frames received."""
+        """Counts the PING frames received. The caller may reset it."""
+        self.narrow_window = False
+        """The caller sets this to let the connection's window shrink to HTTP/2's default size."""
+        self._max_streams = max_streams
+        self._varying_field = varying_field
         self._buffer = b""
         self._preface_received = False
         self._last_stream = 0
         self._resets = 0
         self._initial_window = http2_frames.DEFAULT_WINDOW_BYTES
         self._window_changes = 0
+        """Counts the stream windows that SETTINGS frames have changed in this `receive` call."""
         self._received = 0
-        """Counts the DATA bytes received since the connection's last WINDOW_UPDATE."""
+        """Counts the DATA bytes received that no WINDOW_UPDATE has returned to the client."""
         self._heads = http2_frames.HeadCache(MAX_HEADER_BLOCK_BYTES, varying_field, read)
         self._block: _PartialBlock | None = None
         self._events: list[Event] = []
         self._awaiting_body: dict[int, RequestReceived] = {}
         """Maps stream ids to the events of this `receive` call that can still get a `body`."""
-        streams = struct.pack(">HI", http2_frames.MAX_CONCURRENT_STREAMS, MAX_STREAMS)
-        block = struct.pack(">HI", http2_frames.MAX_HEADER_LIST_SIZE, MAX_HEADER_BLOCK_BYTES)
-        self.output.add(http2_frames.SETTINGS, 0, 0, streams + block)
+        settings = {
+            http2_frames.MAX_CONCURRENT_STREAMS: max_streams,
+            http2_frames.INITIAL_WINDOW_SIZE: STREAM_WINDOW_BYTES,
+            http2_frames.MAX_HEADER_LIST_SIZE: MAX_HEADER_BLOCK_BYTES,
+        }
+        payload = b"".join([struct.pack(">HI", *setting) for setting in settings.items()])
+        self.output.add(http2_frames.SETTINGS, 0, 0, payload)
+        self.output.add(http2_frames.WINDOW_UPDATE, 0, 0, _EXTRA_WINDOW_BYTES.to_bytes(4, "big"))
 
     def receive(self, data: bytes) -> list[Event]:
         """Parses bytes from the client and returns the resulting events. Raises Http2Error."""
@@ -191,12 +213,27 @@ class Connection:
                 handle(self, kind & 0xFF, stream_id & _STREAM_ID_MASK, data[start:end])
         self._buffer = data[position:]
         if self._received >= _WINDOW_UPDATE_THRESHOLD_BYTES:
-            self.output.add(http2_frames.WINDOW_UPDATE, 0, 0, self._received.to_bytes(4, "big"))
-            self._received = 0
+            self._refill_connection_window()
+        self._window_changes = 0
         events = self._events
         self._events = []
         awaiting_body.clear()
         return events
+
+    def _refill_connection_window(self) -> None:
+        credit = self._received - (_EXTRA_WINDOW_BYTES if self.narrow_window else 0)
+        if credit >= _WINDOW_UPDATE_THRESHOLD_BYTES:
+            self.output.add(http2_frames.WINDOW_UPDATE, 0, 0, credit.to_bytes(4, "big"))
+            self._received -= credit
+
+    def complete_head(self, request: RequestReceived) -> http2_frames.Http2Head:
+        """Returns the head of `request` with the value of the varying field filled in."""
+        if request.varying_value is None:
+            return request.head
+        blank = (self._varying_field, b"")
+        filled = (self._varying_field, request.varying_value)
+        fields = [filled if field == blank else field for field in request.head.fields]
+        return dataclasses.replace(request.head, fields=fields)
 
     def go_away(self, code: int, reason: str) -> None:
         """Sends a GOAWAY frame, which tells the client to open no more streams."""
@@ -243,7 +280,7 @@ class Connection:
             self._events.append(StreamEnded(stream))
         elif not stream.throttled:
             self._send_window_update(stream)
-        elif stream.received > http2_frames.DEFAULT_WINDOW_BYTES:
+        elif stream.received > STREAM_WINDOW_BYTES:
             self._abort(stream, http2_frames.FLOW_CONTROL_ERROR)
 
     def _send_window_update(self, stream: Stream) -> None:
@@ -301,7 +338,7 @@ class Connection:
             if head is None or not head.path:
                 self.output.reset(stream, http2_frames.PROTOCOL_ERROR)
                 return
-            if len(streams) > MAX_STREAMS:
+            if len(streams) > self._max_streams:
                 self.output.reset(stream, http2_frames.REFUSED_STREAM)
                 return
             request = RequestReceived(stream, head, varying_value)
@@ -356,14 +393,15 @@ class Connection:
 
     def _change_windows(self, size: int) -> None:
         """Applies a new initial window size, which also changes the windows of open streams."""
-        self._window_changes += 1
-        if size > _MAX_WINDOW_BYTES or self._window_changes > MAX_WINDOW_CHANGES:
-            raise self._fail(
-                http2_frames.FLOW_CONTROL_ERROR, "window too large or changed too often"
-            )
+        if self._window_changes > MAX_WINDOW_CHANGES_PER_READ:
+            raise self._fail(http2_frames.ENHANCE_YOUR_CALM, "too many changes of the window size")
+        streams = list(self.output.streams.values())
+        self._window_changes += len(streams)
         change = size - self._initial_window
+        if max([size, *(stream.window + change for stream in streams)]) > _MAX_WINDOW_BYTES:
+            raise self._fail(http2_frames.FLOW_CONTROL_ERROR, "window too large")
         self._initial_window = size
-        for stream in list(self.output.streams.values()):
+        for stream in streams:
             self._grow_stream_window(stream, change)
 
     def _grow_stream_window(self, stream: Stream, credit: int) -> None:

@@ -36,6 +36,7 @@ MAX_HEADER_LIST_SIZE: Final = 6
 # Error codes.
 NO_ERROR: Final = 0
 PROTOCOL_ERROR: Final = 1
+INTERNAL_ERROR: Final = 2
 FLOW_CONTROL_ERROR: Final = 3
 STREAM_CLOSED: Final = 5
 FRAME_SIZE_ERROR: Final = 6
@@ -64,9 +65,10 @@ _MAX_CACHED_BLOCKS: Final = 32
 _MAX_CACHED_FIELDS: Final = 20  # One byte of a block can expand to a whole field.
 
 _PSEUDO_HEADERS: Final = frozenset({b":method", b":path", b":scheme", b":authority"})
-_CONNECTION_HEADERS: Final = frozenset(
+CONNECTION_HEADERS: Final = frozenset(
     {b"connection", b"keep-alive", b"proxy-connection", b"transfer-encoding", b"upgrade"}
 )
+"""These headers describe an HTTP/1 connection, and are forbidden in HTTP/2."""
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -94,7 +96,7 @@ def read_head(fields: Sequence[Field]) -> Http2Head | None:
             if regular or name in pseudo or name not in _PSEUDO_HEADERS:
                 return None
             pseudo[name] = value
-        elif not name or name != name.lower() or name in _CONNECTION_HEADERS:
+        elif not name or name != name.lower() or name in CONNECTION_HEADERS:
             return None
         else:
             regular.append((name, value))

@@ -1,6 +1,6 @@
 """Builds the frames that an HTTP/2 server sends, subject to flow control (RFC 9113 5.2)."""
 
-from collections import deque
+from collections import OrderedDict, deque
 from typing import Final, NamedTuple
 
 import msgspec
@@ -8,6 +8,12 @@ import msgspec
 from vard_http.net import http2_frames
 from vard_http.net.hpack import Encoder, Field
 from vard_http.net.http2_frames import DATA, END_HEADERS, END_STREAM, HEADERS, MAX_FRAME_BYTES
+
+BANDWIDTH_PROBE: Final = bytes([2, 4, 16, 16, 9, 14, 7, 7])
+"""grpc-go sends a PING with this payload after every response, unless one is outstanding.
+
+Each costs both sides a write, so delaying the acknowledgement makes small calls cheaper.
+"""
 
 
 class Stream(msgspec.Struct, eq=False, gc=False):
@@ -66,7 +72,7 @@ class Output:
         """Holds the frames that are ready to be written."""
         self.pongs: list[bytes] = []
         """Holds the PING acknowledgements that `take` has not released yet."""
-        self._blocked: deque[Stream] = deque()
+        self._blocked: OrderedDict[int, Stream] = OrderedDict()
 
     def take(self, *, with_pongs: bool = False) -> bytes:
         """Removes and returns the bytes to write, including PING acknowledgements if `with_pongs`.
@@ -82,8 +88,10 @@ class Output:
         return b"".join(frames)
 
     def pong(self, payload: bytes) -> None:
-        """Queues the acknowledgement of a PING. `take` decides when it is sent."""
-        self.pongs.append(http2_frames.frame(http2_frames.PING, http2_frames.ACK, 0, payload))
+        """Acknowledges a PING. For a single BANDWIDTH_PROBE, `take` decides when that is sent."""
+        may_wait = payload == BANDWIDTH_PROBE and not self.pongs
+        pong = http2_frames.frame(http2_frames.PING, http2_frames.ACK, 0, payload)
+        (self.pongs if may_wait else self.frames).append(pong)
 
     def add(self, kind: int, flags: int, stream: int, payload: bytes | memoryview) -> None:
         """Appends a frame to the output, bypassing flow control."""
@@ -154,6 +162,7 @@ class Output:
     def close(self, stream: Stream) -> None:
         """Forgets a stream and drops its queued data."""
         del self.streams[stream.id]
+        self._blocked.pop(stream.id, None)
         self.unsent_bytes -= stream.unsent_bytes
         stream.unsent_bytes = 0
         stream.queue = ()
@@ -163,7 +172,7 @@ class Output:
         self.window += credit
         drained = []
         while self._blocked and self.window > 0:
-            stream = self._blocked.popleft()
+            _, stream = self._blocked.popitem(last=False)
             if self.flush_stream(stream):
                 drained.append(stream)
         return drained
@@ -226,7 +235,7 @@ class Output:
             last = False
             if stream.window > size:
                 # The connection's window is the limit, not the stream's.
-                self._blocked.append(stream)
+                self._blocked[stream.id] = stream
             if not size:
                 return data
         self.sent_parts += 1

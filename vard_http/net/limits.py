@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Iterator
 
 from vard_http.logger import Logger
+from vard_http.net.http2 import MAX_STREAMS
 from vard_http.net.memory import Abortable, MemoryBudget
 from vard_http.net.outbox import Outbox
 
@@ -18,13 +19,19 @@ class ConnectionLimiter:
     """Tracks the connections to a group of ports, and admits at most `limit` (0: no limit).
 
     At the limit it rejects new connections or, with `evict_oldest`, closes the oldest one. Several
-    limiters may share one memory budget.
+    limiters may share one memory budget. An HTTP/2 connection may have `max_streams` open requests.
     """
 
     def __init__(
-        self, limit: int = 0, *, evict_oldest: bool = False, memory: MemoryBudget | None = None
+        self,
+        limit: int = 0,
+        *,
+        evict_oldest: bool = False,
+        memory: MemoryBudget | None = None,
+        max_streams: int = MAX_STREAMS,
     ) -> None:
         self.memory = memory or MemoryBudget()
+        self.max_streams = max_streams
         self._limit = limit
         self._evict_oldest = evict_oldest
         self.outbox = Outbox()

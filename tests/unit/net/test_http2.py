@@ -176,6 +176,12 @@ def resets(number: int) -> bytes:
     return frame(HEADERS, END_HEADERS, stream, BLOCK) + frame(RST_STREAM, 0, stream, bytes(4))
 
 
+def initial_window(size: int) -> bytes:
+    """Returns the frame that sets the initial window size."""
+    setting = http2_frames.INITIAL_WINDOW_SIZE.to_bytes(2) + size.to_bytes(4)
+    return frame(SETTINGS, 0, 0, setting)
+
+
 ATTACKS: dict[str, tuple[bytes, Callable[[int], bytes], int]] = {
     "rapid reset": (b"", resets, ENHANCE_YOUR_CALM),
     "CONTINUATION flood": (
@@ -184,9 +190,9 @@ ATTACKS: dict[str, tuple[bytes, Callable[[int], bytes], int]] = {
         ENHANCE_YOUR_CALM,
     ),
     "settings flood": (
-        REQUEST,
-        lambda n: frame(SETTINGS, 0, 0, b"\x00\x04" + (n % 2).to_bytes(4, "big")),
-        FLOW_CONTROL_ERROR,
+        b"".join(frame(HEADERS, END_HEADERS, stream, BLOCK) for stream in range(1, 200, 2)),
+        initial_window,
+        ENHANCE_YOUR_CALM,
     ),
 }
 
@@ -202,9 +208,8 @@ def test_a_flood_ends_the_connection(attack: str) -> None:
     assert goaway(connection.output.take()) == code
 
 
-def test_streams_beyond_the_limit_get_refused_stream(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(http2, "MAX_STREAMS", 3)
-    connection = Connection()
+def test_streams_beyond_the_limit_get_refused_stream() -> None:
+    connection = Connection(max_streams=3)
     blocks = b"".join(frame(HEADERS, END_HEADERS, number, BLOCK) for number in (1, 3, 5, 7, 9))
     assert len(connection.receive(PREFACE + blocks)) == 3
     assert connection.output.take().count(frame(RST_STREAM, 0, 7, b"\0\0\0\x07")) == 1
@@ -263,8 +268,41 @@ def test_settings_and_pings_are_acknowledged() -> None:
     connection = Connection()
     connection.output.take()
     connection.receive(PREFACE + frame(SETTINGS, 0, 0, b"") + frame(PING, 0, 0, b"12345678"))
-    assert connection.output.take() == frame(SETTINGS, ACK, 0, b"")
-    assert connection.output.take(with_pongs=True) == frame(PING, ACK, 0, b"12345678")
+    acknowledgements = frame(SETTINGS, ACK, 0, b"") + frame(PING, ACK, 0, b"12345678")
+    assert connection.output.take() == acknowledgements
+
+
+def test_a_client_may_change_the_initial_window_any_number_of_times() -> None:
+    connection = Connection()
+    (request,) = connection.receive(PREFACE + REQUEST)
+    for _ in range(60):
+        connection.receive(b"".join(map(initial_window, range(1000))))
+    assert request.stream.window == 999
+
+
+def test_a_client_may_send_a_megabyte_without_waiting_for_a_window_update() -> None:
+    client = h2_client()
+    client.receive_data(Echo().receive(client.data_to_send()))
+    client.send_headers(1, HEAD)
+    assert client.local_flow_control_window(1) == 1 << 20
+
+
+def test_the_window_shrinks_to_the_default_while_memory_is_short() -> None:
+    client = h2_client()
+    server = Connection()
+    client.send_headers(1, HEAD)
+
+    def window_after_sending(frames: int) -> int:
+        for _ in range(frames):
+            client.send_data(1, bytes(http2_frames.MAX_FRAME_BYTES))
+            server.receive(client.data_to_send())
+            client.receive_data(server.output.take())
+        return client.outbound_flow_control_window
+
+    server.narrow_window = True
+    assert window_after_sending(300) <= http2_frames.DEFAULT_WINDOW_BYTES
+    server.narrow_window = False
+    assert window_after_sending(1) == http2.CONNECTION_WINDOW_BYTES
 
 
 def test_random_frames_raise_nothing_but_http2_error() -> None:

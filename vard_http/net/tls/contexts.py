@@ -82,8 +82,8 @@ def server_context(
     """
     context = Context(ssl.PROTOCOL_TLS_SERVER)
     _configure(context, settings)
-    # gRPC clients offer only h2. A client that offers both protocols gets HTTP/1.1.
-    context.set_alpn_protocols(["http/1.1", "h2"])
+    # A proxy offers both protocols, and can forward gRPC only if it gets HTTP/2.
+    context.set_alpn_protocols(["h2", "http/1.1"])
     if settings.requires_client_cert:
         context.verify_mode = ssl.CERT_REQUIRED
         _load_trusted_cas(context, settings, authorities, ssl.Purpose.CLIENT_AUTH)

@@ -9,6 +9,8 @@ from vard_http.net import (
     Head,
     ResponseWriter,
 )
+from vard_http.net.http1_writer import Http1Writer
+from vard_http.net.http2_exchange import Http2Exchange
 from vard_http.net.render import LAST_CHUNK, chunk
 from vard_http.net.responses import REASON_PHRASES, header_pairs
 from vard_http.server.proxy.headers import response_block
@@ -24,6 +26,32 @@ async def relay(
     head: Head, response: aiohttp.ClientResponse, cors: Cors, writer: ResponseWriter
 ) -> None:
     """Streams a member's response to the client. As in etcd, a truncated body just ends there."""
+    lines = response_block(
+        response.raw_headers, header_pairs(cors.header_lines(head.fields.origin))
+    )
+    if isinstance(writer, Http2Exchange):
+        await _relay_http2(response, lines, writer)
+    else:
+        assert isinstance(writer, Http1Writer)
+        await _relay_http1(head, response, lines, writer)
+
+
+async def _relay_http2(
+    response: aiohttp.ClientResponse, lines: bytes, writer: Http2Exchange
+) -> None:
+    writer.begin(lines, cors=False, status=response.status)
+    while data := await _read_some(response):
+        writer.send(data)
+        await writer.drained()
+    if "Content-Length" in response.headers and response.content.exception():
+        writer.abort()
+    else:
+        writer.end()
+
+
+async def _relay_http1(
+    head: Head, response: aiohttp.ClientResponse, lines: bytes, writer: Http1Writer
+) -> None:
     status = response.status
     minor_version = min(head.minor, 1)
     bodiless = head.method == b"HEAD" or status in (204, 304)
@@ -38,9 +66,6 @@ async def relay(
     is_long = len(buffered) >= MAX_BUFFERED_BODY_BYTES
     # HTTP/1.0 has no chunked encoding, so only closing the connection can end a long body.
     keeps_alive = head.fields.keep_alive and (minor_version > 0 or not (bodiless or is_long))
-    lines = response_block(
-        response.raw_headers, header_pairs(cors.header_lines(head.fields.origin))
-    )
     if not (has_length or is_long):
         lines += b"Content-Length: %d\r\n" % len(buffered)
     if minor_version and not keeps_alive:

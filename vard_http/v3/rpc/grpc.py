@@ -8,18 +8,18 @@ import asyncio
 import functools
 from typing import Final, NamedTuple, Protocol
 
+from vard_http.net.hpack import Field
 from vard_http.net.http2_frames import Http2Head, read_head
 from vard_http.v3.mvcc.errors import DEADLINE, RESOURCE_EXHAUSTED, UNIMPLEMENTED, StatusError
 from vard_http.v3.rpc.calls import Methods
 from vard_http.v3.rpc.grpc_call import CallRoute, GrpcCall
-from vard_http.v3.rpc.grpc_wire import STATUS_200
+from vard_http.v3.rpc.grpc_wire import GZIP, GZIP_HEADER, STATUS_200
 from vard_http.v3.rpc.metrics import CallCounters
 
 SWEEP_INTERVAL_SECONDS: Final = 0.1
 """Deadlines are checked at this interval, so a call may exceed its deadline by this much.
 
-A PING may wait as long for its acknowledgement. Go's client sends a PING with every request unless
-one is outstanding, and each one costs both sides a write.
+A bandwidth probe may wait as long for its acknowledgement (`net.http2_output.BANDWIDTH_PROBE`).
 """
 
 KEEPALIVE_CHECK_INTERVAL_SECONDS: Final = 5.0
@@ -131,28 +131,30 @@ class GrpcServer:
 
     # Routing.
 
-    def resolve(self, head: Http2Head) -> CallRoute:
+    def resolve(self, head: Http2Head) -> CallRoute | None:
         """Returns the route for a request's headers, and caches it in `head`.
 
-        Raises ValueError if the request is not gRPC.
+        Returns None if the request is not gRPC.
         """
         metadata = dict(head.fields)
         content_type = metadata.get(b"content-type", b"")
         if not content_type.startswith(b"application/grpc"):
-            raise ValueError(content_type)
+            return None
         method = self.methods.get(head.path)
         encoding = metadata.get(b"grpc-encoding", b"identity")
         error = None
         if method is None:
             error = self._unknown_method_error(head.path)
-        elif encoding != b"identity":
+        elif encoding not in (b"identity", GZIP):
             name = encoding.decode("utf-8", "replace")
             reason = f'grpc: Decompressor is not installed for grpc-encoding "{name}"'
             error = StatusError(UNIMPLEMENTED, reason)
         counters = self.counters.get(head.path, self._unknown_method_counters)
         # The response echoes the content type, which may have a suffix such as "+proto".
-        headers = (STATUS_200, (b"content-type", content_type))
-        route = CallRoute(method, metadata, headers, error, counters)
+        headers: tuple[Field, ...] = (STATUS_200, (b"content-type", content_type))
+        if encoding == GZIP:
+            headers += (GZIP_HEADER,)
+        route = CallRoute(method, metadata, headers, error, counters, gzip=encoding == GZIP)
         head.route = route
         return route
 

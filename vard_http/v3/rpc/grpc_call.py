@@ -12,6 +12,7 @@ import msgspec
 
 from vard_http.net.hpack import Field
 from vard_http.net.http2 import Connection
+from vard_http.net.http2_connection import StreamCall
 from vard_http.net.http2_output import Stream
 from vard_http.net.memory import MemoryBudget
 from vard_http.v3.mvcc.errors import (
@@ -29,6 +30,8 @@ from vard_http.v3.rpc.grpc_wire import (
     OK_CODE,
     OK_TRAILERS,
     RESPONSE_HEADERS,
+    compress_messages,
+    decompress,
     error_trailers,
 )
 from vard_http.v3.rpc.metrics import CallCounters
@@ -46,11 +49,13 @@ class CallRoute(msgspec.Struct):
 
     method: Method | None
     metadata: Mapping[bytes, bytes]
-    headers: tuple[Field, Field]
+    headers: tuple[Field, ...]
     """The response starts with these headers."""
     error: StatusError | None
     """If this is set, the call is rejected with it."""
     counters: CallCounters
+    gzip: bool = False
+    """This is true if the client compresses its messages. The responses are then compressed too."""
 
 
 class CallConnection(Protocol):
@@ -63,7 +68,7 @@ class CallConnection(Protocol):
     max_message_bytes: int
     held_bytes: int
     incomplete_bytes: int
-    calls: dict[int, "GrpcCall"]
+    calls: dict[int, StreamCall]
     deadlines: dict["GrpcCall", float]
 
     @property
@@ -76,7 +81,7 @@ class CallConnection(Protocol):
 
     def flush_soon(self, size: int = 0) -> None: ...
 
-    def postpone(self, call: "GrpcCall") -> None: ...
+    def postpone(self, execute: Callable[[], object]) -> None: ...
 
     def requeue_stream(self, stream: Stream) -> None: ...
 
@@ -173,6 +178,8 @@ class GrpcCall(msgspec.Struct, eq=False):
         )
         self._route.counters.sent_bytes += len(data) - MESSAGE_PREFIX_BYTES * len(messages)
         self._route.counters.sent += len(messages)
+        if self._route.gzip:
+            data = compress_messages(messages)
         if self._queue:
             self._queue.add(data)  # These must not overtake a large response.
         else:
@@ -218,7 +225,7 @@ class GrpcCall(msgspec.Struct, eq=False):
         # send_unary_response writes all three frames in one step, but only with standard headers.
         if route.headers != RESPONSE_HEADERS or not output.send_unary_response(stream, body):
             output.send_headers(stream, *route.headers)
-            output.send_data(stream, body)
+            output.send_data(stream, compress_messages([message]) if route.gzip else body)
             output.send_headers(stream, *OK_TRAILERS, last=True)
         self.close(OK_CODE)
         connection.flush_soon(size)
@@ -314,12 +321,18 @@ class GrpcCall(msgspec.Struct, eq=False):
             end = MESSAGE_PREFIX_BYTES + size
             if len(buffer) < end:
                 return True
-            if is_compressed:
-                text = "grpc: compressed flag set with identity or empty encoding"
-                self.end(StatusError(INTERNAL, text))
+            if is_compressed and delivered:
+                # Decompressing can take milliseconds, so each message gets a burst of its own.
+                self._connection.requeue_stream(self._stream)
                 break
             message = bytes(buffer[MESSAGE_PREFIX_BYTES:end])
             del buffer[:end]
+            if is_compressed:
+                try:
+                    message = decompress(message, max_size, gzip=self._route.gzip)
+                except StatusError as error:
+                    self.end(error)
+                    break
             self._route.counters.received += 1
             self._route.counters.received_bytes += size
             if self._handler is None:
@@ -345,7 +358,7 @@ class GrpcCall(msgspec.Struct, eq=False):
             if self._connection.is_overloaded:
                 self.end(TOO_MANY_REQUESTS.error())
             else:
-                self._connection.postpone(self)
+                self._connection.postpone(self.half_close)
             return
         message = self._message
         try:

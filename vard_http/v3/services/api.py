@@ -17,6 +17,7 @@ from vard_http.config import Config
 from vard_http.config.setting import Nanoseconds
 from vard_http.httpapi.metrics import family
 from vard_http.httpapi.routes import redirect
+from vard_http.net.handler import RequestHandler
 from vard_http.net.limits import ConnectionLimiter, UpgradedProtocol
 from vard_http.net.memory import MemoryBudget
 from vard_http.replica import ServerReplica
@@ -168,9 +169,11 @@ class V3Api:
         yield from store_metrics(self._member.applier)
         yield from call_metrics(self._methods, self._server.counters)
 
-    def make_connection(self, limiter: ConnectionLimiter) -> UpgradedProtocol:
-        """Returns the protocol for a client connection that speaks HTTP/2."""
-        return GrpcConnection(self._server, limiter)
+    def make_connection(
+        self, limiter: ConnectionLimiter, handler: RequestHandler | None = None
+    ) -> UpgradedProtocol:
+        """Returns the protocol for an HTTP/2 connection. `handler` serves what is not gRPC."""
+        return GrpcConnection(self._server, limiter, handler)
 
     async def handle(self, _: Service, request: Request) -> Response:
         """Serves a JSON gateway request under one of PREFIXES."""

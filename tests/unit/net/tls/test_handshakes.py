@@ -27,9 +27,9 @@ def test_a_client_that_trusts_the_authority_connects(
 
 @pytest.mark.parametrize(
     ("offered", "chosen"),
-    [(["h2", "http/1.1"], "http/1.1"), (["h2"], "h2"), (["http/1.1"], "http/1.1")],
+    [(["http/1.1", "h2"], "h2"), (["h2"], "h2"), (["http/1.1"], "http/1.1")],
 )
-def test_alpn_selects_http_2_only_if_http_1_is_not_offered(
+def test_alpn_prefers_http_2(
     ca: trustme.CA, pair: CertificateFiles, offered: list[str], chosen: str
 ) -> None:
     client = trusting_context(ca)

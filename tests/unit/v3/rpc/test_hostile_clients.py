@@ -7,6 +7,8 @@ import pytest
 
 from tests.unit.replica.support import until
 from tests.unit.v3.support import Client, call, head, message, run_loop
+from vard_http.net import http2_connection
+from vard_http.net.http2_connection import MAX_UNSENT_BYTES
 from vard_http.net.http2_frames import DATA, MAX_FRAME_BYTES, WINDOW_UPDATE, frame
 from vard_http.v3.mvcc.commands import KIND_V3, encode_command
 from vard_http.v3.mvcc.validation import check_txn
@@ -21,9 +23,7 @@ from vard_http.v3.pb.messages import (
     WatchRequest,
 )
 from vard_http.v3.pb.protobuf import DecodeError, decode
-from vard_http.v3.rpc import grpc_connection
 from vard_http.v3.rpc.grpc_call import MAX_MESSAGES_PER_BURST
-from vard_http.v3.rpc.grpc_connection import MAX_UNSENT_BYTES
 from vard_http.v3.rpc.grpc_wire import MESSAGE_PREFIX_BYTES
 
 CREATE_WATCH = message(WatchRequest(create_request=WatchCreateRequest(key=b"a")))
@@ -58,7 +58,7 @@ async def test_memory_is_released_after_the_response(client):
 
 
 async def test_a_burst_of_calls_yields_to_the_event_loop(client, monkeypatch):
-    monkeypatch.setattr(grpc_connection, "BURST_SECONDS", 0)
+    monkeypatch.setattr(http2_connection, "BURST_SECONDS", 0)
     client.send(*(call(2 * n + 1, "KV/Put", PutRequest(key=b"a")) for n in range(1000)))
     assert len(client.grpc.calls) <= 1
     assert not client.transport.reading
@@ -68,7 +68,7 @@ async def test_a_burst_of_calls_yields_to_the_event_loop(client, monkeypatch):
 
 
 async def test_a_burst_of_messages_on_one_stream_yields_to_the_event_loop(client, monkeypatch):
-    monkeypatch.setattr(grpc_connection, "BURST_SECONDS", 0)
+    monkeypatch.setattr(http2_connection, "BURST_SECONDS", 0)
     client.send(head(1, "Watch/Watch"))
     client.send(frame(DATA, 0, 1, CREATE_WATCH * 1000))
     assert len(client.member.hub) == MAX_MESSAGES_PER_BURST

@@ -20,6 +20,7 @@ from tests.unit.v3.support import (
     run_loop,
     split_messages,
 )
+from vard_http.net.http2_connection import MAX_UNSENT_BYTES
 from vard_http.net.limits import ConnectionLimiter
 from vard_http.net.memory import DEFAULT_BUDGET_BYTES, MemoryBudget, Reservation
 from vard_http.v3.mvcc import deferred, errors
@@ -28,7 +29,7 @@ from vard_http.v3.pb.jsonpb import to_json
 from vard_http.v3.pb.protobuf import decode, encode
 from vard_http.v3.rpc import streaming
 from vard_http.v3.rpc.grpc import GrpcLimits, GrpcServer
-from vard_http.v3.rpc.grpc_connection import MAX_UNSENT_BYTES, GrpcConnection
+from vard_http.v3.rpc.grpc_connection import GrpcConnection
 from vard_http.v3.rpc.json_gateway import handle_request
 from vard_http.v3.rpc.streaming import LargeResponse
 

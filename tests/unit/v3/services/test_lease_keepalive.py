@@ -14,6 +14,7 @@ from tests.unit.v3.support import (
     split_messages,
 )
 from vard_http.net import http2_frames
+from vard_http.net.http2 import STREAM_WINDOW_BYTES
 from vard_http.net.http2_frames import (
     DATA,
     DEFAULT_WINDOW_BYTES,
@@ -183,8 +184,9 @@ async def test_a_client_that_does_not_read_is_stopped_and_later_gets_everything(
 async def test_a_client_that_ignores_the_window_loses_the_stream(stream):
     stream.send(2 * MAX_RENEWALS_PER_STREAM)
     await stream.receive()
-    stream.window = 1 << 20
-    stream.send(20_000)
+    requests = message(LeaseKeepAliveRequest(ID=1)) * 1000
+    for _ in range(STREAM_WINDOW_BYTES // len(requests) + 1):
+        stream.client.send(frame(DATA, 0, 1, requests))
     await stream.receive()
     assert stream.reset == http2_frames.FLOW_CONTROL_ERROR
     assert not stream.client.grpc.calls

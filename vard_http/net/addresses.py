@@ -1,0 +1,25 @@
+"""Formats the addresses of clients as Go does."""
+
+import asyncio
+from typing import Final
+
+_IPV4_MAPPED_PREFIX: Final = "::ffff:"
+"""A dual-stack socket reports an IPv4 client with this prefix (RFC 4291 2.5.5.2)."""
+
+
+def remote_address(transport: asyncio.BaseTransport) -> tuple[str, int] | None:
+    """Returns the IP address and port of the other end, or None on a Unix socket."""
+    return ip_and_port(transport.get_extra_info("peername"))
+
+
+def ip_and_port(address: object) -> tuple[str, int] | None:
+    """Returns the IP address and port in a socket address, or None if it is a Unix socket's."""
+    if not isinstance(address, tuple):
+        return None
+    host, port = address[:2]
+    return (host.removeprefix(_IPV4_MAPPED_PREFIX) if "." in host else host), port
+
+
+def join_host_port(host: str, port: int) -> str:
+    """Returns `host:port`, with an IPv6 address in brackets."""
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
