@@ -41,15 +41,23 @@ _FATAL_ERRORS: Final = (
 )
 """These errors stop the server with one log line instead of a traceback."""
 
+_SNAPSHOT_USAGE: Final = (
+    "Usage: vard-http snapshot restore [OPTIONS] FILE\n"
+    "`vard-http backup` and `etcdctl snapshot save` write such a file."
+)
+
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Runs the subcommand that the first argument names, or a server. Returns the exit status."""
     argv = sys.argv[1:] if argv is None else argv
-    match argv:
+    match _without_etcdutl_spelling(argv):
         case ["backup" | "restore" | "import" as name, *arguments]:
             from vard_http.backup.command import COMMANDS, run_command
 
             return run_command(COMMANDS[name], arguments)
+        case ["snapshot", *_]:
+            print(_SNAPSHOT_USAGE, file=sys.stderr)
+            return 2
         case ["move", *arguments]:
             from vard_http.backup.command import run_command
             from vard_http.server.commands import move
@@ -66,6 +74,14 @@ def main(argv: Sequence[str] | None = None) -> int:
             return _serve(flags, upstream)
         case _:
             return _serve(argv, None)
+
+
+def _without_etcdutl_spelling(argv: Sequence[str]) -> Sequence[str]:
+    """Turns `snapshot restore` into `restore`. As with etcdutl, flags may precede those words."""
+    for at in range(len(argv)):
+        if tuple(argv[at : at + 2]) == ("snapshot", "restore"):
+            return ["restore", *argv[:at], *argv[at + 2 :]]
+    return argv
 
 
 def _serve(flags: Sequence[str], upstream: gateway.UpstreamConfig | None) -> int:

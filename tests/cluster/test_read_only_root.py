@@ -64,14 +64,18 @@ def test_a_member_writes_compacts_defragments_and_restarts() -> None:
 
 
 @pytest.mark.etcd
-def test_a_snapshot_of_etcd_is_restored(tmp_path: Path) -> None:
+def test_a_snapshot_is_restored_below_and_into_a_mount_point(tmp_path: Path) -> None:
     saved = tmp_path / "saved.db"
     with ConfinedServer("vard") as server:
         server.start()
         v3.put(server, "key", "value")
         etcdctl("--endpoints", server.endpoint.client_url, "snapshot", "save", saved)
-    restore = ["restore", str(saved), "--data-dir", str(tmp_path / "new" / "data")]
-    command = confined(tmp_path, sys.executable, "-m", "vard_http", *restore)
-    result = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert result.returncode == 0, result.stderr
-    assert [path.name for path in (tmp_path / "new").iterdir()] == ["data"]
+    volume = tmp_path / "volume"
+    (volume / "lost+found").mkdir(parents=True)
+    for writable, data_dir in ((tmp_path, tmp_path / "new" / "data"), (volume, volume)):
+        restore = ["restore", str(saved), "--data-dir", str(data_dir)]
+        command = confined(writable, sys.executable, "-m", "vard_http", *restore)
+        result = subprocess.run(command, capture_output=True, text=True, check=False)
+        assert result.returncode == 0, result.stderr
+        assert (data_dir / "vard.db").exists()
+    assert not list(tmp_path.rglob("*.partial"))

@@ -8,15 +8,18 @@ from typing import Final
 import click
 
 from vard_http.backup import archive, options
+from vard_http.backup.bump import bump_revision
 from vard_http.backup.errors import TransferError
 from vard_http.backup.etcd import read_data_directory, read_snapshot_file
-from vard_http.backup.new_cluster import make_data_directory, plan_cluster, require_absent
+from vard_http.backup.new_cluster import ClusterPlan, make_data_directory, plan_cluster
 from vard_http.backup.online import import_online
 from vard_http.backup.options import ConnectionOptions
 from vard_http.backup.status import print_status
 from vard_http.backup.stopped_member import read_member
+from vard_http.backup.target_directory import prepare_target
 from vard_http.client import Client, ClientError
 from vard_http.config.identity import format_id
+from vard_http.gocompat.govalues import parse_duration, parse_unsigned
 from vard_http.storage import StorageError
 from vard_http.v2.store import CommandError, StoreSnapshotError
 
@@ -107,27 +110,79 @@ def backup(
     )
 
 
-@click.command("restore", context_settings=options.HELP_LAYOUT)
+@click.command("restore", cls=options.GoFlagsCommand, context_settings=options.HELP_LAYOUT)
 @click.argument("file", type=Path)
 @click.option(
-    "--data-dir", type=Path, required=True, metavar="DIR", help="Data directory to create."
+    "--data-dir",
+    type=Path,
+    metavar="DIR",
+    help="Data directory to create. It may exist if it is empty (default: NAME.vard).",
 )
 @options.name_option
 @options.initial_cluster_option
 @options.initial_cluster_token_option
+@click.option(
+    "--initial-advertise-peer-urls",
+    "peer_urls",
+    default="",
+    metavar="URL,...",
+    help="Peer URLs of this member (default: those in --initial-cluster).",
+)
+@click.option(
+    "--bump-revision",
+    "bump",
+    type=parse_unsigned,
+    default="0",
+    metavar="N",
+    help="Add N to the v3 revision, so that it does not go back. Needs --mark-compacted.",
+)
+@click.option(
+    "--mark-compacted",
+    is_flag=True,
+    help="Compact at the raised revision, so that watchers read their keys again.",
+)
+@click.option(
+    "--skip-hash-check", is_flag=True, help="Accept a snapshot of etcd whose checksum is wrong."
+)
+@click.option("--wal-dir", metavar="DIR", help="No effect: the log is in the data directory.")
+@options.ignored_option("--initial-memory-map-size", type=parse_unsigned, metavar="BYTES")
+@options.ignored_option("--timeout", type=parse_duration, metavar="DURATION")
+@options.ignored_option("-w", "--write-out", metavar="FORMAT")
 @options.help_option
 def restore(
-    file: Path, data_dir: Path, name: str, initial_cluster: str, initial_cluster_token: str
+    *,
+    file: Path,
+    data_dir: Path | None,
+    name: str,
+    initial_cluster: str,
+    initial_cluster_token: str,
+    peer_urls: str,
+    bump: int,
+    mark_compacted: bool,
+    skip_hash_check: bool,
+    wal_dir: str | None,
 ) -> None:
     """Create the data directory for one member of a new cluster from the backup in FILE.
 
-    FILE was written by `vard-http backup` or by `etcdctl snapshot save`.
+    FILE is a backup of vard-http, or was written by `etcdctl snapshot save`. The options are those
+    of `etcdutl snapshot restore`, and `vard-http snapshot restore` is the same command.
     """
-    require_absent(data_dir)
+    if bool(bump) != mark_compacted:
+        raise click.UsageError("--bump-revision needs --mark-compacted, and the other way round")
+    if wal_dir:
+        print_status("--wal-dir has no effect: the log is in the data directory")
+    data_dir = data_dir or Path(f"{name}.vard")
+    prepare_target(data_dir)
     with file.open("rb") as opened:
         is_archive = opened.read(len(archive.MAGIC)) == archive.MAGIC
-    content = archive.read_backup(file) if is_archive else read_snapshot_file(file, data_dir)
-    _create_member(data_dir, content, name, initial_cluster, initial_cluster_token)
+    if is_archive:
+        content = archive.read_backup(file)
+    else:
+        content = read_snapshot_file(file, data_dir, skip_hash_check=skip_hash_check)
+    if bump:
+        content = bump_revision(content, bump)
+    plan = plan_cluster(name, initial_cluster, initial_cluster_token, content, peer_urls)
+    _create_member(data_dir, plan, content)
 
 
 @click.command("import", context_settings=options.HELP_LAYOUT)
@@ -179,20 +234,18 @@ def import_(
             follow=follow,
         )
     elif data_dir and into and not (source_url or target_url):
-        require_absent(into)
+        prepare_target(into)
         content = read_data_directory(data_dir, wal_dir, into)
-        _create_member(into, content, name, initial_cluster, initial_cluster_token)
+        plan = plan_cluster(name, initial_cluster, initial_cluster_token, content)
+        _create_member(into, plan, content)
     else:
         raise click.UsageError("give --from and --to, or --data-dir and --into")
 
 
-def _create_member(
-    data_dir: Path, content: archive.Content, name: str, initial_cluster: str, token: str
-) -> None:
+def _create_member(data_dir: Path, plan: ClusterPlan, content: archive.Content) -> None:
     """Creates the data directory of a new cluster's member and reports the result."""
     for note in content.notes:
         print_status(note)
-    plan = plan_cluster(name, initial_cluster, token, content)
     make_data_directory(data_dir, plan, content)
     print_status(
         f"{data_dir}: {plan.identity}, one of {len(plan.members)}, at index {content.store.index}"

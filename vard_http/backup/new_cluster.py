@@ -4,10 +4,7 @@ Every member gets the same snapshot at the same log position, so all agree from 
 membership records in that snapshot are replaced with those of the new cluster.
 """
 
-import os
 import secrets
-import shutil
-import tempfile
 from collections.abc import Mapping, Sequence
 from contextlib import closing
 from dataclasses import replace
@@ -21,10 +18,11 @@ from vard_http.backup.archive import Content
 from vard_http.backup.errors import TransferError
 from vard_http.backup.etcd import read_data_directory
 from vard_http.backup.stopped_member import read_member
+from vard_http.backup.target_directory import staged_directory
 from vard_http.config import Config, ConfigError, check_bootstrap, load
 from vard_http.config.identity import cluster_id, format_id, member_id
-from vard_http.files import fsync_directory
 from vard_http.raft import Configuration, HardState, SnapshotMeta
+from vard_http.replica.start import resolve_address
 from vard_http.statemachine.appliers import chunk_kind
 from vard_http.statemachine.members import raft_attributes
 from vard_http.storage import Identity, StorageError, open_storage
@@ -49,14 +47,17 @@ class ClusterPlan(msgspec.Struct, frozen=True):
     members: Mapping[int, Sequence[str]]
 
 
-def plan_cluster(name: str, initial_cluster: str, token: str, content: Content) -> ClusterPlan:
+def plan_cluster(
+    name: str, initial_cluster: str, token: str, content: Content, peer_urls: str = ""
+) -> ClusterPlan:
     """Derives new IDs for the members in `initial_cluster` (`n1=url,n2=url`) and their cluster.
 
-    An empty `token` is derived from the content, so it is the same for every member. Raises
-    TransferError if the settings are invalid, or would reproduce the old cluster's ID.
+    An empty `token` is derived from the content, so it is the same for every member. `peer_urls`
+    are this member's, and must agree with `initial_cluster` if both are given. Raises TransferError
+    if the settings are invalid, or would reproduce the old cluster's ID.
     """
     token = token or f"restored-{format_id(content.cluster_id)}-{content.seed}"
-    config = _config(name, initial_cluster or f"{name}={_DEFAULT_PEER_URL}", token)
+    config = _config(name, initial_cluster, token, peer_urls)
     members = {member_id(urls, token): urls for urls in config.initial_cluster.values()}
     cluster = cluster_id(members)
     if cluster == content.cluster_id:
@@ -68,14 +69,20 @@ def plan_cluster(name: str, initial_cluster: str, token: str, content: Content) 
     return ClusterPlan(Identity(cluster, own_id, name), members)
 
 
-def _config(name: str, initial_cluster: str, token: str) -> Config:
+def _config(name: str, initial_cluster: str, token: str, peer_urls: str) -> Config:
     """Validates the settings with the rules that apply when a member starts."""
+    if not initial_cluster:
+        urls = (peer_urls or _DEFAULT_PEER_URL).split(",")
+        initial_cluster = ",".join(f"{name}={url}" for url in urls)
     argv = ["--name", name, "--initial-cluster", initial_cluster, "--initial-cluster-token", token]
+    if peer_urls:
+        argv += ["--initial-advertise-peer-urls", peer_urls]
     try:
         config = load(argv, {})
-        own = config.initial_cluster.get(name, ())
-        config = replace(config, initial_advertise_peer_urls=own)
-        check_bootstrap(config)
+        if not peer_urls:
+            own = config.initial_cluster.get(name, ())
+            config = replace(config, initial_advertise_peer_urls=own)
+        check_bootstrap(config, resolve=resolve_address)
     except ConfigError as error:
         raise TransferError(str(error)) from error
     return config
@@ -99,45 +106,12 @@ def with_new_members(image: StoreSnapshot, members: Mapping[int, Sequence[str]])
 
 
 def make_data_directory(data_dir: Path, plan: ClusterPlan, content: Content) -> None:
-    """Creates `data_dir`, which must not exist, for the member in `plan`.
+    """Creates the data of the member in `plan` in `data_dir`, which must be missing or empty.
 
-    The directory is renamed into place only when its content is durable. Raises TransferError,
-    StorageError and OSError.
+    The data appears there only when it is durable. Raises TransferError, StorageError and OSError.
     """
-    require_absent(data_dir)
-    data_dir.parent.mkdir(parents=True, exist_ok=True)
-    partial = Path(tempfile.mkdtemp(".partial", f".{data_dir.name}.", data_dir.parent))
-    try:
-        _fill(partial, plan, content)
-        _chown_to_parent_owner(partial)
-        fsync_directory(partial)
-        require_absent(data_dir)
-        partial.rename(data_dir)
-    except BaseException:
-        shutil.rmtree(partial, ignore_errors=True)
-        raise
-    fsync_directory(data_dir.parent)
-
-
-def _chown_to_parent_owner(directory: Path) -> None:
-    """When run as root, gives `directory` to its parent's owner, as which the service will run."""
-    if os.geteuid() != 0:
-        return
-    owner = directory.parent.stat()
-    # Use a descriptor, because the parent's owner could replace the directory with a symlink.
-    opened = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
-    try:
-        for name in os.listdir(opened):
-            os.chown(name, owner.st_uid, owner.st_gid, dir_fd=opened, follow_symlinks=False)
-        os.fchown(opened, owner.st_uid, owner.st_gid)
-    finally:
-        os.close(opened)
-
-
-def require_absent(data_dir: Path) -> None:
-    """Raises TransferError if there is anything at `data_dir`."""
-    if data_dir.exists() or data_dir.is_symlink():
-        raise TransferError(f"{data_dir} exists; give a path that does not exist yet")
+    with staged_directory(data_dir) as staging:
+        _fill(staging, plan, content)
 
 
 def _fill(data_dir: Path, plan: ClusterPlan, content: Content) -> None:

@@ -11,6 +11,7 @@ import click
 
 from vard_http.backup.errors import TransferError
 from vard_http.client import Tls
+from vard_http.gocompat.govalues import parse_bool
 
 ClientT = TypeVar("ClientT")
 CommandFunction = Callable[..., None]
@@ -45,6 +46,34 @@ initial_cluster_token_option: Final = click.option(
     help="Determines the new cluster's IDs; must be the same for all members (default: derived"
     " from the data).",
 )
+
+
+def ignored_option(*names: str, **settings: Any) -> Callable[[CommandFunction], CommandFunction]:
+    """Adds an option that exists only so that the command lines of etcd's tools are accepted."""
+    return click.option(*names, expose_value=False, help="No effect.", **settings)
+
+
+class GoFlagsCommand(click.Command):
+    """A GoFlagsCommand also accepts `--flag=true` and `--flag=false`, as Go programs do."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        flags = {
+            name
+            for option in self.params
+            if isinstance(option, click.Option) and option.is_flag
+            for name in option.opts
+        }
+        plain: list[str] = []
+        for argument in args:
+            name, equals, value = argument.partition("=")
+            if not equals or name not in flags:
+                plain.append(argument)
+                continue
+            try:
+                plain += [name] if parse_bool(value) else []
+            except ValueError:
+                raise click.UsageError(f"{name} is true or false, not {value!r}", ctx) from None
+        return super().parse_args(ctx, plain)
 
 
 class Login(NamedTuple):

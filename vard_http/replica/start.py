@@ -138,7 +138,7 @@ def resume(
     return ServerReplica(settings, core, storage, machine, transport, snapshot.index, clock)
 
 
-def _resolve(address: str) -> str:
+def resolve_address(address: str) -> str:
     """Replaces the host in `host:port` with its first IP address, if the name resolves."""
     host, _, port = address.rpartition(":")
     try:
@@ -157,10 +157,10 @@ def _members(config: Config) -> dict[int, tuple[str, ...]]:
 
 def _identity(config: Config, make_context: SslContextFactory) -> Identity:
     """Determines the ids of a member that has no data yet. Raises StartError or ConfigError."""
-    check_bootstrap(config, resolve=_resolve)
+    check_bootstrap(config, resolve=resolve_address)
     cluster = config.initial_cluster
     if config.initial_cluster_state == "existing":
-        return Identity(*join(cluster, config.name, _resolve, make_context), config.name)
+        return Identity(*join(cluster, config.name, resolve_address, make_context), config.name)
     members = _members(config)
     me = member_id(cluster[config.name], config.initial_cluster_token)
     if is_bootstrapped(cluster, config.name, me, make_context):

@@ -96,11 +96,12 @@ def written(buckets: dict[bytes, Pairs]) -> bytes:
     return data
 
 
-def write_file(path: Path) -> Path:
+def write_file(path: Path, bump: int = 0) -> Path:
     """Writes a snapshot file with a missing lease, and returns its path.
 
     The key `held` has lease 1, `orphan` has the missing lease 0xAB, and `freed` once had the
-    missing lease 3.
+    missing lease 3. The last change has revision 5. With `bump`, the file is what etcdutl makes of
+    it with --bump-revision and --mark-compacted.
     """
     leases = ((b"held", 1), (b"orphan", 0xAB), (b"freed", 3), (b"freed", 0))
     changes = [
@@ -111,6 +112,10 @@ def write_file(path: Path) -> Path:
         for at, (key, lease) in enumerate(leases, 2)
     ]
     held = ((1).to_bytes(8, "big"), encode(StoredLease(ID=1, TTL=500)))
-    data = written({b"key": changes, b"lease": [held]})
+    meta = []
+    if bump:
+        changes.append((revision_key(5 + bump), b""))
+        meta.append((b"scheduledCompactRev", revision_key(5 + bump)))
+    data = written({b"key": changes, b"lease": [held], b"meta": meta})
     path.write_bytes(data + hashlib.sha256(data).digest())
     return path

@@ -121,23 +121,29 @@ def test_invalid_cluster_settings_are_rejected(name: str, cluster: str, reason: 
         plan_cluster(name, cluster, "", sample_content())
 
 
-@pytest.mark.parametrize("occupy", [Path.mkdir, Path.touch], ids=["directory", "file"])
-def test_an_existing_path_is_rejected(tmp_path: Path, occupy: object) -> None:
-    assert callable(occupy)
-    occupy(tmp_path / "n1")
+@pytest.mark.parametrize("file", ["n1", "n1/file", "n1/.hidden"])
+def test_a_file_or_a_directory_with_files_is_rejected(tmp_path: Path, file: str) -> None:
+    (tmp_path / file).parent.mkdir(exist_ok=True)
+    (tmp_path / file).touch()
+    before = list(tmp_path.rglob("*"))
     with pytest.raises(TransferError, match="exists"):
         restore_member(tmp_path, sample_content())
-    assert [path.name for path in tmp_path.iterdir()] == ["n1"]
+    assert list(tmp_path.rglob("*")) == before
 
 
-def test_a_failure_halfway_leaves_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("exists", [False, True])
+def test_a_failure_halfway_leaves_nothing(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, exists: bool
+) -> None:
     def fail(*_: object) -> None:
         raise OSError(28, "No space left on device")
 
     monkeypatch.setattr("vard_http.storage.Storage.install_snapshot", fail)
+    if exists:
+        (tmp_path / "n1").mkdir()
     with pytest.raises(OSError, match="No space"):
         restore_member(tmp_path, sample_content())
-    assert not list(tmp_path.iterdir())
+    assert list(tmp_path.rglob("*")) == ([tmp_path / "n1"] if exists else [])
 
 
 def test_a_member_with_an_empty_log_cannot_be_backed_up(tmp_path: Path) -> None:

@@ -1,6 +1,6 @@
 """This module loads etcd's v3 database (keys, leases, users and roles) into an MVCC store."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from itertools import count, islice
 from pathlib import Path
 from typing import Final
@@ -43,7 +43,17 @@ def _fill(applier: V3Applier, database: DatabaseReader) -> list[str]:
     store = applier.store
     rows = store.revisions.rows
     meta = dict(database.bucket(b"meta"))
-    changes = map(_row, count(1), database.bucket(b"key"))
+    revisions = store.revisions
+
+    def key_changes() -> Iterator[tuple[bytes, bytes]]:
+        """Yields the entries that change a key, and advances the revision over all entries."""
+        for bucket_key, value in database.bucket(b"key"):
+            revisions.revision = max(revisions.revision, read_revision_key(bucket_key)[0])
+            # `etcdutl snapshot restore --bump-revision` writes a revision with an empty value.
+            if value:
+                yield bucket_key, value
+
+    changes = map(_row, count(1), key_changes())
     last = None
     lease_of: dict[bytes, int] = {}
     while batch := list(islice(changes, _ROWS_PER_BATCH)):
@@ -56,11 +66,10 @@ def _fill(applier: V3Applier, database: DatabaseReader) -> list[str]:
         rows.add(batch)
         rows.flush_excess()
         last = batch[-1]
-    revisions = store.revisions
     for name in (b"finishedCompactRev", b"scheduledCompactRev"):
         if name in meta:
             revisions.compacted = max(revisions.compacted, read_revision_key(meta[name])[0])
-    revisions.revision = max(revisions.revision, revisions.compacted, last.revision if last else 0)
+    revisions.revision = max(revisions.revision, revisions.compacted)
     revisions.next_number = last.number + 1 if last else 1
     store.applied = int.from_bytes(meta.get(b"consistent_index", b""), "big")
     for _, value in database.bucket(b"lease"):
@@ -108,6 +117,8 @@ def _row(number: int, pair: tuple[bytes, bytes]) -> Row:
     """Converts an entry of the "key" bucket into the encoding that the store relies on."""
     revision, position, deleted = read_revision_key(pair[0])
     kv = decode(KeyValue, pair[1])
+    if not kv.key:
+        raise ValueError(f"revision {revision} has no key")
     encoded = encode_deletion(kv.key) if deleted else encode(kv)
     return Row(number, revision, position, deleted, encoded)
 

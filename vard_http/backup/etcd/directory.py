@@ -8,7 +8,6 @@ import fcntl
 import hashlib
 import os
 import struct
-import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
@@ -21,6 +20,7 @@ from vard_http.backup.etcd.messages import Position
 from vard_http.backup.etcd.requests import replay_log
 from vard_http.backup.etcd.snapshot import restore_snapshot
 from vard_http.backup.etcd.wal import entries_after, read_wal, wal_files
+from vard_http.backup.target_directory import scratch_directory
 from vard_http.config.identity import format_id
 from vard_http.gocompat.encoding import KEYS_PREFIX
 from vard_http.statemachine import ServerMachine
@@ -43,8 +43,8 @@ def read_data_directory(
     """Returns the v2 and v3 data in `data_dir`, without changing it. Its etcd must be stopped.
 
     Entries at the end of the log are applied even if they are not known to be committed, because
-    any of them may have been acknowledged. Temporary files are created next to `target`. Raises
-    TransferError and OSError.
+    any of them may have been acknowledged. Temporary files are created in or next to `target`.
+    Raises TransferError and OSError.
     """
     wal_directory = wal_dir or data_dir / "member" / "wal"
     if not wal_directory.is_dir():
@@ -58,7 +58,9 @@ def read_data_directory(
         return _read(data_dir, files, applier)
 
 
-def read_snapshot_file(path: Path, target: Path | None = None) -> Content:
+def read_snapshot_file(
+    path: Path, target: Path | None = None, *, skip_hash_check: bool = False
+) -> Content:
     """Returns the v3 data in a file from `etcdctl snapshot save`. Raises TransferError, OSError.
 
     Such a file ends with the SHA-256 of its pages. A plain copy of etcd's database has no checksum,
@@ -70,10 +72,16 @@ def read_snapshot_file(path: Path, target: Path | None = None) -> Content:
         for _ in range(size // _PAGE_BYTES):
             digest.update(file.read(_PAGE_BYTES))
         end = file.read()
-        if end not in (b"", digest.digest()):
-            raise TransferError(f"{path} is damaged: it ends with {end[:32].hex()}, no checksum")
+    notes = []
+    if end not in (b"", digest.digest()):
+        if not skip_hash_check:
+            raise TransferError(
+                f"{path} is damaged: it ends with {end[:32].hex()}, not with its checksum; use"
+                " another snapshot, or --skip-hash-check"
+            )
+        notes.append(f"{path} does not match its checksum, which --skip-hash-check ignores")
     with _temporary_v3_store(target) as applier:
-        notes = read_database(path, applier) + remove_costly_hashes(applier)
+        notes += read_database(path, applier) + remove_costly_hashes(applier)
         if applier.store.revisions.revision > FIRST_REVISION:
             # etcd's file may lack a consistent_index, but a store at index 0 would count as empty.
             applier.store.applied = max(1, applier.store.applied)
@@ -118,13 +126,8 @@ def _read(data_dir: Path, files: Sequence[Path], applier: V3Applier) -> Content:
 
 @contextmanager
 def _temporary_v3_store(target: Path | None) -> Iterator[V3Applier]:
-    """Yields an empty v3 store whose rows are in a temporary directory.
-
-    That directory is in the nearest existing parent of `target`, the data directory to be created,
-    because that may be the only writable place.
-    """
-    parent = target and next(path for path in target.absolute().parents if path.is_dir())
-    with tempfile.TemporaryDirectory(prefix=".vard-http-", dir=parent) as directory:
+    """Yields an empty v3 store in a temporary directory, on the disk of the new data directory."""
+    with scratch_directory(target) as directory:
         storage = open_storage(Path(directory), Identity(1, 1, "import"))
         with closing(storage):
             yield V3Applier(storage.revisions)

@@ -30,7 +30,7 @@ from vard_http.v3.mvcc.commands import (
 from vard_http.v3.mvcc.errors import TIMED_OUT
 from vard_http.v3.mvcc.old_batches import KIND_PUTS, KIND_SWAPS, decode_old_batch
 from vard_http.v3.mvcc.rows import Busy, Row, Rows
-from vard_http.v3.mvcc.store import MvccStore
+from vard_http.v3.mvcc.store import MvccStore, compacted_at, empty_metadata, stored_revision
 from vard_http.v3.mvcc.watch_hub import WatchHub
 from vard_http.v3.pb.messages import CompactionResponse
 
@@ -55,6 +55,23 @@ _decode_rows: Final = msgspec.msgpack.Decoder(list[Row]).decode
 def snapshot_applied_index(first_chunk: bytes) -> int:
     """Returns the index of the last log entry that a snapshot's v3 section covers."""
     return _decode_header(first_chunk).applied
+
+
+def snapshot_revision(first_chunk: bytes) -> int:
+    """Returns the revision of a snapshot's v3 section."""
+    return stored_revision(_decode_header(first_chunk).metadata)
+
+
+def with_revision(first_chunk: bytes, revision: int) -> bytes:
+    """Returns the first chunk of a v3 section whose store is at `revision` and compacted there."""
+    header = _decode_header(first_chunk)
+    header.metadata = compacted_at(header.metadata, revision)
+    return _encode(header)
+
+
+def empty_snapshot() -> bytes:
+    """Returns the only chunk of a v3 section without keys, which covers the first log entry."""
+    return _encode(_SnapshotHeader(1, empty_metadata(1)))
 
 
 class V3Applier:

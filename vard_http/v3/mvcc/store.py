@@ -24,7 +24,7 @@ from vard_http.v3.mvcc.keyvalue import fields_of
 from vard_http.v3.mvcc.leases import Lease, Leases
 from vard_http.v3.mvcc.pending import PendingResponse
 from vard_http.v3.mvcc.ranges import is_single_key_read
-from vard_http.v3.mvcc.revisions import Revisions
+from vard_http.v3.mvcc.revisions import FIRST_REVISION, NEVER_COMPACTED, Revisions
 from vard_http.v3.mvcc.rows import Busy, Row, Rows
 from vard_http.v3.mvcc.stamps import count_fitting, size_of, start_of
 from vard_http.v3.mvcc.transactions import (
@@ -357,6 +357,25 @@ class MvccStore:
                 response = pb.ResponseOp(response_txn=nested)
             responses.append(response)
         return pb.TxnResponse(succeeded=branch.succeeded, responses=responses)
+
+
+def empty_metadata(applied: int) -> dict[str, bytes]:
+    """Returns the metadata of a store without keys that has applied the log up to `applied`."""
+    first_row_number = 1
+    state = _STATE_FORMAT.pack(applied, FIRST_REVISION, NEVER_COMPACTED, first_row_number)
+    return {_STATE_NAME: state}
+
+
+def stored_revision(metadata: Mapping[str, bytes]) -> int:
+    """Returns the revision that a store's metadata records."""
+    _, revision, _, _ = _STATE_FORMAT.unpack(metadata[_STATE_NAME])
+    return int(revision)
+
+
+def compacted_at(metadata: Mapping[str, bytes], revision: int) -> dict[str, bytes]:
+    """Returns the metadata of the same store, moved forward to `revision` and compacted there."""
+    applied, _, _, next_number = _STATE_FORMAT.unpack(metadata[_STATE_NAME])
+    return {**metadata, _STATE_NAME: _STATE_FORMAT.pack(applied, revision, revision, next_number)}
 
 
 def _lease_name(lease: Lease) -> str:

@@ -1,0 +1,117 @@
+"""This module fills the data directory of a restore or an import, completely or not at all.
+
+The directory may be missing, or empty as a new volume is. An existing one is written only from the
+inside, because a mount point cannot be replaced and its parent may be read-only.
+"""
+
+import os
+import shutil
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final
+
+from vard_http.backup.errors import TransferError
+from vard_http.backup.tree import summarize_paths
+from vard_http.files import fsync_directory
+from vard_http.storage.opening import DATABASE
+
+_LOST_AND_FOUND: Final = "lost+found"
+"""mkfs.ext4 creates this directory at the root of a file system."""
+
+_SCRATCH_PREFIX: Final = ".vard-http."
+_SCRATCH_SUFFIX: Final = ".partial"
+
+
+def prepare_target(data_dir: Path) -> None:
+    """Raises TransferError unless `data_dir` is missing or empty.
+
+    The temporary directories of a command that was killed do not count, and are deleted.
+    """
+    _require_vacant(data_dir)
+    if data_dir.is_dir():
+        for leftover in filter(_is_scratch, list(data_dir.iterdir())):
+            shutil.rmtree(leftover)
+
+
+def scratch_directory(data_dir: Path | None) -> tempfile.TemporaryDirectory[str]:
+    """Returns a temporary directory in `data_dir`, or else in its nearest existing parent.
+
+    That may be the only writable place.
+    """
+    parent = None
+    if data_dir is not None:
+        candidates = (data_dir, *data_dir.absolute().parents)
+        parent = next(path for path in candidates if path.is_dir())
+    return tempfile.TemporaryDirectory(_SCRATCH_SUFFIX, _SCRATCH_PREFIX, parent)
+
+
+@contextmanager
+def staged_directory(data_dir: Path) -> Iterator[Path]:
+    """Yields an empty directory, whose files become those of `data_dir` when the block ends.
+
+    If the block raises, `data_dir` is left as it was. Raises TransferError and OSError.
+    """
+    _require_vacant(data_dir)
+    existed = data_dir.is_dir()
+    if existed:
+        staging = Path(tempfile.mkdtemp(_SCRATCH_SUFFIX, _SCRATCH_PREFIX, data_dir))
+    else:
+        data_dir.parent.mkdir(parents=True, exist_ok=True)
+        staging = Path(tempfile.mkdtemp(_SCRATCH_SUFFIX, f".{data_dir.name}.", data_dir.parent))
+    try:
+        yield staging
+        _chown_to_parent_owner(staging)
+        fsync_directory(staging)
+        _require_vacant(data_dir)
+        if existed:
+            _move_files(staging, data_dir)
+        else:
+            staging.rename(data_dir)
+            fsync_directory(data_dir.parent)
+    finally:
+        shutil.rmtree(staging, ignore_errors=True)
+
+
+def _require_vacant(data_dir: Path) -> None:
+    if not data_dir.is_dir():
+        if data_dir.exists() or data_dir.is_symlink():
+            raise TransferError(f"{data_dir} exists and is not a directory")
+        return
+    names = sorted(
+        os.fsencode(path.name)
+        for path in data_dir.iterdir()
+        if path.name != _LOST_AND_FOUND and not _is_scratch(path)
+    )
+    if names:
+        raise TransferError(
+            f"{data_dir} exists and is not empty (it has {summarize_paths(names)}); give an empty"
+            " directory, or a path that does not exist yet"
+        )
+
+
+def _is_scratch(path: Path) -> bool:
+    return path.name.startswith(_SCRATCH_PREFIX) and path.name.endswith(_SCRATCH_SUFFIX)
+
+
+def _move_files(staging: Path, data_dir: Path) -> None:
+    """Moves the database last, because a directory that has it counts as a member's."""
+    for path in sorted(staging.iterdir(), key=lambda path: path.name == DATABASE):
+        path.rename(data_dir / path.name)
+        fsync_directory(data_dir)
+
+
+def _chown_to_parent_owner(directory: Path) -> None:
+    """When run as root, gives `directory` to its parent's owner, as which the service will run."""
+    if os.geteuid() != 0:
+        return
+    owner = directory.parent.stat()
+    # Use a descriptor, because the parent's owner could replace the directory with a symlink.
+    opened = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
+    try:
+        for name in os.listdir(opened):
+            os.chown(name, owner.st_uid, owner.st_gid, dir_fd=opened, follow_symlinks=False)
+        os.fchown(opened, owner.st_uid, owner.st_gid)
+    finally:
+        os.close(opened)
