@@ -66,7 +66,7 @@ def test_invalid_arguments_exit_with_2(
 @pytest.mark.parametrize(
     ("arguments", "reason"),
     [
-        (["backup", "--endpoint", "ftp://x:1", "f"], "an endpoint is http://host:port"),
+        (["backup", "--endpoint", "ftp://x:1", "f"], "an endpoint is host:port"),
         (["backup", "--endpoint", "http://x:port", "f"], "Port could not be cast"),
         (
             ["backup", "--endpoint", "https://x:1", "--ca-file", "/no", "f"],
