@@ -19,7 +19,7 @@ from tests.faults.members import Member
 from tests.faults.shim import Policy
 from tests.faults.testbed import RecoveryFailed, Testbed, member_request, state_of
 from tests.harness.v3 import to_base64
-from vard_http.dev.links import Cut, Link, Rule
+from vard_http.embed.links import Cut, Link, Rule
 
 REPLACE_SECONDS: Final = 60.0
 FILL_SECONDS: Final = 20.0

@@ -16,7 +16,7 @@ from tests.faults.members import FLAGS, Member, create_members
 from tests.harness.http1 import Response, ResponseParser
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.wire import request_bytes
-from vard_http.dev.links import Link, LinkProxy
+from vard_http.embed.links import Link, LinkProxy
 
 START_SECONDS: Final = 60.0
 

@@ -27,11 +27,11 @@ from vard_http.dev.commands import (
     parse_command,
     select_nodes,
 )
-from vard_http.dev.links import Cut, LinkProxy
 from vard_http.dev.member import TERMINATE, MemberProcess
 from vard_http.dev.plan import Plan
 from vard_http.dev.view import ClusterView, Process
 from vard_http.dev.writer import KEY, WRITES_PER_SECOND, Writer
+from vard_http.embed.links import LinkProxy
 from vard_http.health.metrics import RaftStatus
 from vard_http.terminal import Styled, write
 
@@ -333,9 +333,7 @@ class Session:
         """Makes the proxy drop the traffic of exactly the links that the matrix has cut."""
         names = {endpoint.number: endpoint.name for endpoint in self._plan.endpoints}
         cut = [(names[source], names[target]) for source, target in self._view.matrix.cut_links()]
-        # No connection runs between these two calls, so a link that stays cut leaks nothing.
-        self._links.heal()
-        self._links.cut(cut, Cut.DROP)
+        self._links.drop_only(cut)
 
 
 def _read_stdin(loop: asyncio.AbstractEventLoop, on_line: Callable[[str], None]) -> None:

@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import random
 from collections.abc import Awaitable, Callable
 from typing import Final
 
@@ -10,6 +9,7 @@ from vard_http.config.identity import format_id, member_id
 from vard_http.logger import Logger
 from vard_http.peer import Transport
 from vard_http.raft import Change, ChangeRejected, Operation, Raft
+from vard_http.randomness import rng
 from vard_http.replica.admission import Admission
 from vard_http.replica.clock import Clock
 from vard_http.replica.errors import MembershipError, ReplicaError
@@ -155,7 +155,7 @@ class Reconfiguration:
         """Proposes a change repeatedly, until this member has applied it."""
         is_promotion = operation == "add"  # Raft's "add" makes a voter, and "learn" a learner.
         timeout = PROMOTE_TIMEOUT_SECONDS if is_promotion else self._settings.request_timeout
-        request_id = random.getrandbits(_REQUEST_ID_BITS) + 1  # 0 means that there is no request.
+        request_id = rng.getrandbits(_REQUEST_ID_BITS) + 1  # 0 means that there is no request.
         applied: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._waiting[request_id] = applied
         if operation == "remove" and member == self._me:

@@ -7,7 +7,6 @@ has its own module, and `loop` decides when they run.
 
 import asyncio
 import functools
-import random
 import time
 from collections.abc import Callable
 from typing import Final, Generic, TypeVar
@@ -15,6 +14,7 @@ from typing import Final, Generic, TypeVar
 from vard_http.logger import Logger
 from vard_http.peer import Handshake, InboundConnection, Transport, check
 from vard_http.raft import Raft
+from vard_http.randomness import rng
 from vard_http.replica.admission import Admission
 from vard_http.replica.callbacks import Callback, await_callback
 from vard_http.replica.clock import Clock
@@ -102,14 +102,14 @@ class Replica(Generic[M]):
         )
         self.proposals = Proposals(
             me=self.me,
-            first_number=random.getrandbits(COUNTER_BITS),
+            first_number=rng.getrandbits(COUNTER_BITS),
             clock=clock,
             raft=raft,
             machine=machine,
             leadership=self.leadership,
             schedule=scheduler.schedule,
         )
-        self.reads = LinearizableReads(random.getrandbits(_READ_CONTEXT_BITS))
+        self.reads = LinearizableReads(rng.getrandbits(_READ_CONTEXT_BITS))
         self.admission = Admission(
             me=self.me,
             raft=raft,
@@ -300,9 +300,13 @@ class Replica(Generic[M]):
         self.presence.publish()
         self.schedule()
 
-    async def stop(self, *, transfer_leadership: bool = True) -> None:
+    def halt(self) -> None:
+        """Stops writing, applying and sending immediately, as a crash does."""
+        self._raft_loop.stop()
+
+    async def stop(self) -> None:
         """Transfers leadership if possible, then closes the transport and the storage."""
-        if transfer_leadership and not self._raft_loop.stopped:
+        if not self._raft_loop.stopped:
             await self.leadership.transfer()
         self._raft_loop.stop()
         await self.transport.close()

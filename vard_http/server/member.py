@@ -85,9 +85,9 @@ class Member:
         """This maps the kinds of listeners, such as "client" and "peer", to their sockets."""
         self._cleanup = AsyncExitStack()
         self._peer_cleanup = ExitStack()
+        self._is_loaded = False
         self._jobs: list[BackgroundJob] = []
         self._tasks: list[asyncio.Task[object]] = []
-        self._transfer_leadership = True
 
     async def __aenter__(self) -> Self:
         await self.start()
@@ -169,9 +169,8 @@ class Member:
         self.replica = start_replica(config, self.peer_tls.client_context)
         # The transfer of leadership needs the peers' connections, so they outlive the replica.
         self.on_stop(self._peer_cleanup.close)
-        self._cleanup.push_async_callback(
-            lambda: self.replica.stop(transfer_leadership=self._transfer_leadership)
-        )
+        self._cleanup.push_async_callback(self.replica.stop)
+        self._is_loaded = True
         self.peers = PeerHandler(self.replica)
         self._build_apis()
         self._add_maintenance()
@@ -198,12 +197,16 @@ class Member:
         _log_listeners(self.config)
         return True
 
-    async def stop(self, *, transfer_leadership: bool = True) -> None:
-        """Closes all connections and the data directory. Calling it again does nothing.
+    def halt(self) -> None:
+        """Ends the member's part in Raft immediately, so that `stop` then looks like a crash."""
+        if self._is_loaded:
+            self.replica.halt()
 
-        Without `transfer_leadership`, the other members see the same as after a crash.
+    async def stop(self) -> None:
+        """Transfers the leadership if possible, and closes all connections and the data directory.
+
+        Calling it again does nothing.
         """
-        self._transfer_leadership = transfer_leadership
         tasks, self._tasks = self._tasks, []
         for task in tasks:
             task.cancel()

@@ -45,9 +45,10 @@ class StallMonitor:
         """Records every stall until cancelled."""
         stopped = threading.Event()
         arguments = (threading.get_ident(), stopped)
-        threading.Thread(
+        sampler = threading.Thread(
             target=self._sample_stack, args=arguments, name="stalls", daemon=True
-        ).start()
+        )
+        sampler.start()
         self._last_tick = time.monotonic()
         try:
             while True:
@@ -59,6 +60,7 @@ class StallMonitor:
                 self._location = ""
         finally:
             stopped.set()
+            sampler.join()
 
     def _record(self, now: float, seconds: float) -> None:
         location = self._location or UNKNOWN_LOCATION

@@ -9,7 +9,6 @@ write-ahead log (WAL). files.py uses the mark to detect a lost WAL.
 
 import errno
 import os
-import random
 import shutil
 import sqlite3
 from collections.abc import Callable, Iterator, Sequence
@@ -21,6 +20,7 @@ from typing import Any, NamedTuple
 from sqlite_utils import Migrations
 
 from vard_http.files import fsync_directory
+from vard_http.randomness import rng
 from vard_http.storage import files, schema
 from vard_http.storage.errors import (
     StorageError,
@@ -160,7 +160,7 @@ class Database:
         self._wal_pages = 0
         self._may_be_full = True
         """This is True from startup, and after a write hit a full disk, until a checkpoint."""
-        self._checkpoint_pages = random.choice(CHECKPOINT_PAGES)
+        self._checkpoint_pages = rng.choice(CHECKPOINT_PAGES)
         files.check_files(path)
         self._connection = _connect(path)
         try:
@@ -333,7 +333,7 @@ class Database:
         self._may_be_full = False
         # The WAL now holds only the page with the mark.
         self._wal_pages = 1
-        self._checkpoint_pages = random.choice(CHECKPOINT_PAGES)
+        self._checkpoint_pages = rng.choice(CHECKPOINT_PAGES)
         return frames
 
     def _merge_wal(self, mode: str) -> int:

@@ -275,6 +275,7 @@ class Storage:
             error = closed.get(timeout=CLOSE_TIMEOUT_SECONDS)
         except Empty:
             return False
+        self.worker.join()
         if error is not None:
             raise error
         return True

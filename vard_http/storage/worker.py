@@ -39,6 +39,11 @@ class Worker:
         """Stops the thread after all queued jobs have run."""
         self._jobs.put(None)
 
+    def join(self) -> None:
+        """Waits until the thread has stopped. Call `end` first."""
+        if self._thread is not None:
+            self._thread.join()
+
     def _work(self) -> None:
         while (task := self._jobs.get()) is not None:
             job, callback = task

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import random
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -18,6 +17,7 @@ from tests.simulation.nodes.world import World
 from tests.simulation.result import RunResult
 from tests.simulation.schedule import Schedule
 from tests.unit.storage.in_memory import use_tiny_slices
+from vard_http.randomness import rng
 
 SETTLE_ELECTION_TIMEOUTS = 40
 TRACE_LENGTH = 80
@@ -37,7 +37,7 @@ def run_replicas(
     Raises SimulationFailed with the end of the trace, or with all of it if `full_trace` is true.
     """
     world = make(seed, PROFILES[profile], schedule, None if full_trace else TRACE_LENGTH)
-    random.seed(seed)
+    rng.seed(seed)
     with _suppress_logs(), pytest.MonkeyPatch.context() as patch:
         use_tiny_slices(patch, world.stream("slices"))
         try:

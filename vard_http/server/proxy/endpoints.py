@@ -1,7 +1,6 @@
 """This module tracks the members to which the proxy can forward requests (v2 contract 17)."""
 
 import asyncio
-import random
 import time
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
@@ -15,6 +14,7 @@ from vard_http.config import Config
 from vard_http.files import atomic_write
 from vard_http.logger import Logger
 from vard_http.net.tls import TlsContexts
+from vard_http.randomness import rng
 from vard_http.replica.join import RemoteMember
 
 log = Logger("proxy")
@@ -79,7 +79,7 @@ class Upstreams:
     def replace(self, urls: Iterable[str]) -> None:
         """Replaces the endpoints. As in etcd, all of them start as available."""
         unique = sorted(set(urls))
-        self._unavailable_until = dict.fromkeys(random.sample(unique, len(unique)), 0.0)
+        self._unavailable_until = dict.fromkeys(rng.sample(unique, len(unique)), 0.0)
 
     async def refresh_periodically(self) -> None:
         """Refreshes the endpoints until cancelled."""

@@ -120,8 +120,8 @@ class PasswordChecker:
         self._executor = ThreadPoolExecutor(BCRYPT_THREADS, "bcrypt")
 
     def close(self) -> None:
-        """Cancels the checks that have not started."""
-        self._executor.shutdown(wait=False, cancel_futures=True)
+        """Cancels the checks that have not started, and waits until the threads have ended."""
+        self._executor.shutdown(cancel_futures=True)
 
     async def hash(self, password: bytes) -> bytes:
         """Returns the bcrypt hash to store for `password`."""

@@ -4,10 +4,10 @@ Grants and revocations go through the Raft log. Renewals and remaining times do 
 tracks expiry (`lessor`), so those requests are forwarded to it (`lease_forwarding`).
 """
 
-import random
 from functools import partial
 from typing import Final
 
+from vard_http.randomness import rng
 from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.pb import messages as pb
 from vard_http.v3.rpc.calls import Call, Methods, Streaming, Unary, service_methods
@@ -65,7 +65,7 @@ class LeaseService:
 
     def _new_id(self) -> int:
         member_bits = self._member.header().member_id & _ID_MEMBER_MASK
-        return member_bits | 1 << _ID_RANDOM_BITS | random.getrandbits(_ID_RANDOM_BITS)
+        return member_bits | 1 << _ID_RANDOM_BITS | rng.getrandbits(_ID_RANDOM_BITS)
 
     def time_to_live(self, call: Call, request: pb.LeaseTimeToLiveRequest) -> None:
         """Gets the remaining time from the leader, and the rest from a linearizable local read."""

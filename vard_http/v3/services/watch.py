@@ -5,12 +5,12 @@ events. It adds what needs a server: authorization, response headers and the pro
 """
 
 import asyncio
-import random
 from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
 from vard_http.logger import Logger
+from vard_http.randomness import rng
 from vard_http.v3.mvcc.errors import COMPACTED, INTERNAL, StatusError
 from vard_http.v3.mvcc.pending import PendingResponse
 from vard_http.v3.mvcc.watch_stream import WatchStream
@@ -59,7 +59,7 @@ class WatchCall:
         self._call = call
         self._closed = False
         self._stream = WatchStream(member.hub, self, limits.request_bytes + GRPC_OVERHEAD_BYTES)
-        interval = limits.progress_seconds * random.uniform(1, _MAX_PROGRESS_JITTER)
+        interval = limits.progress_seconds * rng.uniform(1, _MAX_PROGRESS_JITTER)
         self._progress_seconds = max(_MIN_PROGRESS_INTERVAL_SECONDS, interval)
         self._loop = asyncio.get_running_loop()
         self._timer = self._loop.call_later(self._progress_seconds, self._notify_progress)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from vard_http.dev.view import LinkMatrix
+from vard_http.embed.link_matrix import LinkMatrix
 
 
 @pytest.fixture

@@ -1,6 +1,6 @@
 """This module proxies the peer ports of a local cluster, so that links can be cut or degraded.
 
-`vard-http dev` and the fault-injection tests both use it. All members are given the same peer
+`Cluster`, `vard-http dev` and the fault-injection tests use it. All members are given the same peer
 URLs, so a link has no address of its own. However, each member sends on connections that it opens
 itself, and names itself in the handshake. One listener per member can therefore identify every
 directed link that ends at that member.
@@ -115,6 +115,12 @@ class LinkProxy:
         """Removes the faults from all links."""
         self._rules.clear()
         self._notify()
+
+    def drop_only(self, links: Iterable[Link]) -> None:
+        """Drops the data of these links, and heals all others."""
+        # No connection runs between these two calls, so a link that stays cut leaks nothing.
+        self.heal()
+        self.cut(links, Cut.DROP)
 
     def _notify(self) -> None:
         self._rules_changed.set()

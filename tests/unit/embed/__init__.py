@@ -1,0 +1,1 @@
+"""These tests check embedded servers and clusters, and the pytest plugin."""

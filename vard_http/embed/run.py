@@ -1,0 +1,92 @@
+"""This module runs an embedded member once, and reports its progress to other threads."""
+
+import asyncio
+from concurrent.futures import Future
+
+from vard_http.config import Config
+from vard_http.embed.log_sink import embedded_sink
+from vard_http.logger import Logger, current_sink
+from vard_http.replica import StartError
+from vard_http.server.member import Member
+
+log = Logger("embed")
+
+
+class Run:
+    """A Run is the life of one `Member`, from its start until it stops, is killed or fails.
+
+    Any thread may wait for the futures, which receive the error if the start fails. The methods
+    must be called within the member's event loop.
+    """
+
+    def __init__(self, config: Config) -> None:
+        self.member = Member(config)
+        self.loaded = _uncancellable_future()
+        """This completes when the member has bound its ports and opened its data directory."""
+        self.serving = _uncancellable_future()
+        """This completes when the member serves clients."""
+        self._ending = asyncio.Event()
+
+    @property
+    def is_ending(self) -> bool:
+        """Returns whether the member has stopped or is about to."""
+        return self._ending.is_set()
+
+    async def run(self) -> None:
+        """Runs the member until it has stopped. Raises the error if it fails after its start."""
+        failure: BaseException | None = None
+        try:
+            with embedded_sink(self.member.config) as sink:
+                current_sink.set(sink)
+                await self._serve_until_stopped()
+        except Exception as error:
+            failure = error
+            if self.serving.done():
+                raise
+        finally:
+            self._ending.set()
+            for step in (self.loaded, self.serving):
+                if not step.done():
+                    step.set_exception(failure or StartError("the member stopped while starting"))
+
+    def stop(self) -> None:
+        """Makes `run` transfer the leadership, if the member has it, and stop the member."""
+        self._ending.set()
+
+    def kill(self) -> None:
+        """Halts the member immediately, and makes `run` release its resources."""
+        self.member.halt()
+        self._ending.set()
+
+    async def _serve_until_stopped(self) -> None:
+        serving = asyncio.create_task(self._serve())
+        serving.add_done_callback(lambda _: self._ending.set())
+        try:
+            await self._ending.wait()
+        finally:
+            serving.cancel()
+            await asyncio.wait([serving])
+            await self.member.stop()
+        if not serving.cancelled() and (error := serving.exception()):
+            log.critical(str(error))
+            raise error
+
+    async def _serve(self) -> None:
+        """Starts the member, and returns if it is removed from the cluster."""
+        member = self.member
+        for warning in member.config.warnings:
+            log.warning(warning)
+        member.bind()
+        await member.discover()
+        member.load()
+        self.loaded.set_result(None)
+        await member.serve()
+        self.serving.set_result(None)
+        await asyncio.shield(member.finished)
+
+
+def _uncancellable_future() -> Future[None]:
+    """Returns a future that stays pending if a task that awaits it is cancelled."""
+    future: Future[None] = Future()
+    future.set_running_or_notify_cancel()
+    return future

@@ -1,0 +1,61 @@
+"""This module is the pytest plugin, with fixtures that run servers inside the test process.
+
+pytest loads it in every run, so the server is imported only when a test uses a fixture.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any
+
+import pytest
+
+if TYPE_CHECKING:
+    from vard_http.embed import Cluster, Server
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """Registers the marker `etcd_settings`."""
+    config.addinivalue_line(
+        "markers",
+        "etcd_settings(size=3, **settings): configures the fixtures etcd and etcd_cluster",
+    )
+
+
+@pytest.fixture
+def etcd(request: pytest.FixtureRequest) -> Iterator[Server]:
+    """Returns a server for this test alone. It has no keys, leases, users or history."""
+    from vard_http.embed import Server
+
+    settings = _marked_settings(request)
+    settings.pop("size", None)
+    with Server(**settings) as server:
+        yield server
+
+
+@pytest.fixture(scope="session")
+def etcd_server() -> Iterator[Server]:
+    """Returns a server that all tests of this process share. It keeps their data."""
+    from vard_http.embed import Server
+
+    with Server() as server:
+        yield server
+
+
+@pytest.fixture
+def etcd_cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
+    """Returns a cluster for this test alone, whose three members it may kill, pause or cut off."""
+    from vard_http.embed import Cluster
+
+    with Cluster(**_marked_settings(request)) as cluster:
+        yield cluster
+
+
+def _marked_settings(request: pytest.FixtureRequest) -> dict[str, Any]:
+    """Merges the `etcd_settings` markers. A test's own take precedence over its module's."""
+    settings: dict[str, Any] = {}
+    for marker in request.node.iter_markers("etcd_settings"):
+        if marker.args:
+            raise TypeError(f"etcd_settings takes only keyword arguments, not {marker.args!r}")
+        settings = {**marker.kwargs, **settings}
+    return settings
