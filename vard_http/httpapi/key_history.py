@@ -3,7 +3,6 @@
 This module parses and authorizes the request. history_queries.py reads the history.
 """
 
-import asyncio
 from functools import partial
 from typing import Any, Final
 
@@ -25,8 +24,6 @@ from vard_http.v3.mvcc.key_history import V2, V3
 
 _RANGE_PATH: Final = b"/v3/kv/range"
 _HEADERS: Final = ((b"Cache-Control", b"no-store"), CONTENT_JSON)
-
-_one_query_at_a_time = asyncio.Semaphore(1)
 
 
 async def history(service: Service, request: Request) -> Response:
@@ -60,7 +57,7 @@ async def history(service: Service, request: Request) -> Response:
         rejection = await _check_v3_read(service, request, query)
     if rejection is not None:
         return rejection
-    async with _one_query_at_a_time:
+    async with service.history_lock:
         await flush_history(service.replica)
         try:
             result = await _run_query(service, query)

@@ -33,8 +33,6 @@ SEARCH_TIMEOUT_SECONDS: Final = 5.0
 _HIDDEN_MARKER: Final = ord("_")
 """A v2 node whose name starts with this byte is hidden."""
 
-_search_lock = asyncio.Semaphore(1)
-
 _PathAndNode = tuple[bytes, Node | Directory]
 
 
@@ -116,7 +114,7 @@ async def search(service: Service, request: Request) -> Response:
     deadline = time.monotonic() + SEARCH_TIMEOUT_SECONDS
     matches: list[_PathAndNode] = []
     more = False
-    async with _search_lock:
+    async with service.search_lock:
         for visited, (path, node) in enumerate(_walk(service, key, access)):
             if visited % NODES_PER_SLICE == NODES_PER_SLICE - 1:
                 await asyncio.sleep(0)

@@ -5,6 +5,7 @@ import contextlib
 import socket
 from collections.abc import Callable, Coroutine
 from typing import Final, cast
+from weakref import WeakKeyDictionary
 
 from vard_http.gocompat.govalues import quote
 from vard_http.logger import Logger
@@ -18,7 +19,7 @@ HANDSHAKE_TIMEOUT_SECONDS: Final = 10.0
 ALERT_LINGER_SECONDS: Final = 0.5
 ACCEPT_RETRY_SECONDS: Final = 1.0
 MAX_HANDSHAKES: Final = 128
-"""Limits the concurrent handshakes of the process. Each uses two file descriptors."""
+"""Limits the concurrent handshakes of an event loop. Each uses two file descriptors."""
 
 UNIX_PEER_ADDRESS: Final = ("unix", 0)
 """Replaces the address in log lines for a client on a Unix socket."""
@@ -29,7 +30,9 @@ HANDSHAKE_RECORD: Final = b"\x16"
 MakeProtocol = Callable[[], asyncio.Protocol]
 
 
-_pending_handshakes: Final[dict[asyncio.Task[None], None]] = {}
+_Handshakes = dict[asyncio.Task[None], None]
+
+_handshakes_by_loop: Final = WeakKeyDictionary[asyncio.AbstractEventLoop, _Handshakes]()
 """Holds the running handshakes, oldest first. Beyond MAX_HANDSHAKES the oldest is cancelled."""
 
 REJECTION_LOG_PERIOD_SECONDS: Final = 10.0
@@ -57,6 +60,7 @@ class TlsServer:
         self._plain = plain
         self._rejections = RejectionLog()
         self._tasks: set[asyncio.Task[None]] = set()
+        self._handshakes = _handshakes_by_loop.setdefault(asyncio.get_running_loop(), {})
         self._start(self._accept())
 
     def close(self) -> None:
@@ -83,12 +87,12 @@ class TlsServer:
                 task = self._start(
                     self._handle_connection(connection, address[:2] or UNIX_PEER_ADDRESS)
                 )
-                _pending_handshakes[task] = None
-                task.add_done_callback(lambda task: _pending_handshakes.pop(task, None))
-                if len(_pending_handshakes) > MAX_HANDSHAKES:
-                    oldest = next(iter(_pending_handshakes))
+                self._handshakes[task] = None
+                task.add_done_callback(lambda task: self._handshakes.pop(task, None))
+                if len(self._handshakes) > MAX_HANDSHAKES:
+                    oldest = next(iter(self._handshakes))
                     # Remove it now: cancellation is asynchronous, and it must not be picked twice.
-                    del _pending_handshakes[oldest]
+                    del self._handshakes[oldest]
                     oldest.cancel()
 
     async def _handle_connection(self, connection: socket.socket, address: tuple[str, int]) -> None:

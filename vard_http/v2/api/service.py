@@ -1,5 +1,6 @@
 """Defines `Service`, the state that a member's HTTP endpoints share."""
 
+import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Final, NamedTuple
@@ -67,6 +68,9 @@ class Service(KeysService):
         self.administration = AuthAdministration(
             backend, backend.accounts, self.authorizer.passwords
         )
+        self.search_lock = asyncio.Lock()
+        self.history_lock = asyncio.Lock()
+        """Only one search of the v2 keys and one query of the key history run at a time."""
         self.cors = Cors(cors)
         self.clock = DateClock()
         self.hosts = frozenset(host.encode() for host in host_whitelist)
