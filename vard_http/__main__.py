@@ -7,6 +7,8 @@ directly, because Python would otherwise print a traceback from inside some libr
 import importlib
 import signal
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 
 def main() -> int:
@@ -14,7 +16,8 @@ def main() -> int:
     # sqlite-utils imports these if they are installed, which wastes 10 MB or more.
     for unused in ("numpy", "pandas"):
         sys.modules.setdefault(unused, None)  # type: ignore[arg-type]  # None blocks it
-    return _run("vard_http.cli")
+    # structlog imports rich for tracebacks in colour, which takes 60 ms. The log has no colours.
+    return _run("vard_http.cli", without="rich")
 
 
 def ctl() -> int:
@@ -22,12 +25,16 @@ def ctl() -> int:
     return _run("vard_http.ctl.main")
 
 
-def _run(module: str) -> int:
-    """Imports `module` and calls its `main`. Ctrl-C ends the process without a traceback."""
+def _run(module: str, *, without: str = "") -> int:
+    """Imports `module` and calls its `main`. Ctrl-C ends the process without a traceback.
+
+    During the import, the library `without` appears not to be installed.
+    """
     interruptible = signal.getsignal(signal.SIGINT) is signal.default_int_handler
     if interruptible:
         signal.signal(signal.SIGINT, signal.SIG_DFL)
-    command = importlib.import_module(module)
+    with _hidden(without):
+        command = importlib.import_module(module)
     if interruptible:
         signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
@@ -37,6 +44,19 @@ def _run(module: str) -> int:
         signal.raise_signal(signal.SIGINT)
         return 128 + signal.SIGINT  # PID 1 ignores signals without a handler
     return status
+
+
+@contextmanager
+def _hidden(library: str) -> Iterator[None]:
+    """Makes an import of `library` fail during the block, unless it is already imported."""
+    if not library or library in sys.modules:
+        yield
+        return
+    sys.modules[library] = None  # type: ignore[assignment]  # None blocks it
+    try:
+        yield
+    finally:
+        del sys.modules[library]
 
 
 if __name__ == "__main__":

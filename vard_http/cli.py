@@ -1,13 +1,13 @@
 """This module is the `vard-http` command: it runs a subcommand, or else a member or a proxy.
 
-The subcommands are imported only when they are used, so that a server starts without loading them.
+Subcommands and the proxy are imported only when they are used, so that a member starts sooner.
 The server's own flags have etcd's syntax and are parsed in config/.
 """
 
 import os
 import signal
 import sys
-from collections.abc import Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -20,14 +20,16 @@ from vard_http.gocompat.govalues import quote
 from vard_http.logger import Logger
 from vard_http.net.tls import TlsError
 from vard_http.replica import StartError
-from vard_http.server import gateway, process
+from vard_http.server import process
 from vard_http.server.discovery.common import ClusterFull, DiscoveryError
-from vard_http.server.proxy.main import PROXY_DIRECTORY, run_proxy
+from vard_http.server.proxy import PROXY_DIRECTORY
 from vard_http.server.standalone import run_member
 from vard_http.statemachine import UnknownCommand
 from vard_http.storage import StorageError, StorageFailed, exists
 
 log = Logger("main")
+
+_Server = Coroutine[Any, Any, signal.Signals | None]
 
 _FATAL_ERRORS: Final = (
     ConfigError,
@@ -69,11 +71,12 @@ def main(argv: Sequence[str] | None = None) -> int:
             return dev.main(argv)
         case ["gateway", *arguments]:
             from vard_http.server.commands import read_gateway_options
+            from vard_http.server.gateway import run_gateway
 
             upstream, flags = read_gateway_options(arguments)
-            return _serve(flags, upstream)
+            return _serve(flags, lambda config: run_gateway(config, upstream))
         case _:
-            return _serve(argv, None)
+            return _serve(argv, _member_or_proxy)
 
 
 def _without_etcdutl_spelling(argv: Sequence[str]) -> Sequence[str]:
@@ -84,8 +87,8 @@ def _without_etcdutl_spelling(argv: Sequence[str]) -> Sequence[str]:
     return argv
 
 
-def _serve(flags: Sequence[str], upstream: gateway.UpstreamConfig | None) -> int:
-    """Runs a gateway to `upstream`, or without one a member or proxy. Returns the exit status."""
+def _serve(flags: Sequence[str], run: Callable[[Config], _Server]) -> int:
+    """Runs a server with the configuration that `flags` give. Returns the exit status."""
     try:
         config = load(flags, os.environ)
     except InformationRequested as information:
@@ -104,10 +107,10 @@ def _serve(flags: Sequence[str], upstream: gateway.UpstreamConfig | None) -> int
         return 1
     for warning in config.warnings:
         log.warning(warning)
-    return _run(gateway.run_gateway(config, upstream) if upstream else _member_or_proxy(config))
+    return _run(run(config))
 
 
-def _run(server: Coroutine[Any, Any, signal.Signals | None]) -> int:
+def _run(server: _Server) -> int:
     """Runs `server` until it stops. If a signal stopped it, the process exits by that signal."""
     try:
         received = uvloop.run(server)
@@ -132,11 +135,17 @@ async def _member_or_proxy(config: Config) -> signal.Signals | None:
     if was_member and config.proxy != "off":
         log.warning("--proxy ignored: the data directory is that of a member")
     if was_proxy or (config.proxy != "off" and not was_member):
-        return await run_proxy(config)
+        return await _run_proxy(config)
     try:
         return await run_member(config)
     except ClusterFull:
         if config.discovery_fallback != "proxy":
             raise
     log.info("discovery cluster full, falling back to proxy", notice=True)
+    return await _run_proxy(config)
+
+
+async def _run_proxy(config: Config) -> signal.Signals:
+    from vard_http.server.proxy.main import run_proxy
+
     return await run_proxy(config)

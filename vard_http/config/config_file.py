@@ -6,8 +6,6 @@ the string that the flag would have, so that a file and the equivalent flags giv
 
 from collections.abc import Iterator
 
-import yaml
-
 from vard_http.config.setting import DURATION, TEXT, RawValue, Setting, verification_error
 from vard_http.config.table import FILE_SETTINGS, hint
 
@@ -24,6 +22,8 @@ def read_config_file(file: RawValue) -> tuple[dict[str, RawValue], list[str]]:
 
     `file` holds the path and the flag or variable that gave it. Raises ConfigError.
     """
+    import yaml  # Imported late, so that a server without a file starts sooner.
+
     path = file.text
     try:
         with open(path, encoding="utf-8") as stream:

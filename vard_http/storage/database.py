@@ -117,14 +117,18 @@ def create(
     draft.touch(mode=0o600)
     try:
         with closing(_connect(draft)) as connection:
-            connection.execute("PRAGMA synchronous=FULL")
+            # An incomplete draft is discarded, so it needs no journal file and only a final sync.
+            connection.execute("PRAGMA synchronous=OFF")
             connection.execute(f"PRAGMA page_size={PAGE_SIZE}")
+            connection.execute("PRAGMA journal_mode=MEMORY")
             connection.execute(f"PRAGMA application_id={schema.APPLICATION_ID}")
             schema.migrate(connection, migrations)
             for sql, parameters in rows:
                 connection.execute(sql, parameters)
     except sqlite3.Error as error:
         raise StorageFailed(explain(error, draft)) from error
+    with draft.open("rb") as file:
+        os.fsync(file.fileno())
     os.rename(draft, path)
     fsync_directory(path.parent)
 

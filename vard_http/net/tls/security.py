@@ -58,6 +58,8 @@ class TlsContexts:
     def client_context(self) -> Context:
         """Returns the current context for an outgoing connection."""
         self._reload_if_changed()
+        if self._client is None:
+            self._client = self._build_client()
         return self._client
 
     def _reload_if_changed(self) -> None:
@@ -75,13 +77,18 @@ class TlsContexts:
     def _read_versions(self) -> tuple[FileVersion, FileVersion]:
         return file_version(self.settings.cert_file), file_version(self.settings.key_file)
 
-    def _build(self) -> tuple[Context, Context]:
+    def _build(self) -> tuple[Context, Context | None]:
+        """Returns the server context and, if it depends on files, the client context.
+
+        Otherwise that is built on first use, because loading the system's CAs takes 40 ms.
+        """
         settings = self.settings
-        authorities = self._authorities
-        return (
-            contexts.server_context(settings, authorities, self._check_client),
-            contexts.client_context(settings, authorities, self._check_name),
-        )
+        server = contexts.server_context(settings, self._authorities, self._check_client)
+        has_files = settings.cert_file or settings.trusted_ca_file
+        return server, self._build_client() if has_files else None
+
+    def _build_client(self) -> Context:
+        return contexts.client_context(self.settings, self._authorities, self._check_name)
 
     def _check_client(self, session: ssl.SSLObject) -> None:
         """Raises HandshakeFailed if the certificate has the wrong name or is revoked."""

@@ -2,3 +2,8 @@
 
 `main` runs the process, `endpoints` tracks the members, and `forwarding` handles each request.
 """
+
+from typing import Final
+
+PROXY_DIRECTORY: Final = "proxy"
+"""A proxy keeps its data in this subdirectory of the data directory."""

@@ -20,12 +20,12 @@ from vard_http.net.listeners import bind, serve
 from vard_http.net.tls import TlsContexts, client_settings, peer_settings
 from vard_http.server.discovery import discover_peer_urls
 from vard_http.server.process import notify, run_watchdog, stop_signal, unless_stopped
+from vard_http.server.proxy import PROXY_DIRECTORY
 from vard_http.server.proxy.endpoints import Upstreams, read_peer_urls
 from vard_http.server.proxy.forwarding import ProxyHandler
 
 log = Logger("proxy")
 
-PROXY_DIRECTORY: Final = "proxy"
 IDLE_TIMEOUT_SECONDS: Final = 90.0
 """An idle connection to an endpoint stays open this long, as in Go."""
 

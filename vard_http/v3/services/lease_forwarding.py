@@ -21,7 +21,6 @@ from functools import partial
 from ssl import SSLContext
 from typing import Final
 
-import aiohttp
 import msgspec
 
 from vard_http.logger import Logger
@@ -30,6 +29,7 @@ from vard_http.replica.callbacks import run_callback
 from vard_http.v3.mvcc import errors
 from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.services.lessor import DENIED, UNDECIDED, LeaseQuery, Lessor
+from vard_http.v3.services.peer_http import PeerHttpClient
 
 PATH: Final = b"/vard/leases"
 
@@ -40,6 +40,9 @@ OVERLAP_SECONDS: Final = 0.25
 """The next batch waits at most this long for the results of the previous one."""
 
 MAX_BATCH_BYTES: Final = 128 << 10
+
+_MAX_RESPONSE_BYTES: Final = 1 << 20
+"""The results of the largest batch are shorter than this."""
 
 MAX_PENDING_QUERIES: Final = 100_000
 """New queries are rejected while this many are waiting for a result."""
@@ -222,11 +225,10 @@ class PeerClient:
 
     def __init__(self, replica: ServerReplica, make_context: Callable[[], SSLContext]) -> None:
         self._replica = replica
-        self._make_context = make_context
-        self._session = aiohttp.ClientSession()
+        self._http = PeerHttpClient(make_context)
 
     async def close(self) -> None:
-        await self._session.close()
+        await self._http.aclose()
 
     async def send_queries(self, member_id: int, queries: Sequence[LeaseQuery]) -> list[int] | None:
         """Returns the member's results, or None if there is no valid response."""
@@ -240,14 +242,10 @@ class PeerClient:
                 without_users = [(query.lease, query.renew) for query in queries]
                 status, body = await self._post(url, without_users)
             return _decode_results(body) if status == 200 else None
-        except (aiohttp.ClientError, msgspec.MsgspecError) as error:
+        except (OSError, msgspec.MsgspecError) as error:
             log.debug("lease query to the leader failed", url=url, error=repr(error))
             return None
 
     async def _post(self, url: str, queries: Sequence[object]) -> tuple[int, bytes]:
-        async with self._session.post(
-            url + PATH.decode(),
-            data=msgspec.json.encode(queries),
-            ssl=self._make_context() if url.startswith("https") else True,
-        ) as response:
-            return response.status, await response.read()
+        request = msgspec.json.encode(queries)
+        return await self._http.post(url + PATH.decode(), request, _MAX_RESPONSE_BYTES)

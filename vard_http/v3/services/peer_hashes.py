@@ -10,12 +10,11 @@ without this endpoint.
 
 import asyncio
 from collections.abc import Callable, Iterator
-from contextlib import closing
+from contextlib import aclosing, closing
 from http import HTTPStatus
 from ssl import SSLContext
 from typing import Final
 
-import aiohttp
 import msgspec
 
 from vard_http.httpapi.scans import scan
@@ -23,6 +22,7 @@ from vard_http.replica import ServerReplica
 from vard_http.v2.api.request import CONTENT_JSON, Response, plain_error
 from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.mvcc.etcd_rows import checksums, stored_pairs
+from vard_http.v3.services.peer_http import PeerHttpClient
 
 PATH: Final = b"/vard/hash"
 
@@ -30,7 +30,6 @@ CATCH_UP_TIMEOUT_SECONDS: Final = 5.0
 """A lagging member waits this long to apply the requested entry before it gives up."""
 
 POLL_INTERVAL_SECONDS: Final = 0.05
-CONNECT_TIMEOUT_SECONDS: Final = 5.0
 
 REST_FACTOR: Final = 9
 """After each slice, hashing sleeps this many times as long, so it takes a tenth of the time."""
@@ -89,30 +88,18 @@ class PeerHashes:
         for url in urls:
             try:
                 return await self._post(url, query)
-            except (aiohttp.ClientError, OSError, msgspec.MsgspecError) as error:
+            except (OSError, msgspec.MsgspecError) as error:
                 reason = f"{url}: {error!r}"
         raise NoReply(reason)
 
     async def _post(self, url: str, query: HashQuery) -> HashReply:
-        timeout = aiohttp.ClientTimeout(connect=CONNECT_TIMEOUT_SECONDS)
-        async with (
-            aiohttp.ClientSession(timeout=timeout) as session,
-            session.post(
-                url + PATH.decode(),
-                data=msgspec.json.encode(query),
-                ssl=self._make_context() if url.startswith("https") else True,
-                allow_redirects=False,
-            ) as response,
-        ):
-            if response.status == HTTPStatus.NOT_FOUND:
-                raise Unsupported("the member's version has no hash check")
-            # This reads the body up to a limit. A valid reply is shorter than the limit.
-            try:
-                body = await response.content.readexactly(_MAX_REPLY_BYTES)
-            except asyncio.IncompleteReadError as short_read:
-                body = short_read.partial
-        if response.status != HTTPStatus.OK:
-            raise NoReply(f"status {response.status}: {body.strip()!r}")
+        async with aclosing(PeerHttpClient(self._make_context)) as client:
+            request = msgspec.json.encode(query)
+            status, body = await client.post(url + PATH.decode(), request, _MAX_REPLY_BYTES)
+        if status == HTTPStatus.NOT_FOUND:
+            raise Unsupported("the member's version has no hash check")
+        if status != HTTPStatus.OK:
+            raise NoReply(f"status {status}: {body.strip()!r}")
         return msgspec.json.decode(body, type=HashReply)
 
     async def handle(self, body: bytes) -> Response:
