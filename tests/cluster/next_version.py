@@ -19,6 +19,7 @@ from vard_http.server import member
 from vard_http.statemachine import ApplierCommand, ServerMachine, UnsupportedByCluster
 from vard_http.statemachine.appliers import Applier
 from vard_http.v2.api.request import Request, Response, message_response
+from vard_http.v2.api.route_table import Route
 from vard_http.v2.api.service import Service
 
 
@@ -27,7 +28,7 @@ class ListsService(Service):
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
-        self.mount(b"/lists", _lists)
+        self.mount(Route("GET,PUT", "/lists", _lists))
 
 
 def _machine(appliers: Sequence[Applier]) -> ServerMachine:

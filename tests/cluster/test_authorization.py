@@ -76,10 +76,13 @@ ROUTES = {
     "/v2/stats/store": probes("GET", "/v2/stats/store", Access.PUBLIC),
     # As in etcd, v3 auth does not protect v2's keys and users.
     "/v2/keys": probes("GET HEAD PUT POST DELETE", "/v2/keys/k", Access.V2_RIGHTS),
-    "/v2/auth/users": probes("GET", "/v2/auth/users", Access.V2_RIGHTS),
-    "/v2/auth/users/": probes("GET PUT DELETE", "/v2/auth/users/x", Access.V2_RIGHTS),
-    "/v2/auth/roles": probes("GET", "/v2/auth/roles", Access.V2_RIGHTS),
-    "/v2/auth/roles/": probes("GET PUT DELETE", "/v2/auth/roles/x", Access.V2_RIGHTS),
+    **{
+        top: [
+            *probes("GET", top, Access.V2_RIGHTS),
+            *probes("GET PUT DELETE", f"{top}/x", Access.V2_RIGHTS),
+        ]
+        for top in ("/v2/auth/users", "/v2/auth/roles")
+    },
     "/v2/auth/enable": [
         *probes("GET", "/v2/auth/enable", Access.PUBLIC),
         *probes("PUT DELETE", "/v2/auth/enable", Access.V2_RIGHTS),
@@ -88,8 +91,6 @@ ROUTES = {
     "/v2/members": [
         *probes("GET", "/v2/members", Access.PUBLIC),
         *probes("POST PUT DELETE", "/v2/members", Access.ADMINISTRATOR),
-    ],
-    "/v2/members/": [
         *probes("GET", "/v2/members/leader", Access.PUBLIC),
         *probes("POST PUT DELETE", "/v2/members/abc", Access.ADMINISTRATOR),
     ],
@@ -113,10 +114,8 @@ ROUTES = {
     ],
     # Every path below these is tested with its RPC.
     **{
-        top: probes(
-            "POST", f"{top.removesuffix('/kv')}/kv/range", Access.V3_RIGHTS, '{"key": "aw=="}'
-        )
-        for top in ("/v3", "/v3/kv", "/v3beta", "/v3beta/kv", "/ui/v3")
+        top: probes("POST", f"{top}/kv/range", Access.V3_RIGHTS, '{"key": "aw=="}')
+        for top in ("/v3", "/v3beta", "/ui/v3")
     },
 }
 

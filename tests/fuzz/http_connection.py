@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from typing import NamedTuple, cast
+from dataclasses import replace
+from typing import NamedTuple
 from unittest.mock import patch
 
 from tests.fuzz.http_oracle import Parsed, ParsedRequest, compare, parse
@@ -19,13 +20,13 @@ from tests.fuzz.mutations import in_pieces
 from tests.fuzz.target import Target
 from tests.harness.stores import digest
 from tests.unit.httpapi.support import FakeTransport
-from vard_http.httpapi.app import Application
 from vard_http.httpapi.handler import ClientHandler
-from vard_http.httpapi.routes import KeysRoute
+from vard_http.httpapi.keys import keys
 from vard_http.net import BrokenBody, ConnectionLimiter, Http1Connection
 from vard_http.net.http1_writer import State
+from vard_http.server.routes import PROCESS_ROUTES, REPLICA_ROUTES, V2_AUTH_ROUTES, V2_ROUTES
 from vard_http.v2.api import execution
-from vard_http.v2.api.keys import wants_form
+from vard_http.v2.api.keys import KeysRequest, wants_form
 from vard_http.v2.api.request import Response
 
 MAX_WATCHES = 8
@@ -35,11 +36,15 @@ BUFFER_SLACK_BYTES = 64 << 10
 """A connection may buffer this much more than it was sent."""
 
 
-class _StubApplication:
-    """Stands in for the aiohttp application and gives the same response to every request."""
+async def _elsewhere(*_: object) -> Response:
+    """Stands in for the handlers of all routes but /v2/keys."""
+    return Response(200, (), b"elsewhere")
 
-    async def dispatch(self, *_: object) -> Response:
-        return Response(200, (), b"elsewhere")
+
+ROUTES = [
+    route if route.handler is keys else replace(route, handler=_elsewhere, guard=None)
+    for route in (*V2_ROUTES, *V2_AUTH_ROUTES, *PROCESS_ROUTES, *REPLICA_ROUTES)
+]
 
 
 class _Connection(Http1Connection):
@@ -57,7 +62,7 @@ class _Connection(Http1Connection):
         assert head is not None
         fields = head.fields
         form = wants_form(head.method, fields.get(b"content-type"))
-        wanted = form and isinstance(self._route, KeysRoute)
+        wanted = form and isinstance(self._route, KeysRequest)
         whole = body if wanted and isinstance(body, bytes) else None
         end = self.received_bytes - len(self._buffer)
         self.seen.append(
@@ -78,14 +83,16 @@ class Result(NamedTuple):
 async def _apply_all(member: Member) -> None:
     while member.apply_pending():  # noqa: ASYNC110 - the member does nothing by itself
         await asyncio.sleep(0)
-    await asyncio.sleep(0)  # the application needs one more loop iteration
+    await asyncio.sleep(0)  # a handler's task needs one more loop iteration
 
 
 async def _drive(pieces: Sequence[bytes]) -> Result:
     member = Member()
     transport = FakeTransport()
     limiter = ConnectionLimiter()
-    handler = ClientHandler(service_of(member), cast(Application, _StubApplication()))
+    service = service_of(member)
+    service.mount(*ROUTES)
+    handler = ClientHandler(service)
     connection = _Connection(handler, limiter)
     connection.seen = []
     connection.received_bytes = 0

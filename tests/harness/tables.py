@@ -1,27 +1,25 @@
 """The route and method tables of a real member, for tests that must cover every entry.
 
-Mounted routes and RPCs exist only once a member has wired its parts together. So a child process
-starts one, prints its tables when it is about to serve, and exits.
+Routes and RPCs exist only once a member has wired its parts together, so this module starts one.
 """
 
 from __future__ import annotations
 
+import asyncio
 import functools
-import json
-import os
-import runpy
-import subprocess
-import sys
 import tempfile
 from typing import NamedTuple
 
 from tests.harness.processes import Endpoint
-from tests.harness.timeouts import TIMEOUT_SECONDS
+from vard_http.config import load
+from vard_http.server.member import Member
+from vard_http.v3.rpc.json_paths import PATHS
 
 
 class Tables(NamedTuple):
     routes: dict[str, list[str]]
-    """By path on the client port: its HTTP methods, or none if its handler decides."""
+    """By path on the client port: its HTTP methods, or none if its handler decides. The paths in
+    `json_paths` are left out."""
     rpcs: list[str]
     """Such as "etcdserverpb.KV/Range"."""
     json_paths: dict[str, str]
@@ -30,54 +28,29 @@ class Tables(NamedTuple):
 
 @functools.cache
 def tables() -> Tables:
+    with tempfile.TemporaryDirectory() as directory:
+        return asyncio.run(_read_tables(directory))
+
+
+async def _read_tables(directory: str) -> Tables:
     endpoint = Endpoint()
+    flags = {
+        "data-dir": directory,
+        "listen-client-urls": endpoint.client_url,
+        "advertise-client-urls": endpoint.client_url,
+        "listen-peer-urls": endpoint.peer_url,
+        "enable-v2": "true",
+    }
     try:
-        with tempfile.TemporaryDirectory() as directory:
-            flags = {
-                "data-dir": directory,
-                "listen-client-urls": endpoint.client_url,
-                "advertise-client-urls": endpoint.client_url,
-                "listen-peer-urls": endpoint.peer_url,
-            }
-            command = [sys.executable, "-m", __name__, *(f"--{k}={v}" for k, v in flags.items())]
-            child = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
+        async with Member(
+            load([f"--{name}={value}" for name, value in flags.items()], {})
+        ) as member:
+            json_routes = {f"{top}/{path}" for top in ("/v3", "/v3beta") for path in PATHS}
+            routes = (route for route in member.service.routes if route.path not in json_routes)
+            return Tables(
+                {route.base: list(map(bytes.decode, route.method_names)) for route in routes},
+                [path.decode().removeprefix("/") for path in member.v3._methods],
+                dict(PATHS),
+            )
     finally:
         endpoint.release()
-    assert child.returncode == 0, child.stderr
-    return Tables(*json.loads(child.stdout))
-
-
-def _print_tables(service, v3) -> None:
-    from vard_http.httpapi.routes import ENDPOINTS
-    from vard_http.v2.api import keys
-    from vard_http.v3.rpc.json_paths import PATHS
-
-    routes = {b"/v2/keys": keys.METHODS}
-    routes |= {path: endpoint.methods for path, endpoint in ENDPOINTS.items()}
-    routes |= dict.fromkeys(service._mounts, ())
-    page = service.find_mount(b"/ui")[0].__self__
-    routes |= {b"/ui/" + name: methods for name, (methods, _) in page._handlers.items()}
-    found = Tables(
-        {path.decode(): [one.decode() for one in methods] for path, methods in routes.items()},
-        [path.decode().removeprefix("/") for path in v3._methods],
-        dict(PATHS),
-    )
-    print(json.dumps(found), flush=True)
-
-
-def _main() -> None:
-    from vard_http.server import member
-
-    mount = member._mount_v3
-
-    def mount_and_exit(v3, service, *more) -> None:
-        mount(v3, service, *more)
-        _print_tables(service, v3)
-        os._exit(0)
-
-    member._mount_v3 = mount_and_exit
-    runpy.run_module("vard_http", run_name="__main__")
-
-
-if __name__ == "__main__":
-    _main()

@@ -14,7 +14,7 @@ from tests.harness.ports import lease_port
 from tests.harness.processes import Server, start_server
 from tests.packaging.distributions import ROOT
 from tests.packaging.examples import find_examples, normalize, output_matches, run_example
-from vard_http.httpapi.routes import ENDPOINTS
+from vard_http.server.routes import PROCESS_ROUTES, REPLICA_ROUTES, V2_AUTH_ROUTES, V2_ROUTES
 
 DOCS = ROOT / "docs"
 PAGES = ("README.md", "docs/api.md", "docs/five-minutes.md", "docs/v3.md")
@@ -55,7 +55,9 @@ def test_only_the_documented_endpoints_are_open_without_credentials() -> None:
             for method, path, body in ENABLE_AUTH:
                 response = connection.request(method, path, JSON | ROOT_USER, body)
                 assert response.status in (200, 201), response
-        statuses = {path: _without_a_user(server, path) for path in map(bytes.decode, ENDPOINTS)}
+        routes = (*V2_ROUTES, *V2_AUTH_ROUTES, *PROCESS_ROUTES, *REPLICA_ROUTES)
+        paths = {route.base for route in routes} - {"/v2/keys"}  # The guest role decides on keys.
+        statuses = {path: _without_a_user(server, path) for path in paths}
     open_to_all = {path for path, status in statuses.items() if status < 400}
     assert {path.rstrip("/") for path in open_to_all} == set(re.findall(r"`(/.*?)`", listed[1]))
 

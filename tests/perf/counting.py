@@ -15,11 +15,12 @@ from unittest.mock import patch
 import hpack
 
 from tests.harness.wire import FORM, request_bytes
-from tests.unit.httpapi.support import Client, client_handler, make_service, running_replica
+from tests.unit.httpapi.support import Client, make_service, running_replica
 from tests.unit.replica.support import until
 from tests.unit.v3.mvcc.support import swap
 from tests.unit.v3.support import Client as V3Client
 from tests.unit.v3.support import headers, message, server_of
+from vard_http.httpapi.handler import ClientHandler
 from vard_http.net import RequestHandler
 from vard_http.net.http2_frames import DATA, END_HEADERS, END_STREAM, HEADERS, WINDOW_UPDATE, frame
 from vard_http.raft import Settings
@@ -78,10 +79,8 @@ class Counts(NamedTuple):
 
 async def count_v2(requests: int = REQUESTS) -> dict[str, Counts]:
     """Returns the counts of every v2 script, by its name."""
-    async with (
-        running_replica(RARE_HEARTBEATS) as replica,
-        client_handler(make_service(replica)) as handler,
-    ):
+    async with running_replica(RARE_HEARTBEATS) as replica:
+        handler = ClientHandler(make_service(replica))
         return {
             name: await _count(replica, handler, script, requests)
             for name, script in SCRIPTS.items()

@@ -24,6 +24,7 @@ from tests.unit.replica.support import until
 from vard_http.health.poll import Observer
 from vard_http.health.snapshot import Observation
 from vard_http.replica import ServerReplica
+from vard_http.server.routes import ui_routes
 from vard_http.ui import WebUi
 from vard_http.ui import events as events_module
 from vard_http.ui.static_files import FILES
@@ -60,11 +61,17 @@ class Member:
         assert status in (200, 201)
 
 
+def mount_ui(service: Service) -> None:
+    ui = WebUi(service)
+    ui.sampler.start(service)
+    service.mount(*ui_routes(ui))
+
+
 @pytest.fixture
 async def member() -> AsyncIterator[Member]:
     async with running_replica() as node, aiohttp.ClientSession() as session:
         service = make_service(node)
-        WebUi(service).mount()
+        mount_ui(service)
         async with listening(service) as port:
             yield Member(node, port, session)
 
@@ -340,7 +347,7 @@ async def test_a_user_with_partial_access_sees_only_readable_keys(member: Member
 async def test_hosts_outside_the_whitelist_are_rejected() -> None:
     async with running_replica() as node, aiohttp.ClientSession() as session:
         service = make_service(node, hosts=("ui.example",))
-        WebUi(service).mount()
+        mount_ui(service)
         async with listening(service) as port:
             member = Member(node, port, session)
             for path in ("/ui", "/ui/status"):
@@ -351,7 +358,7 @@ async def test_hosts_outside_the_whitelist_are_rejected() -> None:
 async def test_without_v2_the_key_endpoints_are_not_found() -> None:
     async with running_replica() as node, aiohttp.ClientSession() as session:
         service: Service = make_service(node, v2=False)
-        WebUi(service).mount()
+        mount_ui(service)
         async with listening(service) as port:
             member = Member(node, port, session)
             assert (await member.request("/ui/status"))[1]["v2"] is False

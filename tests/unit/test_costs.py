@@ -16,16 +16,18 @@ import pytest
 
 from vard_http.gocompat.gojson import GoJsonError, read_peer_urls
 from vard_http.httpapi.diagnostics import read_level
-from vard_http.httpapi.routes import find_endpoint, redirect
+from vard_http.httpapi.routing import redirect
 from vard_http.net.body import BodyReader
 from vard_http.net.http1 import BadRequest, find_head_end, parse_head
 from vard_http.net.media_types import check_media_type
 from vard_http.net.urls import UrlError, clean_path, split_target, without_port
 from vard_http.peer.handshake import HandshakeRejected
 from vard_http.peer.handshake import parse_request as parse_handshake
+from vard_http.server.routes import REPLICA_ROUTES, V2_ROUTES
 from vard_http.v2.api.basic_auth import parse_basic_auth
 from vard_http.v2.api.form import Form
 from vard_http.v2.api.keys import parse_keys_head, parse_operation
+from vard_http.v2.api.route_table import RouteTable
 from vard_http.v2.store import Event, Store, StoreError
 from vard_http.v2.store.auth_json import parse_role, parse_user_change
 from vard_http.v3.pb.administration import AuthRoleGrantPermissionRequest
@@ -80,11 +82,17 @@ def put(path: bytes) -> None:
     parse_operation(parse_keys_head(b"PUT", b"/v2/keys" + path, b"", FORM), b"value=1", 1)
 
 
+def _find_route(path: bytes) -> object:
+    table = RouteTable()
+    table.add((*V2_ROUTES, *REPLICA_ROUTES))
+    return table.find(b"GET", path)
+
+
 PARSERS: Final[dict[str, tuple[Callable[[bytes], object], bytes, bytes, bytes]]] = {
     # Each case is a parser and its input: a prefix, a part that is repeated, and a suffix.
-    "segments in a path": (lambda path: find_endpoint(path, v2=True), b"", b"/a", b""),
+    "segments in a path": (_find_route, b"", b"/a", b""),
     "segments in a metrics path": (
-        lambda path: find_endpoint(path, v2=False),
+        _find_route,
         b"/metrics",
         b"/a",
         b"",

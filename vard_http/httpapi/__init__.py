@@ -1,1 +1,19 @@
-"""Routes the HTTP requests of clients, and serves the endpoints that are neither v2 nor v3."""
+"""Serves the HTTP API, as an aiohttp application (app.py) or on the built-in listener (handler.py).
+
+server/routes.py lists the routes of both. This package also has the handlers that belong to neither
+v2 nor v3, such as those of /health, /metrics and /vard/.
+"""
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from vard_http.httpapi.app import create_app as create_app
+
+
+def __getattr__(name: str) -> object:
+    """Provides `create_app` on first use, because the default server does not import aiohttp."""
+    if name != "create_app":
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    from vard_http.httpapi.app import create_app
+
+    return create_app

@@ -1,143 +1,223 @@
-"""Builds the aiohttp application, which serves every HTTP endpoint except v2 watches.
+"""Builds the aiohttp application that serves a member's whole HTTP API.
 
-In production, `net/` parses each request, and `Application.dispatch` passes it to aiohttp the way
-aiohttp's own server would. The result of `make_app` also works behind that server, or with
-pytest-aiohttp's client.
+| paths                                    | serve                                             |
+| ---------------------------------------- | ------------------------------------------------- |
+| /v2/keys/...                             | v2's keys, with long polls and streams            |
+| /v2/members, /v2/auth/..., /v2/stats/... | v2's membership, users and statistics             |
+| /v3/kv/range, /v3/watch, ...             | v3 as JSON, with streams and WebSockets           |
+| /health, /livez, /readyz, /metrics, ...  | monitoring                                        |
+| /vard/...                                | backups and key history                           |
+| /ui/...                                  | the web UI                                        |
+
+server/routes.py lists each route with its methods, its handler and its guard. The middlewares below
+run from top to bottom. Their rules are in routing.py, where the built-in listener finds them too.
 """
 
-import asyncio
-from collections.abc import AsyncIterator, Callable, Iterator
-from typing import Any, Self, cast
+from collections.abc import Mapping
+from typing import Final, Protocol
 
-from aiohttp import StreamReader, web
-from aiohttp.base_protocol import BaseProtocol
-from aiohttp.http import HttpVersion11, RawRequestMessage
-from multidict import CIMultiDict, CIMultiDictProxy
-from yarl import URL
+import msgspec
+from aiohttp import web
+from aiohttp.typedefs import Handler
 
-from vard_http.httpapi.routes import KeysRoute, Route, route
-from vard_http.net import Head, ResponseWriter
-from vard_http.net.urls import escape_non_ascii, escape_path
-from vard_http.v2.api.keys import MAX_FORM_BYTES
-from vard_http.v2.api.request import Request, Response, message_response
+from vard_http.httpapi import routing
+from vard_http.httpapi.aiohttp_io import (
+    CORS_HEADERS,
+    SERVICE,
+    encode,
+    read_body,
+    respond,
+    serve_websocket,
+)
+from vard_http.httpapi.aiohttp_requests import OpenRequests
+from vard_http.logger import Logger
+from vard_http.net.http1 import MAX_HEAD_BYTES
+from vard_http.net.responses import header_pairs
+from vard_http.net.urls import UrlError, split_target
+from vard_http.net.websocket import wants_websocket
+from vard_http.v2.api.request import Request, not_found, plain_error, without_cors
+from vard_http.v2.api.route_table import Route
 from vard_http.v2.api.service import Service
 
-Router = Callable[[Service, bytes, bytes, bytes | None], Route]
-"""Has the signature of `routes.route`: service, method, target and Host header."""
+log = Logger("api")
 
-PEER_NAMES = web.RequestKey("peer_names", tuple)
+HANDLER_ARGS: Final = {
+    "max_line_size": MAX_HEAD_BYTES,  # A v2 client may send a whole value in the query.
+    "max_field_size": 64 << 10,
+    "auto_decompress": False,  # etcd ignores the Content-Encoding of a request.
+}
+"""Configures aiohttp's parser, unless the application is mounted in another one."""
+
+ROUTES: Final = web.AppKey("routes", Mapping[web.AbstractRoute, Route])
+"""Maps aiohttp's routes to the entries of server/routes.py that they were made from."""
+
+REQUEST: Final = web.RequestKey("request", Request)
+"""Holds the request in the form that handlers take."""
+
+PEER_NAMES: Final = web.RequestKey("peer_names", tuple)
+"""Holds the common names of a client certificate. Only a member's own listener sets it, because
+another server may trust other authorities."""
 
 
-def make_app(service: Service, route: Router = route) -> web.Application:
-    """Returns an application with one catch-all handler, which dispatches through `route`."""
+class Member(Protocol):
+    """Lists what the application needs of a `vard_http.server.member.Member`."""
 
-    async def handle(request: web.Request) -> web.StreamResponse:
-        method = request.method.encode()
-        headers = request.headers
-        host = _bytes(headers.get("Host", ""))
-        destination = route(service, method, _bytes(request.raw_path), host)
-        if isinstance(destination, Response):
-            return AiohttpResponse(destination)
-        endpoint_request = Request(
-            method,
-            destination.path,
-            destination.query,
-            {_bytes(name.lower()): _bytes(value) for name, value in headers.items()},
-            await request.read(),
-            request.get(PEER_NAMES, ()),
-            request.remote or "",
-        )
-        if not isinstance(destination, KeysRoute):
-            return AiohttpResponse(await destination.handler(service, endpoint_request))
-        response = await service.handle_keys_async(endpoint_request)
-        if isinstance(response, Response):
-            return AiohttpResponse(response)
-        return AiohttpResponse(message_response(501, "Watches are not supported by this server"))
+    @property
+    def service(self) -> Service:
+        """Returns the routes, and the state that their handlers share."""
 
-    app = web.Application(client_max_size=MAX_FORM_BYTES + 1)
-    app.router.add_route("*", "/{path:(?s:.*)}", handle)
+
+def create_app(member: Member) -> web.Application:
+    """Returns the HTTP API of a running member. It must be served on that member's event loop.
+
+    The application works with any aiohttp server, also below a prefix given to `add_subapp`.
+    Starting and stopping the member is left to the caller.
+    """
+    return make_app(member.service)
+
+
+def make_app(service: Service) -> web.Application:
+    """Returns an application with the routes that are mounted on `service`."""
+    open_requests = OpenRequests(service)
+    app = web.Application(
+        middlewares=(
+            open_requests.track,
+            hide_errors,
+            check_host,
+            allow_origins,
+            check_route,
+            authorize,
+        ),
+        handler_args=HANDLER_ARGS,
+    )
+    app[SERVICE] = service
+    app[ROUTES] = {
+        app.router.add_route(method, pattern, _handler_of(route)): route
+        for route in service.routes
+        for pattern in _patterns_of(route)
+        for method in route.methods.split(",")
+    }
+    app.cleanup_ctx.append(open_requests.watch_clients)
+    app.on_shutdown.append(open_requests.end_all)
     return app
 
 
-class AiohttpResponse(web.Response):
-    """Converts a Response for aiohttp. `Application.dispatch` takes the `original` back out."""
-
-    def __init__(self, response: Response) -> None:
-        headers = CIMultiDict((_text(name), _text(value)) for name, value in response.pairs)
-        if response.sniffed_type:
-            headers["Content-Type"] = _text(response.sniffed_type)
-        body: bytes | bytearray | AsyncIterator[bytes] = response.body
-        if response.lines is not None:
-            body = response.lines
-        elif response.parts is not None:
-            body = _iterate_async(response.parts)
-        super().__init__(status=response.status, headers=headers, body=body)
-        self.original = response
+def _patterns_of(route: Route) -> list[str]:
+    # The flag `s` lets the dot match a line feed, which a key may contain.
+    below = [f"{route.base}/{{tail:(?s:.*)}}"] if route.is_subtree else []
+    return [route.base, *below]
 
 
-async def _iterate_async(parts: Iterator[bytes]) -> AsyncIterator[bytes]:
-    for part in parts:
-        yield part
+def _handler_of(route: Route) -> Handler:
+    """Returns the aiohttp handler that calls `route.handler`, or upgrades to a WebSocket."""
+
+    async def handle(request: web.Request) -> web.StreamResponse:
+        service = request.app[SERVICE]
+        call = request[REQUEST]
+        if route.websocket is not None and wants_websocket(call.method, call.headers):
+            if rejection := routing.check_upgrade(service, call.headers):
+                return await respond(request, rejection)
+            return await serve_websocket(request, call, route.websocket, route.max_body)
+        return await respond(request, await route.handler(service, call))
+
+    return handle
 
 
-class _StubProtocol(BaseProtocol):
-    """Stands in for the connection that aiohttp expects a request to have."""
-
-    ssl_context = None
-    sockname = None
-
-    def __init__(self, loop: asyncio.AbstractEventLoop, peername: str) -> None:
-        super().__init__(loop)
-        self.peername = peername
-
-
-class Application:
-    """Runs an aiohttp application without aiohttp's server."""
-
-    def __init__(self, runner: web.AppRunner) -> None:
-        assert runner.server is not None
-        self._make_request: Callable[..., Any] = runner.server.request_factory
-        self._handle: Callable[..., Any] = runner.server.request_handler
-        self._loop = asyncio.get_running_loop()
-        self.close = runner.cleanup
-
-    @classmethod
-    async def start(cls, app: web.Application) -> Self:
-        """Runs the application's startup hooks and returns it ready for `dispatch`."""
-        runner = web.AppRunner(app)
-        await runner.setup()
-        return cls(runner)
-
-    async def dispatch(
-        self, head: Head, path: bytes, query: bytes, body: bytes, writer: ResponseWriter
-    ) -> Response:
-        """Returns the response to a complete request. `path` is decoded and cleaned."""
-        # The connection has already dealt with Expect, so aiohttp must not send another 100.
-        fields = {name: value for name, value in head.fields.headers.items() if name != b"expect"}
-        message = RawRequestMessage(
-            head.method.decode(),
-            _text(escape_path(path) + (b"?" + escape_non_ascii(query) if query else b"")),
-            HttpVersion11,
-            CIMultiDictProxy(CIMultiDict((_text(n), _text(v)) for n, v in fields.items())),
-            tuple(fields.items()),
-            should_close=False,
-            compression=None,
-            upgrade=False,
-            chunked=False,
-            url=URL.build(path=_text(escape_path(path)), encoded=True),
-        )
-        protocol = _StubProtocol(self._loop, writer.address)
-        payload = StreamReader(protocol, 2 * MAX_FORM_BYTES, loop=self._loop)
-        payload.feed_data(body)
-        payload.feed_eof()
-        request = self._make_request(message, payload, protocol, None, None)
-        request[PEER_NAMES] = writer.peer_names
-        return cast(AiohttpResponse, await self._handle(request)).original
+@web.middleware
+async def hide_errors(request: web.Request, handler: Handler) -> web.StreamResponse:
+    """Logs an unexpected exception, and responds with a 500 that has no details."""
+    try:
+        return await handler(request)
+    except ConnectionError:
+        # The client has left, so this response only keeps aiohttp from logging an error.
+        return await respond(request, routing.internal_error())
+    except Exception:
+        log.exception("a request failed")
+        return await respond(request, routing.internal_error())
 
 
-def _bytes(text: str) -> bytes:
-    return text.encode("utf-8", "surrogateescape")
+@web.middleware
+async def check_host(request: web.Request, handler: Handler) -> web.StreamResponse:
+    """Applies --host-whitelist to requests without TLS."""
+    host = encode(request.headers.get("Host", ""))
+    if not request.secure and (rejection := routing.check_host(request.app[SERVICE], host)):
+        return await respond(request, rejection)
+    return await handler(request)
 
 
-def _text(raw: bytes) -> str:
-    return raw.decode("utf-8", "surrogateescape")
+@web.middleware
+async def allow_origins(request: web.Request, handler: Handler) -> web.StreamResponse:
+    """Applies --cors: chooses the CORS headers of the response, and responds to preflights."""
+    service = request.app[SERVICE]
+    origin = encode(request.headers.get("Origin", ""))
+    # A streamed response sends its headers before the handler returns, so `respond` adds them.
+    request[CORS_HEADERS] = header_pairs(service.cors.header_lines(origin))
+    method = request.method.encode()
+    if response := routing.check_target(method, encode(request.raw_path)):
+        return await respond(request, response)
+    try:
+        call = request[REQUEST] = _parse_head(request)
+    except UrlError:
+        return await respond(request, without_cors(plain_error(400, b"400 Bad Request")))
+    if preflight := routing.check_preflight(service, method, call.path):
+        return await respond(request, preflight)
+    return await handler(request)
+
+
+@web.middleware
+async def check_route(request: web.Request, handler: Handler) -> web.StreamResponse:
+    """Sends etcd's redirects, 404s and 405s, and reads the body up to the route's limit."""
+    call = request[REQUEST]
+    if redirect := routing.check_path(call.method, call.path, call.query, call.prefix):
+        return await respond(request, redirect)
+    if isinstance(request.match_info.http_exception, web.HTTPMethodNotAllowed):
+        return await respond(request, routing.no_route(request.app[SERVICE], call.path))
+    if request.match_info.http_exception is not None:
+        return await respond(request, not_found())
+    route = request.app[ROUTES][request.match_info.route]
+    limit = routing.body_limit(route, call.method, call.headers.get(b"content-type", b""))
+    # One byte beyond the limit shows that the body is too long.
+    body = await read_body(request, limit + 1) if limit else b""
+    if body is None:
+        return await respond(request, plain_error(400, b"400 Bad Request: malformed body"))
+    if rejection := routing.check_body(route, call.method, body):
+        return await respond(request, rejection)
+    request[REQUEST] = msgspec.structs.replace(call, body=body)
+    return await handler(request)
+
+
+@web.middleware
+async def authorize(request: web.Request, handler: Handler) -> web.StreamResponse:
+    """Adds the client's certificate to its credentials, and runs the route's guard."""
+    call = msgspec.structs.replace(request[REQUEST], peer_names=request.get(PEER_NAMES, ()))
+    request[REQUEST] = call
+    guard = request.app[ROUTES][request.match_info.route].guard
+    if guard is not None and (rejection := await guard(request.app[SERVICE], call)):
+        return await respond(request, rejection)
+    return await handler(request)
+
+
+def _parse_head(request: web.Request) -> Request:
+    """Returns the request without its body, and with a path that lacks the prefix of a mount.
+
+    Raises UrlError if the target is invalid.
+    """
+    path, query = split_target(encode(request.raw_path))
+    prefix = _mount_prefix(request.app)
+    return Request(
+        request.method.encode(),
+        path.removeprefix(prefix),
+        query,
+        # As in Go, the first value of a repeated header counts.
+        {name.lower(): value for name, value in reversed(request.raw_headers)},
+        b"",
+        address=request.remote or "",
+        prefix=prefix,
+    )
+
+
+def _mount_prefix(app: web.Application) -> bytes:
+    """Returns what `add_subapp` has put before the path of every route."""
+    first, route = next(iter(app[ROUTES].items()))
+    assert first.resource is not None
+    return first.resource.canonical.removesuffix(route.base).encode()

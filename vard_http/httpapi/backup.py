@@ -11,24 +11,24 @@ from vard_http.v2.api.request import Request, Response, message_response, withou
 from vard_http.v2.api.service import Service
 
 
-async def backup(service: Service, request: Request) -> Response:
-    """Streams a consistent backup that includes every write acknowledged before the request.
+async def authorize(service: Service, request: Request) -> Response | None:
+    """Guards the backup, and waits until it will include every write acknowledged so far.
 
     A backup contains password hashes. Once an API has users, the caller must therefore have its
-    root role, even if auth is off. CORS headers are never sent, so no web page can read a backup.
+    root role, even if auth is off.
     """
-    return without_cors(await _backup(service, request))
-
-
-async def _backup(service: Service, request: Request) -> Response:
-    replica = service.replica
     try:
-        await replica.read_barrier()
+        await service.replica.read_barrier()
     except ReplicaError as error:
-        return message_response(503, error.cause, service.cluster_id)
+        return without_cors(message_response(503, error.cause, service.cluster_id))
     # Check after the read barrier, when this member knows every user that the backup will contain.
-    if rejection := await require_administrator(service, request, even_with_auth_off=True):
-        return rejection
+    rejection = await require_administrator(service, request, even_with_auth_off=True)
+    return None if rejection is None else without_cors(rejection)
+
+
+async def backup(service: Service, _: Request) -> Response:
+    """Streams a consistent backup. It has no CORS headers, so that no web page can read it."""
+    replica = service.replica
     await flush_history(replica)
     machine = replica.machine
     version = VERSIONS[machine.has_applier_state]
@@ -37,7 +37,7 @@ async def _backup(service: Service, request: Request) -> Response:
     deadline = replica.clock.monotonic() + download_timeout_seconds(machine.snapshot_bytes)
     parts = write_archive(header, _with_deadline(deadline, replica, chunks))
     content_type = (b"Content-Type", b"application/octet-stream")
-    return Response(200, (content_type, service.cluster_id), parts=parts)
+    return Response(200, (content_type, service.cluster_id), parts=parts, cors=False)
 
 
 def _with_deadline(

@@ -113,12 +113,12 @@ async def _check_v3_read(
     service: Service, request: Request, query: HistoryQuery
 ) -> Response | None:
     """Runs a counting v3 Range of the same keys. Returns its error, or None if it succeeds."""
-    mount = service.find_mount(_RANGE_PATH)
-    if mount is None:
+    route = service.routes.find(b"POST", _RANGE_PATH)
+    if route is None:
         return not_found()
     range_end = key_range(query)[1] if query.below else b""
     body = msgspec.json.encode({"key": query.key, "range_end": range_end, "count_only": True})
     # v3's JSON gateway identifies users by their tokens, not by certificates.
     range_request = msgspec.structs.replace(request, path=_RANGE_PATH, body=body, peer_names=())
-    response = await mount.handler(service, range_request)
+    response = await route.call(service, range_request)
     return None if response.status == 200 else response

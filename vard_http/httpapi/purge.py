@@ -4,7 +4,6 @@ docs/security.md describes what a purge covers.
 """
 
 from functools import partial
-from typing import Final
 
 import msgspec
 import orjson
@@ -18,16 +17,10 @@ from vard_http.v2.api.request import (
     Request,
     Response,
     message_response,
-    method_not_allowed,
-    not_found,
     without_cors,
 )
 from vard_http.v2.api.service import Service
 from vard_http.v3.mvcc.key_history import Purge
-
-PATH: Final = b"/vard/history/purge"
-
-MAX_BODY_BYTES: Final = 64 << 10
 
 
 class _PurgeRequest(msgspec.Struct, forbid_unknown_fields=True):
@@ -36,8 +29,21 @@ class _PurgeRequest(msgspec.Struct, forbid_unknown_fields=True):
     prefix: bytes
 
 
+async def authorize(service: Service, request: Request) -> Response | None:
+    """Guards purges, which only administrators may start or follow."""
+    if request.method == b"POST":
+        # The purge must cover every acknowledged write, and the caller is checked against that
+        # state.
+        try:
+            await service.replica.read_barrier()
+        except ReplicaError as error:
+            return without_cors(message_response(503, error.cause))
+    rejection = await require_administrator(service, request)
+    return None if rejection is None else without_cors(rejection)
+
+
 async def purge(eraser: HistoryEraser, service: Service, request: Request) -> Response:
-    """Starts a purge or reports its progress. Only administrators may, and never through CORS.
+    """Starts a purge or reports its progress.
 
     POST {"prefix": BASE64} purges the history, up to now, of the v2 and v3 keys with that prefix.
     The response has the purge's log index, v3's current and compacted revision, and the members:
@@ -48,10 +54,6 @@ async def purge(eraser: HistoryEraser, service: Service, request: Request) -> Re
     GET returns {"erased": INDEX, "error": TEXT}. That is the last purge whose data is gone from
     this member's disk, and the error that keeps the member from completing a later one.
     """
-    if request.path != PATH:
-        return not_found()
-    if request.method not in (b"GET", b"POST"):
-        return without_cors(method_not_allowed(b"GET,POST"))
     try:
         return without_cors(await _respond(eraser, service, request))
     except ReplicaError as error:
@@ -61,12 +63,6 @@ async def purge(eraser: HistoryEraser, service: Service, request: Request) -> Re
 
 
 async def _respond(eraser: HistoryEraser, service: Service, request: Request) -> Response:
-    if request.method == b"POST":
-        # The purge must cover every acknowledged write, and the caller is checked against that
-        # state.
-        await service.replica.read_barrier()
-    if rejection := await require_administrator(service, request):
-        return rejection
     if request.method == b"GET":
         return _json_response({"erased": eraser.erased, "error": eraser.error})
     # This prevents cross-site requests: a browser sends this type only after a CORS preflight.

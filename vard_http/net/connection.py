@@ -22,7 +22,8 @@ The connection guarantees that:
 - one client cannot monopolize the event loop (MAX_REQUESTS_PER_ITERATION).
 
 The handler sees only the `ResponseWriter` interface (handler.py), which HTTP/2 implements too. A
-connection that starts with the HTTP/2 preface is handed over before any request.
+connection that starts with the HTTP/2 preface is handed over before any request,
+and a handler can hand one over to a WebSocket with `switch_protocols`.
 """
 
 import asyncio
@@ -38,7 +39,7 @@ from vard_http.net.http2 import PREFACE
 from vard_http.net.http2_connection import Http2Connection
 from vard_http.net.limits import ConnectionLimiter, UpgradedProtocol
 from vard_http.net.render import CONTINUE
-from vard_http.net.responses import Response
+from vard_http.net.responses import Headers, Response, header_block
 from vard_http.net.tls import peer_common_names
 
 log = Logger("wire")
@@ -252,6 +253,24 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
             self._must_close = not limit
             if limit and self._transport is not None:
                 self._transport.write(CONTINUE)
+        return True
+
+    @property
+    def limiter(self) -> ConnectionLimiter:
+        """Returns the limiter that counts this connection, also after an upgrade."""
+        return self._limiter
+
+    def switch_protocols(self, headers: Headers, protocol: UpgradedProtocol) -> bool:
+        """Responds with a 101 and hands the connection over. Returns False if it has ended."""
+        transport = self._transport
+        if transport is None or transport.is_closing() or self._eof:
+            self.abort()
+            return False
+        self.on_disconnect = None
+        transport.write(b"HTTP/1.1 101 Switching Protocols\r\n%b\r\n" % header_block(headers))
+        self._upgrade(protocol)
+        if self.write_paused:
+            protocol.pause_writing()
         return True
 
     def _upgrade(self, protocol: UpgradedProtocol) -> None:

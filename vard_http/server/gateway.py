@@ -1,11 +1,9 @@
 """This module runs `vard-http gateway`, which serves the v2 API in front of a v3-only etcd."""
 
 import asyncio
-import re
 import signal
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
-from typing import Final
 
 import msgspec
 import orjson
@@ -14,7 +12,6 @@ from vard_http.client.v3 import AsyncClient
 from vard_http.config import Config
 from vard_http.config.identity import format_id, member_id
 from vard_http.httpapi.handler import serve_clients
-from vard_http.httpapi.routes import EndpointRoute, Route, route
 from vard_http.logger import Logger
 from vard_http.net import BoundSocket, ConnectionLimiter, bind
 from vard_http.net.tls import TlsContexts, client_settings, peer_settings
@@ -26,20 +23,17 @@ from vard_http.server.process import (
     stop_signal,
     unless_stopped,
 )
+from vard_http.server.routes import PROCESS_ROUTES, V2_ROUTES
 from vard_http.statemachine import Cluster, Member
 from vard_http.v2.api.execution import ClientLimits
-from vard_http.v2.api.request import CONTENT_JSON, Request, Response, not_found
+from vard_http.v2.api.request import CONTENT_JSON, Request, Response
+from vard_http.v2.api.route_table import Route
 from vard_http.v2.api.service import Service
 from vard_http.v2.on_v3.backend import GatewayBackend
 from vard_http.v2.on_v3.upstream import UpstreamWatcher
 from vard_http.v2.on_v3.users import GatewayService
 
 log = Logger("gateway")
-
-_SERVED_PATHS: Final = re.compile(
-    rb"(?s)/v2/(auth/.*|machines|members(/.*)?|stats/store)|/version|/health|/config/local/log"
-)
-"""Matches the endpoints that a gateway serves in addition to /v2/keys."""
 
 
 class UpstreamConfig(msgspec.Struct, frozen=True):
@@ -108,10 +102,14 @@ async def serve(
         client_cert_auth=client_tls.settings.client_cert_auth,
         limits=ClientLimits(connections=connections, watchers=config.max_watchers),
     )
-    stack.callback(service.authorizer.passwords.close)
-    frontend = await serve_clients(
-        service, listening, client_tls, ConnectionLimiter(connections), _route
+    stack.callback(service.close)
+    service.mount(
+        *V2_ROUTES,
+        *PROCESS_ROUTES,
+        Route("GET", "/v2/stats/self", _statistics),
+        Route("GET", "/v2/stats/leader", _statistics),
     )
+    frontend = await serve_clients(service, listening, client_tls, ConnectionLimiter(connections))
     stack.push_async_callback(frontend.aclose)
 
 
@@ -133,13 +131,3 @@ async def _statistics(service: Service, request: Request) -> Response:
         return Response(200, (CONTENT_JSON,), orjson.dumps({**leader_info, "followers": {}}))
     body = {"name": "gateway", "id": leader, "state": "StateLeader", "leaderInfo": leader_info}
     return Response(200, (CONTENT_JSON,), orjson.dumps(body))
-
-
-def _route(service: Service, method: bytes, target: bytes, host: bytes | None) -> Route:
-    """Routes a request as a member does, but hides the endpoints that a gateway lacks."""
-    resolved = route(service, method, target, host)
-    if not isinstance(resolved, EndpointRoute) or _SERVED_PATHS.fullmatch(resolved.path):
-        return resolved
-    if resolved.path in (b"/v2/stats/self", b"/v2/stats/leader"):
-        return EndpointRoute(_statistics, resolved.path, resolved.query)
-    return not_found()

@@ -16,10 +16,8 @@ from typing import Any, Final, Self
 from vard_http.config import Config
 from vard_http.config.model import MAX_REQUEST_BYTES
 from vard_http.config.urls import address_of, scheme_of
-from vard_http.httpapi import purge
 from vard_http.httpapi.handler import serve_clients
 from vard_http.httpapi.peers import PeerHandler
-from vard_http.httpapi.routes import monitoring_route
 from vard_http.logger import Logger
 from vard_http.net import BoundSocket, ConnectionLimiter, Http1Connection, MemoryBudget, bind, serve
 from vard_http.net.tls import TlsContexts, TlsSettings, client_settings, peer_settings
@@ -31,6 +29,7 @@ from vard_http.replica.join import SslContextFactory
 from vard_http.replica.log_gap import close_log_gap
 from vard_http.server.discovery import discover_cluster
 from vard_http.server.process import max_connections
+from vard_http.server.routes import member_routes
 from vard_http.server.stalls import StallMonitor
 from vard_http.server.v2_data import LocalV3Client, V2OnV3, agree_on_v2_data
 from vard_http.storage import exists
@@ -40,7 +39,6 @@ from vard_http.v2.api.execution import ClientLimits
 from vard_http.v2.api.keys import MAX_FORM_BYTES
 from vard_http.v2.api.service import Service
 from vard_http.v3.services.api import NANOSECONDS_PER_SECOND, V3Api
-from vard_http.v3.services.api import PREFIXES as V3_PREFIXES
 from vard_http.v3.services.hash_check import HashCheck, Triggers
 from vard_http.v3.services.lease_forwarding import PATH as LEASES_PATH
 from vard_http.v3.services.peer_hashes import PATH as HASH_PATH
@@ -75,6 +73,7 @@ class Member:
     service: Service
     """This serves v2 and the other HTTP endpoints of the client ports."""
     v3: V3Api
+    eraser: HistoryEraser
     peers: PeerHandler
     """This serves the HTTP endpoints of the peer ports."""
 
@@ -174,6 +173,7 @@ class Member:
         self.peers = PeerHandler(self.replica)
         self._build_apis()
         self._add_maintenance()
+        self._mount_routes()
 
     async def serve(self) -> bool:
         """Joins the cluster, and accepts clients once the member has published its attributes.
@@ -237,10 +237,16 @@ class Member:
         if config.v2_data.startswith("v3:"):
             self._v2_on_v3 = V2OnV3(replica, config.v2_data, LocalV3Client(lambda: self.v3))
         self.service = _make_service(
-            config, replica, self._v2_on_v3, self.client_tls, self._connections, self._tokens
+            config,
+            replica,
+            self._v2_on_v3,
+            self.client_tls,
+            self._connections,
+            self._tokens,
+            self.memory,
         )
         passwords = self.service.authorizer.passwords
-        self.on_stop(passwords.close)
+        self.on_stop(self.service.close)
         self.v3 = V3Api(
             replica,
             config,
@@ -256,10 +262,9 @@ class Member:
         _mount_v3(self.v3, self.service, self.peers)
 
     def _add_maintenance(self) -> None:
-        """Builds the components that work in the background, and mounts their endpoints."""
-        eraser = HistoryEraser(self.replica)
-        self.service.mount(purge.PATH, partial(purge.purge, eraser), purge.MAX_BODY_BYTES)
-        self._jobs.append(eraser.run)
+        """Builds the components that work in the background."""
+        self.eraser = HistoryEraser(self.replica)
+        self._jobs.append(self.eraser.run)
 
         hash_check = _mount_hash_check(
             self.config, self.replica, self.peer_tls.client_context, self.service, self.peers
@@ -271,6 +276,14 @@ class Member:
         self._jobs.append(stalls.watch)
 
         self._jobs.append(partial(close_log_gap, self.replica))
+
+    def _mount_routes(self) -> None:
+        """Builds the web UI, if it is enabled, and mounts the whole HTTP API on the service."""
+        ui = None
+        if self.config.enable_ui:
+            ui = WebUi(self.service, self.client_tls)
+            ui.sampler.start(self.service)
+        self.service.mount(*member_routes(self.service, self.v3, self.eraser, ui))
 
     async def _serve_peers(self) -> None:
         """Serves the peer ports, which carry Raft traffic and plain HTTP."""
@@ -293,7 +306,7 @@ class Member:
     async def _serve_metrics(self) -> None:
         limiter = self._auxiliary_limiter()
         frontend = await serve_clients(
-            self.service, self.sockets["metrics"], self.client_tls, limiter, monitoring_route
+            self.service, self.sockets["metrics"], self.client_tls, limiter, monitoring=True
         )
         self._cleanup.push_async_callback(frontend.aclose)
         for url in self.config.listen_metrics_urls:
@@ -363,14 +376,15 @@ def _make_service(
     tls: TlsContexts,
     connections: int,
     tokens: SimpleTokens | JwtTokens,
+    memory: MemoryBudget,
 ) -> Service:
-    """Builds the v2 service and, if it is enabled, mounts the web UI on it."""
+    """Builds the v2 service, which has no routes yet."""
     # --max-request-bytes can only lower v2's limit, and does not apply at its default.
     form_bytes = MAX_FORM_BYTES
     if config.max_request_bytes != MAX_REQUEST_BYTES:
         form_bytes = min(config.max_request_bytes, MAX_FORM_BYTES)
     make = partial(Service, MemberBackend(replica)) if v2_on_v3 is None else v2_on_v3.make_service
-    service = make(
+    return make(
         replica,
         cors=config.cors,
         host_whitelist=config.host_whitelist,
@@ -382,10 +396,8 @@ def _make_service(
             connections=connections,
             watchers=config.max_watchers,
         ),
+        memory=memory,
     )
-    if config.enable_ui:
-        WebUi(service, tls).mount()
-    return service
 
 
 async def _prepare_v2_keys(replica: ServerReplica, config: Config, v2_on_v3: V2OnV3 | None) -> None:
@@ -397,12 +409,9 @@ async def _prepare_v2_keys(replica: ServerReplica, config: Config, v2_on_v3: V2O
 
 
 def _mount_v3(v3: V3Api, service: Service, peers: PeerHandler) -> None:
-    """Mounts v3's JSON gateway for clients, and its lease queries for peers."""
+    """Mounts v3's metrics, and its lease queries for peers."""
     peers.mount(LEASES_PATH, v3.handle_lease_queries)
     service.metric_sources.append(v3.metrics)
-    for prefix in V3_PREFIXES:
-        service.mount(prefix + b"/kv", v3.handle, v3.max_body, direct=True)
-        service.mount(prefix, v3.handle, v3.max_body)
 
 
 def _mount_hash_check(

@@ -1,6 +1,6 @@
 """This package serves the web UI at /ui, which shows the cluster, its keys and their events.
 
-`routes` dispatches the requests. The browser's code is in `static/`.
+server/routes.py lists its routes. The browser's code is in `static/`.
 """
 
 from vard_http.ui.routes import PREFIX as PREFIX

@@ -20,7 +20,6 @@ from vard_http.client import Response as ClientResponse
 from vard_http.config.identity import format_id
 from vard_http.health.poll import CLUSTER_ID_HEADER, Observer, Prober
 from vard_http.health.rules import findings_to_json, run_checks
-from vard_http.httpapi.routes import find_endpoint
 from vard_http.net.tls import TlsContexts
 from vard_http.ui.access import uncached_json
 from vard_http.ui.status import status
@@ -141,10 +140,10 @@ class MemberRequester:
         if any(url.rstrip("/") == endpoint for urls in other_urls for url in urls):
             assert self._client is not None
             return await self._client.request(method, path, endpoint=endpoint)
-        local = find_endpoint(path.encode(), v2=True)
+        local = self._service.internal_routes.find(method.encode(), path.encode())
         assert local is not None
         request = Request(method.encode(), path.encode(), b"", {}, b"")
-        response = await local.handler(self._service, request)
+        response = await local.call(self._service, request)
         headers = {
             CLUSTER_ID_HEADER: format_id(replica.cluster_id),
             "date": formatdate(usegmt=True),

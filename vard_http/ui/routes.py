@@ -1,42 +1,41 @@
-"""This module dispatches the requests below /ui, after checking their host and origin."""
+"""This module checks the host and origin of requests below /ui. server/routes.py lists them."""
 
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Final
 
 import msgspec
 
 from vard_http.config.identity import format_id
-from vard_http.httpapi.key_history import history
-from vard_http.httpapi.routes import find_endpoint
+from vard_http.httpapi.routing import check_body
 from vard_http.logger import Logger
 from vard_http.net.tls import TlsContexts
-from vard_http.ui.access import account, uncached_json
-from vard_http.ui.events import events
+from vard_http.net.urls import escape_path
+from vard_http.ui.access import uncached_json
 from vard_http.ui.origins import CSRF_HEADER, OriginPolicy
 from vard_http.ui.peer_poller import PeerPoller
 from vard_http.ui.static_files import FILES, index_page
 from vard_http.ui.status import MetricsSampler
-from vard_http.ui.tree import search, tree
 from vard_http.v2.api.admin_access import require_administrator
+from vard_http.v2.api.keys import MAX_FORM_BYTES
 from vard_http.v2.api.keys import PREFIX as KEYS
 from vard_http.v2.api.members import PREFIX as MEMBERS
 from vard_http.v2.api.request import (
-    TOO_LARGE,
     Request,
     Response,
     message_response,
     not_found,
 )
-from vard_http.v2.api.service import Handler, Service
+from vard_http.v2.api.route_table import Handler, Route
+from vard_http.v2.api.service import Service
 
 log = Logger("ui")
 
 PREFIX: Final = b"/ui"
 
-_READ_METHODS: Final = (b"GET", b"HEAD")
+_PolicyHandler = Callable[[Service, Request, OriginPolicy], Awaitable[Response]]
 
-_V2_ENDPOINTS: Final = (b"tree", b"search", b"events", b"v2")
-"""These endpoints do not exist if the v2 API is disabled."""
+_READ_METHODS: Final = (b"GET", b"HEAD")
 
 _FORBIDDEN: Final = (
     "Origin not allowed: open the page at a client URL of the cluster, or add its host to"
@@ -45,78 +44,73 @@ _FORBIDDEN: Final = (
 
 
 class WebUi:
-    """A WebUi handles all requests below PREFIX.
+    """A WebUi holds the state of the pages below PREFIX, and protects their handlers.
 
     `tls` provides the certificates for requests to members whose client URLs use https.
     """
 
     def __init__(self, service: Service, tls: TlsContexts | None = None) -> None:
-        self._service = service
         self._hosts = frozenset(service.hosts)
-        poller = PeerPoller(service, tls)
-        self._sampler = MetricsSampler()
-        self._handlers: Mapping[bytes, tuple[tuple[bytes, ...], Handler]] = {
-            b"account": ((b"GET",), account),
-            b"tree": ((b"GET",), tree),
-            b"search": ((b"GET",), search),
-            b"events": ((b"GET",), events),
-            b"history": ((b"POST",), history),
-            b"leader": ((b"POST",), move_leader),
-            b"v2": ((b"GET", b"PUT", b"POST", b"DELETE"), relay),
-            b"v3": ((b"POST",), relay),
-            b"check": ((b"GET",), poller.check),
-            b"status": ((b"GET",), poller.status),
-            b"figures": ((b"GET",), self._sampler.handle),
-        }
+        self.poller = PeerPoller(service, tls)
+        self.sampler = MetricsSampler()
 
-    def mount(self) -> None:
-        """Mounts the UI on the service and starts sampling the counters for its charts."""
-        self._service.mount(PREFIX, self.handle)
-        self._service.mount(b"/", redirect_browser)
-        self._sampler.start(self._service)
+    def route(self, methods: str, path: str, handler: Handler, *, v2: bool = False) -> Route:
+        """Returns a route to `handler` that only the UI's own pages and non-browsers can use."""
+        protected = partial(self._apply_policy, partial(_call_if_trusted, handler))
+        return Route(methods, path, protected, max_body=MAX_FORM_BYTES, cors=False, v2=v2)
 
-    async def handle(self, service: Service, request: Request) -> Response:
-        """Handles a request, and replaces the API's CORS headers with the UI's stricter ones."""
+    async def page(self, service: Service, request: Request) -> Response:
+        """Handles what has no other route below PREFIX: the page, its files and preflights."""
+        return await self._apply_policy(_serve_file, service, request)
+
+    async def _apply_policy(
+        self, handler: _PolicyHandler, service: Service, request: Request
+    ) -> Response:
+        """Checks the host, and replaces the API's CORS headers with the UI's stricter ones."""
         origins = OriginPolicy(service.backend.cluster.members.values(), self._hosts)
         if request.method == b"OPTIONS":
             return Response(204, origins.preflight(request.headers), cors=False)
-        response = await self._dispatch(service, request, origins)
+        if origins.accepts_host(request.headers):
+            response = await handler(service, request, origins)
+        else:
+            response = message_response(403, _FORBIDDEN)
         headers = (*response.pairs, *origins.cors(request.headers))
         fields = msgspec.structs.asdict(response) | {"headers": headers, "cors": False}
         # Build a plain Response, because a SuccessResponse would get the headers of /v2/keys.
         return Response(**fields)
 
-    async def _dispatch(
-        self, service: Service, request: Request, origins: OriginPolicy
-    ) -> Response:
-        if not origins.accepts_host(request.headers):
-            return message_response(403, _FORBIDDEN)
-        name = request.path[len(PREFIX) + 1 :]
-        if name in FILES or not name:
-            if request.method not in _READ_METHODS:
-                return _not_allowed(_READ_METHODS)
-            return FILES[name] if name else index_page(origins.connectable)
-        first = name.partition(b"/")[0]
-        methods, handler = self._handlers.get(first, ((), None))
-        if handler is None or (first in _V2_ENDPOINTS and not service.v2):
-            return not_found()
-        if request.method not in methods:
-            return _not_allowed(methods)
-        # A foreign page can make the browser send a form with the user's credentials (CSRF).
-        if request.method != b"GET" and CSRF_HEADER not in request.headers:
-            return message_response(403, f"The header {CSRF_HEADER.decode()} is missing")
-        is_allowed = origins.may_read if request.method == b"GET" else origins.may_write
-        if not is_allowed(request.headers):
-            return message_response(403, _FORBIDDEN)
-        return await handler(service, request)
+
+async def _call_if_trusted(
+    handler: Handler, service: Service, request: Request, origins: OriginPolicy
+) -> Response:
+    """Calls `handler` unless the request comes from a foreign page."""
+    # A foreign page can make the browser send a form with the user's credentials (CSRF).
+    if request.method != b"GET" and CSRF_HEADER not in request.headers:
+        return message_response(403, f"The header {CSRF_HEADER.decode()} is missing")
+    is_allowed = origins.may_read if request.method == b"GET" else origins.may_write
+    if not is_allowed(request.headers):
+        return message_response(403, _FORBIDDEN)
+    return await handler(service, request)
+
+
+async def _serve_file(service: Service, request: Request, origins: OriginPolicy) -> Response:
+    """Returns the page or one of its files, or else a 404 or 405."""
+    name = request.path[len(PREFIX) + 1 :]
+    if name in FILES or not name:
+        if request.method not in _READ_METHODS:
+            return _not_allowed(_READ_METHODS)
+        return FILES[name] if name else index_page(origins.connectable, request.prefix)
+    route = service.routes.closest(request.path)
+    if route is None or route.allows(request.method):
+        return not_found()
+    return _not_allowed(route.method_names)
 
 
 async def redirect_browser(_: Service, request: Request) -> Response:
     """Handles `/`. A browser is redirected to the UI; other clients get etcd's response."""
-    if request.method == b"OPTIONS":
-        return Response(200, ())
     if request.method in _READ_METHODS and b"text/html" in request.headers.get(b"accept", b""):
-        return Response(302, ((b"Location", PREFIX), (b"Vary", b"Accept")))
+        location = escape_path(request.prefix + PREFIX)
+        return Response(302, ((b"Location", location), (b"Vary", b"Accept")))
     return not_found()
 
 
@@ -137,17 +131,13 @@ async def relay(service: Service, request: Request) -> Response:
         if isinstance(response, Response):
             return response
         return message_response(400, "Use /ui/events to watch")
-    if (mounted := service.find_mount(path)) is not None:
-        handler, max_body, _ = mounted
-        relayed = msgspec.structs.replace(relayed, peer_names=())
-    elif path.startswith(MEMBERS) and (endpoint := find_endpoint(path, v2=True)) is not None:
-        handler = endpoint.handler
-        max_body = endpoint.max_body
-    else:
+    is_relayed = path.startswith((b"/v3/", MEMBERS))
+    route = service.routes.find(request.method, path) if is_relayed else None
+    if route is None:
         return not_found()
-    if len(relayed.body) > max_body:
-        return message_response(413, TOO_LARGE)
-    return await handler(service, relayed)
+    if path.startswith(b"/v3/"):
+        relayed = msgspec.structs.replace(relayed, peer_names=())
+    return check_body(route, request.method, request.body) or await route.call(service, relayed)
 
 
 class MoveLeaderRequest(msgspec.Struct, forbid_unknown_fields=True):

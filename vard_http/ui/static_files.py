@@ -5,6 +5,7 @@ from html import escape
 from importlib.resources import files
 from typing import Final
 
+from vard_http.net.urls import escape_path
 from vard_http.v2.api.request import (
     Headers,
     Response,
@@ -26,11 +27,15 @@ _CONTENT_SECURITY_POLICY: Final = (
 )
 
 
-def index_page(members: Iterable[str]) -> Response:
-    """Returns index.html with a policy that lets it connect to its origin and to `members`."""
+def index_page(members: Iterable[str], prefix: bytes = b"") -> Response:
+    """Returns index.html with a policy that lets it connect to its origin and to `members`.
+
+    `prefix` is the path at which the API is mounted in another application.
+    """
     urls = " ".join(members)
     policy = _CONTENT_SECURITY_POLICY.format(f"'self' {urls}".strip())
     body = _SOURCES[_INDEX].replace(_MEMBERS_PLACEHOLDER, escape(urls).encode())
+    body = body.replace(b'="/ui/', b'="%b/ui/' % escape(escape_path(prefix).decode()).encode())
     return Response(200, _headers(_INDEX, (b"Content-Security-Policy", policy.encode())), body)
 
 

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from tests.unit.httpapi.support import Client, client_handler, make_service, running_replica
+from tests.unit.httpapi.support import Client, make_service, running_replica
 from vard_http.httpapi.handler import ClientHandler
 from vard_http.net import DateClock
 from vard_http.v2.api.service import Service
@@ -29,10 +29,9 @@ async def service() -> AsyncIterator[Service]:
 
 
 @pytest.fixture
-async def handler(service: Service) -> AsyncIterator[ClientHandler]:
-    """Yields the request handler of the client port."""
-    async with client_handler(service) as handler:
-        yield handler
+def handler(service: Service) -> ClientHandler:
+    """Returns the request handler of the client port."""
+    return ClientHandler(service)
 
 
 @pytest.fixture

@@ -17,11 +17,11 @@ from tests.unit.replica.support import (
     until,
     wait_until_ready,
 )
-from vard_http.httpapi.app import Application, make_app
 from vard_http.httpapi.handler import ClientHandler
 from vard_http.net import ConnectionLimiter, Http1Connection, RequestHandler
 from vard_http.raft import Settings
 from vard_http.replica import ServerReplica
+from vard_http.server.routes import PROCESS_ROUTES, REPLICA_ROUTES, V2_AUTH_ROUTES, V2_ROUTES
 from vard_http.v2.api.backend import MemberBackend
 from vard_http.v2.api.service import Service
 
@@ -46,7 +46,8 @@ def make_service(
     hosts: tuple[str, ...] = ("*",),
     v2: bool = True,
 ) -> Service:
-    return Service(
+    """Returns a service with all routes but those of v3, the web UI and purges."""
+    service = Service(
         MemberBackend(replica),
         replica,
         cors=cors,
@@ -54,30 +55,21 @@ def make_service(
         v2=v2,
         client_cert_auth=False,
     )
-
-
-@contextlib.asynccontextmanager
-async def client_handler(service: Service) -> AsyncIterator[ClientHandler]:
-    """Yields the request handler of a member's client port."""
-    application = await Application.start(make_app(service))
-    try:
-        yield ClientHandler(service, application)
-    finally:
-        await application.close()
+    service.mount(*V2_ROUTES, *V2_AUTH_ROUTES, *PROCESS_ROUTES, *REPLICA_ROUTES)
+    return service
 
 
 @contextlib.asynccontextmanager
 async def listening(service: Service) -> AsyncIterator[int]:
     """Serves `service` on a local port, yields the port, and finally aborts all connections."""
     limiter = ConnectionLimiter()
-    async with client_handler(service) as handler:
-        make_connection = functools.partial(Http1Connection, handler, limiter)
-        server = await asyncio.get_running_loop().create_server(make_connection, "127.0.0.1", 0)
-        try:
-            yield server.sockets[0].getsockname()[1]
-        finally:
-            server.close()
-            limiter.close()
+    make_connection = functools.partial(Http1Connection, ClientHandler(service), limiter)
+    server = await asyncio.get_running_loop().create_server(make_connection, "127.0.0.1", 0)
+    try:
+        yield server.sockets[0].getsockname()[1]
+    finally:
+        server.close()
+        limiter.close()
 
 
 class FakeTransport(asyncio.Transport):

@@ -11,7 +11,7 @@ from tests.harness.wire import request_bytes
 from tests.unit.httpapi.support import Client
 from tests.unit.replica.support import propose, put
 from vard_http.httpapi.handler import ClientHandler
-from vard_http.httpapi.streaming import MAX_BACKLOG_EVENTS
+from vard_http.httpapi.keys import MAX_BACKLOG_EVENTS
 from vard_http.net import ConnectionLimiter, MemoryBudget
 from vard_http.net.http1 import MAX_DISCARDED_BYTES
 from vard_http.v2.api.service import Service

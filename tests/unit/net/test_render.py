@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from vard_http.httpapi.routes import redirect
+from vard_http.httpapi.routing import redirect
 from vard_http.net.http1 import Fields, Head
 from vard_http.net.render import Cors, DateClock, chunk, render, render_stream, render_success
 from vard_http.net.responses import (

@@ -14,7 +14,7 @@ from yarl import URL
 
 from vard_http.config import Config
 from vard_http.httpapi.metrics import exposition, family
-from vard_http.httpapi.routes import BAD_ASTERISK, GENERAL_OPTIONS, redirect
+from vard_http.httpapi.routing import BAD_ASTERISK, GENERAL_OPTIONS, redirect
 from vard_http.logger import Logger
 from vard_http.net import (
     BadRequest,

@@ -63,6 +63,9 @@ class Member {
   }
 }
 
+// Another application may serve this member's API below a path of its own.
+const MOUNT_PREFIX = new URL("..", import.meta.url).pathname.slice(0, -1);
+
 // A Cluster polls the members and sends requests to them. It dispatches the events "change",
 // "credentials", "lost" (a member stopped responding) and "back" (it responds again).
 export class Cluster extends EventTarget {
@@ -381,7 +384,7 @@ export class Cluster extends EventTarget {
       ? AbortSignal.any([options.signal, AbortSignal.timeout(timeout)])
       : AbortSignal.timeout(timeout);
     const crossOriginCredentials = base.startsWith("https:") ? "include" : "omit";
-    return fetch(base + path, {
+    return fetch(base + (base === location.origin ? MOUNT_PREFIX : "") + path, {
       ...options,
       signal,
       mode: "cors",

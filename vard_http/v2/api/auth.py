@@ -22,13 +22,35 @@ _StatusAndBody = tuple[int, bytes]
 _ListHandler = Callable[[Service, Request], Awaitable[_StatusAndBody]]
 _ItemHandler = Callable[[Service, Request, bytes], Awaitable[_StatusAndBody]]
 
+MAX_BODY_BYTES: Final = 1 << 20
+
+_ITEM_METHODS: Final = (b"GET", b"PUT", b"DELETE")
 _INTERNAL: Final = "Internal Server Error"
+
+
+async def authorize_enable(service: Service, request: Request) -> Response | None:
+    """Guards /v2/auth/enable. Anybody may read it, but only root may change it."""
+    return None if request.method == b"GET" else await require_v2_root(service, request)
+
+
+async def authorize_collection(service: Service, request: Request) -> Response | None:
+    """Guards the users and the roles. As in etcd, the path and the method are checked first."""
+    names = _item_names(request)
+    if len(names) > 1:
+        return message_response(400, "Invalid path")
+    methods = _ITEM_METHODS if names else (b"GET",)
+    if request.method not in methods:
+        return method_not_allowed(b",".join(methods))
+    return await require_v2_root(service, request)
+
+
+def _item_names(request: Request) -> list[bytes]:
+    # Skip the four parts of "/v2/auth/users", the first of which is empty.
+    return request.path.rstrip(b"/").split(b"/")[4:]
 
 
 async def enable(service: Service, request: Request) -> Response:
     """Serves /v2/auth/enable (v2 contract 14.4)."""
-    if request.method != b"GET" and (rejection := await require_v2_root(service, request)):
-        return rejection
     enabled = service.authorizer.accounts.enabled
     if request.method == b"GET":
         body = b'{"enabled":%b}\n' % (b"true" if enabled else b"false")
@@ -45,16 +67,7 @@ async def _serve_collection(
     request: Request,
 ) -> Response:
     """Serves a collection, such as /v2/auth/users, or one item in it."""
-    # Skip the four parts of "/v2/auth/users", the first of which is empty.
-    names = request.path.rstrip(b"/").split(b"/")[4:]
-    if len(names) > 1:
-        return message_response(400, "Invalid path")
-    methods = tuple(item_handlers) if names else (b"GET",)
-    if request.method not in methods:
-        return method_not_allowed(b",".join(methods))
-    if rejection := await require_v2_root(service, request):
-        return rejection
-    if names:
+    if names := _item_names(request):
         return await _build_response(
             service, item_handlers[request.method](service, request, names[0])
         )

@@ -31,13 +31,16 @@ _HEX = re.compile(rb"[0-9a-fA-F]+")
 log = Logger("membership")
 
 
+async def authorize(service: Service, request: Request) -> Response | None:
+    """Guards /v2/members. Anybody may read, but changes require an administrator."""
+    return None if request.method == b"GET" else await require_administrator(service, request)
+
+
 async def members(service: Service, request: Request) -> Response:
-    """Serves /v2/members and the paths below it. Changes require an administrator."""
+    """Serves /v2/members and the paths below it."""
     subpath = request.path.removeprefix(PREFIX).removeprefix(b"/")
     if request.method == b"GET":
         response = _get(service, subpath)
-    elif rejection := await require_administrator(service, request):
-        return rejection
     elif request.method == b"POST":
         response = await _change_membership(service, request, 0)
     elif not subpath:

@@ -1,4 +1,4 @@
-"""Defines the `Request` that endpoints other than /v2/keys receive, and common responses."""
+"""Defines the `Request` that handlers receive, and common responses."""
 
 from collections.abc import Mapping
 from typing import Final
@@ -42,7 +42,8 @@ class Request(msgspec.Struct, frozen=True):
 
     `path` is decoded and cleaned, `query` is raw, and `headers` has lower-case names. `peer_names`
     are the common names in the client's verified certificate chain, and `address` is its IP
-    address.
+    address. If the API is mounted in another application, `prefix` is the path at which, and
+    `path` lacks it. A handler puts it before every path that it sends to the client.
     """
 
     method: bytes
@@ -52,6 +53,7 @@ class Request(msgspec.Struct, frozen=True):
     body: bytes
     peer_names: tuple[bytes, ...] = ()
     address: str = ""
+    prefix: bytes = b""
 
     @property
     def credentials(self) -> Credentials:

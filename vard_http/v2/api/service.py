@@ -2,43 +2,26 @@
 
 import asyncio
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable
-from typing import Final, NamedTuple
+from collections.abc import Callable, Iterable
+from typing import Final
 
 from prometheus_client.core import Metric
 
-from vard_http.net import Cors, DateClock, Head, ResponseWriter
-from vard_http.net.responses import Response
+from vard_http.net import Cors, DateClock, MemoryBudget
 from vard_http.net.urls import without_port
 from vard_http.replica import ServerReplica
 from vard_http.v2.api.administration import AuthAdministration
 from vard_http.v2.api.backend import Backend
 from vard_http.v2.api.execution import ClientLimits, KeysService
-from vard_http.v2.api.keys import MAX_FORM_BYTES
-from vard_http.v2.api.request import Request
+from vard_http.v2.api.keys import PREFIX as KEYS_PREFIX
+from vard_http.v2.api.route_table import Route, RouteTable
 from vard_http.v3.mvcc.auth_store import AuthStore
 
 NO_LIMITS: Final = ClientLimits()
 
-Handler = Callable[["Service", Request], Awaitable[Response]]
-"""Serves one endpoint other than /v2/keys."""
-
-FastPathHandler = Callable[[Head, bytes, ResponseWriter, Callable[[], None]], bool]
-"""Gets a request before its regular handler, and returns whether it has taken the request. If it
-has, it can still fall back to that handler by calling its last argument.
-"""
-
-
-class Mount(NamedTuple):
-    """Describes a handler that `Service.mount` registered. See `httpapi.routes.EndpointRoute`."""
-
-    handler: Handler
-    max_body: int
-    direct: bool
-
 
 class Service(KeysService):
-    """Gives every endpoint the backend, the HTTP settings and the mounted handlers."""
+    """Gives every endpoint the backend, the HTTP settings and the routes."""
 
     def __init__(
         self,
@@ -50,6 +33,7 @@ class Service(KeysService):
         v2: bool,
         client_cert_auth: bool,
         limits: ClientLimits = NO_LIMITS,
+        memory: MemoryBudget | None = None,
         user_of_token: Callable[[AuthStore, str], str] = lambda _auth_store, _token: "",
     ) -> None:
         """`replica` is this member, which metrics, statistics, backups and the web UI need.
@@ -76,9 +60,13 @@ class Service(KeysService):
         self.hosts = frozenset(host.encode() for host in host_whitelist)
         self.v2 = v2
         self.client_cert_auth = client_cert_auth
-        self.fast_paths: dict[bytes, FastPathHandler] = {}
-        """Maps request targets to their fast paths."""
-        self._mounts: dict[bytes, Mount] = {}
+        self.memory = memory or MemoryBudget()
+        self.routes = RouteTable()
+        """Holds the routes that clients can reach."""
+        self.internal_routes = RouteTable()
+        """Holds v2's routes too while v2 is disabled. The member's own health check reads them."""
+        self.keys_route: Route | None = None
+        self.stopped = False
 
     @property
     def replica(self) -> ServerReplica:
@@ -91,28 +79,16 @@ class Service(KeysService):
         """Returns the users and roles of this member's v3 store, or None on a gateway."""
         return None if self._replica is None else self._replica.v3.store.auth
 
-    def mount(
-        self,
-        prefix: bytes,
-        handler: Handler,
-        max_body: int = MAX_FORM_BYTES,
-        *,
-        direct: bool = False,
-    ) -> None:
-        """Registers `handler` for all requests to `prefix` and below it, including OPTIONS.
+    def mount(self, *routes: Route) -> None:
+        """Adds routes. All must precede the first request, because the servers cache them."""
+        self.internal_routes.add(routes)
+        self.routes.add(route for route in routes if self.v2 or not route.v2)
+        self.keys_route = self.routes.closest(KEYS_PREFIX)
 
-        It accepts bodies of `max_body` bytes. For `direct`, see `EndpointRoute`. The first matching
-        prefix wins. All mounts must precede the first request, because routes are cached.
-        """
-        self._mounts[prefix] = Mount(handler, max_body, direct)
-
-    def find_mount(self, path: bytes) -> Mount | None:
-        """Returns the mount that covers `path`, or None."""
-        for prefix, mount in self._mounts.items():
-            # The prefix must end at a segment boundary: /v3 does not cover /v3beta.
-            if path.startswith(prefix) and path[len(prefix) :][:1] in (b"", b"/"):
-                return mount
-        return None
+    def close(self) -> None:
+        """Ends the threads that check passwords, and marks the service as stopped."""
+        self.stopped = True
+        self.authorizer.passwords.close()
 
     def is_misdirected(self, host: bytes) -> bool:
         """Returns whether --host-whitelist rejects plain HTTP requests with this Host header."""

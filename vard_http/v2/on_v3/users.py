@@ -19,7 +19,6 @@ from vard_http.client.v3.messages import INVALID_ARGUMENT, Refused
 from vard_http.replica import ServerReplica
 from vard_http.v2.api import auth as endpoints
 from vard_http.v2.api import basic_auth
-from vard_http.v2.api.admin_access import require_v2_root
 from vard_http.v2.api.authorizer import Credentials, KeysAuthorizer
 from vard_http.v2.api.backend import Backend
 from vard_http.v2.api.execution import Respond, StartWatch
@@ -32,6 +31,7 @@ from vard_http.v2.api.request import (
     method_not_allowed,
     not_found,
 )
+from vard_http.v2.api.route_table import ANY_METHOD, Route
 from vard_http.v2.api.service import Service
 from vard_http.v2.on_v3.backend import GatewayBackend, to_v2_error, unauthorized_error
 from vard_http.v2.on_v3.layout import subtree_end
@@ -236,7 +236,7 @@ class GatewayService(Service):
         super().__init__(backend, replica, **options)
         self._keys = keys
         self.authorizer = self.users = UpstreamAuthorizer(keys.upstream, keys.accounts)
-        self.mount(PREFIX, _handle_auth)
+        self.mount(Route(ANY_METHOD, "/v2/auth/*", _handle_auth, max_body=endpoints.MAX_BODY_BYTES))
 
     def _authorize_and_execute(
         self,
@@ -268,8 +268,6 @@ class GatewayService(Service):
 async def _handle_auth(service: Service, request: Request) -> Response:
     """Handles /v2/auth. It shows the users and roles, as far as v2 can express them, read-only."""
     assert isinstance(service, GatewayService)
-    if request.method == b"OPTIONS":
-        return Response(200, ())
     if request.method in (b"PUT", b"DELETE"):
         return message_response(403, _READ_ONLY_MESSAGE)
     if request.path == PREFIX + b"/enable":
@@ -279,7 +277,7 @@ async def _handle_auth(service: Service, request: Request) -> Response:
     kind = request.path[len(PREFIX) :].split(b"/")[1:2]
     if kind not in ([b"users"], [b"roles"]):
         return not_found()
-    if rejection := await require_v2_root(service, request):
+    if rejection := await endpoints.authorize_collection(service, request):
         return rejection
     # Let v2's own handlers render the upstream's accounts, on a copy of the service.
     view = copy(service)

@@ -60,15 +60,15 @@ async def handle_request(
     names would. `memory` is the budget of all clients. A caller in this process omits it, and then
     receives even a large response in one piece.
     """
-    if body.count(b",") > MAX_COMMAS_PER_REQUEST:
-        too_many = StatusError(errors.RESOURCE_EXHAUSTED, "too many values in a request")
-        return gateway_error(claim, too_many)
-    text = body.decode("utf-8", "surrogateescape")
+    try:
+        text = request_text(body)
+    except StatusError as error:
+        return gateway_error(claim, error)
     metadata = metadata_of(headers)
     try:
         timeout = _timeout_seconds(headers)
         if isinstance(method, Streaming):
-            stream = _JsonStream(method, metadata, peer, names, memory or MemoryBudget(), claim)
+            stream = JsonStream(method, metadata, peer, names, memory or MemoryBudget(), claim)
             return await stream.begin(text)
         request, _ = parse_request(claim, method.request_type, text)
     except GoJsonError as error:
@@ -153,6 +153,13 @@ def _timeout_seconds(headers: Mapping[bytes, bytes]) -> float | None:
         raise GoJsonError(str(error)) from None
 
 
+def request_text(body: bytes) -> str:
+    """Decodes the JSON of a request. Raises StatusError if parsing it would take too long."""
+    if body.count(b",") > MAX_COMMAS_PER_REQUEST:
+        raise StatusError(errors.RESOURCE_EXHAUSTED, "too many values in a request")
+    return body.decode("utf-8", "surrogateescape")
+
+
 def parse_request(
     claim: Claim, request_type: type[Message], text: str, start: int = 0
 ) -> tuple[Message, int]:
@@ -161,7 +168,7 @@ def parse_request(
     return parse(request_type, text, start)
 
 
-class _JsonStream:
+class JsonStream:
     """Implements `calls.Call` for a streaming method, whose responses become lines of JSON."""
 
     def __init__(
@@ -177,6 +184,8 @@ class _JsonStream:
         self.peer = peer
         self.certificate_names = certificate_names
         self.on_close: Callable[[], object] | None = None
+        self.on_delivered: Callable[[], object] | None = None
+        """If this is set, it is called in place of the half-close, and `feed` may follow."""
         self.closed = False
         self._memory = memory
         self._claim = claim
@@ -185,7 +194,7 @@ class _JsonStream:
         self._error: StatusError | None = None
         self._changed = asyncio.Event()
         self._requests: Iterator[Message] | None = None
-        """The handler has not received these yet. It is None after the half-close."""
+        """The handler has not received these yet. It is None once it has received all."""
         self._paused = False
         self._waits_for_memory = False
         self._handler = method.open(self)
@@ -231,9 +240,14 @@ class _JsonStream:
         self._error = error
         self._changed.set()
 
+    def feed(self, text: str) -> None:
+        """Sets the requests to deliver next. All earlier ones must have been delivered."""
+        self._requests = _parse_requests(self._claim, self._handler.request_type, text)
+        self._changed.set()
+
     async def begin(self, text: str) -> Response:
         """Delivers requests until a response decides the HTTP status. Raises GoJsonError."""
-        self._requests = _parse_requests(self._claim, self._handler.request_type, text)
+        self.feed(text)
         try:
             while not (self._lines or self.closed):
                 await self._advance()
@@ -265,7 +279,7 @@ class _JsonStream:
             await asyncio.sleep(0)
         else:
             self._requests = None
-            self._handler.half_close()
+            (self.on_delivered or self._handler.half_close)()
 
     async def _body(self) -> AsyncIterator[bytes]:
         """Yields the response body until the call ends."""

@@ -16,10 +16,11 @@ from prometheus_client.core import Metric
 from vard_http.config import Config
 from vard_http.config.setting import Nanoseconds
 from vard_http.httpapi.metrics import family
-from vard_http.httpapi.routes import redirect
+from vard_http.httpapi.routing import redirect
 from vard_http.net.handler import RequestHandler
 from vard_http.net.limits import ConnectionLimiter, UpgradedProtocol
 from vard_http.net.memory import MemoryBudget
+from vard_http.net.websocket import WebSocket
 from vard_http.replica import ServerReplica
 from vard_http.v2.api.passwords import PasswordChecker
 from vard_http.v2.api.request import JSON, Request, Response, not_found, plain_error
@@ -31,8 +32,8 @@ from vard_http.v3.mvcc.retention import (
     Retention,
     RevisionRetention,
 )
-from vard_http.v3.rpc import json_errors, json_gateway
-from vard_http.v3.rpc.calls import Methods
+from vard_http.v3.rpc import json_errors, json_gateway, json_websocket
+from vard_http.v3.rpc.calls import Methods, Streaming
 from vard_http.v3.rpc.grpc import GrpcLimits, GrpcServer
 from vard_http.v3.rpc.grpc_connection import GrpcConnection
 from vard_http.v3.rpc.json_paths import PATHS
@@ -107,7 +108,7 @@ class V3Api:
         grpc_limits = _grpc_limits(config, by_certificate)
         self._server = GrpcServer(self._methods, grpc_limits)
 
-        self._gateway_enabled = config.enable_grpc_gateway
+        self.gateway_enabled = config.enable_grpc_gateway
         self._gateway_methods = {
             b"%b/%b" % (prefix, path.encode()): self._methods[f"/{name}".encode()]
             for prefix in PREFIXES
@@ -175,14 +176,20 @@ class V3Api:
         """Returns the protocol for an HTTP/2 connection. `handler` serves what is not gRPC."""
         return GrpcConnection(self._server, limiter, handler)
 
+    def is_streaming(self, path: str) -> bool:
+        """Returns whether a path of the gateway, such as `watch`, calls a streaming method."""
+        return isinstance(self._methods[f"/{PATHS[path]}".encode()], Streaming)
+
+    async def authorize(self, _: Service, request: Request) -> Response | None:
+        """Guards the gateway, which as in etcd identifies users by tokens, not by certificates."""
+        if request.peer_names and self._member.store.auth.enabled:
+            return plain_error(400, _COMMON_NAME_ERROR)
+        return None
+
     async def handle(self, _: Service, request: Request) -> Response:
         """Serves a JSON gateway request under one of PREFIXES."""
-        if request.method == b"OPTIONS":
-            return Response(200, ())
-        if not self._gateway_enabled:
-            return not_found()
         if request.path == b"/v3":
-            return redirect(request.method, b"/v3/", b"")
+            return redirect(request.method, request.prefix + b"/v3/", b"")
         claim = self._member.claim
         method = self._gateway_methods.get(request.path)
         if method is None:
@@ -191,11 +198,18 @@ class V3Api:
             return json_errors.unknown_path(claim) if in_gateway else not_found()
         if request.method != b"POST":
             return json_errors.not_a_post(claim)
-        if request.peer_names and self._member.store.auth.enabled:
-            return plain_error(400, _COMMON_NAME_ERROR)
         peer = request.address or "unix"
         return await json_gateway.handle_request(
             method, request.headers, request.body, peer, memory=self._memory, claim=claim
+        )
+
+    async def serve_websocket(self, request: Request, socket: WebSocket) -> None:
+        """Serves a WebSocket on the gateway's path of a streaming method."""
+        method = self._gateway_methods[request.path]
+        assert isinstance(method, Streaming)
+        peer = request.address or "unix"
+        await json_websocket.serve_websocket(
+            method, request.headers, socket, peer, self._memory, self._member.claim
         )
 
     async def call_in_process(self, path: str, body: bytes, token: str) -> Response:

@@ -261,24 +261,15 @@ async def test_a_snapshot_fails_if_the_store_is_replaced(replica: ServerReplica)
     assert "replaced" in (await download.ended).text
 
 
-async def backup_of(
-    replica: ServerReplica, monkeypatch: pytest.MonkeyPatch
-) -> Callable[[], object]:
+async def backup_of(replica: ServerReplica) -> Callable[[], object]:
     """Starts a backup, and returns a function that reads its next part."""
-
-    async def allowed(*_: object, **__: object) -> None:
-        return None
-
-    monkeypatch.setattr(backup_route, "require_administrator", allowed)
     service = SimpleNamespace(replica=replica, cluster_id=(b"X-Etcd-Cluster-Id", b"1"))
     parts = (await backup_route.backup(service, None)).parts
     return lambda: read_when_storage_idle(replica, lambda: next(parts, None))
 
 
-async def test_a_backup_fails_if_the_store_is_replaced(
-    replica: ServerReplica, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    next_part = await backup_of(replica, monkeypatch)
+async def test_a_backup_fails_if_the_store_is_replaced(replica: ServerReplica) -> None:
+    next_part = await backup_of(replica)
     while len(await next_part()) < len(VALUE):
         pass
     await read_when_storage_idle(replica, replace_store(replica))
@@ -286,10 +277,8 @@ async def test_a_backup_fails_if_the_store_is_replaced(
         await next_part()
 
 
-async def test_a_backup_that_takes_too_long_fails(
-    replica: ServerReplica, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    next_part = await backup_of(replica, monkeypatch)
+async def test_a_backup_that_takes_too_long_fails(replica: ServerReplica) -> None:
+    next_part = await backup_of(replica)
     await next_part()
     replica.clock.ahead = 3600
     with pytest.raises(TimeoutError):
@@ -301,7 +290,7 @@ async def test_the_history_in_a_backup_ends_where_its_keys_end(
 ) -> None:
     replica.storage.history.set_limits(1 << 20, 1 << 60)
     await propose(replica, v2_put(b"v", b"/1/before"))
-    next_part = await backup_of(replica, monkeypatch)
+    next_part = await backup_of(replica)
     await propose(replica, v2_put(b"v", b"/1/meanwhile"))
     await flush_history(replica)
     file = io.BytesIO()

@@ -1,4 +1,4 @@
-"""Tests the aiohttp application, behind our own HTTP server and behind aiohttp's."""
+"""Tests how the built-in listener calls the handlers and sends their responses."""
 
 from __future__ import annotations
 
@@ -7,35 +7,17 @@ from base64 import b64encode
 
 import orjson
 import pytest
-from pytest_aiohttp import AiohttpClient
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.wire import FORM, request_bytes
 from tests.unit.httpapi.support import Client, listening
 from tests.unit.replica.support import propose, put, until
-from vard_http.httpapi.app import make_app
 from vard_http.v2.api.keys import MAX_FORM_BYTES
 from vard_http.v2.api.service import Service
 from vard_http.v3.pb.administration import AuthUserAddRequest, AuthUserGrantRoleRequest
 
 KEY = "/v2/keys/k"
 JSON = {"Content-Type": "application/json"}
-
-
-async def test_the_application_works_behind_aiohttps_own_server(
-    service: Service, aiohttp_client: AiohttpClient
-) -> None:
-    client = await aiohttp_client(make_app(service))
-    assert (await client.put(KEY, data={"value": "1"})).status == 201
-    read = await client.get(KEY)
-    assert (await read.json())["node"]["value"] == "1"
-    assert read.headers["X-Etcd-Index"] == "4"
-    assert (await (await client.get("/health")).json(content_type=None)) == {"health": "true"}
-    assert (await client.get("/none")).status == 404
-    assert (await client.delete("/version")).headers["Allow"] == "GET"
-    backup = await client.get("/vard/backup")
-    assert backup.headers["Transfer-Encoding"] == "chunked"
-    assert len(await backup.read()) > 100
 
 
 async def test_requests_reach_an_endpoint_as_they_were_sent(client: Client) -> None:

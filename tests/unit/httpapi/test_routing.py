@@ -8,38 +8,44 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from vard_http.httpapi.routes import ENDPOINTS, EndpointRoute, KeysRoute, Route, route
+from vard_http.httpapi.keys import keys
+from vard_http.httpapi.routing import Match, resolve
 from vard_http.net.urls import UrlError, without_port
+from vard_http.server.routes import PROCESS_ROUTES, REPLICA_ROUTES, V2_AUTH_ROUTES, V2_ROUTES
 from vard_http.v2.api.request import Request, Response
-from vard_http.v2.api.service import Mount, Service
+from vard_http.v2.api.route_table import ANY_METHOD, Route, RouteTable
+from vard_http.v2.api.service import Service
 
 METHODS = (b"HEAD", b"GET", b"PUT", b"POST", b"DELETE")
-
-
-class FakeService:
-    """Provides the parts of a Service that `route` uses."""
-
-    def __init__(self, *, v2: bool = True, hosts: tuple[bytes, ...] = ()) -> None:
-        self.v2 = v2
-        self._hosts = hosts
-
-    def is_misdirected(self, host: bytes) -> bool:
-        return bool(self._hosts) and without_port(host) not in self._hosts
-
-    def find_mount(self, path: bytes) -> Mount | None:
-        if path == b"/mounted" or path.startswith(b"/mounted/"):
-            return Mount(mounted, 5, True)
-        return None
 
 
 async def mounted(_: Service, __: Request) -> Response:
     return Response(200, ())
 
 
+SUBTREE = Route(ANY_METHOD, "/mounted/*", mounted, cors=False)
+INNER = Route("POST", "/mounted/inner", mounted)
+ROUTES = (*V2_ROUTES, *V2_AUTH_ROUTES, *PROCESS_ROUTES, *REPLICA_ROUTES, SUBTREE, INNER)
+
+
+class FakeService:
+    """Provides the parts of a Service that `resolve` uses."""
+
+    def __init__(self, *, v2: bool = True, hosts: tuple[bytes, ...] = ()) -> None:
+        self.v2 = v2
+        self._hosts = hosts
+        self.routes = RouteTable()
+        self.internal_routes = RouteTable()
+        Service.mount(cast(Service, self), *ROUTES)
+
+    def is_misdirected(self, host: bytes) -> bool:
+        return bool(self._hosts) and without_port(host) not in self._hosts
+
+
 def routed(
     method: bytes, target: bytes, host: bytes | None = b"h", service: FakeService | None = None
-) -> Route:
-    return route(cast(Service, service or FakeService()), method, target, host)
+) -> Match | Response:
+    return resolve(cast(Service, service or FakeService()), method, target, host)
 
 
 def direct_response(
@@ -68,7 +74,8 @@ def direct_response(
 def test_key_targets_are_decoded_and_split(
     method: bytes, target: bytes, path: bytes, query: bytes
 ) -> None:
-    assert routed(method, target) == KeysRoute(path, query)
+    match = routed(method, target)
+    assert (match.route.handler, match.path, match.query) == (keys, path, query)
 
 
 @pytest.mark.parametrize(
@@ -129,24 +136,27 @@ def test_connect_to_a_host_is_not_found() -> None:
     assert direct_response(b"CONNECT", b"h:1").status == 404
 
 
-@pytest.mark.parametrize("path", sorted(ENDPOINTS))
-def test_every_endpoint_is_found(path: bytes) -> None:
-    destination = routed(b"GET", path)
-    if isinstance(destination, EndpointRoute):
-        assert destination.path == path
-    else:
-        assert b"GET" not in ENDPOINTS[path].methods
-    if path.endswith(b"/"):
-        endpoint = ENDPOINTS[path]
-        expected = EndpointRoute(endpoint.handler, path + b"x", b"", endpoint.max_body)
-        assert routed(b"GET", path + b"x") == expected
+@pytest.mark.parametrize("route", ROUTES, ids=lambda route: route.path)
+def test_every_route_is_found(route: Route) -> None:
+    path = route.path.replace("*", "x").encode()
+    for method in route.method_names or METHODS:
+        assert routed(method, path) == Match(route, path, b"")
+
+
+def test_a_method_that_a_route_lacks_goes_to_the_enclosing_route() -> None:
+    assert routed(b"GET", b"/mounted/inner") == Match(SUBTREE, b"/mounted/inner", b"")
+
+
+def test_a_path_cannot_have_two_routes() -> None:
+    with pytest.raises(ValueError, match="/mounted/inner has two routes"):
+        FakeService().routes.add([INNER])
 
 
 def test_without_v2_its_paths_are_not_found() -> None:
     service = FakeService(v2=False)
     for target in (b"/v2/keys/a", b"/v2/members", b"/v2/auth/users"):
         assert direct_response(b"GET", target, service=service).status == 404
-    assert isinstance(routed(b"GET", b"/version", service=service), EndpointRoute)
+    assert isinstance(routed(b"GET", b"/version", service=service), Match)
 
 
 @pytest.mark.parametrize(
@@ -174,7 +184,7 @@ def test_hosts_outside_the_whitelist_get_a_421(host: bytes, status: int) -> None
     assert direct_response(b"OPTIONS", b"/", None, service).status == 200
 
 
-def outcome(method: bytes, target: bytes) -> Route | str:
+def outcome(method: bytes, target: bytes) -> Match | Response | str:
     try:
         return routed(method, target)
     except UrlError as error:
@@ -202,10 +212,10 @@ def test_the_fast_path_for_plain_keys_agrees_with_the_general_path(
 
 @pytest.mark.parametrize("method", [*METHODS, b"OPTIONS", b"PATCH"])
 @pytest.mark.parametrize("path", [b"/mounted", b"/mounted/", b"/mounted/v2/keys/a"])
-def test_a_mount_gets_all_methods_and_paths_below_it(method: bytes, path: bytes) -> None:
-    assert routed(method, path + b"?q=1") == EndpointRoute(mounted, path, b"q=1", 5, direct=True)
+def test_a_subtree_gets_all_methods_and_paths_below_it(method: bytes, path: bytes) -> None:
+    assert routed(method, path + b"?q=1") == Match(SUBTREE, path, b"q=1")
 
 
 @pytest.mark.parametrize("target", [b"/mounted2", b"/mounted/../other", b"/mounted/%2e%2e/other"])
-def test_a_mount_does_not_get_neighbouring_paths(target: bytes) -> None:
+def test_a_subtree_does_not_get_neighbouring_paths(target: bytes) -> None:
     assert direct_response(b"GET", target).status in (301, 404)

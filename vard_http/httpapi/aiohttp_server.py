@@ -1,0 +1,152 @@
+"""Serves the application of app.py with aiohttp's own HTTP server, for --http-server=aiohttp.
+
+The sockets and TLS come from net/, as for the built-in listener. Client certificates, allowed names
+and revocation lists therefore work alike, and so do the limits on connections and memory.
+"""
+
+import asyncio
+from collections.abc import Iterable
+from contextlib import AsyncExitStack
+from functools import partial
+from typing import Any, Final
+
+from aiohttp import StreamReader, web
+from aiohttp.http import HttpProcessingError
+from aiohttp.typedefs import Handler
+
+from vard_http.httpapi.aiohttp_io import ON_FRAME
+from vard_http.httpapi.app import HANDLER_ARGS, PEER_NAMES, Member, create_app
+from vard_http.logger import Logger
+from vard_http.net import BoundSocket, ConnectionLimiter, serve
+from vard_http.net.connection import HEAD_TIMEOUT_SECONDS
+from vard_http.net.tls import TlsContexts, peer_common_names
+
+log = Logger("wire")
+
+SHUTDOWN_TIMEOUT_SECONDS: Final = 1.0
+
+
+async def serve_with_aiohttp(
+    member: Member,
+    listening: Iterable[BoundSocket],
+    security: TlsContexts,
+    limiter: ConnectionLimiter,
+) -> AsyncExitStack:
+    """Starts serving clients on `listening`, including those that have already connected.
+
+    Closing the returned stack closes the listeners and aborts all connections.
+    """
+    app = create_app(member)
+    app.middlewares.insert(0, _notify_connection)
+    runner = web.AppRunner(
+        app, handler_cancellation=True, shutdown_timeout=SHUTDOWN_TIMEOUT_SECONDS
+    )
+    await runner.setup()
+    assert runner.server is not None
+    stack = AsyncExitStack()
+    stack.push_async_callback(runner.cleanup)
+    stack.callback(limiter.close)
+    make_connection = partial(_Connection, runner.server, limiter, member.service.client_cert_auth)
+    for listener in await serve(listening, make_connection, security):
+        stack.callback(listener.close)
+    return stack
+
+
+@web.middleware
+async def _notify_connection(request: web.Request, handler: Handler) -> web.StreamResponse:
+    """Passes the client's certificate to the application, and reports the request's duration."""
+    connection = request.protocol
+    assert isinstance(connection, _Connection)
+    request[PEER_NAMES] = connection.peer_names
+    request[ON_FRAME] = connection.release_input
+    connection.begin_request(request.content)
+    try:
+        return await handler(request)
+    finally:
+        connection.end_request()
+
+
+class _Connection(web.RequestHandler):
+    """Extends aiohttp's connection to count towards `limiter` and its memory budget.
+
+    It reserves what aiohttp buffers: heads, pipelined requests, WebSocket frames and unsent bytes.
+    The application reserves the bodies.
+    """
+
+    def __init__(
+        self, server: web.Server, limiter: ConnectionLimiter, client_cert_auth: bool
+    ) -> None:
+        options: dict[str, Any] = {**HANDLER_ARGS, "access_log": None}
+        super().__init__(server, loop=asyncio.get_running_loop(), **options)
+        self.peer_names: tuple[bytes, ...] = ()
+        self._limiter = limiter
+        self._client_cert_auth = client_cert_auth
+        self._socket: asyncio.Transport | None = None
+        """This outlives `transport`, which aiohttp drops while unsent bytes may still wait."""
+        self._body: StreamReader | None = None
+        self._is_handling = False
+        self._unhandled_bytes = 0
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        super().connection_made(transport)
+        self._socket = self.transport
+        if self._client_cert_auth and transport.get_extra_info("sslcontext") is not None:
+            self.peer_names = peer_common_names(transport)
+        if not self._limiter.admit(self):
+            self.abort()
+
+    def connection_lost(self, exc: BaseException | None) -> None:
+        self._socket = None
+        self._limiter.remove(self)
+        self._limiter.memory.release(self)
+        super().connection_lost(exc)
+
+    def data_received(self, data: bytes) -> None:
+        if data and (self._body is None or self._body.is_eof()):
+            self._unhandled_bytes += len(data)
+            self._update_reservation()
+        super().data_received(data)
+
+    def pause_writing(self) -> None:
+        super().pause_writing()
+        self._update_reservation()
+
+    def resume_writing(self) -> None:
+        super().resume_writing()
+        self._update_reservation()
+
+    def abort(self) -> None:
+        """Closes the connection immediately."""
+        if self._socket is not None:
+            self._socket.abort()
+
+    def begin_request(self, body: StreamReader) -> None:
+        """Records that the application has taken over the bytes that were received so far."""
+        self._body = body
+        self._is_handling = True
+        self.release_input()
+
+    def end_request(self) -> None:
+        """Records that the connection is about to wait for the next request."""
+        self._is_handling = False
+        self.release_input()
+
+    def release_input(self) -> None:
+        """Stops counting the bytes that were received so far."""
+        self._unhandled_bytes = 0
+        self._update_reservation()
+
+    def log_exception(self, *_: Any, **details: Any) -> None:
+        """Logs aiohttp's errors, except for malformed requests, whose text may hold passwords."""
+        error = details.get("exc_info")
+        if not isinstance(error, HttpProcessingError | web.RequestPayloadError):
+            log.error("a request failed", exc_info=error)
+
+    def _update_reservation(self) -> None:
+        if self._socket is None:
+            return
+        size = self._unhandled_bytes
+        awaits_head = size > 0 and not (self._is_handling or self.writing_paused)
+        if self.writing_paused:
+            size += self._socket.get_write_buffer_size()
+        self._limiter.memory.reserve(self, size, HEAD_TIMEOUT_SECONDS if awaits_head else None)

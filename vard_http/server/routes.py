@@ -1,0 +1,119 @@
+"""This module lists the whole HTTP API: every path with its methods, its handler and its guard.
+
+`httpapi.app.create_app` turns these routes into an aiohttp application, and the built-in listener
+(`httpapi.handler`) serves the same ones. A guard authorizes the client before the handler runs.
+Keys have no guard, because their permissions depend on the operation that the handler parses.
+"""
+
+from functools import partial
+from typing import Final
+
+from vard_http.httpapi import backup, diagnostics, probes, purge
+from vard_http.httpapi.key_history import history
+from vard_http.httpapi.keys import keys
+from vard_http.httpapi.metrics import metrics
+from vard_http.replica.history_erasure import HistoryEraser
+from vard_http.ui import WebUi
+from vard_http.ui.access import account
+from vard_http.ui.events import events
+from vard_http.ui.routes import move_leader, redirect_browser, relay
+from vard_http.ui.tree import search, tree
+from vard_http.v2.api import auth, members
+from vard_http.v2.api.keys import MAX_FORM_BYTES
+from vard_http.v2.api.route_table import ANY_METHOD, Route
+from vard_http.v2.api.service import Service
+from vard_http.v3.rpc.json_paths import PATHS as V3_PATHS
+from vard_http.v3.services.api import V3Api
+
+_v2 = partial(Route, v2=True)
+_monitoring = partial(Route, monitoring=True)
+_accounts = partial(_v2, max_body=auth.MAX_BODY_BYTES, guard=auth.authorize_collection)
+
+V2_ROUTES: Final = (
+    # Reads, writes, long polls (wait=true) and streams (stream=true).
+    _v2("HEAD,GET,PUT,POST,DELETE", "/v2/keys/*", keys, max_body=MAX_FORM_BYTES),
+    _v2("GET,POST,DELETE,PUT", "/v2/members/*", members.members, guard=members.authorize),
+    _v2("GET,HEAD", "/v2/machines", members.machines),
+    _v2("GET", "/v2/stats/store", diagnostics.stats_store),
+)
+
+V2_AUTH_ROUTES: Final = (
+    _v2("GET,PUT,DELETE", "/v2/auth/enable", auth.enable, guard=auth.authorize_enable),
+    _accounts(ANY_METHOD, "/v2/auth/users/*", auth.users),
+    _accounts(ANY_METHOD, "/v2/auth/roles/*", auth.roles),
+)
+
+PROCESS_ROUTES: Final = (
+    Route("GET", "/version", diagnostics.version),
+    _monitoring("GET", "/health", probes.health),
+    Route("PUT", "/config/local/log", diagnostics.config_log),
+)
+
+REPLICA_ROUTES: Final = (
+    _v2("GET", "/v2/stats/self", diagnostics.stats_self),
+    _v2("GET", "/v2/stats/leader", diagnostics.stats_leader),
+    # /livez, /readyz, and a path below them for each check.
+    *(_monitoring("GET", path.decode(), probes.probe) for path in probes.PATHS),
+    _monitoring(ANY_METHOD, "/metrics", metrics),
+    Route("GET", "/debug/vars", diagnostics.debug_vars),
+    Route("GET", "/vard/backup", backup.backup, guard=backup.authorize),
+    Route("POST", "/vard/history", history),
+)
+"""These routes need a member's replica, so `vard-http gateway` does not serve them."""
+
+
+def v3_routes(v3: V3Api) -> list[Route]:
+    """Returns the JSON gateway: /v3/kv/range, /v3/watch and the other paths of json_paths.py."""
+    gateway = partial(Route, handler=v3.handle, guard=v3.authorize, max_body=v3.max_body)
+    routes = []
+    for prefix in ("/v3", "/v3beta"):
+        for path in V3_PATHS:
+            if v3.is_streaming(path):
+                routes.append(gateway("POST,GET", f"{prefix}/{path}", websocket=v3.serve_websocket))
+            else:
+                routes.append(gateway("POST", f"{prefix}/{path}"))
+        # The gateway has its own responses to unknown paths and methods.
+        routes.append(gateway(ANY_METHOD, f"{prefix}/*"))
+    return routes
+
+
+def ui_routes(ui: WebUi) -> list[Route]:
+    """Returns the web UI. `ui.route` adds its checks of the host and the origin to each handler."""
+    return [
+        Route(ANY_METHOD, "/", redirect_browser),
+        ui.route("GET", "/ui/account", account),
+        ui.route("GET", "/ui/tree/*", tree, v2=True),
+        ui.route("GET", "/ui/search/*", search, v2=True),
+        ui.route("GET", "/ui/events/*", events, v2=True),
+        ui.route("POST", "/ui/history", history),
+        ui.route("POST", "/ui/leader", move_leader),
+        ui.route("GET,PUT,POST,DELETE", "/ui/v2/*", relay, v2=True),
+        ui.route("POST", "/ui/v3/*", relay),
+        ui.route("GET", "/ui/check", ui.poller.check),
+        ui.route("GET", "/ui/status/*", ui.poller.status),
+        ui.route("GET", "/ui/figures", ui.sampler.handle),
+        # The page, its files, CORS preflights, and the responses to unknown paths and methods.
+        Route(ANY_METHOD, "/ui/*", ui.page, cors=False),
+    ]
+
+
+def purge_route(eraser: HistoryEraser) -> Route:
+    """Returns the route that erases key history. No web page may call it."""
+    handler = partial(purge.purge, eraser)
+    return Route("GET,POST", "/vard/history/purge", handler, guard=purge.authorize, cors=False)
+
+
+def member_routes(
+    service: Service, v3: V3Api, eraser: HistoryEraser, ui: WebUi | None
+) -> list[Route]:
+    """Returns all routes of a member."""
+    return [
+        *V2_ROUTES,
+        # With --v2-data the service has mounted a read-only view of v3's users instead.
+        *(() if service.routes.closest(b"/v2/auth") else V2_AUTH_ROUTES),
+        *(v3_routes(v3) if v3.gateway_enabled else ()),
+        *PROCESS_ROUTES,
+        *REPLICA_ROUTES,
+        purge_route(eraser),
+        *(ui_routes(ui) if ui is not None else ()),
+    ]
