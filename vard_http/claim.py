@@ -79,6 +79,11 @@ class Claim:
         self.parses_json_as_protojson: Final = since_3_6
         """Requests are parsed by the rules of Go's protojson instead of those of its jsonpb."""
 
+        # The log.
+        self.logs_with_zap_by_default: Final = since_3_5
+        """Without --logger, the log has JSON lines instead of capnslog's."""
+        self.zap_time_precision: Final = "microseconds" if since_3_5 else "milliseconds"
+
 
 claim_of: Final = functools.cache(Claim)
 """Returns the Claim of a version such as "3.5.24"."""

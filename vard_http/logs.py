@@ -1,4 +1,4 @@
-"""This module configures logging: etcd's capnslog format by default, or JSON with --logger=zap."""
+"""This module configures logging: its level, its outputs, and the formats of etcd's loggers."""
 
 import contextlib
 import json
@@ -7,11 +7,17 @@ import sys
 from collections.abc import Iterable, MutableMapping
 from datetime import datetime
 from enum import IntEnum
+from functools import partial
+from pathlib import Path
 from typing import Any, Final, TextIO
 
 import structlog
+from structlog.processors import CallsiteParameter, CallsiteParameterAdder
+from structlog.typing import Processor
 
+from vard_http.claim import claim_of
 from vard_http.config import Config
+from vard_http.rotating_file import RotatingFile
 
 
 class Level(IntEnum):
@@ -44,10 +50,9 @@ def configure(config: Config) -> None:
     set_level(
         Level.DEBUG if config.debug else _LEVELS_BY_FLAG_VALUE.get(config.log_level, Level.CRITICAL)
     )
-    streams = [_open_output(output) for output in config.log_outputs]
-    render = _render_zap if config.logger == "zap" else _render_capnslog
+    streams = [_open_output(output, config) for output in config.log_outputs]
     structlog.configure(
-        processors=[_level_filter, structlog.processors.format_exc_info, render],
+        processors=[_level_filter, structlog.processors.format_exc_info, *_renderers(config)],
         wrapper_class=structlog.make_filtering_bound_logger(0),
         logger_factory=lambda *names: _Logger(names[0] if names else "vard_http", streams),
         cache_logger_on_first_use=True,
@@ -60,11 +65,23 @@ def set_level(level: Level) -> None:
     _level_filter.level = level
 
 
-def _open_output(output: str) -> TextIO:
-    if output == "stdout":
-        return sys.stdout
-    if output in ("default", "stderr"):
-        return sys.stderr
+def _renderers(config: Config) -> list[Processor]:
+    """Returns the processors that format an event as a line."""
+    if config.logger != "zap":
+        return [_render_capnslog]
+    add_callsite = CallsiteParameterAdder(
+        [CallsiteParameter.PATHNAME, CallsiteParameter.LINENO],
+        ["logging", "vard_http.logger", __name__],
+    )
+    render = _render_console if config.log_format == "console" else _render_json
+    return [add_callsite, partial(render, claim_of(config.claim_version).zap_time_precision)]
+
+
+def _open_output(output: str, config: Config) -> TextIO | RotatingFile:
+    if output not in config.log_files:
+        return sys.stdout if output == "stdout" else sys.stderr
+    if config.enable_log_rotation:
+        return RotatingFile(Path(output), config.log_rotation_config_json)
     return open(output, "a", encoding="utf-8", errors="backslashreplace")
 
 
@@ -90,7 +107,7 @@ _level_filter = _LevelFilter()
 class _Logger:
     """Writes formatted lines to the log streams. `name` identifies the component that logs."""
 
-    def __init__(self, name: str, streams: Iterable[TextIO]) -> None:
+    def __init__(self, name: str, streams: Iterable[TextIO | RotatingFile]) -> None:
         self.name = name
         self._streams = tuple(streams)
 
@@ -130,17 +147,36 @@ def _printable(value: object) -> str:
     return text if text.isprintable() else text.encode("unicode_escape").decode()
 
 
-def _render_zap(logger: _Logger, _: str, event: Event) -> str:
-    """Formats an event as zap does, with the keys `level`, `ts`, `logger` and `msg` first."""
+def _render_json(precision: str, logger: _Logger, _: str, event: Event) -> str:
+    """Formats an event as zap does, with `level`, `ts`, `logger`, `caller` and `msg` first."""
+    level, timestamp, caller, text = _pop_zap_columns(precision, event)
+    line = {"level": level, "ts": timestamp, "logger": logger.name, "caller": caller, "msg": text}
+    return _to_json({**line, **event})
+
+
+def _render_console(precision: str, _logger: _Logger, _: str, event: Event) -> str:
+    """Formats an event as zap's console does: columns separated by tabs, then fields as JSON."""
+    level, timestamp, caller, text = _pop_zap_columns(precision, event)
+    traceback = event.pop("exception", None)
+    fields = [_to_json(event)] if event else []
+    line = "\t".join([timestamp, level, caller, _printable(text), *fields])
+    return f"{line}\n{traceback}" if traceback else line
+
+
+def _pop_zap_columns(precision: str, event: Event) -> tuple[str, str, str, str]:
+    """Returns the level, time, caller and message, and leaves only the fields in `event`."""
     level = event.pop("level")
-    timestamp = datetime.now().astimezone()
-    zone = timestamp.strftime("%z").replace("+0000", "Z")
-    line = {
-        "level": _ZAP_LEVEL_NAMES.get(level, level.name.lower()),
-        "ts": f"{timestamp:%Y-%m-%dT%H:%M:%S}.{timestamp.microsecond // 1000:03d}{zone}",
-        "logger": logger.name,
-        "msg": event.pop("event"),
-        **event,
-    }
+    now = datetime.now().astimezone()
+    zone = now.strftime("%z").replace("+0000", "Z")
+    source = Path(event.pop("pathname"))
+    return (
+        _ZAP_LEVEL_NAMES.get(level, level.name.lower()),
+        now.replace(tzinfo=None).isoformat("T", precision) + zone,
+        f"{source.parent.name}/{source.name}:{event.pop('lineno')}",
+        event.pop("event"),
+    )
+
+
+def _to_json(fields: Event) -> str:
     # orjson does not escape non-ASCII text, and rejects surrogates and integers above 64 bits.
-    return json.dumps(line, default=str, separators=(",", ":"))
+    return json.dumps(fields, default=str, separators=(",", ":"))

@@ -12,6 +12,7 @@ import pytest
 import structlog
 
 from vard_http.config import load
+from vard_http.logger import Logger
 from vard_http.logs import Level, configure, set_level
 
 CAPNSLOG = r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d{6} %s \| %s: %s"
@@ -48,7 +49,7 @@ def test_default_format_is_capnslog(capsys: pytest.CaptureFixture[str]) -> None:
 def test_zap_format_is_json_with_zaps_keys(capsys: pytest.CaptureFixture[str]) -> None:
     logged = [json.loads(line) for line in lines(capsys, "--logger=zap", "--log-level=debug")]
     assert [line["level"] for line in logged] == ["debug", "info", "warn", "error", "fatal", "info"]
-    assert list(logged[0]) == ["level", "ts", "logger", "msg", "key"]
+    assert list(logged[0]) == ["level", "ts", "logger", "caller", "msg", "key"]
     assert logged[0]["logger"] == "package"
     assert logged[0]["msg"] == "text"
     time = r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}(Z|[+-]\d{4})"
@@ -69,6 +70,37 @@ def test_lower_levels_are_dropped(
     capsys: pytest.CaptureFixture[str], flags: list[str], letters: str
 ) -> None:
     assert "".join(line[27] for line in lines(capsys, *flags)) == letters
+
+
+@pytest.mark.parametrize("claim", ["3.5.24", "3.7.1"])
+def test_a_newer_claim_logs_json_unless_capnslog_is_chosen(
+    capsys: pytest.CaptureFixture[str], claim: str
+) -> None:
+    configure(load([f"--claim-version={claim}"], {}))
+    Logger("package").info("text")
+    line = json.loads(capsys.readouterr().err)
+    assert re.fullmatch(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}(Z|[+-]\d{4})", line["ts"])
+    assert re.fullmatch(r"unit/test_logs\.py:\d+", line["caller"])
+    plain = lines(capsys, f"--claim-version={claim}", "--logger=capnslog")[0]
+    assert re.fullmatch(CAPNSLOG % ("I", "package", "text key=value"), plain)
+
+
+def test_console_format_has_columns(capsys: pytest.CaptureFixture[str]) -> None:
+    configure(load(["--log-format=console"], {}))
+    Logger("package").warning("a\tb\n", key="value")
+    _, level, _, text, fields = capsys.readouterr().err.split("\t")
+    assert (level, text, json.loads(fields)) == ("warn", r"a\tb\n", {"key": "value"})
+
+
+def test_a_file_implies_zap_and_can_be_rotated(tmp_path: Path) -> None:
+    rotation = ["--enable-log-rotation", '--log-rotation-config-json={"maxsize": 1}']
+    configure(load([f"--log-outputs={tmp_path}/etcd.log", *rotation], {}))
+    for letter in "ab":
+        Logger("package").info(letter * 600_000)
+    assert [json.loads(file.read_text())["msg"][0] for file in sorted(tmp_path.iterdir())] == [
+        "a",
+        "b",
+    ]
 
 
 def test_set_level_affects_existing_loggers(

@@ -16,6 +16,10 @@ PATH = "/vard/raft"
 PROTOCOL = "vard-raft/1"
 MAX_HEAD_BYTES = 8192
 
+CLUSTER_MISMATCH = "cluster ID mismatch"
+MEMBER_MISMATCH = "ignored streaming request; ID mismatch"
+"""Start scripts look for these two texts of etcd's in the log."""
+
 HEAD_END = b"\r\n\r\n"
 """An empty line ends the head of an HTTP message."""
 
@@ -84,11 +88,11 @@ def parse_request(head: bytes) -> Handshake:
 def check(handshake: Handshake, *, cluster_id: int, me: int, removed: frozenset[int]) -> None:
     """Raises HandshakeRejected, with etcd's status, if this member must reject the connection."""
     if handshake.cluster_id != cluster_id:
-        raise HandshakeRejected(412, f"cluster ID mismatch (want {cluster_id:x})")
+        raise HandshakeRejected(412, f"{CLUSTER_MISMATCH} (want {cluster_id:x})")
     if handshake.source in removed:
         raise HandshakeRejected(410, "the member has been permanently removed from the cluster")
     if handshake.target != me:
-        raise HandshakeRejected(412, f"this is server {me:x}")
+        raise HandshakeRejected(412, f"{MEMBER_MISMATCH}: this is server {me:x}")
     if handshake.source in (NOBODY, me):
         raise HandshakeRejected(412, f"server {handshake.source:x} is not a valid peer")
 

@@ -196,7 +196,12 @@ class Peer:
             self._transports = control, bulk
             self.active_since = time.monotonic()
             self._last_error = ""
-            log.info("connected to peer", peer=f"{self.member_id:x}", url=url)
+            # Bitnami's start script waits for this text of etcd's.
+            log.info(
+                "established TCP streaming connection with remote peer",
+                peer=f"{self.member_id:x}",
+                url=url,
+            )
             try:
                 await asyncio.wait((control_closed, bulk_closed), return_when="FIRST_COMPLETED")
             finally:
@@ -225,4 +230,7 @@ class Peer:
         """Logs `error` unless it repeats the previous one."""
         if error != self._last_error:
             self._last_error = error
-            log.warning("peer not reachable", peer=f"{self.member_id:x}", url=url, error=error)
+            fields = {"error": error}
+            if hs.CLUSTER_MISMATCH in error:  # Bitnami's start script waits for exactly this field.
+                fields = {"error": hs.CLUSTER_MISMATCH, "detail": error}
+            log.warning("peer not reachable", peer=f"{self.member_id:x}", url=url, **fields)
