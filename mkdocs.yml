@@ -58,6 +58,7 @@ nav:
       - vard's wire protocol: vard-protocol.md
   - Administration:
       - Installing and running: running.md
+      - Configuration reference: configuration.md
       - Migrating from etcd and back: moving.md
       - The v2 gateway: gateway.md
       - A local development cluster: dev.md

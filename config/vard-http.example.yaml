@@ -1,6 +1,7 @@
 # This file configures one of three members: vard-http --config-file vard-http.example.yaml
 #
-# The keys are the names of the flags, which vard-http --help describes. Lists are comma-separated.
+# The keys are the names of the flags, which docs/configuration.md describes. A list is a YAML list
+# or comma-separated.
 # With a configuration file, all other flags and all ETCD_* and VARD_* variables are ignored. The
 # other two members use the same file with their own names and addresses.
 #
@@ -18,6 +19,18 @@ data-dir: /var/lib/vard-http/node1
 # The host of a listen URL is an IP address or localhost. 0.0.0.0 means all addresses.
 listen-peer-urls: http://10.0.0.1:2380
 listen-client-urls: http://10.0.0.1:2379,http://127.0.0.1:2379
+
+# With listen-client-http-urls, HTTP is served there, and listen-client-urls serves only gRPC.
+# listen-client-http-urls: http://10.0.0.1:2382
+
+# aiohttp's own server can serve the HTTP clients. gRPC then needs a listener of its own.
+# http-server: builtin
+# listen-grpc-urls: http://10.0.0.1:2383
+
+# These set SO_REUSEPORT and SO_REUSEADDR on the listeners.
+# socket-options:
+#   reuse-port: false
+#   reuse-address: false
 
 # This listener serves vard's own protocol, which has no authentication. It is off by default.
 # listen-vard-urls: tcp://127.0.0.1:8000
@@ -39,6 +52,17 @@ snapshot-count: 100000
 # max-connections: 0
 # max-watchers: 0
 
+# One HTTP/2 connection can have this many streams.
+# max-concurrent-streams: 4294967295
+
+# Clear the NOSPACE alarm automatically once there is enough space again.
+# auto-disarm-nospace: false
+
+# The member writes a backup to this directory at this interval, and keeps this many.
+# backup-dir: /var/lib/vard-http/backups
+# backup-interval: 1h
+# backup-keep: 24
+
 # These settings of the v3 API control the operations per transaction, gRPC keepalive pings, the
 # JSON gateway under /v3/, and the interval of progress notifications for idle watches.
 # max-txn-ops: 128
@@ -46,14 +70,22 @@ snapshot-count: 100000
 # grpc-keepalive-interval: 2h
 # grpc-keepalive-timeout: 20s
 # enable-grpc-gateway: true
-# experimental-watch-progress-notify-interval: 10m
+# watch-progress-notify-interval: 10m
 
 # The leader can compare the members' v3 data after starts, after compactions, and at an interval.
 # experimental-initial-corrupt-check: true
 # experimental-compact-hash-check-enabled: true
-# experimental-corrupt-check-time: 0s
+# compact-hash-check-time: 1m
+# corrupt-check-time: 0s
 
-# Clients see this etcd version. With 3.5.13, Kubernetes serves reads from its caches.
+# With checkpoints, a lease keeps its remaining time over elections, and if they persist, restarts.
+# experimental-enable-lease-checkpoint: false
+# experimental-enable-lease-checkpoint-persist: false
+
+# etcd's feature gates are another way to write the experimental settings above.
+# feature-gates: LeaseCheckpoint=true,LeaseCheckpointPersist=true
+
+# Clients see this etcd version. Use 3.5.24 or later for Kubernetes.
 # claim-version: 3.4.23
 
 # This much v3 history is retained, such as 1h with "periodic" or 1000 with "revision". 0 is all.
@@ -78,6 +110,29 @@ initial-cluster-token: example-cluster-1
 # discovery-proxy: http://10.0.0.8:3128
 # discovery-srv: example.com
 # discovery-srv-name: my-cluster
+
+# Any v3 server can be the discovery service, too. Its key /_etcd/registry/TOKEN/_config/size must
+# hold the size of the cluster.
+# discovery-config:
+#   token: my-cluster
+#   client:
+#     endpoints: https://10.0.0.9:2379
+#     dial-timeout: 2s
+#     request-timeout: 5s
+#     keepalive-time: 2s
+#     keepalive-timeout: 6s
+#     secure:
+#       cert: /etc/vard-http/discovery.pem
+#       key: /etc/vard-http/discovery-key.pem
+#       cacert: /etc/vard-http/discovery-ca.pem
+#       insecure-transport: true
+#       insecure-skip-tls-verify: false
+#     auth:
+#       username: discovery
+#       password: change-me
+
+# The cluster can have this many learners at a time.
+# max-learners: 1
 
 # Reject membership changes that would lose the quorum.
 strict-reconfig-check: true
@@ -110,28 +165,44 @@ pre-vote: true
 # A simple token expires after this many seconds without use.
 # auth-token-ttl: 300
 
+# New passwords are hashed with this bcrypt cost, from 4 to 14.
+# bcrypt-cost: 10
+
 # For client TLS, use https in listen-client-urls and advertise-client-urls, and set these files.
 # client-cert-auth requires clients to present a certificate signed by trusted-ca-file.
+# Of allowed-cn and allowed-hostname, set at most one.
 # client-transport-security:
 #   cert-file: /etc/vard-http/server.pem
 #   key-file: /etc/vard-http/server-key.pem
+#   client-cert-file: /etc/vard-http/client.pem
+#   client-key-file: /etc/vard-http/client-key.pem
 #   client-cert-auth: false
 #   trusted-ca-file: /etc/vard-http/ca.pem
 #   auto-tls: false
+#   allowed-cn: [kube-apiserver]
+#   allowed-hostname: [client.example.com]
 # client-crl-file: /etc/vard-http/crl.pem
-# client-cert-allowed-hostname: client.example.com
 
 # For peer TLS, use https in listen-peer-urls and initial-advertise-peer-urls.
 # peer-transport-security:
 #   cert-file: /etc/vard-http/peer.pem
 #   key-file: /etc/vard-http/peer-key.pem
+#   client-cert-file: /etc/vard-http/peer-client.pem
+#   client-key-file: /etc/vard-http/peer-client-key.pem
 #   client-cert-auth: false
 #   trusted-ca-file: /etc/vard-http/peer-ca.pem
 #   auto-tls: false
+#   allowed-cn: [member]
+#   allowed-hostname: [member.example.com]
+#   skip-client-san-verification: false
 # peer-crl-file: /etc/vard-http/peer-crl.pem
-# peer-cert-allowed-cn: member
-# peer-cert-allowed-hostname: member.example.com
-# experimental-peer-skip-client-san-verification: false
+
+# The certificates that auto-tls generates are valid for this many years.
+# self-signed-cert-validity: 1
+
+# Clients and peers must use a TLS version in this range.
+# tls-min-version: TLS1.2
+# tls-max-version: TLS1.3
 
 # Cipher suites use Go's names. If the list is empty, the TLS library chooses.
 # cipher-suites: TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256
@@ -148,7 +219,19 @@ host-whitelist: "*"
 logger: zap
 log-level: info
 log-outputs: [stderr]
+# log-format: json
 # debug: false
+
+# If log-outputs has one file, it can be rotated by size (MiB), and old files removed by count.
+# enable-log-rotation: false
+# log-rotation-config-json: '{"maxsize":100,"maxbackups":5}'
+
+# A request counts as slow if applying it, or all of it, takes longer than this.
+# warning-apply-duration: 100ms
+# warning-unary-request-duration: 300ms
+
+# "extensive" adds a histogram of gRPC handling times to /metrics.
+# metrics: basic
 
 # Serve /metrics and /health on a separate address too.
 listen-metrics-urls: http://127.0.0.1:2381

@@ -1,11 +1,23 @@
-"""This module writes files atomically and durably, so that a power cut leaves no partial file."""
+"""This module writes files atomically and durably, and reads text as editors save it."""
 
+import codecs
 import contextlib
 import os
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import BinaryIO
+
+
+def to_utf8(content: bytes) -> bytes:
+    """Returns a text file's content as UTF-8 without a byte order mark.
+
+    Notepad may write such a mark, and PowerShell's `>` writes UTF-16 with one. Raises
+    UnicodeDecodeError for invalid UTF-16.
+    """
+    if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        return content.decode("utf-16").encode()
+    return content.removeprefix(codecs.BOM_UTF8)
 
 
 def fsync_directory(directory: Path) -> None:

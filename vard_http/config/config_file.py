@@ -1,97 +1,209 @@
-"""This module reads a YAML configuration file (v2 contract 16.1).
+"""This module reads a YAML or JSON configuration file (v2 contract 16.1).
 
-The keys are flag names, and TLS settings may also be in two sections. Each value is converted to
-the string that the flag would have, so that a file and the equivalent flags give the same Config.
+The keys are flag names, and some settings may also be in sections. Each value is converted to the
+string that the flag would have, so that a file and the equivalent flags give the same Config.
 """
 
-from collections.abc import Iterator
+import re
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final, TypeAlias
 
+from vard_http.config.go_yaml import Node, Scalar, Section, is_empty, parse_documents
 from vard_http.config.setting import DURATION, TEXT, RawValue, Setting, verification_error
-from vard_http.config.table import FILE_SETTINGS, hint
+from vard_http.config.table import FILE_SETTINGS, hint, misspelt_security_setting
 
-_TLS_SECTIONS = {"client-transport-security": "", "peer-transport-security": "peer-"}
-"""Maps each section to the prefix of the corresponding flags."""
+Layout: TypeAlias = Mapping[str, "str | Layout | None"]
+"""Maps each key to the name of a setting, to a section, or to None if it means nothing."""
 
-_TLS_SECTION_KEYS = ("cert-file", "key-file", "client-cert-auth", "trusted-ca-file", "auto-tls")
+_TLS_KEYS: Final = (
+    "cert-file",
+    "key-file",
+    "client-cert-file",
+    "client-key-file",
+    "client-cert-auth",
+    "trusted-ca-file",
+    "auto-tls",
+)
+_DISCOVERY_CLIENT_KEYS: Final = (
+    "endpoints",
+    "dial-timeout",
+    "request-timeout",
+    "keepalive-time",
+    "keepalive-timeout",
+)
+_DISCOVERY_TLS_KEYS: Final = (
+    "cert",
+    "key",
+    "cacert",
+    "insecure-transport",
+    "insecure-skip-tls-verify",
+)
 
-_TYPE_NAMES = {str: "a string", int: "a number", bool: "true or false", list: "a list of strings"}
+SECTIONS: Final[Layout] = {
+    "client-transport-security": {
+        **{key: key for key in _TLS_KEYS},
+        "allowed-cn": "client-cert-allowed-cn",
+        "allowed-hostname": "client-cert-allowed-hostname",
+        # As in etcd, only the certificates of peers are compared with their addresses.
+        "skip-client-san-verification": None,
+    },
+    "peer-transport-security": {
+        **{key: f"peer-{key}" for key in _TLS_KEYS},
+        "allowed-cn": "peer-cert-allowed-cn",
+        "allowed-hostname": "peer-cert-allowed-hostname",
+        "skip-client-san-verification": "peer-skip-client-san-verification",
+    },
+    "socket-options": {"reuse-port": "socket-reuse-port", "reuse-address": "socket-reuse-address"},
+    "discovery-config": {
+        "token": "discovery-token",
+        "client": {
+            **{key: f"discovery-{key}" for key in _DISCOVERY_CLIENT_KEYS},
+            "secure": {key: f"discovery-{key}" for key in _DISCOVERY_TLS_KEYS},
+            "auth": {"username": "discovery-user", "password": "discovery-password"},
+        },
+    },
+}
+
+_TOP_LEVEL: Final[Layout] = {
+    **{name: name for name in FILE_SETTINGS},
+    # etcd spells this key differently from its flag.
+    "experimental-snapshot-catch-up-entries": "experimental-snapshot-catchup-entries",
+    **SECTIONS,
+}
+
+_SECURITY_WORDS: Final = re.compile(
+    r"tls|ssl|cert(?!ain)|crl|cipher|secur|auth(?!or\b)|allowed|password|key.?file|\bca\b"
+)
+"""An unknown key concerns security if it has one of these words, or is in a section that has."""
+
+_TYPE_NAMES: Final = {
+    str: "a string",
+    int: "a number",
+    bool: "true or false",
+    list: "a list of strings",
+}
 
 
 def read_config_file(file: RawValue) -> tuple[dict[str, RawValue], list[str]]:
-    """Returns the file's values by setting name, and a warning for each unknown key.
+    """Returns the file's values by setting name, and warnings about unknown and repeated keys.
 
     `file` holds the path and the flag or variable that gave it. Raises ConfigError.
     """
-    import yaml  # Imported late, so that a server without a file starts sooner.
-
     path = file.text
     try:
-        with open(path, encoding="utf-8") as stream:
-            return _read_document(yaml.safe_load(stream), path)
+        documents = parse_documents(Path(path).read_bytes())
     except OSError as error:
         reason = (error.strerror or str(error)).lower()
         raise verification_error(f"open {path}: {reason} ({file.source} names the file)") from None
-    except (yaml.YAMLError, ValueError, RecursionError) as error:
-        # ValueError is raised for invalid UTF-8, and for numbers with thousands of digits.
-        reason = " ".join(str(error).split())
-        raise verification_error(f"{path}: error converting YAML: {reason}") from None
+    except ValueError as error:
+        raise verification_error(f"{path}: error converting YAML: {error}") from None
+    documents = [document for document in documents if not is_empty(document)]
+    if len(documents) > 1:
+        raise verification_error(f"{path}: expected one YAML document; remove the inner '---'")
+    reader = _Reader(path)
+    for document in documents:
+        reader.read_section(document, _TOP_LEVEL, "")
+    return reader.values, reader.warnings
 
 
-def _read_document(document: object, path: str) -> tuple[dict[str, RawValue], list[str]]:
-    values: dict[str, RawValue | None] = {}
-    warnings: list[str] = []
-    for key, value in _entries(document, path):
-        location = f"{path}: {key}"
-        if key in _TLS_SECTIONS:
-            values.update(_read_tls_section(key, value, location))
-        elif key in FILE_SETTINGS:
-            values[key] = _to_raw_value(FILE_SETTINGS[key], value, location)
-        else:
-            warnings.append(f"{path}: unknown key {key} is ignored{hint(key, FILE_SETTINGS)}")
-    return {name: raw for name, raw in values.items() if raw is not None}, warnings
+class _Reader:
+    """A _Reader collects the values and the warnings of one file."""
+
+    def __init__(self, path: str) -> None:
+        self._path = path
+        self.values: dict[str, RawValue] = {}
+        self.warnings: list[str] = []
+
+    def read_section(self, node: Node, layout: Layout, section: str) -> None:
+        """Reads a mapping. `section` is its dotted name, which is empty at the top level."""
+        if is_empty(node):
+            return
+        if not isinstance(node, Section):
+            location = self._location(section)
+            raise verification_error(f"{location}: expected a mapping of keys to values")
+        for written_key, value in node.entries:
+            key = written_key.lower()  # Go's decoder ignores case.
+            dotted_key = f"{section}.{key}" if section else key
+            target = layout.get(key)
+            if key not in layout:
+                self._report_unknown(key, value, layout, section)
+            elif isinstance(target, str):
+                setting = FILE_SETTINGS[target]
+                if raw := _to_raw_value(setting, value, self._location(dotted_key)):
+                    self._store(setting, raw)
+            elif target is not None:
+                self.read_section(value, target, dotted_key)
+
+    def _location(self, key: str) -> str:
+        return f"{self._path}: {key}" if key else self._path
+
+    def _store(self, setting: Setting, raw: RawValue) -> None:
+        """Records a value. The last one wins, unless that would drop a security setting."""
+        earlier = self.values.get(setting.name)
+        if earlier and earlier.text and earlier.text != raw.text:
+            conflict = f"{raw.source}: {setting.name} is set twice, to different values"
+            if not setting.security:
+                self.warnings.append(f"{conflict}; the last one is used")
+            elif raw.text:
+                raise verification_error(f"{conflict}; remove one of them")
+            else:
+                return
+        self.values[setting.name] = raw
+
+    def _report_unknown(self, key: str, value: Node, layout: Layout, section: str) -> None:
+        """Warns about an unknown key. Raises ConfigError if it sets something about security."""
+        if is_empty(value):
+            return
+        unknown = f"{self._location(section)}: unknown key {_printable(key)}"
+        inner_keys = [inner for inner, _ in value.entries] if isinstance(value, Section) else []
+        words = " ".join([section, key, *inner_keys]).lower().replace("_", "-")
+        if not (_SECURITY_WORDS.search(words) or misspelt_security_setting(key)):
+            self.warnings.append(f"{unknown} is ignored{hint(key, layout)}")
+            return
+        advice = f" ({section} takes {', '.join(layout)})" if section else hint(key, layout)
+        raise verification_error(f"{unknown}{advice}; a security setting is never ignored")
 
 
-def _read_tls_section(
-    section: str, mapping: object, location: str
-) -> Iterator[tuple[str, RawValue | None]]:
-    for key, value in _entries(mapping, location):
-        if key in _TLS_SECTION_KEYS:
-            setting = FILE_SETTINGS[_TLS_SECTIONS[section] + key]
-            yield setting.name, _to_raw_value(setting, value, f"{location}.{key}")
-        elif value not in (None, ""):
-            # This is an error, because a server must not silently ignore a security setting.
-            raise verification_error(
-                f"{location}: unknown key {key} ({section} takes {', '.join(_TLS_SECTION_KEYS)};"
-                " other TLS settings are top-level keys named like their flags)"
-            )
+def _printable(key: str) -> str:
+    return key if key.isprintable() else ascii(key)
 
 
-def _entries(mapping: object, location: str) -> Iterator[tuple[str, object]]:
-    """Yields the items of a YAML mapping with lower-case keys, since Go's decoder ignores case."""
-    if mapping is not None and not isinstance(mapping, dict):
-        raise verification_error(f"{location}: expected a mapping of keys to values")
-    for key, value in (mapping or {}).items():
-        yield str(key).lower(), value
-
-
-def _to_raw_value(setting: Setting, value: object, location: str) -> RawValue | None:
+def _to_raw_value(setting: Setting, node: Node, location: str) -> RawValue | None:
     """Converts a YAML value to a flag value, or to None if it is unset. Raises ConfigError."""
     accepted_types = setting.kind.yaml_types
-    # An empty string is a value for a free-text setting. For URL lists and the like it is unset.
-    if value is None or (value == "" and setting.kind is not TEXT and str in accepted_types):
-        return None
-    items = value if isinstance(value, list) else []
-    if type(value) not in accepted_types or not all(isinstance(item, str) for item in items):
-        expected = " or ".join(_TYPE_NAMES[accepted] for accepted in accepted_types)
-        advice = "; quote it to make it a string" if str in accepted_types else ""
-        raise verification_error(
-            f"{location}: expected {expected}, not {type(value).__name__}{advice}"
-            f" ({setting.allowed_description})"
-        )
-    if isinstance(value, list):
-        return RawValue(",".join(value), location)
-    if isinstance(value, bool):
-        return RawValue("true" if value else "false", location)
-    # Go decodes a bare number as a duration in nanoseconds.
-    unit = "ns" if setting.kind is DURATION and isinstance(value, int) else ""
-    return RawValue(f"{value}{unit}", location)
+    if isinstance(node, Scalar):
+        # An empty string is a value for a free-text setting. For URL lists and the like it is not.
+        is_unset = node.value == "" and setting.kind is not TEXT and str in accepted_types
+        if node.value is None or is_unset:
+            return None
+        text = _scalar_text(setting, node)
+        if text is not None:
+            return RawValue(text, location)
+        found = type(node.value).__name__
+    elif isinstance(node, list):
+        items = tuple(item.text for item in node if isinstance(item, Scalar))
+        if list in accepted_types and len(items) == len(node):
+            return RawValue(",".join(items), location, items)
+        found = "list"
+    else:
+        found = "mapping"
+    expected = " or ".join(_TYPE_NAMES[accepted] for accepted in accepted_types)
+    advice = "; quote it to make it a string" if found == "bool" and str in accepted_types else ""
+    raise verification_error(
+        f"{location}: expected {expected}, not {found}{advice} ({setting.allowed_description})"
+    )
+
+
+def _scalar_text(setting: Setting, scalar: Scalar) -> str | None:
+    """Returns the scalar as a flag's value, or None if the setting does not take its type."""
+    accepted_types = setting.kind.yaml_types
+    value_type = type(scalar.value)
+    if value_type is bool and bool in accepted_types:
+        return "true" if scalar.value else "false"
+    if value_type is int and int in accepted_types:
+        # Go decodes a bare number as a duration in nanoseconds.
+        return f"{scalar.value}ns" if setting.kind is DURATION else str(scalar.value)
+    # `name: 1` and `proxy: off` mean what they say, but `data-dir: false` is a template's mistake.
+    is_literal_boolean = value_type is bool and scalar.text.lower() in ("true", "false")
+    return scalar.text if str in accepted_types and not is_literal_boolean else None

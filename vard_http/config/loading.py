@@ -6,13 +6,14 @@ variable for the same setting conflict, and a configuration file overrides both.
 "vard" is the key-value store of the Verdi project.
 """
 
-from collections.abc import Container, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from types import MappingProxyType
 from typing import Any
 
-from vard_http.config import table
-from vard_http.config.config_file import read_config_file
+from vard_http.claim import claim_of
+from vard_http.config import environment, table
 from vard_http.config.model import Config
 from vard_http.config.setting import (
     FLAG_SYNTAX_EXIT_CODE,
@@ -36,8 +37,6 @@ RawValues = Mapping[str, RawValue]
 Flags = dict[str, list[RawValue]]
 """Maps the name of each flag on the command line to its values, in order. The last one wins."""
 
-VARIABLE_PREFIXES = ("ETCD_", "VARD_")
-
 
 def load(argv: Sequence[str], environ: Mapping[str, str]) -> Config:
     """Returns the configuration for a command line (without the program name) and environment.
@@ -46,45 +45,92 @@ def load(argv: Sequence[str], environ: Mapping[str, str]) -> Config:
     InformationRequested.
     """
     flags = parse_command_line(argv)
+    variables = environment.select_variables(environ)
     if "version" in flags and parse_bool(flags["version"][-1].text):
-        raise InformationRequested(table.version_text())
-    variables = {
-        name: environ[name] for name in sorted(environ) if name.startswith(VARIABLE_PREFIXES)
-    }
+        raise InformationRequested(table.version_text(_claimed_version(flags, variables)))
     if file := _find_config_file(flags, variables):
-        return _load_file(file, [*(f"--{name}" for name in flags), *variables])
+        return _load_file(file, flags, variables)
     return _load_flags_and_variables(flags, variables)
+
+
+def _claimed_version(flags: Flags, variables: Mapping[str, str]) -> str:
+    """Returns the claim for --version, which also works while the configuration is invalid."""
+    with suppress(ConfigError):
+        if file := _find_config_file(flags, variables):
+            raw_values, _ = _read_file(file)
+        else:
+            raw_values = environment.settings_from_variables(variables, ()) | _last_values(flags)
+        if raw := raw_values.get("claim-version"):
+            return str(parse_value(ETCD_SETTINGS["claim-version"], raw))
+    return _DEFAULTS.claim_version
+
+
+def _last_values(flags: Flags) -> dict[str, RawValue]:
+    """Returns the value in force of each flag. As in etcd, repeated --feature-gates add up."""
+    raw_values = {name: values[-1] for name, values in flags.items()}
+    if gates := flags.get("feature-gates"):
+        raw_values["feature-gates"] = replace(gates[0], text=",".join(raw.text for raw in gates))
+    return raw_values
 
 
 def _find_config_file(flags: Flags, variables: Mapping[str, str]) -> RawValue | None:
     # This is the only setting that may have both a flag and a variable. The flag wins.
     if "config-file" in flags and flags["config-file"][-1].text:
         return flags["config-file"][-1]
-    for prefix in VARIABLE_PREFIXES:
+    for prefix in environment.PREFIXES:
         variable = f"{prefix}CONFIG_FILE"
         if variables.get(variable):
             return RawValue(variables[variable], variable)
     return None
 
 
-def _load_file(file: RawValue, flags_and_variables: Sequence[str]) -> Config:
+def _read_file(file: RawValue) -> tuple[dict[str, RawValue], list[str]]:
+    # Imported late, so that a server without a file starts sooner.
+    from vard_http.config.config_file import read_config_file
+
+    return read_config_file(file)
+
+
+def _load_file(file: RawValue, flags: Flags, variables: Mapping[str, str]) -> Config:
     """Loads the file, and warns about the flags and variables that are ignored because of it."""
-    from_file, warnings = read_config_file(file)
+    from_file, warnings = _read_file(file)
     raw_values = resolve_synonyms(from_file)
-    ignored = [name for name in flags_and_variables if name not in ("--config-file", file.source)]
-    if ignored:
+    config = _parse_values(raw_values)
+    # The warning below already names the unknown variables.
+    environment.check_unknown_variables(variables, raw_values)
+    ignored: list[tuple[str | None, RawValue]] = [*_last_values(flags).items()]
+    for variable, text in variables.items():
+        if text:
+            ignored.append((environment.setting_of(variable), RawValue(text, variable)))
+    for name, raw in ignored:
+        if name in table.FILE_SETTINGS:
+            _check_not_overridden(table.FILE_SETTINGS[name], raw, config, file)
+    sources = [raw.source for _, raw in ignored if raw.source not in ("--config-file", file.source)]
+    if sources:
         warnings.insert(
             0,
             f"the configuration file {file.text} is used: all other command line flags and"
-            f" environment variables are ignored, here {', '.join(ignored)}",
+            f" environment variables are ignored, here {', '.join(sources)}",
         )
-    return _finalize(_parse_values(raw_values), raw_values, warnings)
+    return _finalize(config, raw_values, warnings)
+
+
+def _check_not_overridden(setting: Setting, raw: RawValue, config: Config, file: RawValue) -> None:
+    """Raises ConfigError if `raw` sets a security setting that the file's `config` lacks."""
+    if setting.security:
+        harmless = (getattr(config, setting.field_name), getattr(_DEFAULTS, setting.field_name))
+        if parse_value(setting, raw) not in harmless:
+            raise verification_error(
+                f"{raw.source} cannot be combined with the configuration file {file.text}, which"
+                f" overrides all flags and variables; set {setting.name} in the file, because a"
+                " security setting is never ignored"
+            )
 
 
 def _load_flags_and_variables(flags: Flags, variables: Mapping[str, str]) -> Config:
-    from_variables, warnings = settings_from_variables(variables, flags)
-    from_flags = {name: values[-1] for name, values in flags.items()}
-    raw_values = resolve_synonyms(from_flags | from_variables)
+    from_variables = environment.settings_from_variables(variables, flags)
+    raw_values = resolve_synonyms(_last_values(flags) | from_variables)
+    warnings = environment.check_unknown_variables(variables, raw_values)
     for name, derived in translate_vard_flags(flags).items():
         # A setting may come from both vard's and etcd's flags only if they agree.
         setting = ETCD_SETTINGS[name]
@@ -105,7 +151,7 @@ def _load_flags_and_variables(flags: Flags, variables: Mapping[str, str]) -> Con
 
 
 def _parse_values(raw_values: RawValues) -> Config:
-    """Parses the values into a Config, and adapts the default `initial_cluster` to them."""
+    """Parses the values into a Config, and adapts the default logger and cluster to them."""
     fields: dict[str, Any] = {}
     for name, setting in ETCD_SETTINGS.items():
         if name in raw_values:
@@ -114,14 +160,25 @@ def _parse_values(raw_values: RawValues) -> Config:
             if not setting.no_effect and name != "feature-gates":
                 fields[setting.field_name] = value
     config = Config(**fields)
-    uses_discovery = config.discovery or config.discovery_srv or config.discovery_srv_name
-    if uses_discovery and "initial-cluster" not in raw_values:
+    if "logger" not in raw_values and _implies_zap(config, raw_values):
+        config = replace(config, logger="zap")
+    if (config.uses_discovery or config.discovery_srv_name) and "initial-cluster" not in raw_values:
         return replace(config, initial_cluster=MappingProxyType({}))
     if config.name != _DEFAULTS.name and config.initial_cluster == _DEFAULTS.initial_cluster:
         # The default cluster consists of this member, so it has to use the member's name.
         single_member = {config.name or _DEFAULTS.name: config.initial_advertise_peer_urls}
         return replace(config, initial_cluster=MappingProxyType(single_member))
     return config
+
+
+def _implies_zap(config: Config, raw_values: RawValues) -> bool:
+    """Returns whether the claimed version, or a setting that capnslog lacks, calls for zap."""
+    return (
+        claim_of(config.claim_version).logs_with_zap_by_default
+        or "log-format" in raw_values
+        or len(config.log_outputs) > 1
+        or bool(config.log_files)
+    )
 
 
 def _finalize(config: Config, raw_values: RawValues, warnings: list[str]) -> Config:
@@ -132,6 +189,9 @@ def _finalize(config: Config, raw_values: RawValues, warnings: list[str]) -> Con
         config,
         data_dir=f"{config.name}.vard" if uses_default_directory else config.data_dir,
         snapshot_count=config.snapshot_count or _DEFAULTS.snapshot_count,
+        self_signed_cert_validity=config.self_signed_cert_validity or 1,
+        bcrypt_cost=config.bcrypt_cost or _DEFAULTS.bcrypt_cost,
+        log_outputs=config.log_outputs or _DEFAULTS.log_outputs,
         warnings=(*warnings, *_no_effect_warnings(raw_values), *collect_warnings(config)),
     )
 
@@ -190,37 +250,3 @@ def _read_flag(argument: str, remaining: list[str]) -> tuple[Setting, str]:
         message = f"flag needs an argument: -{name} ({setting.allowed_description})"
         raise ConfigError(message, FLAG_SYNTAX_EXIT_CODE)
     return setting, remaining.pop(0)
-
-
-def settings_from_variables(
-    variables: Mapping[str, str], flags: Container[str]
-) -> tuple[dict[str, RawValue], list[str]]:
-    """Returns the values of `ETCD_*` and `VARD_*` by setting name, and warnings for unknown ones.
-
-    An empty variable counts as unset. Raises ConfigError if a setting has both a flag and a
-    variable, or two variables that differ.
-    """
-    raw_values: dict[str, RawValue] = {}
-    warnings = []
-    by_suffix = {setting.variable_suffix: name for name, setting in table.VARIABLE_SETTINGS.items()}
-    for variable, text in variables.items():
-        prefix, _, suffix = variable.partition("_")
-        name = by_suffix.get(suffix)
-        if name is None:
-            spellings = {known: f"{prefix}_{ending}" for ending, known in by_suffix.items()}
-            hint = table.hint(suffix.lower().replace("_", "-"), spellings, spellings.__getitem__)
-            # The value is left out, because it may be another program's password.
-            warnings.append(f"unrecognized environment variable {variable}{hint}")
-        elif name in flags:
-            raise ConfigError(
-                f'conflicting environment variable "{variable}" is shadowed by corresponding'
-                " command-line flag (either unset environment variable or disable flag)"
-            )
-        elif text:
-            first = raw_values.setdefault(name, RawValue(text, variable))
-            if first.text != text:
-                raise verification_error(
-                    f"the variables {first.source} and {variable} both set {name}, to different"
-                    " values; unset one of them"
-                )
-    return raw_values, warnings

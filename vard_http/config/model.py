@@ -15,11 +15,15 @@ from vard_http.config.table import ETCD_SETTINGS
 MAX_REQUEST_BYTES = int(ETCD_SETTINGS["max-request-bytes"].default)
 """This is etcd's default limit on the size of a v3 write."""
 
+_LOG_STREAMS = ("default", "stderr", "stdout", "systemd/journal")
+
 
 def _setting(name: str) -> Any:
     """Returns a dataclass field whose default is that of the setting `name`."""
     setting = ETCD_SETTINGS[name]
-    return field(default_factory=lambda: setting.kind.parse(setting.default))
+    return field(
+        default_factory=lambda: setting.kind.parse(setting.default), repr=not setting.secret
+    )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -125,6 +129,7 @@ class Config:
     cipher_suites: tuple[str, ...] = _setting("cipher-suites")
     cors: tuple[str, ...] = _setting("cors")
     host_whitelist: tuple[str, ...] = _setting("host-whitelist")
+    bcrypt_cost: int = _setting("bcrypt-cost")
     listen_metrics_urls: tuple[str, ...] = _setting("listen-metrics-urls")
     metrics: str = _setting("metrics")
     warning_apply_duration: int = _setting("warning-apply-duration")
@@ -152,6 +157,16 @@ class Config:
 
     warnings: tuple[str, ...] = ()
     """Holds one-line warnings to show to the operator before the server starts."""
+
+    @property
+    def uses_discovery(self) -> bool:
+        """Returns whether a discovery service or DNS provides the initial cluster."""
+        return bool(self.discovery or self.discovery_srv or self.discovery_endpoints)
+
+    @property
+    def log_files(self) -> list[str]:
+        """Returns the log outputs that are paths."""
+        return [output for output in self.log_outputs if output not in _LOG_STREAMS]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -186,6 +201,12 @@ class TlsSettings:
     def requires_client_cert(self) -> bool:
         """Returns whether callers need a certificate. As in etcd, a trusted CA alone implies it."""
         return self.client_cert_auth or bool(self.trusted_ca_file)
+
+    @property
+    def verifies_callers(self) -> bool:
+        """Returns whether any setting restricts the certificates of callers."""
+        restrictions = (self.crl_file, self.allowed_cns, self.allowed_hostnames)
+        return self.requires_client_cert or any(restrictions)
 
 
 def client_tls_settings(config: Config) -> TlsSettings:

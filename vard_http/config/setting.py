@@ -122,6 +122,12 @@ def _parse_tls_version(text: str) -> str:
     return text
 
 
+def _parse_log_format(text: str) -> str:
+    if text not in ("json", "console"):
+        raise ValueError(f"unknown log format: {text}, supported values json, console")
+    return text
+
+
 def _parse_origins(text: str) -> tuple[str, ...]:
     return ("*",) if text == "*" else tuple(_sorted_unique(parse_urls(text.split(","))))
 
@@ -189,6 +195,7 @@ KINDS: Final[Mapping[str, Kind[Any]]] = {
     "retention": Kind(_parse_retention, 'a whole number or a duration such as "5m"', (str, int)),
     "version": Kind(partial(_require_match, r"3\.[4-7]\.[0-9]{1,3}"), "3.4.N to 3.7.N"),
     "tls-version": Kind(_parse_tls_version, "TLS1.2 or TLS1.3", empty_is_default=True),
+    "log-format": Kind(_parse_log_format, "json or console", empty_is_default=True),
     "log-rotation": Kind(parse_log_rotation, 'a JSON object such as {"maxsize": 100}'),
     "v2-data": Kind(
         lambda text: _require_match(r"(own|v3:(/[^/]+)+/?)?", text).rstrip("/"),
@@ -232,6 +239,7 @@ KINDS: Final[Mapping[str, Kind[Any]]] = {
 
 TEXT = KINDS["text"]
 DURATION = KINDS["duration"]
+NAMES = KINDS["names"]
 CLUSTER = KINDS["cluster"]
 
 
@@ -247,6 +255,8 @@ class Setting:
       then exits with this status and without the usage text (v2 contract 16.1).
     - `old_name` is the setting's name in earlier versions of etcd.
     - `gate` is the feature gate that sets the same value.
+    - `security` marks a setting that must take effect or end the start.
+    - `secret` marks a value that no message may show.
     """
 
     name: str
@@ -259,6 +269,8 @@ class Setting:
     late_exit_code: int = 0
     old_name: str = ""
     gate: str = ""
+    security: bool = False
+    secret: bool = False
 
     @property
     def field_name(self) -> str:
@@ -278,10 +290,14 @@ class Setting:
 
 @dataclass(frozen=True, slots=True)
 class RawValue:
-    """Holds an unparsed value and its source, such as `--name`, `ETCD_NAME` or `FILE: name`."""
+    """Holds an unparsed value and its source, such as `--name`, `ETCD_NAME` or `FILE: name`.
+
+    `items` is set if a file gave the value as a list.
+    """
 
     text: str
     source: str
+    items: tuple[str, ...] = ()
 
 
 def parse_value(setting: Setting, raw: RawValue, *, by_flag_parser: bool = False) -> object:
@@ -289,6 +305,8 @@ def parse_value(setting: Setting, raw: RawValue, *, by_flag_parser: bool = False
     if setting.kind.empty_is_default and not raw.text:
         return setting.kind.parse(setting.default)
     try:
+        if raw.items and setting.kind is NAMES:  # A common name may contain a comma.
+            return tuple(_check_names(list(raw.items)))
         return setting.kind.parse(raw.text)
     except ValueError as error:
         message = (

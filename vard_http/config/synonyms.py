@@ -42,14 +42,14 @@ def _read_gates(raw: RawValue | None) -> dict[str, RawValue]:
     if raw is None:
         return {}
     try:
-        gates = parse_gates(raw.text)
+        gates = _parse_gates(raw.text)
     except ValueError as error:
         message = f"invalid value {quote(raw.text)} for {raw.source}: {error}"
         raise verification_error(message) from None
     return {gate: RawValue(text, f"{gate} in {raw.source}") for gate, text in gates.items()}
 
 
-def parse_gates(text: str) -> dict[str, str]:
+def _parse_gates(text: str) -> dict[str, str]:
     """Splits `Name=bool,...` into the value of each gate. Raises ValueError with etcd's message."""
     gates = {}
     for pair in filter(None, text.split(",")):

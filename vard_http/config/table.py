@@ -31,6 +31,8 @@ class _Entry(msgspec.Struct, forbid_unknown_fields=True):
     no_effect: str = ""
     old_name: str = ""
     gate: str = ""
+    security: bool = False
+    secret: bool = False
 
 
 def _kind_of(entry: _Entry) -> Kind[Any]:
@@ -55,6 +57,8 @@ def _build_setting(group: str, name: str, entry: _Entry) -> Setting:
         late_exit_code=entry.late_exit_code,
         old_name=entry.old_name,
         gate=entry.gate,
+        security=entry.security or group == "Security",
+        secret=entry.secret,
     )
 
 
@@ -116,14 +120,27 @@ FLAG_SETTINGS = {**VARIABLE_SETTINGS, **VARD_SETTINGS}
 """Holds the settings that have a flag, by name."""
 
 
+_HINT_SIMILARITY = 0.7
+
+
 def hint(name: str, settings: Iterable[str], spell: Callable[[str], str] = str) -> str:
     """Returns " (did you mean X?)" for the setting most similar to `name`, or "" if none is.
 
     `spell` converts a setting's name to the form in which the user would write it.
     """
     candidates = [setting for setting in settings if setting not in IGNORED_SETTINGS]
-    matches = get_close_matches(name, candidates, n=1)
+    matches = get_close_matches(name, candidates, 1, _HINT_SIMILARITY)
     return f" (did you mean {spell(matches[0])}?)" if matches else ""
+
+
+_MISSPELLING_SIMILARITY = 0.87
+"""Two swapped letters in `key-file` reach this, but another program's `ca-cert-file` does not."""
+
+
+def misspelt_security_setting(name: str) -> str | None:
+    """Returns the security setting of which the unknown `name` is a misspelling, if any."""
+    matches = get_close_matches(name.replace("_", "-"), FILE_SETTINGS, 1, _MISSPELLING_SIMILARITY)
+    return matches[0] if matches and FILE_SETTINGS[matches[0]].security else None
 
 
 _HELP_TEMPLATE = Path(__file__).with_name("usage.txt").read_text("utf-8")
@@ -132,9 +149,7 @@ _HELP_TEMPLATE = Path(__file__).with_name("usage.txt").read_text("utf-8")
 USAGE_LINE = _HELP_TEMPLATE.partition("\n{settings}")[0]
 """Holds the start of the help text, which is printed after a command-line error."""
 
-_NO_EFFECT_HEADING = (
-    "Flags of etcd without an effect here (checked as etcd does; each gives a warning)"
-)
+_NO_EFFECT_HEADING = "Flags of etcd without an effect here (each gives a warning)"
 
 
 def usage() -> str:
@@ -154,11 +169,12 @@ def usage() -> str:
     return _HELP_TEMPLATE.replace("{settings}", text)
 
 
-def version_text() -> str:
-    """Returns four lines in the format of `etcd --version` (v2 contract 16.1)."""
+def version_text(claimed_version: str = ETCD_VERSION) -> str:
+    """Returns the output of --version. Installers read the line `etcd Version`, as from etcd."""
     return (
         f"vard-http Version: {__version__}\n"
-        f"etcd API Version: {ETCD_VERSION}\n"
+        f"etcd Version: {claimed_version}\n"
+        f"etcd API Version: {claimed_version}\n"
         f"Python Version: {platform.python_version()}\n"
         f"OS/Arch: {sys.platform}/{platform.machine()}\n"
     )

@@ -16,7 +16,7 @@ _DEFAULT_SCHEMES = ("http", "https", "unix", "unixs")
 UNIX_SCHEMES = ("unix", "unixs")
 _SCHEME = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*:")
 _CONTROL = re.compile(r"[\x00-\x1f\x7f]")
-_SOCKET_PATH_URL = re.compile(r"(unixs?)://([^\x00-\x1f\x7f?#]+)", re.IGNORECASE)
+_SOCKET_PATH_URL = re.compile(r"(unixs?):(?://|(?!//))([^\x00-\x1f\x7f?#]+)", re.IGNORECASE)
 _PORT = re.compile(r"(:[0-9]*)?")
 # Go leaves these characters unescaped when it prints a host.
 _UNESCAPED_IN_HOST = "!$&'()*+,;=:[]<>\"~"
@@ -43,6 +43,20 @@ def parse_client_urls(texts: Iterable[str]) -> tuple[str, ...]:
         else:
             urls += parse_urls([text])
     return tuple(sorted(urls))
+
+
+def split_endpoint(endpoint: str) -> tuple[str, str]:
+    """Returns the scheme, which may be empty, and the address of an endpoint as etcdctl takes it.
+
+    Raises ValueError unless it is `host:port`, a URL with a port, or the URL of a unix socket.
+    """
+    has_scheme = "://" in endpoint
+    (url,) = parse_client_urls([endpoint.rstrip("/") if has_scheme else f"http://{endpoint}"])
+    if scheme_of(url) not in UNIX_SCHEMES:
+        host, port = split_host_port(address_of(url))
+        if not host or not port or int(port) > MAX_PORT:
+            raise ValueError(f'URL address does not have the form "host:port": {endpoint}')
+    return scheme_of(url) if has_scheme else "", address_of(url)
 
 
 def scheme_of(url: str) -> str:

@@ -15,6 +15,7 @@ from vard_http.config.urls import (
     bind_error,
     resolve_urls,
     scheme_of,
+    split_endpoint,
     split_host_port,
 )
 from vard_http.gocompat.govalues import quote
@@ -23,6 +24,12 @@ MAX_ELECTION_TIMEOUT_MS = 50_000
 """etcd rejects longer election timeouts."""
 
 _MIN_HEARTBEATS_PER_ELECTION_TIMEOUT = 5
+
+_BCRYPT_COSTS = range(4, 15)
+"""Checking a password takes a second at cost 14, and twice as long with each further step."""
+
+_MAX_CERT_VALIDITY_YEARS = 7000
+"""A certificate cannot express a date after the year 9999."""
 
 _PEER_LISTEN_FLAGS = ("listen-peer-urls",)
 _CLIENT_LISTEN_FLAGS = (
@@ -72,6 +79,10 @@ def collect_warnings(config: Config) -> Iterator[str]:
     yield from _ignored_tls_warnings(config)
     if config.listen_vard_urls and config.proxy != "off":
         yield "a proxy does not speak vard's protocol: --listen-vard-urls has no effect on it"
+    if config.logger != "zap" and config.log_format != "json":
+        yield "--log-format has no effect with --logger=capnslog"
+    if config.metrics not in ("basic", "extensive"):
+        yield f"--metrics takes basic or extensive: {quote(config.metrics)} counts as basic"
     for listen_flag, advertise_flag in _ADVERTISE_FLAGS.items():
         advertised = _urls_of(config, advertise_flag)
         listens_everywhere = any(
@@ -90,33 +101,101 @@ def _describe_source(name: str, raw_values: Mapping[str, RawValue]) -> str:
     setting = ETCD_SETTINGS[name]
     if name in raw_values:
         raw = raw_values[name]
-        return f"{raw.source} is {quote(raw.text)}; {setting.allowed_description}"
+        shown = "set" if setting.secret else quote(raw.text)
+        return f"{raw.source} is {shown}; {setting.allowed_description}"
     return f"{name} is {quote(setting.default)} by default"
 
 
 def _violations(config: Config) -> Iterator[Violation]:
-    outputs = config.log_outputs
-    if config.logger == "zap":
-        if len(outputs) > 1 and "default" in outputs:
-            yield '"default" cannot be combined with other outputs', "log-outputs"
-    elif outputs not in (("default",), ("stderr",), ("stdout",)):
-        yield "capnslog supports one output and no files", "log-outputs", "logger"
+    yield from _log_violations(config)
     yield from _url_violations(config)
-    bootstrap_flags = ("initial-cluster", "discovery", "discovery-srv")
-    chosen = [name for name in bootstrap_flags if getattr(config, name.replace("-", "_"))]
-    if len(chosen) > 1:
-        yield (
-            "multiple discovery or bootstrap flags are set."
-            ' Choose one of "initial-cluster", "discovery" or "discovery-srv"',
-            *chosen,
-        )
+    yield from _discovery_violations(config)
     yield from _timing_violations(config.heartbeat_interval, config.election_timeout)
     if not config.advertise_client_urls and not may_be_proxy(config):
         reason = "--advertise-client-urls is required when --listen-client-urls is set explicitly"
         yield reason, "listen-client-urls"
     if config.v2_data.startswith("v3:") and config.listen_vard_urls:
         yield "vard's protocol has no access to v3 keys", "v2-data", "listen-vard-urls"
+    yield from _feature_violations(config)
+    yield from _tls_version_violations(config)
     yield from _certificate_violations(config)
+
+
+def _log_violations(config: Config) -> Iterator[Violation]:
+    outputs = config.log_outputs
+    if config.logger == "zap":
+        if len(outputs) > 1 and "default" in outputs:
+            yield '"default" cannot be combined with other outputs', "log-outputs"
+    elif len(outputs) != 1 or config.log_files:
+        yield "capnslog supports one output and no files", "log-outputs", "logger"
+    if config.enable_log_rotation and len(config.log_files) != 1:
+        reason = (
+            "--log-outputs requires a single file path when --log-rotate-config-json is defined"
+        )
+        yield reason, "log-outputs", "enable-log-rotation"
+
+
+def _discovery_violations(config: Config) -> Iterator[Violation]:
+    bootstrap_flags = ("initial-cluster", "discovery", "discovery-endpoints", "discovery-srv")
+    chosen = [name for name in bootstrap_flags if getattr(config, name.replace("-", "_"))]
+    if len(chosen) > 1:
+        # etcd 3.4's message does not name the flag that 3.6 added.
+        v3_flag = ', "discovery-endpoints"' if config.discovery_endpoints else ""
+        yield (
+            "multiple discovery or bootstrap flags are set."
+            f' Choose one of "initial-cluster", "discovery"{v3_flag} or "discovery-srv"',
+            *chosen,
+        )
+    if bool(config.discovery_token) != bool(config.discovery_endpoints):
+        reason = "both --discovery-token and --discovery-endpoints must be set"
+        yield reason, "discovery-token", "discovery-endpoints"
+    if bool(config.discovery_cert) != bool(config.discovery_key):
+        yield "a certificate and its key must both be given", "discovery-cert", "discovery-key"
+    if config.discovery_password and not config.discovery_user:
+        yield "--discovery-password requires --discovery-user", "discovery-user"
+    secures_discovery = (
+        config.discovery_cert or config.discovery_cacert or not config.discovery_insecure_transport
+    )
+    if (secures_discovery or config.discovery_user) and config.discovery:
+        yield "the TLS and user settings of discovery apply only to v3 discovery", "discovery"
+    for endpoint in config.discovery_endpoints:
+        try:
+            scheme, _ = split_endpoint(endpoint)
+        except ValueError as error:
+            yield str(error), "discovery-endpoints"
+        else:
+            if scheme == "http" and secures_discovery:
+                yield f"{endpoint} is plain, but discovery has TLS settings", "discovery-endpoints"
+
+
+def _feature_violations(config: Config) -> Iterator[Violation]:
+    if config.enable_lease_checkpoint_persist and not config.enable_lease_checkpoint:
+        yield (
+            "enabling feature gate LeaseCheckpointPersist requires enabling feature gate"
+            " LeaseCheckpoint",
+            "experimental-enable-lease-checkpoint-persist",
+        )
+    if config.compact_hash_check_time <= 0:
+        yield "--compact-hash-check-time must be >0", "compact-hash-check-time"
+    if config.backup_interval <= 0:
+        yield "--backup-interval must be >0", "backup-interval"
+    if config.backup_keep == 0:
+        yield "--backup-keep must be >0", "backup-keep"
+    if config.bcrypt_cost and config.bcrypt_cost not in _BCRYPT_COSTS:
+        yield "--bcrypt-cost is out of range", "bcrypt-cost"
+    if config.self_signed_cert_validity > _MAX_CERT_VALIDITY_YEARS:
+        reason = f"--self-signed-cert-validity must be at most {_MAX_CERT_VALIDITY_YEARS}"
+        yield reason, "self-signed-cert-validity"
+
+
+def _tls_version_violations(config: Config) -> Iterator[Violation]:
+    lowest, highest = config.tls_min_version, config.tls_max_version
+    if highest and lowest > highest:
+        reason = f"min version ({lowest}) is greater than max version ({highest})"
+        yield reason, "tls-min-version", "tls-max-version"
+    if lowest == "TLS1.3" and config.cipher_suites:
+        reason = "cipher suites cannot be configured when only TLS1.3 is enabled"
+        yield reason, "cipher-suites", "tls-min-version"
 
 
 def _timing_violations(heartbeat: int, election: int) -> Iterator[Violation]:
@@ -155,8 +234,11 @@ def _url_violations(config: Config) -> Iterator[Violation]:
 
 
 def _certificate_violations(config: Config) -> Iterator[Violation]:
-    """Checks that every TLS listener has a certificate and a key."""
-    for _, prefix, tls, listen_flags in _tls_sides(config):
+    """Checks that every TLS listener has a certificate and a key, and can enforce its settings."""
+    for side, prefix, tls, listen_flags in _tls_sides(config):
+        if bool(tls.client_cert_file) != bool(tls.client_key_file):
+            pair = f"{prefix}client-cert-file", f"{prefix}client-key-file"
+            yield "ClientKeyFile and ClientCertFile must both be present or both absent", *pair
         for flag in listen_flags:
             tls_urls = [url for url in _urls_of(config, flag) if scheme_of(url) in _TLS_SCHEMES]
             if not tls_urls:
@@ -166,21 +248,19 @@ def _certificate_violations(config: Config) -> Iterator[Violation]:
                 yield "a certificate and its key must both be given", prefix + present
             if not (tls.cert_file or tls.auto):
                 yield f"{tls_urls[0]} needs --{prefix}cert-file and --{prefix}key-file", flag
+            if not tls.cert_file and tls.verifies_callers:
+                yield (
+                    f"--{prefix}auto-tls does not verify certificates, so it cannot be combined"
+                    f" with {side} settings that require them",
+                    f"{prefix}auto-tls",
+                )
 
 
 def _ignored_tls_warnings(config: Config) -> Iterator[str]:
     """Warns about TLS settings that a plaintext or auto-TLS listener ignores."""
     for side, prefix, tls, listen_flags in _tls_sides(config):
-        verifies_callers = (
-            tls.requires_client_cert or tls.crl_file or tls.allowed_cns or tls.allowed_hostnames
-        )
         if tls.auto and (tls.cert_file or tls.key_file):
             yield f"ignoring {side} auto TLS since certs given"
-        elif tls.auto and verifies_callers:
-            yield (
-                f"--{prefix}auto-tls does not verify certificates: the {side} settings"
-                " that require them are ignored"
-            )
         # Only the main listener is checked. A plaintext metrics listener beside TLS is common.
         for url in _urls_of(config, listen_flags[0]):
             if scheme_of(url) not in _TLS_SCHEMES:
@@ -188,6 +268,8 @@ def _ignored_tls_warnings(config: Config) -> Iterator[str]:
                     yield f"{url} is plain: --{prefix}cert-file has no effect on it"
                 if tls.client_cert_auth:
                     yield f"{url} is plain: --{prefix}client-cert-auth has no effect on it"
+                elif tls.verifies_callers:
+                    yield f"{url} is plain: {side} certificates are not checked on it"
 
 
 def _tls_sides(config: Config) -> Iterator[_TlsSide]:
@@ -202,11 +284,13 @@ def check_bootstrap(config: Config, resolve: Callable[[str], str] = str) -> None
     ignores these settings. `resolve` converts `host:port` to `IP:port`, so that two names of one
     host compare equal. By default, URLs are compared as written.
     """
-    if config.discovery or config.discovery_srv:
-        if config.discovery and config.initial_cluster_state == "existing":
+    if config.uses_discovery:
+        if not config.discovery_srv and config.initial_cluster_state == "existing":
+            flag = "--discovery" if config.discovery else "--discovery-endpoints"
+            service = config.discovery or ",".join(config.discovery_endpoints)
             raise ConfigError(
                 "discovery URL should not be set when joining existing initial cluster"
-                f" (--discovery is {quote(config.discovery)})"
+                f" ({flag} is {quote(service)})"
             )
         return
     cluster = ",".join(

@@ -83,7 +83,7 @@ def prompt_password(prompt: str) -> str:
     if sys.stdin.isatty():
         return getpass.getpass(prompt)
     echo(prompt, end="")
-    password = sys.stdin.readline().rstrip("\n")
+    password = sys.stdin.readline().removesuffix("\n").removesuffix("\r")
     echo()
     return password
 

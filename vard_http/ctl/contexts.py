@@ -35,7 +35,8 @@ class Contexts:
     def read(cls) -> "Contexts":
         """Reads the file, which may be missing. Raises CommandError if it is invalid."""
         try:
-            return cls(**json.loads(cls.path().read_text()))
+            # Given bytes, json detects a byte order mark and UTF-16.
+            return cls(**json.loads(cls.path().read_bytes() or b"{}"))
         except FileNotFoundError:
             return cls()
         except (OSError, ValueError, TypeError) as error:

@@ -7,6 +7,7 @@ import msgspec
 import yaml
 
 from vard_http.backup.tree import Tree, TreeEntry, clean_path, is_within, parents, printable_path
+from vard_http.files import to_utf8
 
 try:
     from yaml import CBaseLoader as _BaseLoader
@@ -130,6 +131,10 @@ def read_document(text: bytes, file_format: FileFormat | None = None) -> Documen
     Plain YAML scalars are read as strings, so `value: 8080` means those four characters. Raises
     DocumentError.
     """
+    try:
+        text = to_utf8(text)
+    except UnicodeDecodeError as error:
+        raise DocumentError(f"not a dump: {error}") from error
     if file_format is None:
         file_format = "json" if text.lstrip()[:1] == b"{" else "yaml"
     try:

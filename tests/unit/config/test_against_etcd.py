@@ -11,7 +11,7 @@ import pytest
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.config import ConfigError, InformationRequested, check_bootstrap, load
-from vard_http.config.table import ETCD_SETTINGS
+from vard_http.config.table import FILE_SETTINGS
 
 # Each line has variables and flags with which etcd exits immediately. Only statuses are compared.
 COMMAND_LINES = """
@@ -52,9 +52,9 @@ COMMAND_LINES = """
     --discovery=http://a --discovery-srv=b
     --advertise-client-urls=http://:1
     --logger=x
-    --log-outputs=x
+    --logger=capnslog --log-outputs=x
     --logger=zap --log-outputs=stderr,default
-    --log-outputs=stdout,stderr
+    --logger=capnslog --log-outputs=stdout,stderr
     --log-outputs=
     --log-level=x
     --log-level=INFO
@@ -67,6 +67,7 @@ COMMAND_LINES = """
 DIFFERENT_DEFAULTS = {
     "data-dir": "${name}.vard",
     "enable-v2": "true",
+    "experimental-backend-bbolt-freelist-type": "map",
     "experimental-initial-corrupt-check": "true",
     "pre-vote": "true",
 }
@@ -131,5 +132,5 @@ def flags_of_etcd() -> list[tuple[str, str]]:
 def test_names_and_defaults_match_etcd_help() -> None:
     for name, default in flags_of_etcd():
         expected = DIFFERENT_DEFAULTS.get(name, default)
-        known = ETCD_SETTINGS[name].default
+        known = FILE_SETTINGS[name].default
         assert known == expected or EQUIVALENT_DEFAULTS[name] == (default, known)

@@ -115,9 +115,9 @@ def test_double_dash_ends_the_flags() -> None:
             'invalid value "maybe" for --proxy: invalid value (proxy takes off, readonly or on)',
         ),
         (
-            ["--claim-version=3.6.1"],
-            'invalid value "3.6.1" for --claim-version: invalid value'
-            " (claim-version takes 3.4.N or 3.5.N)",
+            ["--claim-version=3.8.1"],
+            'invalid value "3.8.1" for --claim-version: invalid value'
+            " (claim-version takes 3.4.N to 3.7.N)",
         ),
         (
             ["--cors=http://a"],

@@ -1,9 +1,11 @@
 """These tests check that a YAML file acts like flags and overrides them (v2 contract 16.1)."""
 
+import json
 import shlex
 from pathlib import Path
 
 import pytest
+import yaml
 
 from vard_http.config import Config, ConfigError, check_bootstrap, load
 
@@ -163,11 +165,13 @@ def test_durations_are_nanoseconds_or_strings(path: Path) -> None:
         ("heartbeat-interval: yes\n", ": heartbeat-interval: expected a number, not bool"),
         ('enable-v2: ""\n', ": enable-v2: expected true or false, not str"),
         ('enable-v2: "true"\n', ": enable-v2: expected true or false, not str"),
-        ("name: 5\n", ": name: expected a string, not int; quote it to make it a string"),
-        ("proxy: off\n", ": proxy: expected a string, not bool; quote it to make it a string"),
+        ("name: false\n", ": name: expected a string, not bool; quote it to make it a string"),
+        ("name: a\n---\nname: b\n", ": expected one YAML document"),
+        ("name: !vault a\n", ": error converting YAML: the tag !vault is not supported"),
+        ("socket-options:\n\treuse-port: true\n", ": error converting YAML: line 2: "),
         ("proxy: maybe\n", ": proxy: invalid value (proxy takes off, readonly or on)"),
         ("listen-peer-urls: foo\n", ": listen-peer-urls: URL scheme must be http"),
-        ("log-outputs: [1]\n", ": log-outputs: expected a string or a list of strings, not list"),
+        ("log-outputs: [[a]]\n", ": log-outputs: expected a string or a list of strings, not list"),
         ("election-timeout: 200\n", ': election-timeout is "200"; election-timeout takes'),
         (
             "client-transport-security: 4\n",
@@ -176,15 +180,88 @@ def test_durations_are_nanoseconds_or_strings(path: Path) -> None:
         ("- a\n", ": expected a mapping"),
         ("name: [\n", ": error converting YAML: "),
         ("name: " + "[" * 3000 + "]" * 3000, ": error converting YAML: "),
-        ("snapshot-count: 0x" + "f" * 6000, ": error converting YAML: Exceeds the limit"),
+        ("snapshot-count: 0x" + "f" * 6000, ": snapshot-count: expected a number, not str"),
+        ("snapshot-count: " + "9" * 6000, ": snapshot-count: expected a number, not float"),
         ("name: [[0x" + "f" * 6000 + "]]", ": name: expected a string, not list"),
-        ("? 0x" + "f" * 6000 + "\n: a", ": error converting YAML: Exceeds the limit"),
     ],
 )
 def test_invalid_value_error_names_the_key(path: Path, text: str, expected: str) -> None:
     error = load_error(path, text)
     assert f"{path}{expected}" in str(error)
     assert str(error).startswith("error verifying flags, ")
+
+
+PLAIN_FILE = "name: é\nquota-backend-bytes: 8589934592\npre-vote: false\nhost-whitelist: a,b\n"
+JSON_FILE = json.dumps(yaml.safe_load(PLAIN_FILE), indent="\t")
+SPELLINGS = {
+    "tab after a colon": PLAIN_FILE.replace(": ", ":\t").encode(),
+    "tab before a comment": PLAIN_FILE.replace("\n", "\t# why\n").encode(),
+    "JSON indented with tabs": JSON_FILE.encode(),
+    "CRLF": PLAIN_FILE.replace("\n", "\r\n").encode(),
+    "byte order mark": PLAIN_FILE.encode("utf-8-sig"),
+    "UTF-16": PLAIN_FILE.encode("utf-16"),
+    "document markers": f"---\n{PLAIN_FILE}---\n# nothing\n".encode(),
+    "Helm's float": PLAIN_FILE.replace("8589934592", "8.589934592e+09").encode(),
+    "exponent without a dot": PLAIN_FILE.replace("8589934592", "8589934592e0").encode(),
+    "octal": PLAIN_FILE.replace("8589934592", "0o100_000_000_000").encode(),
+    "short boolean": PLAIN_FILE.replace("false", "n").encode(),
+    "list": PLAIN_FILE.replace("a,b", "\n- b\n- a").encode(),
+    "merge key": f"<<: {{name: other, pre-vote: true}}\n{PLAIN_FILE}".encode(),
+    "tags": PLAIN_FILE.replace("é", "!!str é").replace("false", "!!bool 'false'").encode(),
+}
+
+
+@pytest.mark.parametrize("spelling", SPELLINGS)
+def test_spellings_of_one_file_give_the_same_config(path: Path, spelling: str) -> None:
+    path.write_bytes(SPELLINGS[spelling])
+    flags = ["--name=é", "--quota-backend-bytes=8589934592", "--pre-vote=0", "--host-whitelist=a,b"]
+    assert load([f"--config-file={path}"], {}) == load(flags, {})
+
+
+@pytest.mark.parametrize("text", ["007", "1.10", "2026-01-31", "10:30", "off", "n", "="])
+def test_an_unquoted_string_is_taken_as_written(path: Path, text: str) -> None:
+    assert load_file(path, f"initial-cluster-token: {text}\n").initial_cluster_token == text
+
+
+def test_a_repeated_key_gives_a_warning(path: Path) -> None:
+    config = load_file(path, "name: a\nname: b\n")
+    assert config.name == "b"
+    assert config.warnings == (
+        f"{path}: name: name is set twice, to different values; the last one is used",
+    )
+
+
+def test_the_sections_of_etcd_3_6_are_equivalent_to_flags(path: Path) -> None:
+    config = load_file(
+        path,
+        """
+        feature-gates: LeaseCheckpoint=true
+        client-transport-security: &tls {client-cert-file: c, client-key-file: k, allowed-cn: [a]}
+        peer-transport-security: {<<: *tls, allowed-cn: [b, c], skip-client-san-verification: true}
+        socket-options: {reuse-port: true, reuse-address: true}
+        discovery-config:
+          token: t
+          client:
+            endpoints: [a:1, "https://b:2"]
+            dial-timeout: 3000000000
+            secure: {cacert: ca, insecure-transport: false}
+            auth: {username: u, password: 0123}
+        """,
+    )
+    flags = shlex.split("""
+        --experimental-enable-lease-checkpoint --client-cert-file=c --client-key-file=k
+        --client-cert-allowed-cn=a --peer-client-cert-file=c --peer-client-key-file=k
+        --peer-cert-allowed-cn=b,c --peer-skip-client-san-verification --socket-reuse-port
+        --socket-reuse-address --discovery-token=t --discovery-endpoints=a:1,https://b:2
+        --discovery-dial-timeout=3s --discovery-cacert=ca --discovery-insecure-transport=false
+        --discovery-user=u --discovery-password=0123
+    """)
+    assert config == load(flags, {})
+
+
+def test_a_listed_common_name_may_contain_a_comma(path: Path) -> None:
+    config = load_file(path, "peer-transport-security: {allowed-cn: ['Acme, Inc.']}")
+    assert config.peer_cert_allowed_cn == ("Acme, Inc.",)
 
 
 def test_loading_writes_nothing_to_disk(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

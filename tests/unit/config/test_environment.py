@@ -56,8 +56,7 @@ def test_vard_flags_have_no_variables() -> None:
     """Kubernetes sets VARD_PORT for a service named vard."""
     config = load([], {"VARD_PORT": "tcp://10.0.0.1:8000"})
     assert config.advertise_client_urls == ("http://localhost:2379",)
-    assert len(config.warnings) == 1
-    assert config.warnings[0].startswith("unrecognized environment variable VARD_PORT")
+    assert config.warnings == ()
 
 
 @pytest.mark.parametrize(

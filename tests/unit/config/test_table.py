@@ -7,12 +7,16 @@ from typing import get_origin, get_type_hints
 from vard_http.config import Config
 from vard_http.config.table import ETCD_SETTINGS
 
-ACTIVE = [setting for setting in ETCD_SETTINGS.values() if not setting.no_effect]
+ACTIVE = [
+    setting
+    for name, setting in ETCD_SETTINGS.items()
+    if not setting.no_effect and name != "feature-gates"
+]
 
 
 def test_each_setting_has_a_field_of_the_right_type() -> None:
     hints = get_type_hints(Config)
     config = Config()
-    assert list(hints) == [*(setting.name.replace("-", "_") for setting in ACTIVE), "warnings"]
+    assert list(hints) == [*(setting.field_name for setting in ACTIVE), "warnings"]
     for name, hint in hints.items():
         assert isinstance(getattr(config, name), get_origin(hint) or hint), name

@@ -55,6 +55,12 @@ def test_usage_lists_every_form_of_the_command() -> None:
         assert f"\n  vard-http {form}" in USAGE_LINE
 
 
-def test_version_has_four_lines() -> None:
+def test_version_has_the_line_that_installers_read() -> None:
     keys = [line.partition(": ")[0] for line in version_text().splitlines()]
-    assert keys == ["vard-http Version", "etcd API Version", "Python Version", "OS/Arch"]
+    assert keys == [
+        "vard-http Version",
+        "etcd Version",
+        "etcd API Version",
+        "Python Version",
+        "OS/Arch",
+    ]

@@ -46,7 +46,7 @@ ADVERTISE = ["--advertise-client-urls=http://a:1"]
         (
             ["--listen-client-urls=http://foo.com:2379"],
             "expected IP in URL for binding (http://foo.com:2379)",
-            "the host is an IP or localhost, and there is no path",
+            "the host is an IP or localhost",
         ),
         (
             ["--listen-peer-urls=http://foo.com:2380"],
@@ -99,12 +99,12 @@ ADVERTISE = ["--advertise-client-urls=http://a:1"]
             "logger takes capnslog or zap",
         ),
         (
-            ["--log-outputs=foo"],
+            ["--logger=capnslog", "--log-outputs=foo"],
             "capnslog supports one output and no files",
             '--log-outputs is "foo"',
         ),
         (
-            ["--log-outputs=stderr,stdout"],
+            ["--logger=capnslog", "--log-outputs=stderr,stdout"],
             "capnslog supports one output and no files",
             '--log-outputs is "stderr,stdout"',
         ),
@@ -233,11 +233,6 @@ def test_zero_and_empty_select_the_default() -> None:
         (
             ["--auto-tls", "--cert-file=c", "--key-file=k"],
             "ignoring client auto TLS since certs given",
-        ),
-        (
-            ["--peer-auto-tls", "--peer-cert-allowed-cn=c"],
-            "--peer-auto-tls does not verify certificates: the peer settings that require"
-            " them are ignored",
         ),
     ],
 )

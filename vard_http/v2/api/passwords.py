@@ -30,7 +30,10 @@ BCRYPT_COST: Final = 10
 MAX_PASSWORD_BYTES: Final = 72
 """bcrypt uses only this many bytes. Go's library ignores the rest, but Python's rejects it."""
 
-NO_HASH: Final = b"$2a$%d$" % BCRYPT_COST + b"." * 53
+_EMPTY_HASH_FORMAT: Final = b"$2a$%02d$" + b"." * 53
+"""A hash consists of the variant, the cost, and 53 characters of salt and digest."""
+
+NO_HASH: Final = _EMPTY_HASH_FORMAT % BCRYPT_COST
 """This hash matches no password, and takes as long to check as a real one."""
 
 BCRYPT_THREADS: Final = 2
@@ -110,6 +113,7 @@ class PasswordChecker:
     """
 
     def __init__(self) -> None:
+        self._cost = BCRYPT_COST
         self._key = secrets.token_bytes(32)
         self._verified: dict[bytes, bytes] = {}
         self._rejected: dict[bytes, None] = {}
@@ -119,6 +123,10 @@ class PasswordChecker:
         self._last_check_seconds = 0.05
         self._executor = ThreadPoolExecutor(BCRYPT_THREADS, "bcrypt")
 
+    def set_cost(self, cost: int) -> None:
+        """Sets the bcrypt cost of new hashes, and of checks for users that do not exist."""
+        self._cost = cost
+
     def close(self) -> None:
         """Cancels the checks that have not started, and waits until the threads have ended."""
         self._executor.shutdown(cancel_futures=True)
@@ -127,7 +135,7 @@ class PasswordChecker:
         """Returns the bcrypt hash to store for `password`."""
         loop = asyncio.get_running_loop()
         work = partial(
-            bcrypt.hashpw, password[:MAX_PASSWORD_BYTES], bcrypt.gensalt(BCRYPT_COST, prefix=b"2a")
+            bcrypt.hashpw, password[:MAX_PASSWORD_BYTES], bcrypt.gensalt(self._cost, prefix=b"2a")
         )
         return await loop.run_in_executor(self._executor, work)
 
@@ -150,7 +158,7 @@ class PasswordChecker:
         else:
             check = _Check(
                 user.name[:MAX_USER_NAME_BYTES],
-                user.password,
+                _EMPTY_HASH_FORMAT % self._cost if user.password == NO_HASH else user.password,
                 password[:MAX_PASSWORD_BYTES],
                 digest,
             )

@@ -15,12 +15,10 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from vard_http.config import Config, ConfigError
+from vard_http.files import to_utf8
 from vard_http.gocompat.govalues import parse_duration, quote
-from vard_http.logger import Logger
 from vard_http.v3.mvcc.auth_store import AuthStore
 from vard_http.v3.mvcc.errors import INVALID_TOKEN, UNKNOWN, Status
-
-log = Logger("auth")
 
 DEFAULT_TOKEN_TTL_SECONDS: Final = 300.0
 
@@ -129,9 +127,6 @@ class JwtTokens:
             raise ConfigError(f"auth: the key for {self._method} cannot be used: {error}") from None
         if self._public is None:
             raise ConfigError("auth: missing key data")
-        unknown_options = options.keys() - _JWT_OPTIONS
-        if unknown_options:
-            log.warning("unknown JWT options", keys=sorted(unknown_options))
         self._jwt: Any = jwt.PyJWT({"verify_aud": False, "verify_jti": False, "verify_sub": False})
         self._decode_errors = (jwt.PyJWTError, KeyError, TypeError, ValueError, RecursionError)
         self._cached_sign = lru_cache(_JWT_CACHE_ENTRIES)(self._sign)
@@ -192,6 +187,7 @@ def _load_key_pair(_: str, private: bytes, public: bytes) -> tuple[Any, Any]:
     from cryptography.hazmat.primitives import serialization
     from cryptography.x509 import load_pem_x509_certificate
 
+    private, public = to_utf8(private), to_utf8(public)
     if private:
         key: Any = serialization.load_pem_private_key(private, None)
         return key, key.public_key()
@@ -218,6 +214,9 @@ def make_tokens(config: Config) -> SimpleTokens | JwtTokens:
         options = _parse_options(option_texts)
         if kind not in ("simple", "jwt"):
             raise ValueError(f"unknown token type: {kind}")
+        # An ignored option, such as a misspelt `ttl`, would leave tokens valid for too long.
+        if unknown := sorted(options.keys() - (_JWT_OPTIONS if kind == "jwt" else set())):
+            raise ValueError(f"{kind} has no option {', '.join(unknown)}")
         return JwtTokens(options) if kind == "jwt" else SimpleTokens(config.auth_token_ttl)
     except (OSError, ValueError) as error:
         flag = quote(config.auth_token)
