@@ -155,7 +155,7 @@ class Member:
         """Finds the cluster, if the member is new and uses discovery. Raises DiscoveryError."""
         if self.is_new:
             self.config = await discover_cluster(self.config)
-        elif self.config.discovery:
+        elif self.config.discovery or self.config.discovery_token:
             log.warning("discovery token ignored: this member already has data")
 
     def load(self) -> None:

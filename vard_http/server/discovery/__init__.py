@@ -1,6 +1,6 @@
 """This package finds the other members of a new cluster (v2 contract 17).
 
-`service` uses an etcd discovery service, and `srv` uses DNS SRV records.
+`service` uses a v2 discovery service, `registry` a v3 one, and `srv` uses DNS SRV records.
 """
 
 from dataclasses import replace
@@ -16,10 +16,11 @@ from vard_http.server.discovery.srv import members_in_dns
 
 
 async def discover_cluster(config: Config) -> Config:
-    """Returns `config` with the initial cluster from --discovery or --discovery-srv, if set.
+    """Returns `config` with the initial cluster from discovery, if that is configured.
 
-    With --discovery this member registers first, and the URL becomes the cluster token, as in etcd.
-    Raises ConfigError, DiscoveryError or ClusterFull.
+    This member registers with a discovery service first. As in etcd, --discovery or
+    --discovery-token then becomes the cluster token. Raises ConfigError, DiscoveryError or
+    ClusterFull.
     """
     if config.discovery:
         check_bootstrap(config)
@@ -35,6 +36,15 @@ async def discover_cluster(config: Config) -> Config:
                 advice = f"{lost}, {advice}"
             raise DiscoveryError(f"failed to join discovery cluster ({error}); {advice}") from error
         return replace(_with_cluster(config, members), initial_cluster_token=config.discovery)
+    if config.discovery_endpoints:
+        check_bootstrap(config)
+        token = config.discovery_token
+        try:
+            own = member_id(config.initial_advertise_peer_urls, token)
+            members = await _query_registry(config, own)
+        except DiscoveryError as error:
+            raise DiscoveryError(f"failed to join discovery cluster ({error})") from error
+        return replace(_with_cluster(config, members), initial_cluster_token=token)
     if config.discovery_srv:
         members = await members_in_dns(config)
         if config.name not in members:
@@ -51,6 +61,8 @@ async def discover_peer_urls(config: Config) -> list[str]:
     members = config.initial_cluster
     if config.discovery:
         members = await _query_service(config, 0)
+    elif config.discovery_endpoints:
+        members = await _query_registry(config, 0)
     elif config.discovery_srv:
         members = await members_in_dns(config)
     return sorted(url for urls in members.values() for url in urls)
@@ -68,7 +80,17 @@ async def _query_service(config: Config, own: int) -> Members:
         return await client.join(config.name, config.initial_advertise_peer_urls)
 
 
+async def _query_registry(config: Config, own: int) -> Members:
+    """Does for a v3 discovery service what `_query_service` does for a v2 one."""
+    # The import is late, so that other starts do not load an HTTP/2 client.
+    from vard_http.server.discovery.registry import Registry
+
+    return await Registry(config, own).members()
+
+
 def _with_cluster(config: Config, members: Members) -> Config:
     """Returns `config` with a static initial cluster in place of its discovery settings."""
     cluster = MappingProxyType(dict(members))
-    return replace(config, discovery="", discovery_srv="", initial_cluster=cluster)
+    return replace(
+        config, discovery="", discovery_endpoints=(), discovery_srv="", initial_cluster=cluster
+    )

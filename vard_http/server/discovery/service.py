@@ -7,7 +7,7 @@ watches the token until as many keys exist as `_config/size` says.
 import asyncio
 import posixpath
 import re
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final
 from urllib.parse import quote as percent_encode
 from urllib.parse import unquote, urlencode, urlsplit, urlunsplit
@@ -18,10 +18,18 @@ from yarl import URL
 from vard_http.client import ClientError, EtcdError, Node, NodeExists, Response, Result
 from vard_http.client.model import read_result
 from vard_http.config.identity import format_id
-from vard_http.config.setting import CLUSTER
 from vard_http.gocompat.govalues import quote
 from vard_http.logger import Logger
-from vard_http.server.discovery.common import ClusterFull, DiscoveryError, Members
+from vard_http.server.discovery.common import (
+    ClusterFull,
+    DiscoveryError,
+    Members,
+    ServiceDown,
+    Sleep,
+    parse_registrations,
+    parse_size,
+    retry_delay_seconds,
+)
 
 log = Logger("discovery")
 
@@ -30,18 +38,10 @@ STALE_WATCH_ERROR_CODES: Final = frozenset({400, 401})
 
 DIAL_TIMEOUT_SECONDS: Final = 30.0
 REQUEST_TIMEOUT_SECONDS: Final = 5.0
-MAX_BACKOFF_DOUBLINGS: Final = 8
-"""The delay between retries grows from 2 to 256 seconds. As in etcd, retries never end."""
 
 _INVALID_ESCAPE = re.compile(r"%(?![0-9A-Fa-f]{2})")
 DUPLICATE_ID: Final = "discovery: found duplicate id"
 _READ_QUERY: Final = "quorum=false&recursive=false&sorted=false"
-
-Sleep = Callable[[float], Awaitable[object]]
-
-
-class ServiceDown(Exception):
-    """Raised when the discovery service is unreachable or has no leader. A retry may succeed."""
 
 
 class DiscoveryClient:
@@ -105,7 +105,7 @@ class DiscoveryClient:
         """Returns the registrations in order of creation, the cluster size and the etcd index."""
         while True:
             try:
-                size = _parse_size(
+                size = parse_size(
                     (await self._request("GET", "_config/size", _READ_QUERY)).node.value or ""
                 )
                 listing = await self._request("GET", "", _READ_QUERY)
@@ -123,7 +123,7 @@ class DiscoveryClient:
 
     async def _back_off(self, step: str, reason: Exception) -> None:
         self._failures += 1
-        seconds = 1 << min(self._failures, MAX_BACKOFF_DOUBLINGS)
+        seconds = retry_delay_seconds(self._failures)
         log.warning(
             f"{step}: error connecting to {self._display_url}, retrying in {seconds}s",
             error=str(reason),
@@ -174,20 +174,7 @@ class DiscoveryClient:
 
 def parse_members(nodes: Sequence[Node], size: int) -> Members:
     """Parses the registered members. Raises DiscoveryError with etcd's message."""
-    try:
-        members: Members = CLUSTER.parse(",".join(node.value or "" for node in nodes))
-    except ValueError as error:
-        raise DiscoveryError("discovery: invalid URL") from error
-    if len(members) != size:
-        raise DiscoveryError("discovery: found duplicate name")
-    return members
-
-
-def _parse_size(text: str) -> int:
-    """Parses the cluster size, which must be a positive uint64."""
-    if not (text.isascii() and text.isdecimal()) or not 0 < int(text) < 1 << 64:
-        raise DiscoveryError("discovery: size key is bad")
-    return int(text)
+    return parse_registrations((node.value or "" for node in nodes), size, "discovery: invalid URL")
 
 
 def _proxy_url(text: str) -> str | None:

@@ -88,7 +88,7 @@ async def _initial_peer_urls(config: Config, path: Path) -> Sequence[str]:
         configured = await unless_stopped(discover_peer_urls(config))
         log.info(f"using peer urls {configured}")
         return configured
-    if config.discovery or config.discovery_srv:
+    if config.uses_discovery:
         log.warning(f"discovery ignored: a valid cluster file was found at {path}")
     log.info(f"using peer urls {list(stored)} from cluster file {path}")
     return stored
