@@ -50,6 +50,7 @@ nav:
       - Python client for v2: client.md
       - Python client for v3: client-v3.md
       - Python client reference: reference.md
+      - Embedding and pytest: embedding.md
       - The v2 API by example: api.md
       - The v3 API by example: v3.md
       - Compatibility with etcd: compatibility.md

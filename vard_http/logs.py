@@ -4,7 +4,8 @@ import contextlib
 import json
 import logging
 import sys
-from collections.abc import Iterable, MutableMapping
+from collections.abc import Iterable, Iterator, MutableMapping
+from contextvars import ContextVar
 from datetime import datetime
 from enum import IntEnum
 from functools import partial
@@ -12,11 +13,12 @@ from pathlib import Path
 from typing import Any, Final, TextIO
 
 import structlog
-from structlog.processors import CallsiteParameter, CallsiteParameterAdder
+from structlog.processors import CallsiteParameter, CallsiteParameterAdder, format_exc_info
 from structlog.typing import Processor
 
 from vard_http.claim import claim_of
 from vard_http.config import Config
+from vard_http.logger import Sink, current_sink, log_to_stdlib, printable
 from vard_http.rotating_file import RotatingFile
 
 
@@ -47,12 +49,10 @@ Event = MutableMapping[str, Any]
 
 def configure(config: Config) -> None:
     """Configures structlog for the process. Raises OSError if a log file cannot be opened."""
-    set_level(
-        Level.DEBUG if config.debug else _LEVELS_BY_FLAG_VALUE.get(config.log_level, Level.CRITICAL)
-    )
+    set_level(_level_of(config))
     streams = [_open_output(output, config) for output in config.log_outputs]
     structlog.configure(
-        processors=[_level_filter, structlog.processors.format_exc_info, *_renderers(config)],
+        processors=[_level_filter, format_exc_info, *_renderers(config)],
         wrapper_class=structlog.make_filtering_bound_logger(0),
         logger_factory=lambda *names: _Logger(names[0] if names else "vard_http", streams),
         cache_logger_on_first_use=True,
@@ -60,9 +60,59 @@ def configure(config: Config) -> None:
     logging.basicConfig(handlers=[_StdlibHandler()], level=logging.WARNING, force=True)
 
 
+@contextlib.contextmanager
+def embedded_log(config: Config) -> Iterator[None]:
+    """Routes the log of the current task, and of all that it starts. The process is unaffected.
+
+    Events go to the outputs in `config` if it names any, and otherwise to the standard library's
+    logging. Raises OSError if a log file cannot be opened.
+    """
+    level_filter = _LevelFilter()
+    level_filter.level = _level_of(config)
+    _current_filter.set(level_filter)
+    with contextlib.ExitStack() as files:
+        if config.log_outputs == ("default",):
+            current_sink.set(_stdlib_sink(config.name, level_filter))
+        else:
+            current_sink.set(_output_sink(config, level_filter, files))
+        yield
+
+
 def set_level(level: Level) -> None:
     """Sets the lowest level that is logged, also for loggers that already exist."""
-    _level_filter.level = level
+    _current_filter.get().level = level
+
+
+def _level_of(config: Config) -> Level:
+    if config.debug:
+        return Level.DEBUG
+    return _LEVELS_BY_FLAG_VALUE.get(config.log_level, Level.CRITICAL)
+
+
+def _stdlib_sink(server: str, level_filter: "_LevelFilter") -> Sink:
+    """Returns a sink that adds the member's name, because a process may have several members."""
+
+    def sink(component: str, level: str, event: str, fields: dict[str, Any]) -> None:
+        if Level[level.upper()] >= level_filter.level:
+            log_to_stdlib(component, level, event, {"server": server, **fields})
+
+    return sink
+
+
+def _output_sink(config: Config, level_filter: "_LevelFilter", files: contextlib.ExitStack) -> Sink:
+    """Returns a sink that writes lines as the `vard-http` command does, until `files` is closed."""
+    streams = []
+    for output in config.log_outputs:
+        streams.append(_open_output(output, config))
+        if output in config.log_files:
+            files.callback(streams[-1].close)
+    processors: list[Processor] = [level_filter, format_exc_info, *_renderers(config)]
+
+    def sink(component: str, level: str, event: str, fields: dict[str, Any]) -> None:
+        logger = structlog.BoundLogger(_Logger(component, streams), processors, {})
+        getattr(logger, level)(event, **fields)
+
+    return sink
 
 
 def _renderers(config: Config) -> list[Processor]:
@@ -103,6 +153,9 @@ class _LevelFilter:
 
 _level_filter = _LevelFilter()
 
+_current_filter: Final = ContextVar("level filter", default=_level_filter)
+"""An embedded member has a filter of its own."""
+
 
 class _Logger:
     """Writes formatted lines to the log streams. `name` identifies the component that logs."""
@@ -136,15 +189,9 @@ def _render_capnslog(logger: _Logger, _: str, event: Event) -> str:
     letter = event.pop("level").name[0]
     text = event.pop("event")
     traceback = event.pop("exception", None)
-    pairs = "".join(f" {key}={_printable(value)}" for key, value in event.items())
-    line = f"{timestamp} {letter} | {logger.name}: {_printable(text)}{pairs}"
+    pairs = "".join(f" {key}={printable(value)}" for key, value in event.items())
+    line = f"{timestamp} {letter} | {logger.name}: {printable(text)}{pairs}"
     return f"{line}\n{traceback}" if traceback else line
-
-
-def _printable(value: object) -> str:
-    """Escapes unprintable characters, so that untrusted input cannot forge a log line."""
-    text = str(value)
-    return text if text.isprintable() else text.encode("unicode_escape").decode()
 
 
 def _render_json(precision: str, logger: _Logger, _: str, event: Event) -> str:
@@ -159,7 +206,7 @@ def _render_console(precision: str, _logger: _Logger, _: str, event: Event) -> s
     level, timestamp, caller, text = _pop_zap_columns(precision, event)
     traceback = event.pop("exception", None)
     fields = [_to_json(event)] if event else []
-    line = "\t".join([timestamp, level, caller, _printable(text), *fields])
+    line = "\t".join([timestamp, level, caller, printable(text), *fields])
     return f"{line}\n{traceback}" if traceback else line
 
 

@@ -5,13 +5,35 @@ pytest loads it in every run, so the server is imported only when a test uses a 
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import sys
+from collections.abc import Iterator, Sequence
+from importlib.machinery import ModuleSpec, PathFinder
 from typing import TYPE_CHECKING, Any
 
 import pytest
 
 if TYPE_CHECKING:
     from vard_http.embed import Cluster, Server
+
+
+class _PlainImporter:
+    """Imports this package's modules as Python does, from the bytecode that pip has compiled.
+
+    pytest would rewrite the assertions in every module of a distribution that has a plugin. For the
+    whole server that takes seconds, in every run if bytecode cannot be cached.
+    """
+
+    @staticmethod
+    def find_spec(name: str, path: Sequence[str] | None, _: object = None, /) -> ModuleSpec | None:
+        return PathFinder.find_spec(name, path) if name.startswith("vard_http.") else None
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
+    """Installs the importer before a conftest.py can import the server."""
+    importer = _PlainImporter()
+    sys.meta_path.insert(0, importer)
+    early_config.add_cleanup(lambda: sys.meta_path.remove(importer))
 
 
 def pytest_configure(config: pytest.Config) -> None:

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from loadtest.case import Case, Row
-from loadtest.cases import gateways, history, large, mix, saturation, sweeps, v3, v3_large
+from loadtest.cases import gateways, history, large, mix, saturation, startup, sweeps, v3, v3_large
 
 CASES: tuple[Case, ...] = (
-    *saturation.CASES, *large.CASES, *mix.CASES, *sweeps.CASES, *v3.CASES,
-    *v3_large.CASES, *gateways.CASES, *history.CASES,
+    *saturation.CASES, *large.CASES, *mix.CASES, *startup.CASES, *sweeps.CASES,
+    *v3.CASES, *v3_large.CASES, *gateways.CASES, *history.CASES,
 )  # fmt: skip
 
 

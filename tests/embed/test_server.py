@@ -1,6 +1,7 @@
 """These tests check `Server`: its start, its faults, and its effect on the host program."""
 
 import asyncio
+import json
 import logging
 import os
 import random
@@ -156,6 +157,14 @@ def test_the_log_goes_to_the_standard_library(caplog):
         pass
     logged = ("vard_http.server", logging.INFO, "ready to serve client requests server=cache")
     assert logged in caplog.record_tuples
+
+
+def test_a_log_file_gets_the_events_of_its_own_server(tmp_path):
+    with Server(log_outputs=[str(tmp_path / "log")]) as server, Server() as other:
+        pass
+    events = [json.loads(line)["msg"] for line in (tmp_path / "log").read_text().splitlines()]
+    assert any(server.address in event for event in events)
+    assert not any(other.address in event for event in events)
 
 
 def test_the_random_numbers_of_the_host_are_not_consumed():

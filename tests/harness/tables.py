@@ -7,12 +7,9 @@ from __future__ import annotations
 
 import asyncio
 import functools
-import tempfile
 from typing import NamedTuple
 
-from tests.harness.processes import Endpoint
-from vard_http.config import load
-from vard_http.server.member import Member
+from vard_http.embed import Server
 from vard_http.v3.rpc.json_paths import PATHS
 
 
@@ -28,29 +25,16 @@ class Tables(NamedTuple):
 
 @functools.cache
 def tables() -> Tables:
-    with tempfile.TemporaryDirectory() as directory:
-        return asyncio.run(_read_tables(directory))
+    return asyncio.run(_read_tables())
 
 
-async def _read_tables(directory: str) -> Tables:
-    endpoint = Endpoint()
-    flags = {
-        "data-dir": directory,
-        "listen-client-urls": endpoint.client_url,
-        "advertise-client-urls": endpoint.client_url,
-        "listen-peer-urls": endpoint.peer_url,
-        "enable-v2": "true",
-    }
-    try:
-        async with Member(
-            load([f"--{name}={value}" for name, value in flags.items()], {})
-        ) as member:
-            json_routes = {f"{top}/{path}" for top in ("/v3", "/v3beta") for path in PATHS}
-            routes = (route for route in member.service.routes if route.path not in json_routes)
-            return Tables(
-                {route.base: list(map(bytes.decode, route.method_names)) for route in routes},
-                [path.decode().removeprefix("/") for path in member.v3._methods],
-                dict(PATHS),
-            )
-    finally:
-        endpoint.release()
+async def _read_tables() -> Tables:
+    async with Server(shared_loop=True, enable_v2=True) as server:
+        member = server.member
+        json_routes = {f"{top}/{path}" for top in ("/v3", "/v3beta") for path in PATHS}
+        routes = (route for route in member.service.routes if route.path not in json_routes)
+        return Tables(
+            {route.base: list(map(bytes.decode, route.method_names)) for route in routes},
+            [path.decode().removeprefix("/") for path in member.v3._methods],
+            dict(PATHS),
+        )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -35,11 +36,11 @@ def build(source: Path, to: Path) -> tuple[Path, Path]:
     return sdist, wheel
 
 
-def install(wheel: Path, directory: Path, *, download: bool) -> Path:
+def install(wheel: Path, directory: Path, *also: str, download: bool) -> Path:
     """Installs the wheel into a new virtual environment and returns its bin directory.
 
-    Dependencies are downloaded if `download` is set, and otherwise shared with the running
-    environment. Raises CalledProcessError.
+    Its dependencies and the packages `also` are downloaded if `download` is set, and otherwise
+    shared with the running environment. Raises CalledProcessError.
     """
     _run(sys.executable, "-m", "venv", "--without-pip", str(directory))
     bin_directory = directory / "bin"
@@ -49,7 +50,7 @@ def install(wheel: Path, directory: Path, *, download: bool) -> Path:
         (site / "shared.pth").write_text("\n".join(shared))
     pip = ("-m", "pip", "--python", str(bin_directory / "python"), "install", "-q")
     offline_flags = () if download else ("--no-deps", "--no-index")
-    _run(sys.executable, *pip, *offline_flags, str(wheel))
+    _run(sys.executable, *pip, *offline_flags, str(wheel), *also)
     return bin_directory
 
 
@@ -97,6 +98,17 @@ def smoke_test_installation(
         assert response.status in (200, 201)
     assert b'"value":"hello"' in read.body
     assert printed == "hello\n"
+
+
+def run_embedding_examples(commands: Path, directory: Path) -> str:
+    """Runs the examples of docs/embedding.md with the installed package. Returns pytest's output.
+
+    Each example becomes a test file in `directory`. One that is a program runs when it is imported.
+    """
+    page = (ROOT / "docs" / "embedding.md").read_text()
+    for number, example in enumerate(re.findall(r"```python\n(.*?)```", page, re.DOTALL)):
+        (directory / f"test_example_{number}.py").write_text(example)
+    return _run(str(commands / "python"), "-m", "pytest", "-q", cwd=directory)
 
 
 def _run(*command: str, cwd: Path | None = None) -> str:

@@ -13,6 +13,7 @@ from tests.packaging.distributions import (
     install,
     names,
     output,
+    run_embedding_examples,
     smoke_test_installation,
 )
 from vard_http import __version__
@@ -65,6 +66,10 @@ def test_an_installed_command_prints_its_version(command: str, commands: Path) -
 
 def test_the_installed_server_and_client_store_a_key(commands: Path) -> None:
     smoke_test_installation(commands)
+
+
+def test_the_embedding_examples_pass_with_the_installed_plugin(commands, tmp_path):
+    assert "\n3 passed in " in run_embedding_examples(commands, tmp_path)
 
 
 def test_the_newest_heading_of_the_changelog_is_this_version() -> None:

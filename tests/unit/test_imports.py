@@ -4,17 +4,31 @@ import subprocess
 import sys
 
 PRINT_IMPORTED_MODULES = """
-import sys
+import os, socket, sys, threading
 from vard_http.__main__ import main
-sys.argv[1:] = ["--version"]
-main()
-print(*[name for name, module in sys.modules.items() if module is not None])
+
+def print_when_ready():
+    while not notifications.recv(1000).startswith(b"READY=1"):
+        pass
+    print(*[name for name, module in sys.modules.copy().items() if module], flush=True)
+    os._exit(0)
+
+notifications = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+notifications.bind("")
+os.environ["NOTIFY_SOCKET"] = "@" + notifications.getsockname()[1:].decode()
+threading.Thread(target=print_when_ready, daemon=True).start()
+sys.exit(main())
 """
 
+UNNEEDED = {"aiohttp", "cryptography", "dns", "h2", "jwt", "numpy", "pandas", "rich", "yaml"}
 
-def test_server_command_does_not_import_optional_libraries() -> None:
-    printed = subprocess.run(
-        [sys.executable, "-c", PRINT_IMPORTED_MODULES], capture_output=True, check=True
-    ).stdout
-    assert b"vard_http.server.member" in printed.split()
-    assert not {b"cryptography", b"dns", b"numpy", b"pandas"}.intersection(printed.split())
+
+def test_a_member_starts_without_the_libraries_of_optional_features(tmp_path):
+    flags = [
+        f"--{flag}=http://127.0.0.1:0"
+        for flag in ("listen-client-urls", "advertise-client-urls", "listen-peer-urls")
+    ]
+    command = [sys.executable, "-c", PRINT_IMPORTED_MODULES, f"--data-dir={tmp_path}", *flags]
+    imported = subprocess.check_output(command, text=True).split()
+    assert "vard_http.server.member" in imported
+    assert UNNEEDED.intersection(imported) == set()

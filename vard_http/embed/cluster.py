@@ -321,7 +321,8 @@ def _follows(member: ClusterMember, leader: ServerReplica) -> bool:
     replica = member._replica
     if replica is None or not member._is_serving:
         return False
-    return (replica.leader, replica.term) == (leader.me, leader.term)
+    # The Raft core knows a new leader earlier, but until `leadership` does, reads can still fail.
+    return (replica.leadership.leader, replica.term) == (leader.me, leader.term)
 
 
 def _listen_on_peer_ports(directory: Path, size: int, resources: ExitStack) -> list[socket.socket]:

@@ -4,8 +4,8 @@ import asyncio
 from concurrent.futures import Future
 
 from vard_http.config import Config
-from vard_http.embed.log_sink import embedded_sink
-from vard_http.logger import Logger, current_sink
+from vard_http.logger import Logger
+from vard_http.logs import embedded_log
 from vard_http.replica import StartError
 from vard_http.server.member import Member
 
@@ -36,8 +36,7 @@ class Run:
         """Runs the member until it has stopped. Raises the error if it fails after its start."""
         failure: BaseException | None = None
         try:
-            with embedded_sink(self.member.config) as sink:
-                current_sink.set(sink)
+            with embedded_log(self.member.config):
                 await self._serve_until_stopped()
         except Exception as error:
             failure = error

@@ -104,6 +104,7 @@ class Settings(TypedDict, total=False):
     cipher_suites: str | Sequence[str]
     cors: str | Sequence[str]
     host_whitelist: str | Sequence[str]
+    bcrypt_cost: int
     listen_metrics_urls: str | Sequence[str]
     metrics: str
     warning_apply_duration: str | timedelta

@@ -6,12 +6,9 @@
 from dataclasses import replace
 from types import MappingProxyType
 
-import aiohttp
-
 from vard_http.config import Config, check_bootstrap, member_id
 from vard_http.gocompat.govalues import quote
-from vard_http.server.discovery.common import ClusterFull, DiscoveryError, Members
-from vard_http.server.discovery.service import DUPLICATE_ID, DiscoveryClient
+from vard_http.server.discovery.common import DUPLICATE_ID, ClusterFull, DiscoveryError, Members
 from vard_http.server.discovery.srv import members_in_dns
 
 
@@ -73,6 +70,11 @@ async def _query_service(config: Config, own: int) -> Members:
 
     It registers the ID `own` unless that is 0.
     """
+    # The imports are late, so that other starts do not load aiohttp.
+    import aiohttp
+
+    from vard_http.server.discovery.service import DiscoveryClient
+
     async with aiohttp.ClientSession(cookie_jar=aiohttp.DummyCookieJar()) as session:
         client = DiscoveryClient(session, config.discovery, own, config.discovery_proxy)
         if not own:

@@ -6,6 +6,8 @@ from typing import Final
 
 from vard_http.config.setting import CLUSTER
 
+DUPLICATE_ID: Final = "discovery: found duplicate id"
+
 Members = Mapping[str, tuple[str, ...]]
 """Maps each member's name to its peer URLs, as --initial-cluster does."""
 

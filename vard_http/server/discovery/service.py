@@ -21,6 +21,7 @@ from vard_http.config.identity import format_id
 from vard_http.gocompat.govalues import quote
 from vard_http.logger import Logger
 from vard_http.server.discovery.common import (
+    DUPLICATE_ID,
     ClusterFull,
     DiscoveryError,
     Members,
@@ -40,7 +41,6 @@ DIAL_TIMEOUT_SECONDS: Final = 30.0
 REQUEST_TIMEOUT_SECONDS: Final = 5.0
 
 _INVALID_ESCAPE = re.compile(r"%(?![0-9A-Fa-f]{2})")
-DUPLICATE_ID: Final = "discovery: found duplicate id"
 _READ_QUERY: Final = "quorum=false&recursive=false&sorted=false"
 
 
