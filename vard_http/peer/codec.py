@@ -45,7 +45,7 @@ class FrameDecoder:
             size = len(data) - _LENGTH_BYTES
             if 0 < size <= MAX_FRAME_BYTES and size == int.from_bytes(data[:_LENGTH_BYTES], "big"):
                 # Most reads hold exactly one frame, which needs no buffering.
-                yield from _decode_frame(data[_LENGTH_BYTES:])
+                yield from _decode_frame(memoryview(data)[_LENGTH_BYTES:])
                 return
         buffer += data
         start = 0
@@ -57,12 +57,14 @@ class FrameDecoder:
             end = body_start + size
             if len(buffer) < end:
                 break
-            yield from _decode_frame(bytes(memoryview(buffer)[body_start:end]))
+            with memoryview(buffer)[body_start:end] as frame:
+                messages = _decode_frame(frame)
+            yield from messages
             start = end
         del buffer[:start]
 
 
-def _decode_frame(frame: bytes) -> list[AnyMessage]:
+def _decode_frame(frame: memoryview) -> list[AnyMessage]:
     """Decodes and validates the body of one frame. Raises FrameError."""
     try:
         messages = _decoder.decode(frame)

@@ -156,7 +156,7 @@ class Raft:
         if state.is_leader:
             handle_read_index(state, state.me, msg.ReadIndex(context))
         elif state.leader_id != NOBODY:
-            state.send(state.leader_id, msg.ReadIndex(context))
+            state.send(state.leader_id, msg.ReadIndex(context, state.current_term))
         return state.leader_id != NOBODY
 
     def transfer_leadership(self, to: int | None = None) -> int:

@@ -37,7 +37,7 @@ _LEADER_MESSAGES: Final = (msg.AppendEntries, msg.CommitIndex, msg.InstallSnapsh
 
 def handle_message(state: State, source: int, message: HandledMessage) -> None:
     """Handles any message except a forwarded proposal (Raft.v `handleMessage`)."""
-    # The two ReadIndex messages carry no term.
+    # The two ReadIndex messages are valid in any term, and never change it.
     if type(message) is msg.ReadIndex:
         handle_read_index(state, source, message)
     elif type(message) is msg.ReadIndexReply:

@@ -180,9 +180,13 @@ class Propose(Message, frozen=True, tag="P"):
 
 @final
 class ReadIndex(Message, frozen=True, tag="R"):
-    """Requests a read index from the leader. The follower chooses `context` to match the reply."""
+    """Requests a read index from the leader. The follower chooses `context` to match the reply.
+
+    `term` is the follower's term. Versions before 0.7.0 neither send nor read it.
+    """
 
     context: int
+    term: Number = 0
 
 
 @final

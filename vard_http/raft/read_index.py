@@ -3,6 +3,10 @@
 The leader notes its commit index, then confirms with one round of heartbeats that it was still the
 leader after the read arrived. No log entry is needed. read_queue.py holds the waiting reads.
 
+The round shows that a quorum was still in the leader's term after the read arrived, so that no
+later leader can have committed anything before it. A follower's request shows the same for that
+follower. If the two form a quorum, as in a cluster of three, the leader therefore replies at once.
+
 "Thesis" is Diego Ongaro's dissertation on Raft.
 """
 
@@ -23,6 +27,9 @@ def handle_read_index(state: State, node: int, m: ReadIndex) -> None:
         return
     if (progress := state.progress.get(node)) is not None:
         progress.awaited_index = max(progress.awaited_index, state.commit_index)
+    if m.term == state.current_term and quorum_value(state.configuration, {state.me: 1, node: 1}):
+        respond_to_read(state, PendingRead(state.reads.round, node, m.context, state.commit_index))
+        return
     state.reads.add(node, m.context, state.commit_index)
     confirm_reads(state)
 

@@ -36,6 +36,10 @@ class ReadQueue:
     def __bool__(self) -> bool:
         return bool(self._pending or self._postponed)
 
+    def awaits(self, sent_round: int) -> bool:
+        """Returns whether an unconfirmed read needs a later round than a follower has been sent."""
+        return bool(self._pending) and sent_round < self.round
+
     def clear(self) -> None:
         """Drops all reads; their callers retry. Round numbers are not reused until a restart."""
         self._pending.clear()

@@ -151,7 +151,7 @@ def replicate(
         chunk = next_chunk(state, progress)
         if chunk is not None:
             state.send(node, chunk)
-        if heartbeat or progress.read_sent < state.reads.round:
+        if heartbeat or state.reads.awaits(progress.read_sent):
             appends.append((node, build_bare_heartbeat(state, progress)))
         return
     commit = min(state.commit_index, progress.match_index)
@@ -159,7 +159,7 @@ def replicate(
     if not (urgent or progress.in_last_quorum or progress.mode == "probe"):
         # The leader does not need this follower for a quorum, so its messages can wait.
         is_behind = progress.next_index <= state.log.last_index or progress.commit_sent < commit
-        if is_behind or progress.read_sent < state.reads.round:
+        if is_behind or state.reads.awaits(progress.read_sent):
             schedule_flush(state)
         return
     max_bytes = state.settings.max_inflight_bytes
@@ -173,7 +173,7 @@ def replicate(
             # The regular heartbeat queues behind the entries in flight, but a bare one may overtake
             # them.
             appends.append((node, build_bare_heartbeat(state, progress)))
-    if heartbeat or progress.read_sent < state.reads.round:
+    if heartbeat or state.reads.awaits(progress.read_sent):
         appends.append((node, build_append(state, progress, entries=False)))
     elif progress.commit_sent < commit and urgent:
         progress.commit_sent = commit

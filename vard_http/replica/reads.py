@@ -49,7 +49,8 @@ class LinearizableReads:
     """
 
     def __init__(self, first: int) -> None:
-        self._context = first
+        self.next_context = first + 1
+        """A read that is added now will be in the batch with this context."""
         self._new: list[PendingRead] = []
         self._batches: dict[int, ReadBatch] = {}
         self._batch_until = 0.0
@@ -77,15 +78,16 @@ class LinearizableReads:
                 yield context
         if self.due(now):
             self._batch_until = now + READ_BATCH_SECONDS
-            self._context += 1
-            self._batches[self._context] = ReadBatch(self._new, now)
+            context = self.next_context
+            self.next_context += 1
+            self._batches[context] = ReadBatch(self._new, now)
             self._new = []
-            yield self._context
+            yield context
 
     def confirm(self, state: ReadState) -> None:
         """Records that a batch may be served once `state.index` is applied."""
         # Once the latest request is confirmed, new reads have nothing to wait for.
-        if state.context == self._context:
+        if state.context == self.next_context - 1:
             self._batch_until = 0.0
         batch = self._batches.get(state.context)
         if batch is not None and batch.index is None:

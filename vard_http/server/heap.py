@@ -1,4 +1,4 @@
-"""This module hides long-lived objects from Python's cyclic garbage collector.
+"""This module tunes memory management for a process that runs one member.
 
 The modules, the loaded data and the key index never become garbage. But a full collection takes
 40 ms to traverse the modules and 100 ms for a million keys, and under load one is due every second.
@@ -6,6 +6,7 @@ The modules, the loaded data and the key index never become garbage. But a full 
 """
 
 import asyncio
+import ctypes
 import gc
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -17,6 +18,30 @@ NEW_CHUNKS_PER_FREEZE: Final = 32
 """The heap is frozen again each time the index has grown by this many chunks of keys."""
 
 CHECK_INTERVAL_SECONDS: Final = 1.0
+
+
+YOUNG_OBJECTS_PER_COLLECTION: Final = 20_000
+"""Python's default of 700 makes the collector traverse every burst of requests several times."""
+
+# These are parameters of glibc's mallopt, from <malloc.h>.
+_M_TRIM_THRESHOLD: Final = -1
+_M_MMAP_THRESHOLD: Final = -3
+
+_MMAP_THRESHOLD_BYTES: Final = 4 << 20
+_TRIM_THRESHOLD_BYTES: Final = 16 << 20
+
+
+def tune_allocation() -> None:
+    """Makes garbage collection rarer, and lets malloc reuse the buffers of large requests.
+
+    By default glibc returns such buffers to the kernel at once. The page faults for the next one
+    then cost more than filling it.
+    """
+    gc.set_threshold(YOUNG_OBJECTS_PER_COLLECTION)
+    mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
+    if mallopt is not None:
+        mallopt(_M_MMAP_THRESHOLD, _MMAP_THRESHOLD_BYTES)
+        mallopt(_M_TRIM_THRESHOLD, _TRIM_THRESHOLD_BYTES)
 
 
 @contextmanager

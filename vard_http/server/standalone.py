@@ -9,7 +9,7 @@ import signal
 
 from vard_http.config import Config
 from vard_http.logger import Logger
-from vard_http.server.heap import freeze_growing_index, frozen_afterwards
+from vard_http.server.heap import freeze_growing_index, frozen_afterwards, tune_allocation
 from vard_http.server.member import Member
 from vard_http.server.process import (
     notify,
@@ -30,6 +30,7 @@ async def run_member(config: Config) -> signal.Signals | None:
     later.
     """
     raise_open_file_limit()
+    tune_allocation()
     member = Member(config)
     try:
         member.bind()

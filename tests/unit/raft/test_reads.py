@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.unit.raft.support import THREE, drain_ready, leader, sent_to, server
 from vard_http.raft import Configuration, Raft, ReadState
 from vard_http.raft.messages import (
@@ -103,15 +105,33 @@ def test_a_follower_requests_the_index_from_the_leader() -> None:
     raft.step(1, AppendEntries(1, 0, 0, (), 0))
     drain_ready(raft)
     assert raft.read_index(7)
-    assert sent_to(raft, 1, ReadIndex) == [ReadIndex(7)]
+    assert sent_to(raft, 1, ReadIndex) == [ReadIndex(7, term=1)]
     raft.step(1, ReadIndexReply(7, 4))
     assert served(raft) == [ReadState(7, 4)]
 
 
-def test_a_leader_replies_to_a_follower() -> None:
+def test_a_followers_request_confirms_the_read_if_the_two_are_a_quorum() -> None:
     raft = settled()
-    raft.step(3, ReadIndex(7))
-    drain_ready(raft)
+    raft.step(3, ReadIndex(7, raft.term))
+    assert sent_to(raft, 3, ReadIndexReply) == [ReadIndexReply(7, 1)]
+
+
+@pytest.mark.parametrize(
+    "configuration", [Configuration((1, 2, 3, 4, 5)), Configuration((1, 2), learners=(3,))]
+)
+def test_a_request_confirms_nothing_without_a_quorum(configuration: Configuration) -> None:
+    raft = settled(configuration)
+    acknowledge(raft, 4, 0)
+    assert raft.commit_index == 1
+    raft.step(3, ReadIndex(7, raft.term))
+    assert sent_to(raft, 3, ReadIndexReply) == []
+
+
+@pytest.mark.parametrize("term", [0, 99], ids=["an older version", "another term"])
+def test_any_other_request_of_a_follower_needs_a_round(term: int) -> None:
+    raft = settled()
+    raft.step(3, ReadIndex(7, term))
+    assert sent_to(raft, 3, ReadIndexReply) == []
     acknowledge(raft, 2, 1)
     assert sent_to(raft, 3, ReadIndexReply) == [ReadIndexReply(7, 1)]
 

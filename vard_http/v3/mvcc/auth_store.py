@@ -106,7 +106,7 @@ class AuthStore:
             raise errors.USER_EMPTY.error()
         # None means that the request needs the root role.
         required = required_access(request, leases)
-        if revision not in (None, self.revision) and any(required or ()):
+        if revision not in (None, self.revision) and required:
             raise errors.OLD_REVISION.error()
         account = self.users.get(user)
         if account is None:

@@ -6,8 +6,10 @@ the entry is applied, so a lagging member cannot let a write use a revoked permi
 """
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Collection, Iterable, Iterator
-from typing import Final, NamedTuple
+from collections.abc import Collection, Iterable
+from typing import Final
+
+import msgspec
 
 from vard_http.v3.mvcc.leases import Leases
 from vard_http.v3.pb import administration as pb
@@ -35,7 +37,7 @@ Bound = tuple[int, bytes]
 _END_OF_KEYSPACE: Final = (1, b"")
 
 
-class RangeAccess(NamedTuple):
+class RangeAccess(msgspec.Struct, gc=False):
     """Describes a key range that a request needs to read or write."""
 
     write: bool
@@ -43,64 +45,67 @@ class RangeAccess(NamedTuple):
     range_end: bytes = b""
 
 
-class LeaseAccess(NamedTuple):
+class LeaseAccess(msgspec.Struct, gc=False):
     """Describes a lease's keys, at least one, all of which a request needs to read or write."""
 
     write: bool
     keys: Collection[bytes]
 
 
-def required_access(request: Message, leases: Leases) -> Iterator[RangeAccess | LeaseAccess] | None:
+Access = RangeAccess | LeaseAccess
+
+
+def required_access(request: Message, leases: Leases) -> list[Access] | None:
     """Returns the access that a request needs, or None if it needs the root role.
 
     A transaction needs access for all its comparisons and for the operations of both branches.
     """
     if isinstance(request, _KV_REQUESTS):
-        return _key_access(request, leases, set())
+        required: list[Access] = []
+        _add_key_access(required, request, leases, set())
+        return required
     match request:
         case messages.WatchCreateRequest():
             # An empty key stands for the smallest possible key.
-            return iter((RangeAccess(False, request.key or b"\0", request.range_end),))
+            return [RangeAccess(False, request.key or b"\0", request.range_end)]
         case messages.LeaseRevokeRequest() | messages.LeaseKeepAliveRequest():
             return _lease_access(request.ID, leases, write=True)
         case messages.LeaseTimeToLiveRequest():
             # Only listing the keys needs a permission. No lease has the ID 0.
             return _lease_access(request.ID if request.keys else 0, leases, write=False)
         case messages.AlarmRequest(action=messages.AlarmAction.GET):
-            return iter(())
-    return iter(()) if isinstance(request, UNRESTRICTED_REQUESTS) else None
+            return []
+    return [] if isinstance(request, UNRESTRICTED_REQUESTS) else None
 
 
-def _lease_access(lease_id: int, leases: Leases, *, write: bool) -> Iterator[LeaseAccess]:
+def _lease_access(lease_id: int, leases: Leases, *, write: bool) -> list[Access]:
     lease = leases.get(lease_id)
-    if lease is not None and lease.keys:
-        yield LeaseAccess(write, lease.keys)
+    return [LeaseAccess(write, lease.keys)] if lease is not None and lease.keys else []
 
 
-def _key_access(
-    request: Message | None, leases: Leases, seen_leases: set[int]
-) -> Iterator[RangeAccess | LeaseAccess]:
-    """Yields the access of a KV request. A lease is yielded once, however many Puts name it."""
-    match request:
-        case messages.RangeRequest():
-            yield RangeAccess(False, request.key, request.range_end)
-        case messages.PutRequest():
-            yield RangeAccess(True, request.key)
-            if request.prev_kv:
-                yield RangeAccess(False, request.key)
-            if request.lease and request.lease not in seen_leases:
-                seen_leases.add(request.lease)
-                yield from _lease_access(request.lease, leases, write=True)
-        case messages.DeleteRangeRequest():
-            yield RangeAccess(True, request.key, request.range_end)
-            if request.prev_kv:
-                yield RangeAccess(False, request.key, request.range_end)
-        case messages.TxnRequest():
-            for compare in request.compare:
-                yield RangeAccess(False, compare.key, compare.range_end)
-            for operation in (*request.success, *request.failure):
-                for name in operation.ONEOF:
-                    yield from _key_access(getattr(operation, name), leases, seen_leases)
+def _add_key_access(
+    required: list[Access], request: Message | None, leases: Leases, seen_leases: set[int]
+) -> None:
+    """Appends the access of a KV request. A lease is added once, however many Puts name it."""
+    if type(request) is messages.RangeRequest:
+        required.append(RangeAccess(False, request.key, request.range_end))
+    elif type(request) is messages.PutRequest:
+        required.append(RangeAccess(True, request.key))
+        if request.prev_kv:
+            required.append(RangeAccess(False, request.key))
+        if request.lease and request.lease not in seen_leases:
+            seen_leases.add(request.lease)
+            required += _lease_access(request.lease, leases, write=True)
+    elif type(request) is messages.DeleteRangeRequest:
+        required.append(RangeAccess(True, request.key, request.range_end))
+        if request.prev_kv:
+            required.append(RangeAccess(False, request.key, request.range_end))
+    elif type(request) is messages.TxnRequest:
+        for compare in request.compare:
+            required.append(RangeAccess(False, compare.key, compare.range_end))
+        for op in (*request.success, *request.failure):
+            inner = op.request_put or op.request_range or op.request_delete_range or op.request_txn
+            _add_key_access(required, inner, leases, seen_leases)
 
 
 class RangeSet:
@@ -131,6 +136,10 @@ class RangeSet:
 
     def covers(self, key: bytes, range_end: bytes) -> bool:
         """Returns whether the set contains a whole range, or both ends of an empty range."""
+        if not range_end:
+            # The smallest possible end after `key` is the end of its range.
+            index = bisect_right(self._begins, (0, key)) - 1
+            return index >= 0 and (0, key) < self._ends[index]
         begin, end = sorted(_bounds(key, range_end))
         index = bisect_right(self._begins, begin) - 1
         return index >= 0 and end <= self._ends[index]
@@ -166,7 +175,7 @@ class UserPermissions:
         if permission.permType != pb.PermissionType.READ:
             self._write.add(permission.key, permission.range_end)
 
-    def allows(self, access: RangeAccess | LeaseAccess) -> bool:
+    def allows(self, access: Access) -> bool:
         """Returns whether the user may read or write a range, or all keys of a lease."""
         allowed = self._write if access.write else self._read
         if isinstance(access, RangeAccess):

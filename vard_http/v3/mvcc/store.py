@@ -182,10 +182,10 @@ class MvccStore:
         needs_existing_key = request.ignore_value or request.ignore_lease
         if needs_existing_key and self.revisions.get_live(request.key) is None:
             raise KEY_NOT_FOUND.error()
-        pending = self._pending()
+        pending = self._pending() if request.prev_kv else None
         response = self._put(request, pending)
         self.changes = self.revisions.commit()
-        return pending.wrap(response)
+        return response if pending is None else pending.wrap(response)
 
     def delete_range(
         self, request: pb.DeleteRangeRequest
@@ -297,14 +297,14 @@ class MvccStore:
     def _pending(self) -> PendingResponse:
         return PendingResponse(self.revisions, self.revisions.revision)
 
-    def _put(self, request: pb.PutRequest, pending: PendingResponse) -> pb.PutResponse:
+    def _put(self, request: pb.PutRequest, pending: PendingResponse | None) -> pb.PutResponse:
         self.counters.puts += 1
         revisions = self.revisions
         item = revisions.get_live(request.key)
         value = request.value
         lease = request.lease
         response = pb.PutResponse()
-        if item is not None and request.prev_kv:
+        if request.prev_kv and item is not None and pending is not None:
             pending.defer(response, "prev_kv", DeferredValues((item.last,)))
         # With ignore_value, the key is missing only if the same transaction has just deleted it.
         if item is not None and request.ignore_value:
@@ -315,7 +315,7 @@ class MvccStore:
         if old_lease != lease:
             self.leases.move(request.key, old_lease, lease)
         revisions.put(request.key, value, lease, item)
-        response.header = self._header()
+        response.header = pb.ResponseHeader(revision=revisions.revision + 1)
         return response
 
     def _delete_range(

@@ -143,7 +143,12 @@ def varint(number: int) -> bytes:
 
 def read_varint(data: bytes, position: int) -> tuple[int, int]:
     """Returns the varint that starts at `position`, and the position after it."""
-    number = shift = 0
+    number = data[position]
+    position += 1
+    if number < 0x80:
+        return number, position
+    number &= 0x7F
+    shift = 7
     while True:
         byte = data[position]
         position += 1
@@ -158,39 +163,55 @@ def read_varint(data: bytes, position: int) -> tuple[int, int]:
 # Encoding.
 
 
+class _Generated(dict[type[Message], Callable[..., Any]]):
+    """Maps message classes to functions, each compiled from generated source on first use.
+
+    Generated code avoids a loop over the field descriptions for every message.
+    """
+
+    def __init__(self, generate: Callable[[type[Message]], list[str]]) -> None:
+        """`generate` returns the lines of a function named `generated`."""
+        self._generate = generate
+
+    def __missing__(self, message: type[Message]) -> Callable[..., Any]:
+        namespace: dict[str, Any] = {
+            "Class": message,
+            "kinds": {field.name: field.kind for field in fields(message)},
+            "functions": self,
+            "varint": varint,
+            "read_varint": read_varint,
+            "as_number": _as_number,
+            "DecodeError": DecodeError,
+        }
+        exec("\n".join(self._generate(message)), namespace)
+        function: Callable[..., Any] = namespace["generated"]
+        self[message] = function
+        return function
+
+
 def encode(message: Message) -> bytes:
     """Encodes a message. Fields with default values are omitted."""
-    return _encoder(type(message))(message)
+    encoded: bytes = _encoders[type(message)](message)
+    return encoded
 
 
-@functools.cache
-def _encoder(message: type[Message]) -> Callable[[Message], bytes]:
-    """Generates and compiles the encoder of one message class.
+def _encoder_source(message: type[Message]) -> list[str]:
+    """Returns the source of a class's encoder. For a field `key` of type bytes it reads:
 
-    Generated code avoids a loop over the field descriptions for every message. For a field `key`
-    of type bytes it reads:
-
-        if message.key:
-            value = message.key
-            out += (TAG, varint(len(value)), value)
+    if value := message.key:
+        out += (TAG, varint(len(value)), value)
     """
-    lines = ["def encoder(message):", "    out = []"]
+    lines = ["def generated(message):", "    out = []"]
     for field in fields(message):
         attribute = f"message.{field.name}"
-        is_set = f"{attribute} is not None" if field.optional else attribute
-        lines.append(f"    if {is_set}:")
         if field.repeated and not field.is_number:
-            lines.append(f"        for value in {attribute}:")
-            indent = " " * 12
+            lines.append(f"    for value in {attribute}:")
+        elif field.optional:
+            lines.append(f"    if (value := {attribute}) is not None:")
         else:
-            lines.append(f"        value = {attribute}")
-            indent = " " * 8
-        lines += (indent + statement for statement in _encoding_statements(field))
-    lines.append("    return b''.join(out)")
-    namespace: dict[str, Any] = {"encoder_of": _encoder, "varint": varint}
-    exec("\n".join(lines), namespace)
-    encoder: Callable[[Message], bytes] = namespace["encoder"]
-    return encoder
+            lines.append(f"    if value := {attribute}:")
+        lines += (f"        {statement}" for statement in _encoding_statements(field))
+    return [*lines, "    return b''.join(out)"]
 
 
 def _encoding_statements(field: Field) -> list[str]:
@@ -198,16 +219,19 @@ def _encoding_statements(field: Field) -> list[str]:
     tag = varint(field.tag)
     # The mask turns a negative number into its 64-bit two's complement.
     if field.wire_type == _VARINT:
-        return [f"out += ({tag!r}, varint(value & {_MASK64}))"]
+        return [f"out += ({tag!r}, varint(value if value >= 0 else value & {_MASK64}))"]
     statements = []
     if field.is_number:
         statements.append(f"value = b''.join([varint(item & {_MASK64}) for item in value])")
     elif is_message(field.kind):
-        statements.append("value = encoder_of(type(value))(value)")
+        statements.append("value = functions[type(value)](value)")
     elif field.kind is str:
         statements.append("value = value.encode('utf-8', 'surrogateescape')")
     statements.append(f"out += ({tag!r}, varint(len(value)), value)")
     return statements
+
+
+_encoders: Final = _Generated(_encoder_source)
 
 
 # Decoding.
@@ -219,10 +243,80 @@ def decode(message: type[M], data: bytes) -> M:
     """Decodes `data` and skips unknown fields. Raises DecodeError."""
     # Short input cannot exceed the limit, so its fields need not be counted.
     budget = None if len(data) <= _MIN_FIELD_BYTES * MAX_FIELDS else _FieldBudget()
+    if budget is None:
+        try:
+            decoded: M = _ordered_decoders[message](data, 0, len(data), MAX_DEPTH)
+            return decoded
+        except (DecodeError, IndexError):
+            pass  # The general decoder accepts the input, or describes what is wrong with it.
     try:
         return _decode(message, data, 0, len(data), MAX_DEPTH, budget)
     except IndexError:
         raise DecodeError("unexpected EOF") from None
+
+
+def _ordered_decoder_source(message: type[Message]) -> list[str]:
+    """Returns the source of a decoder for input whose fields are known and in declaration order.
+
+    Protobuf libraries write nothing else, and testing for one field after the other is several
+    times faster than `_decode`. The function has the arguments `data`, `position`, `end` and
+    `depth`. It raises DecodeError or IndexError for any other input, valid or not.
+    """
+    lines = [
+        "def generated(data, position, end, depth):",
+        "    if not depth: raise DecodeError",
+        "    message = Class()",
+        "    if position == end: return message",
+        "    tag = data[position]",
+    ]
+    previous_is_oneof = False
+    for field in fields(message):
+        if field.tag > 0x7F or (field.repeated and field.is_number):
+            continue  # Tags of several bytes and packed numbers are rare.
+        is_oneof = field.name in message.ONEOF
+        if field.repeated:
+            keyword = "while"
+            store = f"message.{field.name} = items; items.append(value)"
+            lines.append("    items = []")
+        else:
+            # After one member of a oneof, `elif` leaves a second one unread.
+            keyword = "elif" if is_oneof and previous_is_oneof else "if"
+            store = f"message.{field.name} = value"
+        previous_is_oneof = is_oneof
+        statements = [
+            # This is the value of a varint field, or the length of any other.
+            "value = data[position + 1]",
+            "position += 2",
+            "if value > 0x7F: value, position = read_varint(data, position - 1)",
+            *_conversion_statements(field),
+            store,
+            "if position == end: return message",
+            # A field that overruns `end` makes this skip all others, because no tag is 0.
+            "tag = data[position] if position < end else 0",
+        ]
+        lines.append(f"    {keyword} tag == {field.tag}:")
+        lines += (f"        {statement}" for statement in statements)
+    return [*lines, "    raise DecodeError"]
+
+
+def _conversion_statements(field: Field) -> list[str]:
+    """Returns the source lines that turn the varint in `value` into the field's value."""
+    kind = f"kinds[{field.name!r}]"
+    if field.kind is bool:
+        return ["value = value != 0"]
+    if field.is_number:
+        # A number that fits an int32 is the same in every integer type.
+        return [f"if value > {_MASK32 >> 1}: value = as_number({kind}, value)"]
+    if is_message(field.kind):
+        read = f"functions[{kind}](data, start, position, depth - 1)"
+    elif field.kind is str:
+        read = "data[start:position].decode('utf-8', 'surrogateescape')"
+    else:
+        read = "data[start:position]"
+    return ["start = position", "position += value", f"value = {read}"]
+
+
+_ordered_decoders: Final = _Generated(_ordered_decoder_source)
 
 
 class _FieldBudget:

@@ -9,10 +9,11 @@ adapt coroutines for the RPCs where that does not matter.
 from __future__ import annotations
 
 import asyncio
-import functools
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple, Protocol
+
+import msgspec
 
 from vard_http.logger import Logger
 from vard_http.v3.mvcc.errors import INTERNAL, StatusError
@@ -33,6 +34,27 @@ def status_of(error: Exception) -> StatusError:
     return StatusError(INTERNAL, "internal error")
 
 
+class CallTrace(msgspec.Struct, gc=False):
+    """Records what a call was and where its time went, for the `CallObserver` of its transport.
+
+    Times are monotonic() seconds, and are 0 for a phase that the call did not reach. The call
+    waits in a queue until `started_at`, waits for consensus until `decided_at`, reads its response
+    until `responded_at`, and sends it until the observer is called.
+    """
+
+    received_at: float = 0.0
+    started_at: float = 0.0
+    decided_at: float = 0.0
+    """At this time a write was applied, or a read was confirmed."""
+    responded_at: float = 0.0
+    request: Message | None = None
+    """This is the request of a unary call, if it could be decoded."""
+    request_bytes: int = 0
+    response_bytes: int = 0
+    user: str = ""
+    """The authorizer sets this to the user whom it has identified."""
+
+
 class Call(Protocol):
     """A Call is one RPC in progress.
 
@@ -41,6 +63,8 @@ class Call(Protocol):
 
     on_close: Callable[[], object] | None
     """A service may set this callback, which runs when the call closes."""
+
+    trace: CallTrace
 
     @property
     def metadata(self) -> Mapping[bytes, bytes]:
@@ -65,11 +89,14 @@ class Call(Protocol):
     def pause_requests(self, paused: bool) -> None:
         """Makes the transport stop or resume delivering the requests of a stream."""
 
-    def send(self, response: Message, suffixes: Sequence[bytes] = NO_SUFFIXES) -> None:
+    def send(
+        self, response: Message, suffixes: Sequence[bytes] = NO_SUFFIXES, encoded: bytes = b""
+    ) -> None:
         """Sends a response of a stream, once for each suffix.
 
         A suffix holds further encoded fields. Watchers on one stream use this to share an encoded
-        response that differs only in the watch id.
+        response that differs only in the watch id. A caller that already has `response` as protobuf
+        may pass that as `encoded`.
         """
 
     def respond(self, response: Message) -> None:
@@ -83,6 +110,10 @@ class Call(Protocol):
 
     def end(self, error: StatusError | None = None) -> None:
         """Ends the call with `error`, or with the status OK."""
+
+
+CallObserver = Callable[[bytes, Call, int], None]
+"""An observer receives the gRPC path, the call and the status code of each call that has ended."""
 
 
 class StreamHandler(Protocol):
@@ -139,6 +170,7 @@ class LocalCall:
         self.peer = peer
         self.certificate_names = names
         self.on_close: Callable[[], object] | None = None
+        self.trace = CallTrace()
         self.response: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
 
     @property
@@ -152,7 +184,9 @@ class LocalCall:
     def pause_requests(self, paused: bool) -> None:
         """Does nothing, because a local call has no stream of requests."""
 
-    def send(self, response: Message, _: Sequence[bytes] = NO_SUFFIXES) -> None:
+    def send(
+        self, response: Message, suffixes: Sequence[bytes] = NO_SUFFIXES, encoded: bytes = b""
+    ) -> None:
         if not self.response.done():
             self.response.set_result(response)
 
@@ -178,6 +212,7 @@ async def call_locally(call: Call, handle: Callable[[Call, Any], None], request:
     Raises StatusError if the handler fails.
     """
     local_call = LocalCall(call.metadata, call.peer, call.certificate_names)
+    local_call.trace = call.trace
     handle(local_call, request)
     response = await local_call.response
     return await response.read_all() if isinstance(response, LargeResponse) else response
@@ -256,7 +291,6 @@ _TIMEOUT_UNIT_SECONDS: Final = {
 }
 
 
-@functools.lru_cache(maxsize=1024)
 def parse_grpc_timeout(text: bytes) -> float:
     """Returns the seconds in a grpc-timeout header, such as b"500m". Raises ValueError."""
     digits = text[:-1]

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple, Protocol
 from vard_http.net.hpack import Field
 from vard_http.net.http2_frames import Http2Head, read_head
 from vard_http.v3.mvcc.errors import DEADLINE, RESOURCE_EXHAUSTED, UNIMPLEMENTED, StatusError
-from vard_http.v3.rpc.calls import Methods
+from vard_http.v3.rpc.calls import CallObserver, Methods
 from vard_http.v3.rpc.grpc_call import CallRoute, GrpcCall
 from vard_http.v3.rpc.grpc_wire import GZIP, GZIP_HEADER, STATUS_200
 from vard_http.v3.rpc.metrics import CallCounters
@@ -60,7 +60,9 @@ class GrpcServer:
         self,
         methods: Methods,
         limits: GrpcLimits,
+        observer: CallObserver | None = None,
     ) -> None:
+        self._observer = observer
         self.methods = methods
         self.limits = limits
         self.read_head = functools.lru_cache(_HEAD_CACHE_ENTRIES)(read_head)
@@ -108,7 +110,8 @@ class GrpcServer:
     def set_deadline(self, call: GrpcCall, deadline: float) -> None:
         """Ends `call` at `deadline`, unless it has removed itself from `deadlines` by then."""
         self.deadlines[call] = deadline
-        self._sweep_soon()
+        if not self._sweep_scheduled:
+            self._sweep_soon()
 
     def _sweep_soon(self) -> None:
         if not self._sweep_scheduled:
@@ -154,7 +157,16 @@ class GrpcServer:
         headers: tuple[Field, ...] = (STATUS_200, (b"content-type", content_type))
         if encoding == GZIP:
             headers += (GZIP_HEADER,)
-        route = CallRoute(method, metadata, headers, error, counters, gzip=encoding == GZIP)
+        route = CallRoute(
+            head.path,
+            method,
+            metadata,
+            headers,
+            error,
+            counters,
+            self._observer,
+            gzip=encoding == GZIP,
+        )
         head.route = route
         return route
 

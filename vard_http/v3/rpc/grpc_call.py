@@ -6,7 +6,8 @@ responses, applies backpressure in both directions, and finally sends the status
 
 import itertools
 from collections.abc import Callable, Mapping, Sequence
-from typing import Final, Protocol, cast
+from time import monotonic
+from typing import Final, Protocol
 
 import msgspec
 
@@ -23,7 +24,16 @@ from vard_http.v3.mvcc.errors import (
     StatusError,
 )
 from vard_http.v3.pb.protobuf import DecodeError, Message, decode, encode
-from vard_http.v3.rpc.calls import NO_SUFFIXES, Method, StreamHandler, Streaming, Unary, status_of
+from vard_http.v3.rpc.calls import (
+    NO_SUFFIXES,
+    CallObserver,
+    CallTrace,
+    Method,
+    StreamHandler,
+    Streaming,
+    Unary,
+    status_of,
+)
 from vard_http.v3.rpc.grpc_queue import ResponseQueue
 from vard_http.v3.rpc.grpc_wire import (
     MESSAGE_PREFIX_BYTES,
@@ -47,6 +57,7 @@ LARGE_MESSAGE_BYTES: Final = 64 << 10
 class CallRoute(msgspec.Struct):
     """Holds what follows from a request's headers. Requests with equal headers share one route."""
 
+    path: bytes
     method: Method | None
     metadata: Mapping[bytes, bytes]
     headers: tuple[Field, ...]
@@ -54,6 +65,7 @@ class CallRoute(msgspec.Struct):
     error: StatusError | None
     """If this is set, the call is rejected with it."""
     counters: CallCounters
+    observer: CallObserver | None
     gzip: bool = False
     """This is true if the client compresses its messages. The responses are then compressed too."""
 
@@ -61,7 +73,6 @@ class CallRoute(msgspec.Struct):
 class CallConnection(Protocol):
     """Lists what a call needs from its connection. `GrpcConnection` documents these names."""
 
-    peer: str
     certificate_names: tuple[bytes, ...]
     http2: Connection
     memory: MemoryBudget
@@ -94,6 +105,9 @@ class GrpcCall(msgspec.Struct, eq=False):
     _connection: CallConnection
     _stream: Stream
     _route: CallRoute
+    metadata: Mapping[bytes, bytes]
+    peer: str
+    trace: CallTrace
     closed: bool = False
     on_close: Callable[[], object] | None = None
     _message: bytes | None = None
@@ -115,14 +129,6 @@ class GrpcCall(msgspec.Struct, eq=False):
     _waits_for_memory: bool = False
 
     @property
-    def metadata(self) -> Mapping[bytes, bytes]:
-        return self._route.metadata
-
-    @property
-    def peer(self) -> str:
-        return self._connection.peer
-
-    @property
     def certificate_names(self) -> tuple[bytes, ...]:
         return self._connection.certificate_names
 
@@ -137,7 +143,7 @@ class GrpcCall(msgspec.Struct, eq=False):
         return (
             self._stream.unsent_bytes > 0
             or self._waits_for_memory
-            or self._connection.blocks(self._stream)
+            or (self._connection.is_full and self._connection.blocks(self._stream))
         )
 
     def can_send(self, size: int) -> bool:
@@ -168,18 +174,23 @@ class GrpcCall(msgspec.Struct, eq=False):
 
     # Responses.
 
-    def send(self, response: Message, suffixes: Sequence[bytes] = NO_SUFFIXES) -> None:
+    def send(
+        self, response: Message, suffixes: Sequence[bytes] = NO_SUFFIXES, encoded: bytes = b""
+    ) -> None:
         if self.closed:
             return
-        shared = encode(response)
-        messages = [shared + suffix for suffix in suffixes]
-        data = b"".join(
-            [len(message).to_bytes(MESSAGE_PREFIX_BYTES) + message for message in messages]
-        )
-        self._route.counters.sent_bytes += len(data) - MESSAGE_PREFIX_BYTES * len(messages)
-        self._route.counters.sent += len(messages)
-        if self._route.gzip:
-            data = compress_messages(messages)
+        route = self._route
+        shared = encoded or encode(response)
+        parts: list[bytes] = []
+        for suffix in suffixes:
+            parts += ((len(shared) + len(suffix)).to_bytes(MESSAGE_PREFIX_BYTES), shared, suffix)
+        data = b"".join(parts)
+        size = len(data) - MESSAGE_PREFIX_BYTES * len(suffixes)
+        route.counters.sent += len(suffixes)
+        route.counters.sent_bytes += size
+        self.trace.response_bytes += size
+        if route.gzip:
+            data = compress_messages([shared + suffix for suffix in suffixes])
         if self._queue:
             self._queue.add(data)  # These must not overtake a large response.
         else:
@@ -190,6 +201,8 @@ class GrpcCall(msgspec.Struct, eq=False):
             response.close()
             return
         self._route.counters.sent_bytes += response.size
+        self.trace.response_bytes += response.size
+        self.trace.responded_at = monotonic()
         if not last:  # A unary response is counted by its status instead.
             self._route.counters.sent += 1
         if self._queue is None:
@@ -220,6 +233,8 @@ class GrpcCall(msgspec.Struct, eq=False):
             self.end(TOO_MANY_REQUESTS.error())
             return
         route.counters.sent_bytes += size
+        self.trace.response_bytes = size
+        self.trace.responded_at = monotonic()
         body = size.to_bytes(MESSAGE_PREFIX_BYTES) + message
         output = connection.http2.output
         # send_unary_response writes all three frames in one step, but only with standard headers.
@@ -265,6 +280,7 @@ class GrpcCall(msgspec.Struct, eq=False):
         self._message = message
         self._held_bytes = size
         route.counters.received_bytes += size
+        self.trace.request_bytes = size
         connection.held_bytes += size
         self.half_close()
         return True
@@ -280,6 +296,16 @@ class GrpcCall(msgspec.Struct, eq=False):
 
     def receive(self, data: bytes) -> None:
         """Buffers bytes of the request body, and delivers the messages that are complete."""
+        if self._handler is not None and not (self._buffer or self._stream.throttled):
+            # Most parts of a stream are one small, uncompressed message, which needs no buffer.
+            size = len(data) - MESSAGE_PREFIX_BYTES
+            if (
+                int.from_bytes(data[:MESSAGE_PREFIX_BYTES])
+                == size
+                <= self._connection.max_message_bytes
+            ):
+                self._deliver(data[MESSAGE_PREFIX_BYTES:])
+                return
         if self._buffer is None:
             self._buffer = bytearray()
         self._buffer += data
@@ -325,7 +351,7 @@ class GrpcCall(msgspec.Struct, eq=False):
                 # Decompressing can take milliseconds, so each message gets a burst of its own.
                 self._connection.requeue_stream(self._stream)
                 break
-            message = bytes(buffer[MESSAGE_PREFIX_BYTES:end])
+            message = bytes(memoryview(buffer)[MESSAGE_PREFIX_BYTES:end])
             del buffer[:end]
             if is_compressed:
                 try:
@@ -333,16 +359,21 @@ class GrpcCall(msgspec.Struct, eq=False):
                 except StatusError as error:
                     self.end(error)
                     break
-            self._route.counters.received += 1
-            self._route.counters.received_bytes += size
-            if self._handler is None:
-                self._message = message
-            else:
-                try:
-                    self._handler.receive(decode(self._handler.request_type, message))
-                except Exception as error:
-                    self._fail(error)
+            self._deliver(message)
         return False
+
+    def _deliver(self, message: bytes) -> None:
+        """Passes a request to the stream's handler, or keeps it for a unary method."""
+        self._route.counters.received += 1
+        self._route.counters.received_bytes += len(message)
+        self.trace.request_bytes += len(message)
+        if self._handler is None:
+            self._message = message
+            return
+        try:
+            self._handler.receive(decode(self._handler.request_type, message))
+        except Exception as error:
+            self._fail(error)
 
     def half_close(self) -> None:
         """Handles the end of the request body. A unary request is executed now, or postponed."""
@@ -367,13 +398,19 @@ class GrpcCall(msgspec.Struct, eq=False):
             elif message is None:
                 raise StatusError(INTERNAL, "unexpected EOF")
             else:
-                method = cast(Unary, self._route.method)
-                method.handle(self, decode(method.request_type, message))
+                method = self._route.method
+                assert type(method) is Unary
+                trace = self.trace
+                trace.started_at = monotonic()
+                trace.request = decode(method.request_type, message)
+                self._message = None
+                method.handle(self, trace.request)
         except Exception as error:
             self._fail(error)
 
     def close(self, code: int = CANCELED) -> None:
-        """Releases the call's resources, and counts it in the metrics under the status `code`."""
+        """Releases the call's resources, and reports it with the status `code`. Every call ends
+        here."""
         if self.closed:
             return
         self.closed = True
@@ -384,7 +421,10 @@ class GrpcCall(msgspec.Struct, eq=False):
         if self._queue is not None:
             self._queue.close()
         connection.deadlines.pop(self, None)
-        self._route.counters.handled[code] += 1
+        route = self._route
+        route.counters.handled[code] += 1
+        if route.observer is not None:
+            route.observer(route.path, self, code)
         if self._handler is not None:
             self._handler.close()
         if self.on_close is not None:

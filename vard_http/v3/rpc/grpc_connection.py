@@ -12,7 +12,7 @@ from vard_http.net.http2 import Connection, DataReceived, Http2Error, RequestRec
 from vard_http.net.http2_connection import Http2Connection
 from vard_http.net.http2_frames import ENHANCE_YOUR_CALM, PING, PROTOCOL_ERROR
 from vard_http.net.limits import ConnectionLimiter
-from vard_http.v3.rpc.calls import parse_grpc_timeout
+from vard_http.v3.rpc.calls import CallTrace, parse_grpc_timeout
 from vard_http.v3.rpc.grpc import GrpcServer
 from vard_http.v3.rpc.grpc_call import GrpcCall
 from vard_http.v3.rpc.grpc_pings import PingPolicy
@@ -83,7 +83,9 @@ class GrpcConnection(Http2Connection):
             self.http2.output.reset(event.stream, PROTOCOL_ERROR)
             return
         route.counters.started += 1
-        call = GrpcCall(self, event.stream, route)
+        call = GrpcCall(
+            self, event.stream, route, route.metadata, self.peer, CallTrace(self.last_received_at)
+        )
         self.calls[event.stream.id] = call
         error = route.error
         if error is not None:

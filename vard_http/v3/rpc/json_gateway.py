@@ -22,7 +22,14 @@ from vard_http.v3.mvcc.readers import Pause
 from vard_http.v3.pb import jsonpb, protojson
 from vard_http.v3.pb.jsonpb import skip_whitespace, to_json
 from vard_http.v3.pb.protobuf import Message, decode, encode
-from vard_http.v3.rpc.calls import NO_SUFFIXES, LocalCall, Method, Streaming, parse_grpc_timeout
+from vard_http.v3.rpc.calls import (
+    NO_SUFFIXES,
+    CallTrace,
+    LocalCall,
+    Method,
+    Streaming,
+    parse_grpc_timeout,
+)
 from vard_http.v3.rpc.json_errors import error_line, gateway_error, method_error, stream_error
 from vard_http.v3.rpc.streaming import LargeResponse
 
@@ -186,6 +193,7 @@ class JsonStream:
         self.on_close: Callable[[], object] | None = None
         self.on_delivered: Callable[[], object] | None = None
         """If this is set, it is called in place of the half-close, and `feed` may follow."""
+        self.trace = CallTrace()
         self.closed = False
         self._memory = memory
         self._claim = claim
@@ -218,7 +226,9 @@ class JsonStream:
             self._changed.set()
         self._paused = paused
 
-    def send(self, response: Message, suffixes: Sequence[bytes] = NO_SUFFIXES) -> None:
+    def send(
+        self, response: Message, suffixes: Sequence[bytes] = NO_SUFFIXES, encoded: bytes = b""
+    ) -> None:
         for suffix in suffixes:
             line = _result_line(response, suffix)
             self._lines.append(line)

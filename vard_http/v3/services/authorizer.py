@@ -31,7 +31,7 @@ class Authorizer:
         every token is invalid or is ignored.
         """
         token = call.metadata.get(b"token") or call.metadata.get(b"authorization")
-        auth = self._member.store.auth
+        auth = self._member.applier.store.auth
         if token and (auth.enabled or not self._member.claim.ignores_token_without_auth):
             return self.tokens.caller(
                 auth, token.removeprefix(b"Bearer ").decode("utf-8", "replace")
@@ -41,13 +41,17 @@ class Authorizer:
         return "", auth.revision
 
     def rejection(self, call: Call, request: Message) -> StatusError | None:
-        """Returns why the local state forbids `request`, or None if it is allowed."""
+        """Returns why the local state forbids `request`, or None if it is allowed.
+
+        It records the caller in `call.trace.user`.
+        """
         metadata = call.metadata
-        store = self._member.store
+        store = self._member.applier.store
         if not (store.auth.enabled or b"token" in metadata or b"authorization" in metadata):
             return None
         try:
             user, revision = self.caller(call)
+            call.trace.user = user if store.auth.enabled else ""
             store.auth.check(user, request, store.leases, revision)
         except StatusError as error:
             # The traceback would form a reference cycle with the frames that hold the request.

@@ -6,6 +6,7 @@ local store. A write is authorized and proposed, and the response is sent once i
 
 from collections.abc import Callable
 from functools import partial
+from time import monotonic
 from typing import Any
 
 from vard_http.replica import await_callback
@@ -43,6 +44,7 @@ class RequestExecutor:
         self, call: Call, request: Message, query: Query, error: StatusError | None
     ) -> None:
         """Continues a read that needs no further confirmation, or ends it with `error`."""
+        call.trace.decided_at = call.trace.decided_at or monotonic()
         if error is None:
             self._authorizer.admit(call, request, partial(self._run_query, call, request, query))
         else:
@@ -72,7 +74,7 @@ class RequestExecutor:
         applied = partial(self.respond, call)
         # `admit` alone would do, but testing first saves closures in the common case.
         if self._authorizer.rejection(call, request) is None:
-            self.propose_authorized(call, request, applied)
+            self._member.propose(request, call.peer, applied, call.trace.user)
         else:
             propose = partial(self.propose_authorized, call, request, applied)
             self._authorizer.admit(call, request, propose)
@@ -80,14 +82,12 @@ class RequestExecutor:
     def propose_authorized(
         self, call: Call, request: Message, applied: Callable[[Any], None]
     ) -> None:
-        """Proposes `request` in the caller's name, and passes its outcome to `applied`."""
-        user = ""
-        if self._member.store.auth.enabled:
-            user, _ = self._authorizer.caller(call)
-        self._member.propose(request, call.peer, applied, user)
+        """Proposes a request that the authorizer has allowed, and passes on its outcome."""
+        self._member.propose(request, call.peer, applied, call.trace.user)
 
     def respond(self, call: Call, outcome: Response | StatusError) -> None:
         """Ends `call` with the outcome of its proposal."""
+        call.trace.decided_at = monotonic()
         if isinstance(outcome, StatusError):
             call.end(outcome)
         else:

@@ -4,6 +4,7 @@ Each method validates its request and passes it to `executor`.
 """
 
 from functools import partial
+from time import monotonic
 
 from vard_http.v3.mvcc import validation
 from vard_http.v3.mvcc.errors import StatusError
@@ -57,8 +58,9 @@ class KvService:
         self, call: Call, request: pb.RangeRequest, error: StatusError | None
     ) -> None:
         """Responds immediately if the result is small, and otherwise reads it in slices."""
+        call.trace.decided_at = monotonic()
         if error is None and self._authorizer.rejection(call, request) is None and not call.busy:
-            response = self._member.store.try_read_key(request, SMALL_RESPONSE_BYTES)
+            response = self._member.applier.store.try_read_key(request, SMALL_RESPONSE_BYTES)
             if response is not None:
                 self._member.respond(call, response)
                 return

@@ -16,7 +16,6 @@ import asyncio
 import itertools
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
 from functools import partial
 from ssl import SSLContext
 from typing import Final
@@ -61,8 +60,7 @@ decode_queries: Final = msgspec.json.Decoder(list[LeaseQuery]).decode
 _decode_results: Final = msgspec.json.Decoder(list[int]).decode
 
 
-@dataclass(slots=True)
-class _PendingQuery:
+class _PendingQuery(msgspec.Struct):
     """Holds a query until its result arrives or `deadline` (in monotonic seconds) passes."""
 
     query: LeaseQuery

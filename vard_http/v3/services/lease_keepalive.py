@@ -5,9 +5,10 @@ requests while too many renewals are in progress or the client is not reading it
 """
 
 from collections import deque
-from dataclasses import dataclass
 from functools import partial
 from typing import Final
+
+import msgspec
 
 from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.pb.messages import LeaseKeepAliveRequest, LeaseKeepAliveResponse
@@ -24,8 +25,7 @@ A client renews all its leases on one stream, so this is also how many it gets p
 """
 
 
-@dataclass(slots=True)
-class _Renewal:
+class _Renewal(msgspec.Struct):
     """Tracks one request. Once known, `outcome` is the TTL in seconds or an error."""
 
     lease: int
@@ -98,25 +98,27 @@ class KeepAliveStream:
         return not blocked and len(self._in_progress) < MAX_RENEWALS_PER_STREAM
 
     def _start(self, lease: int) -> None:
-        self._authorizing = True
         renewal = _Renewal(lease)
         self._in_progress.append(renewal)
         request = LeaseKeepAliveRequest(ID=lease)
-        self._authorizer.check(self._call, request, partial(self._authorized, renewal))
+        if self._authorizer.rejection(self._call, request) is None:
+            self._submit(renewal)
+        else:
+            self._authorizing = True
+            self._authorizer.check(self._call, request, partial(self._authorized, renewal))
 
     def _authorized(self, renewal: _Renewal, rejection: StatusError | None) -> None:
         self._authorizing = False
         if rejection is not None:
             self._finished(renewal, rejection)
             return
-        try:
-            user, _ = self._authorizer.caller(self._call)
-        except StatusError as error:
-            self._finished(renewal, error)
-            return
-        query = LeaseQuery(renewal.lease, renew=True, user=user.encode("utf-8", "surrogateescape"))
-        self._forwarder.submit(query, partial(self._finished, renewal))
+        self._submit(renewal)
         self._advance()
+
+    def _submit(self, renewal: _Renewal) -> None:
+        user = self._call.trace.user.encode("utf-8", "surrogateescape")
+        query = LeaseQuery(renewal.lease, renew=True, user=user)
+        self._forwarder.submit(query, partial(self._finished, renewal))
 
     def _finished(self, renewal: _Renewal, outcome: int | StatusError) -> None:
         renewal.outcome = outcome

@@ -65,7 +65,9 @@ class LocalWatch(LocalCall):
     def busy(self) -> bool:
         return self._responses.qsize() >= _MAX_UNREAD_RESPONSES
 
-    def send(self, response: Message, _: Sequence[bytes] = NO_SUFFIXES) -> None:
+    def send(
+        self, response: Message, _: Sequence[bytes] = NO_SUFFIXES, encoded: bytes = b""
+    ) -> None:
         assert isinstance(response, WatchResponse)
         if response.events or response.canceled:  # Confirmations and progress are of no interest.
             self._responses.put_nowait(response)

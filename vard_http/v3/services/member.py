@@ -6,12 +6,17 @@ also owns the store's background work: compaction, watcher catch-up and the quot
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
+
+import msgspec
 
 from vard_http.net.memory import MemoryBudget
 from vard_http.raft import NOBODY
 from vard_http.replica import ReplicaError, ServerReplica
-from vard_http.v3.mvcc import commands, errors
+from vard_http.replica.callbacks import run_callback
+from vard_http.replica.reads import READ_BATCH_SECONDS
+from vard_http.v3.mvcc import errors
 from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.mvcc.pending import PendingResponse
 from vard_http.v3.mvcc.store import MvccStore
@@ -31,6 +36,17 @@ from vard_http.v3.services.watcher_sync import WatcherSyncer
 
 TICK_INTERVAL_SECONDS: Final = 0.5
 
+ReadCallback = Callable[[StatusError | None], None]
+
+
+class _ReadGroup(msgspec.Struct):
+    """Holds linearizable reads that wait for the same confirmation, as one read of the replica."""
+
+    callbacks: list[ReadCallback]
+    context: int
+    leader_changes: int
+    started: float
+
 
 class MemberHost:
     """Provides what the v3 services need from the local member."""
@@ -41,6 +57,7 @@ class MemberHost:
         """The two limits are the values of --max-request-bytes and --quota-backend-bytes."""
         self._replica = replica
         self._loop = asyncio.get_running_loop()
+        self._read_group: _ReadGroup | None = None
         self.applier = replica.v3
         self.claim = replica.settings.claim
         self.slices = SliceScheduler(replica.when_free, replica.clock.monotonic)
@@ -80,28 +97,43 @@ class MemberHost:
 
     def is_learner(self) -> bool:
         """Returns whether this member is a learner, which has no vote until it is promoted."""
-        me = self._replica.cluster.members.get(self._replica.me)
+        me = self._replica.machine.cluster.members.get(self._replica.me)
         return me is not None and me.learner
 
     # Reads.
 
-    def read(self, done: Callable[[StatusError | None], None]) -> None:
+    def read(self, done: ReadCallback) -> None:
         """Calls `done` with None when the store may be read linearizably, or else with an error.
 
         As in etcd, a read fails if the leader changes meanwhile, and the client has to retry.
         """
-        metrics = self._replica.metrics
-        leader_changes = metrics.leader_changes
+        replica = self._replica
+        group = self._read_group
+        now = replica.clock.monotonic()
+        leader_changes = replica.metrics.leader_changes
+        # A group is open until the replica requests its confirmation. Its reads also share one
+        # timeout, so it closes soon even if a hanging disk delays that request.
+        if (
+            group is not None
+            and group.context == replica.reads.next_context
+            and group.leader_changes == leader_changes
+            and now - group.started < READ_BATCH_SECONDS
+        ):
+            group.callbacks.append(done)
+        else:
+            self._read_group = _ReadGroup([done], replica.reads.next_context, leader_changes, now)
+            replica.read(partial(self._finish_reads, self._read_group))
 
-        def confirmed(error: ReplicaError | None) -> None:
-            if error is not None:
-                done(StatusError(errors.UNAVAILABLE, error.cause.decode()))
-            elif metrics.leader_changes != leader_changes:
-                done(errors.LEADER_CHANGED.error())
-            else:
-                done(None)
-
-        self._replica.read(confirmed)
+    def _finish_reads(self, group: _ReadGroup, error: ReplicaError | None) -> None:
+        if group is self._read_group:
+            self._read_group = None
+        status = None
+        if error is not None:
+            status = errors.Status(errors.UNAVAILABLE, error.cause.decode())
+        elif self._replica.metrics.leader_changes != group.leader_changes:
+            status = errors.LEADER_CHANGED
+        for done in group.callbacks:
+            run_callback(done, None if status is None else status.error())
 
     def when_free(self, callback: Callable[[None], None]) -> None:
         """Calls `callback` when a read that raised Busy may be retried."""
@@ -111,29 +143,32 @@ class MemberHost:
 
     def header(self) -> ResponseHeader:
         """Returns a response header with the store's current revision."""
-        header = ResponseHeader(revision=self.store.revisions.revision)
+        header = ResponseHeader(revision=self.applier.store.revisions.revision)
         self.identify(header)
         return header
 
     def identify(self, header: ResponseHeader) -> None:
         """Sets the cluster id, the member id and the term in `header`."""
-        header.cluster_id = self._replica.cluster_id
-        header.member_id = self._replica.me
-        header.raft_term = self._replica.term
+        replica = self._replica
+        header.cluster_id = replica.cluster_id
+        header.member_id = replica.me
+        header.raft_term = replica.raft.state.current_term
 
     def fill_header(self, response: Any) -> None:
         """Completes the header of a response from the store, if it has a header."""
         if response.header is not None:
             self.identify(response.header)
 
-    def respond(self, call: Call, response: commands.Response) -> None:
-        """Sends a response from the store, whose values may still have to be read."""
-        if isinstance(response, PendingResponse):
+    def respond(self, call: Call, response: Any) -> None:
+        """Sends a Message or a PendingResponse from the store, whose values may still have to be
+        read."""
+        if type(response) is PendingResponse:
             self.fill_header(response.message)
             send_deferred(call, response, self.slices)
-        else:
-            self.fill_header(response)
-            call.respond(response)
+            return
+        if response.header is not None:
+            self.identify(response.header)
+        call.respond(response)
 
     # Background work.
 

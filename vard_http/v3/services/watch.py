@@ -15,6 +15,7 @@ from vard_http.v3.mvcc.errors import COMPACTED, INTERNAL, StatusError
 from vard_http.v3.mvcc.pending import PendingResponse
 from vard_http.v3.mvcc.watch_stream import WatchStream
 from vard_http.v3.pb.messages import WatchRequest, WatchResponse
+from vard_http.v3.pb.protobuf import encode
 from vard_http.v3.rpc.calls import NO_SUFFIXES, Call, Methods, Streaming, service_methods
 from vard_http.v3.rpc.metrics import CODE_NAMES
 from vard_http.v3.rpc.streaming import LargeResponse
@@ -30,6 +31,27 @@ _MAX_PROGRESS_JITTER: Final = 1.1
 """As in etcd, each stream's interval is up to 10% longer, so that notifications are spread out."""
 
 
+_MAX_SHARED_RESPONSE_BYTES: Final = 64 << 10
+
+
+class _SharedEncoder:
+    """Encodes a response once for all the streams to which the hub sends it in a row."""
+
+    def __init__(self) -> None:
+        self._response = WatchResponse()
+        self._encoded = b""
+
+    def encode(self, response: WatchResponse) -> bytes:
+        """Returns the encoding of `response`, which must not be changed afterwards."""
+        if response == self._response:
+            return self._encoded
+        encoded = encode(response)
+        if len(encoded) <= _MAX_SHARED_RESPONSE_BYTES:
+            self._response = response
+            self._encoded = encoded
+        return encoded
+
+
 class WatchService:
     """Serves etcdserverpb.Watch."""
 
@@ -37,13 +59,14 @@ class WatchService:
         self._member = member
         self._authorizer = authorizer
         self._limits = limits
+        self._encoder = _SharedEncoder()
 
     def methods(self) -> Methods:
         return service_methods("etcdserverpb.Watch", {"Watch": Streaming(self.watch)})
 
     def watch(self, call: Call) -> "WatchCall":
         """Opens a watch stream for `call`."""
-        return WatchCall(self._member, self._authorizer, self._limits, call)
+        return WatchCall(self._member, self._authorizer, self._limits, self._encoder, call)
 
 
 class WatchCall:
@@ -52,10 +75,16 @@ class WatchCall:
     request_type = WatchRequest
 
     def __init__(
-        self, member: MemberHost, authorizer: Authorizer, limits: ServiceLimits, call: Call
+        self,
+        member: MemberHost,
+        authorizer: Authorizer,
+        limits: ServiceLimits,
+        encoder: _SharedEncoder,
+        call: Call,
     ) -> None:
         self._member = member
         self._authorizer = authorizer
+        self._encoder = encoder
         self._call = call
         self._closed = False
         self._stream = WatchStream(member.hub, self, limits.request_bytes + GRPC_OVERHEAD_BYTES)
@@ -126,7 +155,7 @@ class WatchCall:
         """
         try:
             self._member.fill_header(response)
-            self._call.send(response, watch_ids)
+            self._call.send(response, watch_ids, self._encoder.encode(response))
         except Exception:
             log.exception("a watch failed")
             self._loop.call_soon(self._call.end, StatusError(INTERNAL, "internal error"))

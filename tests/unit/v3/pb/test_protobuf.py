@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
-from vard_http.v3.pb import administration, messages
+from vard_http.v3.pb import administration, messages, protobuf
 from vard_http.v3.pb.messages import Compare, PutRequest, RequestOp, TxnRequest, WatchCreateRequest
 from vard_http.v3.pb.protobuf import (
     UINT32,
@@ -151,6 +151,28 @@ def test_malformed_input_is_rejected_with_etcds_error_text(data: bytes, reason: 
     with pytest.raises(DecodeError) as raised:
         decode(PutRequest, data)
     assert str(raised.value) == reason
+
+
+@pytest.mark.parametrize("kind", ALL, ids=lambda kind: kind.__name__)
+def test_the_ordered_decoder_agrees_with_the_general_one(kind, monkeypatch):
+    def outcome(data):
+        try:
+            return decode(kind, data)
+        except DecodeError as error:
+            return str(error)
+
+    rng = random.Random(kind.__name__)
+    inputs = []
+    for _ in range(15):
+        data = encode(random_message(kind, rng))
+        inputs += (data, data + encode(random_message(kind, rng)))
+        for position in rng.sample(range(len(data)), min(len(data), 8)):
+            inputs += (data[:position], data[:position] + rng.randbytes(1) + data[position + 1 :])
+    outcomes = [outcome(data) for data in inputs]
+    monkeypatch.setitem(
+        protobuf._ordered_decoders, kind, lambda *_: b""[0]
+    )  # It raises IndexError.
+    assert outcomes == [outcome(data) for data in inputs]
 
 
 def test_unknown_fields_are_skipped() -> None:

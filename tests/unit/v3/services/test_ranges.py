@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
+from functools import partial
 
 import pytest
 
@@ -19,11 +20,12 @@ from vard_http.net.http2_frames import (
     SETTINGS,
     frame,
 )
-from vard_http.replica import ServerReplica
+from vard_http.replica import ServerReplica, await_callback
 from vard_http.replica.reads import ReadCallback
+from vard_http.v3.mvcc.errors import INVALID_ARGUMENT
 from vard_http.v3.pb.messages import PutRequest, RangeRequest
 from vard_http.v3.pb.protobuf import Message, encode
-from vard_http.v3.rpc.grpc import GrpcServer
+from vard_http.v3.rpc.grpc import GrpcLimits, GrpcServer
 
 LINEARIZABLE = RangeRequest(key=b"k")
 SERIALIZABLE = RangeRequest(key=b"k", serializable=True)
@@ -77,6 +79,32 @@ async def reader(replica: ServerReplica) -> AsyncIterator[Reader]:
         await reader.round_trip("KV/Put", PutRequest(key=b"k", value=b"first"))
         assert b"first" in await reader.round_trip("KV/Range", SERIALIZABLE)
         yield reader
+
+
+async def test_reads_share_a_confirmation_only_until_it_is_requested(
+    reader: Reader, replica: ServerReplica, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("vard_http.v3.services.member.READ_BATCH_SECONDS", 1000)
+    reader.send(reader.calls("KV/Range", LINEARIZABLE, 3), reader.calls("KV/Range", SERIALIZABLE))
+    assert (reader.open_streams, len(reader.confirmations)) == (3, 1)
+    await await_callback(partial(ServerReplica.read, replica))  # This sends a ReadIndex request.
+    reader.send(reader.calls("KV/Range", LINEARIZABLE))
+    reader.confirmations.pop(0)(None)
+    assert reader.open_streams == 1
+
+
+async def test_the_observer_learns_of_each_call_when_it_ends(reader: Reader) -> None:
+    ended = []
+    server = GrpcServer(reader.server.methods, GrpcLimits(), lambda *call: ended.append(call))
+    client = Client(server=server)
+    client.send(call(1, "KV/Range", SERIALIZABLE), call(3, "KV/Put", PutRequest()))
+    client.close()
+    (path, read, code), (_, _, failure_code) = ended
+    assert (path, code, failure_code) == (b"/etcdserverpb.KV/Range", 0, INVALID_ARGUMENT)
+    trace = read.trace
+    assert (trace.request, trace.request_bytes) == (SERIALIZABLE, len(encode(SERIALIZABLE)))
+    assert trace.response_bytes > len(b"first")
+    assert 0 < trace.started_at <= trace.decided_at <= trace.responded_at
 
 
 async def test_a_write_before_the_confirmation_is_in_the_response(reader: Reader) -> None:
