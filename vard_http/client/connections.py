@@ -20,9 +20,11 @@ from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
 from vard_http.client.compat import renamed_keywords
+from vard_http.client.dialing import create_connection
 from vard_http.client.exchange import Attempt, Failure, Listen, Open, Operation, Outcome, Step
 from vard_http.client.model import Response
 from vard_http.client.sockets import KEEPALIVE
+from vard_http.client.tls import SYSTEM_TLS
 
 T = TypeVar("T")
 
@@ -237,7 +239,7 @@ class Connections:
     async def _connect(self, endpoint: str, loop: asyncio.AbstractEventLoop) -> _Connection:
         parts = urlsplit(endpoint)
         assert parts.hostname is not None
-        tls = (self.context or ssl.create_default_context()) if parts.scheme == "https" else None
+        tls = (self.context or SYSTEM_TLS.context()) if parts.scheme == "https" else None
         reader = _Connection(limit=_MAX_HEADER_BYTES, loop=loop)
         protocol = asyncio.StreamReaderProtocol(reader, loop=loop)
         host = parts.hostname
@@ -245,7 +247,7 @@ class Connections:
         if self.unix_socket:
             transport, _ = await loop.create_unix_connection(lambda: protocol, self.unix_socket)
         else:
-            transport, _ = await loop.create_connection(lambda: protocol, host, port, ssl=tls)
+            transport, _ = await create_connection(lambda: protocol, host, port, tls)
             for option in KEEPALIVE:
                 transport.get_extra_info("socket").setsockopt(*option)
         transport.set_write_buffer_limits(0)  # so that `drain` waits for the last byte

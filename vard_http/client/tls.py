@@ -1,9 +1,12 @@
 """This module defines `Tls`, the certificate files that a client uses for https endpoints."""
 
 import os
+import pathlib
 import ssl
 from dataclasses import dataclass
-from typing import TypeAlias
+from typing import Final, TypeAlias
+
+from vard_http.client.tls_context import ClientContext, load_authorities, load_key_pair
 
 Path: TypeAlias = str | os.PathLike[str]
 
@@ -29,13 +32,16 @@ class Tls:
         """
         if self.key is not None and self.cert is None:
             raise ValueError("a private key requires its certificate")
-        for path in (self.cert, self.key, self.ca):
-            if path is not None:
-                open(path, "rb").close()  # OpenSSL does not say which file it could not read
-        context = ssl.create_default_context(cafile=self.ca)
+        context = ClientContext()
         if self.cert is not None:
-            context.load_cert_chain(self.cert, self.key)
+            load_key_pair(context, self.cert, self.key)
+        bundle = None if self.ca is None else pathlib.Path(self.ca).read_bytes()
+        load_authorities(context, bundle, ssl.Purpose.SERVER_AUTH)
         if not self.verify:
             context.check_hostname = False
             context.verify_mode = ssl.CERT_NONE
         return context
+
+
+SYSTEM_TLS: Final = Tls()
+"""Trusts the system's authorities and presents no certificate."""

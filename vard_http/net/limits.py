@@ -2,13 +2,28 @@
 
 import asyncio
 from collections.abc import Iterator
+from typing import Final
 
+from vard_http.config import Config
 from vard_http.logger import Logger
 from vard_http.net.http2 import MAX_STREAMS
 from vard_http.net.memory import Abortable, MemoryBudget
 from vard_http.net.outbox import Outbox
 
 log = Logger("wire")
+
+_UNLIMITED_STREAMS: Final = (0, (1 << 32) - 1)
+"""With these values of --max-concurrent-streams, etcd has no limit."""
+
+
+def limits_streams(config: Config) -> bool:
+    """Returns whether --max-concurrent-streams sets a limit."""
+    return config.max_concurrent_streams not in _UNLIMITED_STREAMS
+
+
+def stream_limit(config: Config) -> int:
+    """Returns how many requests one HTTP/2 connection may have open."""
+    return config.max_concurrent_streams if limits_streams(config) else MAX_STREAMS
 
 
 class UpgradedProtocol(asyncio.Protocol, Abortable):

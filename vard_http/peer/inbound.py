@@ -170,7 +170,9 @@ class PeerListener(asyncio.Protocol):
     def _reject(self, error: hs.HandshakeRejected) -> None:
         self._end_handshake()
         transport = self._transport
-        self.guard.log_rejection(transport.get_extra_info("peername")[0], str(error))
+        # A dual-stack socket reports an IPv4 peer as ::ffff:a.b.c.d.
+        host = transport.get_extra_info("peername")[0].removeprefix("::ffff:")
+        self.guard.log_rejection(host, str(error))
         transport.write(hs.encode_rejection(error))
         transport.close()
 

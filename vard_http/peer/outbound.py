@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from typing import cast
 from urllib.parse import urlsplit
 
+from vard_http.client.dialing import create_connection
 from vard_http.logger import Logger
 from vard_http.peer import handshake as hs
 from vard_http.peer.codec import FrameDecoder, FrameError, encode_frame
@@ -216,11 +217,11 @@ class Peer:
         """Opens a connection that `opened` will abort. Returns it with a future for its closing."""
         parts = urlsplit(url)
         request = hs.encode_request(self.make_handshake(self.member_id), parts.netloc)
-        transport, protocol = await asyncio.get_running_loop().create_connection(
+        transport, protocol = await create_connection(
             lambda: _Connection(request, self.on_message),
             parts.hostname or "",
             parts.port or 0,
-            ssl=self.make_context() if parts.scheme == "https" else None,
+            self.make_context() if parts.scheme == "https" else None,
         )
         opened.callback(transport.abort)
         await protocol.accepted

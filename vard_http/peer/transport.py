@@ -5,6 +5,7 @@ import ssl
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final, Protocol
 
+from vard_http.client.tls import SYSTEM_TLS
 from vard_http.peer.codec import encode_frame
 from vard_http.peer.handshake import Handshake
 from vard_http.peer.outbound import Peer
@@ -46,7 +47,7 @@ class Transport:
         self,
         cluster_id: int,
         me: int,
-        make_context: Callable[[], ssl.SSLContext] = ssl.create_default_context,
+        make_context: Callable[[], ssl.SSLContext] = SYSTEM_TLS.context,
     ) -> None:
         """`make_context` is called for each connection to an https URL."""
         self._on_removed: Callable[[], None] = lambda: None

@@ -13,6 +13,7 @@ from urllib.parse import urlsplit
 
 import msgspec
 
+from vard_http.client.dialing import connect_blocking
 from vard_http.config.identity import format_id
 from vard_http.config.urls import resolve_urls
 from vard_http.logger import Logger
@@ -130,13 +131,12 @@ def assign_ids(
 def _request_members(url: str, timeout: float, make_context: SslContextFactory) -> RemoteCluster:
     parts = urlsplit(url)
     host = parts.hostname or ""
-    connection: http.client.HTTPConnection
-    if parts.scheme == "https":
-        context = make_context()
-        connection = http.client.HTTPSConnection(host, parts.port, timeout=timeout, context=context)
-    else:
-        connection = http.client.HTTPConnection(host, parts.port, timeout=timeout)
-    with closing(connection):
+    is_secure = parts.scheme == "https"
+    port = parts.port or (http.client.HTTPS_PORT if is_secure else http.client.HTTP_PORT)
+    with closing(http.client.HTTPConnection(host, port)) as connection:
+        connection.sock = connect_blocking(host, port, timeout)
+        if is_secure:
+            connection.sock = make_context().wrap_socket(connection.sock, server_hostname=host)
         connection.request("GET", "/members")
         response = connection.getresponse()
         members = msgspec.json.decode(response.read(MAX_RESPONSE_BYTES), type=list[RemoteMember])

@@ -8,13 +8,13 @@ import os
 import random
 import shutil
 import socket
-import ssl
 import time
 from collections.abc import Iterable, Mapping
 from functools import cached_property
 from pathlib import Path
 
 from vard_http import raft
+from vard_http.client.tls import SYSTEM_TLS
 from vard_http.config import Config, check_bootstrap
 from vard_http.config.identity import cluster_id, format_id, member_id
 from vard_http.logger import Logger
@@ -57,7 +57,7 @@ class ServerReplica(Replica[ServerMachine]):
 
 
 def start_replica(
-    config: Config, make_context: SslContextFactory = ssl.create_default_context
+    config: Config, make_context: SslContextFactory = SYSTEM_TLS.context
 ) -> ServerReplica:
     """Opens or creates the data directory, and returns a replica that has not been started yet.
 
@@ -139,13 +139,16 @@ def resume(
 
 
 def resolve_address(address: str) -> str:
-    """Replaces the host in `host:port` with its first IP address, if the name resolves."""
+    """Replaces the host in `host:port` with its first IP address, if the name resolves.
+
+    As in Go, an IPv4 address is preferred.
+    """
     host, _, port = address.rpartition(":")
     try:
         results = socket.getaddrinfo(host.strip("[]"), port, type=socket.SOCK_STREAM)
     except OSError:
         return address
-    *_, socket_address = results[0]
+    *_, socket_address = min(results, key=lambda result: result[0] != socket.AF_INET)
     return f"{socket_address[0]}:{port}"
 
 

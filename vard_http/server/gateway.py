@@ -14,7 +14,9 @@ from vard_http.config.identity import format_id, member_id
 from vard_http.httpapi.handler import serve_clients
 from vard_http.logger import Logger
 from vard_http.net import BoundSocket, ConnectionLimiter, bind
-from vard_http.net.tls import TlsContexts, client_settings, peer_settings
+from vard_http.net.limits import stream_limit
+from vard_http.net.listeners import bound_urls
+from vard_http.net.tls import ReloadingContext, TlsContexts, client_settings, peer_settings
 from vard_http.server.process import (
     max_connections,
     notify,
@@ -55,9 +57,9 @@ async def run_gateway(config: Config, upstream_config: UpstreamConfig) -> signal
 
     Raises OSError, StartError, TlsError or Stopped during startup.
     """
-    listening = bind(config.listen_client_urls)
+    listening = bind(config.listen_client_urls, reuse_port=config.socket_reuse_port)
     async with AsyncExitStack() as stack:
-        tls = TlsContexts(peer_settings(config)).client_context()
+        tls = ReloadingContext(TlsContexts(peer_settings(config)).client_context)
         client = AsyncClient(
             upstream_config.endpoints,
             username=upstream_config.user,
@@ -68,7 +70,7 @@ async def run_gateway(config: Config, upstream_config: UpstreamConfig) -> signal
         notify("STATUS=waiting for the upstream etcd")
         await unless_stopped(serve(stack, upstream, config, listening))
         stack.callback(asyncio.ensure_future(run_watchdog()).cancel)
-        for url in config.listen_client_urls:
+        for url in bound_urls(listening):
             log.info(f"serving v2 clients on {url}")
         notify("READY=1\nSTATUS=serving clients")
         stop = await stop_signal()
@@ -109,7 +111,8 @@ async def serve(
         Route("GET", "/v2/stats/self", _statistics),
         Route("GET", "/v2/stats/leader", _statistics),
     )
-    frontend = await serve_clients(service, listening, client_tls, ConnectionLimiter(connections))
+    limiter = ConnectionLimiter(connections, max_streams=stream_limit(config))
+    frontend = await serve_clients(service, listening, client_tls, limiter)
     stack.push_async_callback(frontend.aclose)
 
 

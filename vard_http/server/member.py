@@ -7,7 +7,7 @@ Besides etcd's APIs, a member can serve the protocol of vard, Verdi's key-value 
 """
 
 import asyncio
-from collections.abc import Callable, Coroutine, Iterable
+from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from contextlib import AsyncExitStack, ExitStack
 from functools import partial
 from pathlib import Path
@@ -20,6 +20,8 @@ from vard_http.httpapi.handler import serve_clients
 from vard_http.httpapi.peers import PeerHandler
 from vard_http.logger import Logger
 from vard_http.net import BoundSocket, ConnectionLimiter, Http1Connection, MemoryBudget, bind, serve
+from vard_http.net.limits import stream_limit
+from vard_http.net.listeners import bound_urls
 from vard_http.net.tls import TlsContexts, TlsSettings, client_settings, peer_settings
 from vard_http.net.tls.server import MAX_HANDSHAKES
 from vard_http.peer import HandshakeGuard, PeerListener
@@ -38,6 +40,7 @@ from vard_http.v2.api.backend import MemberBackend
 from vard_http.v2.api.execution import ClientLimits
 from vard_http.v2.api.keys import MAX_FORM_BYTES
 from vard_http.v2.api.service import Service
+from vard_http.v3.rpc.grpc_only import GrpcOnlyHandler
 from vard_http.v3.services.api import NANOSECONDS_PER_SECOND, V3Api
 from vard_http.v3.services.hash_check import HashCheck, Triggers
 from vard_http.v3.services.lease_forwarding import PATH as LEASES_PATH
@@ -50,6 +53,9 @@ log = Logger("server")
 
 MAX_AUXILIARY_CONNECTIONS: Final = 32
 """Limits the HTTP connections to the metrics port and to the peer port. The oldest is evicted."""
+
+MAX_AUXILIARY_STREAMS: Final = 100
+"""Limits the open requests on each of those connections that uses HTTP/2."""
 
 VARD_CONNECTION_DIVISOR: Final = 4
 """If vard's protocol is served, it gets this fraction (1/n) of all possible connections."""
@@ -98,12 +104,12 @@ class Member:
     @property
     def client_urls(self) -> list[str]:
         """Returns the client URLs that are bound, with the actual port in place of a port 0."""
-        return _urls_of(self.sockets["client"])
+        return bound_urls(self.sockets["client"])
 
     @property
     def peer_urls(self) -> list[str]:
         """Returns the peer URLs that are bound, with the actual port in place of a port 0."""
-        return _urls_of(self.sockets["peer"])
+        return bound_urls(self.sockets["peer"])
 
     @property
     def finished(self) -> asyncio.Future[None]:
@@ -143,6 +149,7 @@ class Member:
         self._tokens = make_tokens(config)
         self._bind("peer", config.listen_peer_urls)
         self._bind("client", config.listen_client_urls)
+        self._bind("client-http", config.listen_client_http_urls)
         self._bind("metrics", config.listen_metrics_urls)
         self._bind("vard", config.listen_vard_urls)
 
@@ -194,7 +201,7 @@ class Member:
         ready.result()
         await self._serve_clients()
         await self._serve_vard()
-        _log_listeners(self.config)
+        _log_listeners(self.sockets)
         return True
 
     def halt(self) -> None:
@@ -225,7 +232,7 @@ class Member:
         self._cleanup.callback(close)
 
     def _bind(self, kind: str, urls: Iterable[str]) -> None:
-        self.sockets[kind] = bind(urls)
+        self.sockets[kind] = bind(urls, reuse_port=self.config.socket_reuse_port)
         for bound in self.sockets[kind]:
             self.on_stop(bound.socket.close)
 
@@ -302,6 +309,8 @@ class Member:
         self._peer_cleanup.callback(guard.close)
         for listener in await serve(self.sockets["peer"], make_protocol, self.peer_tls):
             self._peer_cleanup.callback(listener.close)
+        for url in self.peer_urls:
+            log.info(f"listening for peers on {url}")
 
     async def _serve_metrics(self) -> None:
         limiter = self._auxiliary_limiter()
@@ -309,18 +318,33 @@ class Member:
             self.service, self.sockets["metrics"], self.client_tls, limiter, monitoring=True
         )
         self._cleanup.push_async_callback(frontend.aclose)
-        for url in self.config.listen_metrics_urls:
+        for url in bound_urls(self.sockets["metrics"]):
             log.info(f"listening for metrics on {url}")
 
     async def _serve_clients(self) -> None:
+        """Serves HTTP and gRPC, on the same ports unless --listen-client-http-urls is set."""
+        limiter = ConnectionLimiter(
+            self.service.limits.connections,
+            memory=self.memory,
+            max_streams=stream_limit(self.config),
+        )
+        http_sockets = self.sockets["client-http"]
         frontend = await serve_clients(
             self.service,
-            self.sockets["client"],
+            http_sockets or self.sockets["client"],
             self.client_tls,
-            ConnectionLimiter(self.service.limits.connections, memory=self.memory),
-            http2_factory=self.v3.make_connection,
+            limiter,
+            http2_factory=None if http_sockets else self.v3.make_connection,
         )
         self._cleanup.push_async_callback(frontend.aclose)
+        if http_sockets:
+            await self._serve_grpc(self.sockets["client"], limiter)
+
+    async def _serve_grpc(self, sockets: Iterable[BoundSocket], limiter: ConnectionLimiter) -> None:
+        """Serves nothing but gRPC on `sockets`."""
+        make_protocol = partial(Http1Connection, GrpcOnlyHandler(self.v3.make_connection), limiter)
+        for listener in await serve(sockets, make_protocol, self.client_tls):
+            self.on_stop(listener.close)
 
     async def _serve_vard(self) -> None:
         limiter = ConnectionLimiter(self._vard_connections, memory=self.memory)
@@ -330,30 +354,22 @@ class Member:
             self.on_stop(listener.close)
 
     def _auxiliary_limiter(self) -> ConnectionLimiter:
-        return ConnectionLimiter(MAX_AUXILIARY_CONNECTIONS, evict_oldest=True, memory=self.memory)
-
-
-def _urls_of(sockets: Iterable[BoundSocket]) -> list[str]:
-    """Returns the URLs at which `sockets` accept connections."""
-    urls = []
-    for bound in sockets:
-        address = bound.socket.getsockname()
-        if isinstance(address, str):
-            scheme = "unix"
-        else:
-            scheme = "http"
-            host, port, *_ = address
-            address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-        if bound.plain:
-            urls.append(f"{scheme}://{address}")
-        if bound.secure:
-            urls.append(f"{scheme}s://{address}")
-    return urls
+        return ConnectionLimiter(
+            MAX_AUXILIARY_CONNECTIONS,
+            evict_oldest=True,
+            memory=self.memory,
+            max_streams=min(MAX_AUXILIARY_STREAMS, stream_limit(self.config)),
+        )
 
 
 def _has_tls(config: Config) -> bool:
     """Returns whether any client-facing listener uses TLS."""
-    urls = (*config.listen_client_urls, *config.listen_metrics_urls, *config.listen_vard_urls)
+    urls = (
+        *config.listen_client_urls,
+        *config.listen_client_http_urls,
+        *config.listen_metrics_urls,
+        *config.listen_vard_urls,
+    )
     return any(scheme_of(url) in ("https", "unixs", "tls") for url in urls)
 
 
@@ -434,13 +450,13 @@ def _mount_hash_check(
     return check
 
 
-def _log_listeners(config: Config) -> None:
+def _log_listeners(sockets: Mapping[str, Sequence[BoundSocket]]) -> None:
     """Logs the client listeners in etcd's wording, which wrapper scripts wait for."""
     log.info("ready to serve client requests")
-    for url in config.listen_client_urls:
+    for url in bound_urls([*sockets["client"], *sockets["client-http"]]):
         plain = scheme_of(url) in ("http", "unix")
         insecure = "insecure " if plain else ""
         warning = ", this is strongly discouraged!" if plain else ""
         log.info(f"serving {insecure}client requests on {address_of(url)}{warning}", notice=plain)
-    for url in config.listen_vard_urls:
+    for url in bound_urls(sockets["vard"]):
         log.info(f"serving vard's clients on {address_of(url)}")

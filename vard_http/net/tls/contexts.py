@@ -3,13 +3,16 @@
 import contextlib
 import ssl
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any, Final
+from typing import Any, Final, Self, cast
 
+from vard_http.client.tls_context import ClientContext, Session, load_authorities, load_key_pair
 from vard_http.config.model import TlsSettings
 from vard_http.config.setting import CIPHERS
 
-CertificateCheck = Callable[[ssl.SSLObject], None]
+CertificateCheck = Callable[[Session], None]
 """Raises HandshakeFailed if the peer's certificate is not acceptable."""
+
+_VERSIONS: Final = {"TLS1.2": ssl.TLSVersion.TLSv1_2, "TLS1.3": ssl.TLSVersion.TLSv1_3}
 
 _PHRASES: Final = {
     "HTTP_REQUEST": "plain HTTP on a TLS port",
@@ -41,11 +44,10 @@ class TlsSession(ssl.SSLObject):
     """Runs the context's check after the handshake, and raises HandshakeFailed on any failure.
 
     The exception carries the alert, because the event loops close a connection after a failed
-    handshake without sending OpenSSL's pending output. `Context.wrap_bio` sets the attributes, as
+    handshake without sending OpenSSL's pending output. `Context.wrap_bio` sets `outgoing`, as
     the ssl module does not allow a constructor.
     """
 
-    check: CertificateCheck | None = None
     outgoing: ssl.MemoryBIO
 
     def do_handshake(self) -> None:
@@ -55,33 +57,65 @@ class TlsSession(ssl.SSLObject):
             raise
         except ssl.SSLError as error:
             raise HandshakeFailed(describe_error(error), self.outgoing.read()) from error
-        if self.check is not None:
-            self.check(self)
+        cast(Context, self.context).verify_peer(self)
 
 
 class Context(ssl.SSLContext):
     """Extends SSLContext to create `TlsSession` objects that run `check`."""
 
-    sslobject_class = TlsSession
+    sslobject_class: type[ssl.SSLObject] = TlsSession
     check: CertificateCheck | None = None
 
     def wrap_bio(self, incoming: Any, outgoing: Any, *args: Any, **kwargs: Any) -> TlsSession:
         session = super().wrap_bio(incoming, outgoing, *args, **kwargs)
         assert isinstance(session, TlsSession)
         session.outgoing = outgoing
-        session.check = self.check
         return session
+
+    def verify_peer(self, session: Session) -> None:
+        """Raises HandshakeFailed if the peer's verified certificate is not acceptable."""
+        if self.check is not None:
+            self.check(session)
+
+
+class DialingContext(Context, ClientContext):
+    """Checks the server's host name before `check`, on blocking sockets too."""
+
+    def verify_peer(self, session: Session) -> None:
+        try:
+            ClientContext.verify_peer(self, session)
+        except ssl.SSLError as error:
+            raise HandshakeFailed(describe_error(error)) from error
+        Context.verify_peer(self, session)
+
+
+class ReloadingContext(ssl.SSLContext):
+    """Uses the result of `current` for each connection, where an API takes only one context."""
+
+    _current: Callable[[], ssl.SSLContext]
+
+    def __new__(cls, current: Callable[[], ssl.SSLContext]) -> Self:
+        context = super().__new__(cls, current().protocol)
+        context._current = current
+        return context
+
+    def wrap_bio(self, *args: Any, **kwargs: Any) -> ssl.SSLObject:
+        return self._current().wrap_bio(*args, **kwargs)
+
+    def wrap_socket(self, *args: Any, **kwargs: Any) -> ssl.SSLSocket:
+        return self._current().wrap_socket(*args, **kwargs)
 
 
 def server_context(
     settings: TlsSettings, authorities: bytes, check: CertificateCheck | None
 ) -> Context:
-    """Returns a context for incoming connections, with TLS 1.2 as the minimum version.
+    """Returns a context for incoming connections.
 
     `authorities` is the content of the CA file. Raises OSError or TlsError.
     """
     context = Context(ssl.PROTOCOL_TLS_SERVER)
     _configure(context, settings)
+    _load_certificate(context, settings.cert_file, settings.key_file)
     # A proxy offers both protocols, and can forward gRPC only if it gets HTTP/2.
     context.set_alpn_protocols(["h2", "http/1.1"])
     if settings.requires_client_cert:
@@ -101,8 +135,12 @@ def client_context(
 
     Raises OSError or TlsError.
     """
-    context = Context(ssl.PROTOCOL_TLS_CLIENT)
+    context = DialingContext()
     _configure(context, settings)
+    if settings.client_cert_file:
+        _load_certificate(context, settings.client_cert_file, settings.client_key_file)
+    else:
+        _load_certificate(context, settings.cert_file, settings.key_file)
     if settings.unverified:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
@@ -137,34 +175,39 @@ def describe_error(error: Exception) -> str:
 
 
 def _configure(context: Context, settings: TlsSettings) -> None:
-    """Sets the protocol versions, the certificate and the cipher suites."""
-    context.minimum_version = ssl.TLSVersion.TLSv1_2
-    if settings.cert_file:
-        # Reading the files first gives an error that names the missing one.
-        for path in (settings.cert_file, settings.key_file):
-            read_file(path)
-        with _as_tls_error(f"certificate {settings.cert_file} with key {settings.key_file}"):
-            context.load_cert_chain(settings.cert_file, settings.key_file, _reject_encrypted_key)
+    """Sets the protocol versions and the cipher suites."""
+    context.minimum_version = _VERSIONS[settings.min_version or "TLS1.2"]
+    if settings.max_version:
+        context.maximum_version = _VERSIONS[settings.max_version]
     if not settings.cipher_suites:
         return
     if names := openssl_names(settings.cipher_suites):
         with _as_tls_error(f"cipher suites {','.join(settings.cipher_suites)}"):
             context.set_ciphers(":".join(names))
+    elif settings.max_version == "TLS1.2":
+        raise TlsError("all cipher suites are for TLS1.3, but the max version is TLS1.2")
     else:
         # Only TLS 1.3 suites were listed, so older versions have no suite to use.
         context.minimum_version = ssl.TLSVersion.TLSv1_3
 
 
+def _load_certificate(context: Context, cert_file: str, key_file: str) -> None:
+    """Loads the certificate that this side presents, if it has one."""
+    if not cert_file:
+        return
+    # Reading the files first gives Go's error for a missing one.
+    for path in (cert_file, key_file):
+        read_file(path)
+    with _as_tls_error(f"certificate {cert_file} with key {key_file}"):
+        load_key_pair(context, cert_file, key_file, _reject_encrypted_key)
+
+
 def _load_trusted_cas(
     context: Context, settings: TlsSettings, authorities: bytes, purpose: ssl.Purpose
 ) -> None:
-    """Trusts the CA file, or else the system's CAs. An intermediate CA suffices, as in Go."""
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-    if not settings.trusted_ca_file:
-        context.load_default_certs(purpose)
-        return
+    """Trusts the CA file, or else the system's CAs."""
     with _as_tls_error(f"trusted CA file {settings.trusted_ca_file}"):
-        context.load_verify_locations(cadata=authorities.decode("ascii", "replace"))
+        load_authorities(context, authorities if settings.trusted_ca_file else None, purpose)
 
 
 @contextlib.contextmanager

@@ -9,15 +9,14 @@ import ssl
 from functools import lru_cache
 from typing import Any
 
+from vard_http.client import pem
+from vard_http.client.hostnames import common_name, is_valid_for
+from vard_http.client.tls_context import Session
 from vard_http.config.model import TlsSettings
 from vard_http.gocompat.govalues import quote
 from vard_http.logger import Logger
 from vard_http.net.tls import contexts
 from vard_http.net.tls.contexts import Context, HandshakeFailed, TlsError, read_file
-from vard_http.net.tls.names import (
-    common_name,
-    is_valid_for,
-)
 
 log = Logger("tls")
 
@@ -27,11 +26,11 @@ FileVersion = tuple[int, int, int, int] | None
 
 
 class TlsContexts:
-    """Provides the server and client context, and reloads the certificate when its files change.
+    """Provides the server and client context, and reloads them when their files change.
 
-    As in etcd, the CA file is not reloaded. If a new certificate and key cannot be used, perhaps
-    because only one has been written so far, the previous pair stays in use. Raises TlsError if the
-    initial pair cannot be used.
+    Unlike in etcd, that includes the CA file. If the new files cannot be used, perhaps because only
+    a certificate but not its key has been written so far, the previous ones stay in use. Raises
+    TlsError if the initial ones cannot be used.
     """
 
     def __init__(self, settings: TlsSettings) -> None:
@@ -42,10 +41,11 @@ class TlsContexts:
                 "AllowedCN and AllowedHostname are mutually exclusive"
                 f" (cn={quote(cns)}, hostname={quote(hostnames)})"
             )
-        self._versions = self._read_versions()
+        self._loaded = self._read_versions()
+        """The current contexts were built from these versions of the files."""
+        self._attempted = self._loaded
+        """These versions were read last, and may have been unusable."""
         try:
-            ca_file = settings.trusted_ca_file
-            self._authorities = read_file(ca_file) if ca_file else b""
             self._server, self._client = self._build()
         except OSError as error:
             raise TlsError(error.strerror) from error
@@ -64,18 +64,34 @@ class TlsContexts:
 
     def _reload_if_changed(self) -> None:
         versions = self._read_versions()
-        if versions == self._versions:
+        if versions == self._attempted:
             return
-        self._versions = versions
+        self._attempted = versions
         try:
             self._server, self._client = self._build()
         except (OSError, TlsError) as error:
             log.warning(f"keeping the current certificate: {error.args[-1]}")
-        else:
-            log.info("certificate renewed", path=self.settings.cert_file)
+            return
+        changed = {path for path, version in versions.items() if version != self._loaded[path]}
+        self._loaded = versions
+        settings = self.settings
+        if changed & {settings.cert_file, settings.key_file}:
+            log.info("certificate renewed", path=settings.cert_file)
+        if changed & {settings.client_cert_file, settings.client_key_file}:
+            log.info("certificate renewed", path=settings.client_cert_file)
+        if settings.trusted_ca_file in changed:
+            log.info("trusted CAs reloaded", path=settings.trusted_ca_file)
 
-    def _read_versions(self) -> tuple[FileVersion, FileVersion]:
-        return file_version(self.settings.cert_file), file_version(self.settings.key_file)
+    def _read_versions(self) -> dict[str, FileVersion]:
+        settings = self.settings
+        paths = (
+            settings.cert_file,
+            settings.key_file,
+            settings.client_cert_file,
+            settings.client_key_file,
+            settings.trusted_ca_file,
+        )
+        return {path: file_version(path) for path in paths if path}
 
     def _build(self) -> tuple[Context, Context | None]:
         """Returns the server context and, if it depends on files, the client context.
@@ -83,14 +99,15 @@ class TlsContexts:
         Otherwise that is built on first use, because loading the system's CAs takes 40 ms.
         """
         settings = self.settings
-        server = contexts.server_context(settings, self._authorities, self._check_client)
-        has_files = settings.cert_file or settings.trusted_ca_file
-        return server, self._build_client() if has_files else None
+        authorities = read_file(settings.trusted_ca_file) if settings.trusted_ca_file else b""
+        server = contexts.server_context(settings, authorities, self._check_client)
+        has_files = settings.cert_file or settings.client_cert_file or settings.trusted_ca_file
+        return server, self._build_client(authorities) if has_files else None
 
-    def _build_client(self) -> Context:
-        return contexts.client_context(self.settings, self._authorities, self._check_name)
+    def _build_client(self, authorities: bytes = b"") -> Context:
+        return contexts.client_context(self.settings, authorities, self._check_name)
 
-    def _check_client(self, session: ssl.SSLObject) -> None:
+    def _check_client(self, session: Session) -> None:
         """Raises HandshakeFailed if the certificate has the wrong name or is revoked."""
         self._check_name(session)
         path = self.settings.crl_file
@@ -98,14 +115,14 @@ class TlsContexts:
             return
         try:
             serials = presented_serials(session)
-            crl = _load_crl(path, file_version(path))
+            revoked = _revoked_serials(path, file_version(path))
         except (OSError, ValueError) as error:
             raise HandshakeFailed(f"no usable revocation list: {error.args[-1]}") from error
         for serial in serials:  # As in etcd, the issuer is not compared.
-            if crl.get_revoked_certificate_by_serial_number(serial) is not None:
+            if serial in revoked:
                 raise HandshakeFailed(f"certificate serial {serial:x} revoked")
 
-    def _check_name(self, session: ssl.SSLObject) -> None:
+    def _check_name(self, session: Session) -> None:
         """Raises HandshakeFailed unless the certificate has an allowed CN or host name, if any."""
         certificate = session.getpeercert() or {}
         cns = self.settings.allowed_cns
@@ -118,16 +135,18 @@ class TlsContexts:
 
 
 @lru_cache(maxsize=4)
-def _load_crl(path: str, _: FileVersion) -> Any:
-    """Parses a revocation list, once per version of the file. Raises OSError or ValueError."""
+def _revoked_serials(path: str, _: FileVersion) -> frozenset[int]:
+    """Parses all revocation lists in a file, once per version. Raises OSError or ValueError."""
     from cryptography import x509  # Imported late: it takes 8 MB, and most members never need it.
 
     data = read_file(path)
-    is_pem = data.lstrip().startswith(b"-----BEGIN")
-    return x509.load_pem_x509_crl(data) if is_pem else x509.load_der_x509_crl(data)
+    lists = [block.der for block in pem.parse_blocks(data) if block.label == "X509 CRL"]
+    # A file without PEM blocks is one list in DER.
+    parsed = map(x509.load_der_x509_crl, lists or [data])
+    return frozenset(entry.serial_number for crl in parsed for entry in crl)
 
 
-def presented_serials(session: ssl.SSLObject) -> list[int]:
+def presented_serials(session: Session) -> list[int]:
     """Returns the serial numbers of all certificates that the peer sent."""
     from cryptography import x509
 

@@ -18,13 +18,15 @@ from vard_http.logger import Logger
 
 log = Logger("tls")
 
-VALIDITY: Final = timedelta(days=365)
+YEAR: Final = timedelta(days=365)
+MAX_YEARS: Final = 7000
+"""Limits the validity, because a certificate cannot express a year after 9999."""
 
 
-def self_signed(directory: Path, hosts: Iterable[str]) -> tuple[Path, Path]:
+def self_signed(directory: Path, hosts: Iterable[str], years: int = 1) -> tuple[Path, Path]:
     """Returns the certificate and key files in `directory`, creating them unless both exist.
 
-    A new certificate is valid for `hosts`. Raises OSError.
+    A new certificate is valid for `hosts` and for `years`. Raises OSError.
     """
     cert_file = directory / "cert.pem"
     key_file = directory / "key.pem"
@@ -32,7 +34,7 @@ def self_signed(directory: Path, hosts: Iterable[str]) -> tuple[Path, Path]:
         return cert_file, key_file
     _make_directory(directory)
     key = ec.generate_private_key(ec.SECP256R1())
-    certificate = _certificate(key, hosts)
+    certificate = _certificate(key, hosts, YEAR * min(years, MAX_YEARS))
     with atomic_write(key_file) as file:
         unencrypted_pem = Encoding.PEM, PrivateFormat.TraditionalOpenSSL, NoEncryption()
         file.write(key.private_bytes(*unencrypted_pem))
@@ -46,8 +48,10 @@ def self_signed(directory: Path, hosts: Iterable[str]) -> tuple[Path, Path]:
     return cert_file, key_file
 
 
-def _certificate(key: ec.EllipticCurvePrivateKey, hosts: Iterable[str]) -> x509.Certificate:
-    """Builds a server certificate like etcd's: valid for a year, issued to an organization."""
+def _certificate(
+    key: ec.EllipticCurvePrivateKey, hosts: Iterable[str], validity: timedelta
+) -> x509.Certificate:
+    """Builds a server certificate like etcd's, which is issued to an organization."""
     name = x509.Name([x509.NameAttribute(NameOID.ORGANIZATION_NAME, "vard-http")])
     names = [_general_name(host) for host in dict.fromkeys(hosts)]
     now = datetime.now(UTC)
@@ -58,7 +62,7 @@ def _certificate(key: ec.EllipticCurvePrivateKey, hosts: Iterable[str]) -> x509.
         .public_key(key.public_key())
         .serial_number(x509.random_serial_number())
         .not_valid_before(now)
-        .not_valid_after(now + VALIDITY)
+        .not_valid_after(now + validity)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(_KEY_USAGE, critical=True)
         .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)

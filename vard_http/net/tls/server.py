@@ -9,6 +9,7 @@ from weakref import WeakKeyDictionary
 
 from vard_http.gocompat.govalues import quote
 from vard_http.logger import Logger
+from vard_http.net.addresses import ip_and_port, join_host_port
 from vard_http.net.tls.contexts import HandshakeFailed
 from vard_http.net.tls.names import certificate_matches_address
 from vard_http.net.tls.security import TlsContexts
@@ -85,7 +86,7 @@ class TlsServer:
                 await asyncio.sleep(ACCEPT_RETRY_SECONDS)
             else:
                 task = self._start(
-                    self._handle_connection(connection, address[:2] or UNIX_PEER_ADDRESS)
+                    self._handle_connection(connection, ip_and_port(address) or UNIX_PEER_ADDRESS)
                 )
                 self._handshakes[task] = None
                 task.add_done_callback(lambda task: self._handshakes.pop(task, None))
@@ -187,8 +188,9 @@ class RejectionLog:
         if now > self._period_end:
             self._period_end = now + REJECTION_LOG_PERIOD_SECONDS
             self._logged.clear()
-        host, port = address
+        host = address[0]
         if (host, reason) not in self._logged and len(self._logged) < MAX_REJECTIONS_PER_PERIOD:
             self._logged.add((host, reason))
-            bracketed = f"[{host}]" if ":" in host else host
-            log.warning(f'rejected connection from "{bracketed}:{port}" (error {quote(reason)})')
+            log.warning(
+                f'rejected connection from "{join_host_port(*address)}" (error {quote(reason)})'
+            )

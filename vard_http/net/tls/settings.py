@@ -13,9 +13,8 @@ def client_settings(config: Config) -> TlsSettings:
 
     Raises OSError if the certificate cannot be written.
     """
-    return _with_certificate(
-        client_tls_settings(config), config, "client", config.listen_client_urls
-    )
+    urls = (*config.listen_client_urls, *config.listen_client_http_urls, *config.listen_grpc_urls)
+    return _with_certificate(client_tls_settings(config), config, "client", urls)
 
 
 def peer_settings(config: Config) -> TlsSettings:
@@ -28,18 +27,28 @@ def _with_certificate(
 ) -> TlsSettings:
     """Returns `given`, or settings with a self-signed certificate if auto-TLS applies.
 
-    As in etcd, auto-TLS discards the other settings for that side.
+    As in etcd, auto-TLS discards that side's settings for verifying certificates.
     """
     if not given.auto or given.cert_file or given.key_file:
         return given
     # Imported late, because it loads `cryptography`.
     from vard_http.net.tls.self_signed import self_signed
 
-    hosts = [address_of(url).rpartition(":")[0].strip("[]") for url in urls]
-    cert_file, key_file = self_signed(Path(config.data_dir, "fixtures", side), hosts)
+    directory = Path(config.data_dir, "fixtures", side)
+    hosts = [_host_of(url) for url in urls]
+    cert_file, key_file = self_signed(directory, hosts, config.self_signed_cert_validity)
     return TlsSettings(
         cert_file=str(cert_file),
         key_file=str(key_file),
         unverified=True,
-        cipher_suites=config.cipher_suites,
+        cipher_suites=given.cipher_suites,
+        min_version=given.min_version,
+        max_version=given.max_version,
     )
+
+
+def _host_of(url: str) -> str:
+    """Returns the host of a listener. That of a Unix socket with a path is this machine."""
+    address = address_of(url)
+    is_path = "/" in address or ":" not in address
+    return "localhost" if is_path else address.rpartition(":")[0].strip("[]")

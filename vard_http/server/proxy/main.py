@@ -16,7 +16,8 @@ from vard_http.net import (
     ConnectionLimiter,
     Http1Connection,
 )
-from vard_http.net.listeners import bind, serve
+from vard_http.net.limits import stream_limit
+from vard_http.net.listeners import bind, bound_urls, serve
 from vard_http.net.tls import TlsContexts, client_settings, peer_settings
 from vard_http.server.discovery import discover_peer_urls
 from vard_http.server.process import notify, run_watchdog, stop_signal, unless_stopped
@@ -41,7 +42,7 @@ async def run_proxy(config: Config) -> signal.Signals:
     peer_tls = TlsContexts(peer_settings(config))
     has_client_certificates = client_tls.settings.cert_file or client_tls.settings.trusted_ca_file
     upstream_tls = client_tls if has_client_certificates else peer_tls
-    listening = bind(config.listen_client_urls)
+    listening = bind(config.listen_client_urls, reuse_port=config.socket_reuse_port)
     path = Path(config.data_dir, PROXY_DIRECTORY, "cluster")
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     peer_urls = await _initial_peer_urls(config, path)
@@ -52,13 +53,13 @@ async def run_proxy(config: Config) -> signal.Signals:
         refreshing = asyncio.ensure_future(endpoints.refresh_periodically())
         stack.callback(refreshing.cancel)
         handler = ProxyHandler(config, endpoints, upstream_tls)
-        limiter = ConnectionLimiter()
+        limiter = ConnectionLimiter(max_streams=stream_limit(config))
         stack.callback(limiter.close)
         for server in await serve(
             listening, partial(Http1Connection, handler, limiter), client_tls
         ):
             stack.callback(server.close)
-        for url in config.listen_client_urls:
+        for url in bound_urls(listening):
             log.info(f"v2 proxy started listening on client requests on {url}")
         stop = stop_signal()
         stack.callback(asyncio.ensure_future(run_watchdog()).cancel)
@@ -73,7 +74,9 @@ async def run_proxy(config: Config) -> signal.Signals:
 def _make_session() -> aiohttp.ClientSession:
     """Returns a session that leaves responses unchanged: no cookies, no decoding, large headers."""
     return aiohttp.ClientSession(
-        connector=aiohttp.TCPConnector(limit=0, keepalive_timeout=IDLE_TIMEOUT_SECONDS),
+        connector=aiohttp.TCPConnector(
+            limit=0, use_dns_cache=False, keepalive_timeout=IDLE_TIMEOUT_SECONDS
+        ),
         cookie_jar=aiohttp.DummyCookieJar(),
         auto_decompress=False,
         max_line_size=1 << 20,

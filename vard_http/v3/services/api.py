@@ -18,7 +18,7 @@ from vard_http.config.setting import Nanoseconds
 from vard_http.httpapi.metrics import family
 from vard_http.httpapi.routing import redirect
 from vard_http.net.handler import RequestHandler
-from vard_http.net.limits import ConnectionLimiter, UpgradedProtocol
+from vard_http.net.limits import ConnectionLimiter, UpgradedProtocol, limits_streams
 from vard_http.net.memory import MemoryBudget
 from vard_http.net.websocket import WebSocket
 from vard_http.replica import ServerReplica
@@ -36,6 +36,7 @@ from vard_http.v3.rpc import json_errors, json_gateway, json_websocket
 from vard_http.v3.rpc.calls import Methods, Streaming
 from vard_http.v3.rpc.grpc import GrpcLimits, GrpcServer
 from vard_http.v3.rpc.grpc_connection import GrpcConnection
+from vard_http.v3.rpc.json_limit import GatewayLimit
 from vard_http.v3.rpc.json_paths import PATHS
 from vard_http.v3.rpc.metrics import call_metrics, store_metrics
 from vard_http.v3.services.auth import AuthService
@@ -109,6 +110,9 @@ class V3Api:
         self._server = GrpcServer(self._methods, grpc_limits)
 
         self.gateway_enabled = config.enable_grpc_gateway
+        self._gateway_limit = (
+            GatewayLimit(config.max_concurrent_streams) if limits_streams(config) else None
+        )
         self._gateway_methods = {
             b"%b/%b" % (prefix, path.encode()): self._methods[f"/{name}".encode()]
             for prefix in PREFIXES
@@ -198,6 +202,8 @@ class V3Api:
             return json_errors.unknown_path(claim) if in_gateway else not_found()
         if request.method != b"POST":
             return json_errors.not_a_post(claim)
+        if self._gateway_limit is not None:
+            await self._gateway_limit.admit()
         peer = request.address or "unix"
         return await json_gateway.handle_request(
             method, request.headers, request.body, peer, memory=self._memory, claim=claim
@@ -207,6 +213,8 @@ class V3Api:
         """Serves a WebSocket on the gateway's path of a streaming method."""
         method = self._gateway_methods[request.path]
         assert isinstance(method, Streaming)
+        if self._gateway_limit is not None:
+            await self._gateway_limit.admit()
         peer = request.address or "unix"
         await json_websocket.serve_websocket(
             method, request.headers, socket, peer, self._memory, self._member.claim

@@ -231,18 +231,19 @@ class PeerClient:
     async def send_queries(self, member_id: int, queries: Sequence[LeaseQuery]) -> list[int] | None:
         """Returns the member's results, or None if there is no valid response."""
         member = self._replica.cluster.members.get(member_id)
-        if member is None or not member.peer_urls:
-            return None
-        url = member.peer_urls[0]
-        try:
-            status, body = await self._post(url, queries)
-            if status == 400:  # The member runs a version before 0.6.0, which knows no users.
-                without_users = [(query.lease, query.renew) for query in queries]
-                status, body = await self._post(url, without_users)
-            return _decode_results(body) if status == 200 else None
-        except (OSError, msgspec.MsgspecError) as error:
-            log.debug("lease query to the leader failed", url=url, error=repr(error))
-            return None
+        for url in member.peer_urls if member is not None else ():
+            try:
+                return await self._query(url, queries)
+            except (OSError, msgspec.MsgspecError) as error:
+                log.debug("lease query to the leader failed", url=url, error=repr(error))
+        return None
+
+    async def _query(self, url: str, queries: Sequence[LeaseQuery]) -> list[int] | None:
+        status, body = await self._post(url, queries)
+        if status == 400:  # The member runs a version before 0.6.0, which knows no users.
+            without_users = [(query.lease, query.renew) for query in queries]
+            status, body = await self._post(url, without_users)
+        return _decode_results(body) if status == 200 else None
 
     async def _post(self, url: str, queries: Sequence[object]) -> tuple[int, bytes]:
         request = msgspec.json.encode(queries)

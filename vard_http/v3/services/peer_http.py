@@ -55,5 +55,7 @@ class PeerHttpClient:
             raise ConnectionError("the member is stopping")
         if self._session is None:  # A concurrent request may have opened it meanwhile.
             timeout = aiohttp.ClientTimeout(connect=CONNECT_TIMEOUT_SECONDS)
-            self._session = aiohttp.ClientSession(timeout=timeout)
+            # Without a DNS cache, a member whose name has a new address is found immediately.
+            connector = aiohttp.TCPConnector(use_dns_cache=False)
+            self._session = aiohttp.ClientSession(connector=connector, timeout=timeout)
         return self._session

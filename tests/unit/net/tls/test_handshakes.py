@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import socket
 import ssl
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 import trustme
 
 from tests.unit.net.tls.support import CertificateFiles, handshake, issue, trusting_context
+from vard_http.client import Tls
+from vard_http.client.hostnames import common_name
 from vard_http.net.tls import TlsContexts, TlsError, TlsSettings
 from vard_http.net.tls.contexts import HandshakeFailed
 
@@ -222,3 +226,79 @@ def test_unusable_settings_raise_an_error_with_the_reason(
         with pytest.raises(TlsError) as raised:
             TlsContexts(settings)
         assert text in str(raised.value)
+
+
+@pytest.mark.parametrize(
+    ("limits", "other_limit", "version"),
+    [
+        ({"min_version": "TLS1.3"}, {"max_version": "TLS1.2"}, "TLSv1.3"),
+        ({"max_version": "TLS1.2"}, {"min_version": "TLS1.3"}, "TLSv1.2"),
+    ],
+)
+def test_the_version_limits_apply_in_both_directions(
+    limits: dict[str, str],
+    other_limit: dict[str, str],
+    version: str,
+    pair: CertificateFiles,
+    ca_file: str,
+) -> None:
+    limited = contexts_for(pair, trusted_ca_file=ca_file, **limits)
+    unlimited = contexts_for(pair, trusted_ca_file=ca_file)
+    incompatible = contexts_for(pair, trusted_ca_file=ca_file, **other_limit)
+    for server, client in ((limited, unlimited), (unlimited, limited)):
+        assert handshake(server.server_context(), client.client_context())[0].version() == version
+    for server, client in ((limited, incompatible), (incompatible, limited)):
+        with pytest.raises(HandshakeFailed):
+            handshake(server.server_context(), client.client_context())
+
+
+def test_the_client_certificate_is_presented_only_when_dialing(
+    ca: trustme.CA, pair: CertificateFiles, ca_file: str, tmp_path: Path
+) -> None:
+    dialer = issue(ca, tmp_path, "dialer")
+    security = contexts_for(
+        pair,
+        trusted_ca_file=ca_file,
+        client_cert_file=dialer.cert_file,
+        client_key_file=dialer.key_file,
+    )
+    server_end, client_end = handshake(security.server_context(), security.client_context())
+    assert common_name(server_end.getpeercert()) == "dialer"
+    assert common_name(client_end.getpeercert()) == "server"
+
+
+@pytest.mark.parametrize("dialer", ["member", "client"])
+def test_a_wildcard_may_be_followed_by_a_single_label(
+    dialer: str, ca: trustme.CA, ca_file: str, tmp_path: Path
+) -> None:
+    server = contexts_for(issue(ca, tmp_path, "wild", "*.etcd")).server_context()
+    context = trusting_context(ca) if dialer == "member" else Tls(ca_file).context()
+    handshake(server, context, "m1.etcd")
+    for host in ("etcd", "a.m1.etcd", "m1.other", "127.0.0.1"):
+        with pytest.raises(ssl.SSLError, match="Hostname mismatch"):
+            handshake(server, context, host)
+
+
+@pytest.mark.parametrize(
+    ("host", "reason"), [("elsewhere.test", "Hostname mismatch"), ("localhost", "is not allowed")]
+)
+def test_a_blocking_socket_checks_the_same_names(
+    host: str, reason: str, pair: CertificateFiles, ca_file: str
+) -> None:
+    server = contexts_for(pair).server_context()
+    server.num_tickets = 0  # It would write them to a closed socket.
+    client = contexts_for(pair, trusted_ca_file=ca_file, allowed_cns=("peer",)).client_context()
+    near, far = socket.socketpair()
+    with near, far, ThreadPoolExecutor(1) as thread:
+        accepted = thread.submit(server.wrap_socket, far, server_side=True)
+        with pytest.raises(HandshakeFailed, match=reason):
+            client.wrap_socket(near, server_hostname=host)
+        accepted.result().close()
+
+
+def test_no_context_uses_the_strict_checks_of_python_3_13(
+    pair: CertificateFiles, ca_file: str
+) -> None:
+    security = contexts_for(pair, trusted_ca_file=ca_file)
+    for context in (security.server_context(), security.client_context(), Tls(ca_file).context()):
+        assert not context.verify_flags & ssl.VERIFY_X509_STRICT

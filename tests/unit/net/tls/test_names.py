@@ -6,7 +6,8 @@ import socket
 
 import pytest
 
-from vard_http.net.tls.names import certificate_matches_address, common_name, is_valid_for
+from vard_http.client.hostnames import common_name, is_valid_for
+from vard_http.net.tls.names import certificate_matches_address
 
 
 def certificate(*names: str) -> dict[str, object]:
@@ -26,7 +27,12 @@ def certificate(*names: str) -> dict[str, object]:
         ("*.test", "a.test", True),
         ("*.test", "b.a.test", False),
         ("*.test", ".test", False),
+        ("*.a.test", "b_1.a.test", True),
         ("*", "test", False),
+        ("*.", "test", False),
+        ("ip:10.0.0.1", "::ffff:10.0.0.1", True),
+        ("ip:FE80:0:0:0:0:0:0:1", "fe80::1%eth0", True),
+        ("ip:<invalid>", "10.0.0.1", False),
         ("a*.test", "ab.test", False),
         ("ip:10.0.0.1", "10.0.0.1", True),
         ("ip:10.0.0.1", "10.0.0.2", False),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+from dataclasses import asdict
 from pathlib import Path
 
 import pytest
@@ -10,8 +11,9 @@ import trustme
 from structlog.testing import capture_logs
 
 from tests.unit.net.tls.support import CertificateFiles, handshake, issue, trusting_context
-from vard_http.net.tls import TlsContexts, TlsSettings
-from vard_http.net.tls.names import common_name
+from vard_http.client.hostnames import common_name
+from vard_http.net.tls import ReloadingContext, TlsContexts, TlsSettings
+from vard_http.net.tls.contexts import HandshakeFailed
 
 
 @pytest.fixture
@@ -57,3 +59,32 @@ def test_the_current_certificate_stays_in_use_if_its_key_is_deleted(
 def test_the_contexts_are_reused_while_the_files_are_unchanged(security: TlsContexts) -> None:
     assert security.server_context() is security.server_context()
     assert security.client_context() is security.client_context()
+
+
+def test_a_changed_ca_file_applies_to_new_connections_in_both_directions(
+    pair: CertificateFiles, ca_file: str, untrusted_ca: trustme.CA, ca: trustme.CA, tmp_path: Path
+) -> None:
+    ours = TlsContexts(TlsSettings(**asdict(pair), trusted_ca_file=ca_file))
+    dialing = ReloadingContext(ours.client_context)
+    other = issue(untrusted_ca, tmp_path, "other")
+    other_server = TlsContexts(TlsSettings(**asdict(other))).server_context()
+    directions = (
+        lambda: handshake(ours.server_context(), trusting_context(ca, other)),
+        lambda: handshake(other_server, dialing),
+    )
+    original = ca.cert_pem.bytes()
+
+    Path(ca_file).write_bytes(original + untrusted_ca.cert_pem.bytes())
+    with capture_logs() as lines:
+        for connect in directions:
+            connect()
+    assert [line["event"] for line in lines] == ["trusted CAs reloaded"]
+
+    Path(ca_file).write_bytes(b"")  # The file is being rewritten.
+    for connect in directions:
+        connect()
+
+    Path(ca_file).write_bytes(original)
+    for connect in directions:
+        with pytest.raises(HandshakeFailed, match="certificate verify failed"):
+            connect()

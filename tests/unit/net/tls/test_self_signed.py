@@ -53,6 +53,14 @@ def test_automatic_certificates_are_below_the_data_directory(tmp_path: Path) -> 
     assert peer.unverified
 
 
+def test_auto_tls_keeps_the_version_limits_and_has_the_configured_validity(tmp_path: Path) -> None:
+    flags = ["--self-signed-cert-validity=3", "--tls-min-version=TLS1.3", f"--data-dir={tmp_path}"]
+    settings = peer_settings(load(["--peer-auto-tls", *flags], {}))
+    certificate = x509.load_pem_x509_certificate(Path(settings.cert_file).read_bytes())
+    assert certificate.not_valid_after_utc - certificate.not_valid_before_utc == timedelta(3 * 365)
+    assert settings.min_version == "TLS1.3"
+
+
 def test_configured_certificates_override_auto_tls(tmp_path: Path) -> None:
     flags = ["--auto-tls", "--cert-file=c", "--key-file=k", f"--data-dir={tmp_path}"]
     settings = client_settings(load(flags, {}))

@@ -1,0 +1,106 @@
+"""This module opens a TCP connection to whichever address of a host works (RFC 8305).
+
+Clients and members both use it. Like Go's net.Dialer, it does not wait for the timeout of an
+address that drops packets, such as an IPv6 address without a route back.
+"""
+
+import asyncio
+import contextlib
+import itertools
+import os
+import socket
+import ssl
+from collections import deque
+from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, Final, TypeAlias, TypeVar
+
+FALLBACK_DELAY_SECONDS: Final = 0.3
+"""The next address is tried after this long, or as soon as an attempt has failed."""
+
+_AddressInfo: TypeAlias = tuple[socket.AddressFamily, socket.SocketKind, int, str, Any]
+_Protocol = TypeVar("_Protocol", bound=asyncio.Protocol)
+
+
+async def create_connection(
+    make_protocol: Callable[[], _Protocol], host: str, port: int, tls: ssl.SSLContext | None
+) -> tuple[asyncio.Transport, _Protocol]:
+    """Does what the event loop's method of this name does, on a socket from `connect`."""
+    return await asyncio.get_running_loop().create_connection(
+        make_protocol,
+        sock=await connect(host, port),
+        ssl=tls,
+        server_hostname=None if tls is None else host,
+    )
+
+
+async def connect(host: str, port: int) -> socket.socket:
+    """Returns a connected, non-blocking socket. Raises the OSError of the first address."""
+    untried = deque(_alternate_families(await _resolve(host, port)))
+    attempts: list[asyncio.Task[socket.socket]] = []
+    running: set[asyncio.Task[socket.socket]] = set()
+    winner = None
+    try:
+        while winner is None and (untried or running):
+            if untried:
+                attempts.append(asyncio.create_task(_connect_to(untried.popleft())))
+                running.add(attempts[-1])
+            delay = FALLBACK_DELAY_SECONDS if untried else None
+            done, running = await asyncio.wait(
+                running, timeout=delay, return_when=asyncio.FIRST_COMPLETED
+            )
+            winner = next((attempt for attempt in done if attempt.exception() is None), None)
+        return (winner or attempts[0]).result()
+    finally:
+        for attempt in attempts:
+            # `cancel` returns False for an attempt that has finished.
+            if attempt is not winner and not attempt.cancel() and attempt.exception() is None:
+                attempt.result().close()
+
+
+def connect_blocking(host: str, port: int, timeout: float) -> socket.socket:
+    """Returns a socket from `connect`, with `timeout` for connecting and for each later operation.
+
+    It uses a thread of its own, because the caller's may be running an event loop.
+    """
+
+    def run() -> socket.socket:
+        return asyncio.run(asyncio.wait_for(connect(host, port), timeout))
+
+    with ThreadPoolExecutor(1) as thread:
+        try:
+            connection = thread.submit(run).result()
+        except TimeoutError:
+            raise TimeoutError("timed out") from None
+    connection.settimeout(timeout)
+    return connection
+
+
+async def _resolve(host: str, port: int) -> Iterable[_AddressInfo]:
+    with contextlib.suppress(socket.gaierror):  # An IP address needs no resolver thread.
+        return socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
+    return await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
+
+
+def _alternate_families(addresses: Iterable[_AddressInfo]) -> list[_AddressInfo]:
+    """Orders the addresses so that IPv6 and IPv4 alternate, starting with the resolver's choice."""
+    families: dict[socket.AddressFamily, list[_AddressInfo]] = {}
+    for address in dict.fromkeys(addresses):
+        families.setdefault(address[0], []).append(address)
+    rounds = itertools.zip_longest(*families.values())
+    return [address for address in itertools.chain(*rounds) if address is not None]
+
+
+async def _connect_to(address: _AddressInfo) -> socket.socket:
+    family, kind, protocol, _, destination = address
+    connection = socket.socket(family, kind, protocol)
+    try:
+        connection.setblocking(False)
+        await asyncio.get_running_loop().sock_connect(connection, destination)
+    except BaseException as error:
+        connection.close()
+        if isinstance(error, OSError) and error.errno:
+            # The event loop's message is "Connect call failed", whatever the reason.
+            raise OSError(error.errno, os.strerror(error.errno)) from None
+        raise
+    return connection
