@@ -92,11 +92,17 @@ etcd: $(VENV)/.dev
 	@$(call unpack,etcdctl,etcd-client) || test -z "$(CI)"
 
 # None of these packages runs a service. Tests that need a missing one are skipped.
+# HAProxy and nginx are only unpacked, so their shared libraries are installed if they do not start.
 system-deps: $(VENV)/.dev
+	@$(call unpack,haproxy,haproxy) || test -z "$(CI)"
+	@$(call unpack,nginx,nginx) || test -z "$(CI)"
 	@missing=; for program in chromium-headless-shell curl openssl strace tmux; do \
 	    command -v $$program >/dev/null || missing="$$missing $$program"; done; \
 	command -v cc >/dev/null || missing="$$missing gcc libc6-dev"; \
 	$(BIN)/playwright --version >/dev/null 2>&1 || missing="$$missing libatomic1"; \
+	haproxy -v >/dev/null 2>&1 \
+	    || missing="$$missing liblua5.3-0 libopentracing-c-wrapper0 libpcre2-8-0 libsystemd0"; \
+	nginx -v >/dev/null 2>&1 || missing="$$missing libpcre2-8-0"; \
 	test -z "$$missing" || $(call debian,$$missing) || test -z "$(CI)"
 	@$(call unpack,promtool,prometheus) || test -z "$(CI)"
 

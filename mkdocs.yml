@@ -60,6 +60,7 @@ nav:
   - Administration:
       - Installing and running: running.md
       - Configuration reference: configuration.md
+      - Addresses and reverse proxies: networking.md
       - Migrating from etcd and back: moving.md
       - The v2 gateway: gateway.md
       - A local development cluster: dev.md

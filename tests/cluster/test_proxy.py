@@ -14,6 +14,7 @@ from tests.cluster.client import get, value_of, wait_converged, wait_until, watc
 from tests.cluster.clusters import stable_cluster
 from tests.cluster.discovery import new_discovery_url, spawn_discovering
 from tests.cluster.proxy import ENDPOINT_FAILED, NO_ENDPOINTS, NO_REFRESH, PROXY_CONFIG_PATH, Proxy
+from tests.harness.curl import curl, needs_curl
 from tests.harness.processes import Kind, Server, start_server
 from tests.harness.wire import FORM, Connection, Incoming, request_bytes
 
@@ -216,3 +217,11 @@ def test_requests_go_to_another_member_when_one_fails() -> None:
         for proxy in proxies:
             assert [value_of(proxy, "a") for _ in range(3)] == ["1"] * 3
             assert len(json.loads(get(proxy, PROXY_CONFIG_PATH).body)["endpoints"]) in (2, 3)
+
+
+@needs_curl
+def test_the_proxy_serves_http_2(forwarding: Proxy) -> None:
+    request = "--http2-prior-knowledge", f"{forwarding.endpoint.client_url}/v2/keys/http2"
+    assert curl(*request)[:2] == ("2", 404)
+    assert curl(*request, "-XPUT", "-dvalue=1")[:2] == ("2", 201)
+    assert json.loads(curl(*request)[2])["node"]["value"] == "1"
