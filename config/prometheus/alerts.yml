@@ -149,6 +149,22 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B of disk left."
 
+      - alert: VardBackupOverdue
+        expr: >
+          vard_backup_age_seconds{job="vard-http"}
+            > 2 * vard_backup_interval_seconds{job="vard-http"}
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has no good backup from the last two backup intervals."
+
+      - alert: VardBackupFailing
+        expr: max without (reason) (vard_backup_failing{job="vard-http"}) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The scheduled backups of {{ $labels.instance }} fail."
+
       - alert: VardMemoryGrows
         expr: >
           process_resident_memory_bytes{job="vard-http"}

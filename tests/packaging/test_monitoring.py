@@ -53,9 +53,10 @@ def metrics_in(expression: str) -> set[str]:
 
 
 @pytest.fixture(scope="module")
-def samples() -> set[str]:
+def samples(tmp_path_factory: pytest.TempPathFactory) -> set[str]:
     """Returns the names of the samples that a member can export."""
-    with start_server("vard") as server, server.connect() as connection:
+    flags = [f"--backup-dir={tmp_path_factory.mktemp('backups')}"]
+    with start_server("vard", flags) as server, server.connect() as connection:
         text = connection.request("GET", "/metrics").body.decode()
     return {
         family.name + suffix

@@ -58,3 +58,11 @@ def test_the_example_file_keeps_its_data_where_the_unit_may_write() -> None:
     unit.read(UNIT)
     config = load(["--config-file", str(EXAMPLE)], {})
     assert Path(config.data_dir).parent == Path("/var/lib", unit["Service"]["StateDirectory"])
+
+
+def test_the_unit_may_write_to_the_documented_backup_directory() -> None:
+    unit = ConfigParser(strict=False, interpolation=None)
+    unit.read(UNIT)
+    directory = unit["Service"]["ReadWritePaths"].removeprefix("-")
+    assert f"--backup-dir {directory} " in (ROOT / "docs" / "operations.md").read_text()
+    assert f"d {directory} 0700 vard-http" in UNIT.with_suffix(".tmpfiles").read_text()

@@ -77,6 +77,8 @@ def may_be_proxy(config: Config) -> bool:
 def collect_warnings(config: Config) -> Iterator[str]:
     """Yields warnings about settings that are valid but probably unintended."""
     yield from _ignored_tls_warnings(config)
+    if config.backup_dir and config.proxy != "off":
+        yield "a proxy has no data: --backup-dir has no effect on it"
     if config.listen_vard_urls and config.proxy != "off":
         yield "a proxy does not speak vard's protocol: --listen-vard-urls has no effect on it"
     if config.logger != "zap" and config.log_format != "json":

@@ -114,6 +114,18 @@ class RaftStatus:
 
 
 @dataclass(frozen=True)
+class BackupStatus:
+    """Holds the state of a member's scheduled backups.
+
+    `age_seconds` is None if there is no backup. `failure` says why the last attempt failed, if so.
+    """
+
+    age_seconds: float | None
+    interval_seconds: float
+    failure: str = ""
+
+
+@dataclass(frozen=True)
 class MemberMetrics(RaftStatus):
     """Adds values from /metrics to the Raft status, in bytes, seconds or counts since start-up.
 
@@ -141,6 +153,8 @@ class MemberMetrics(RaftStatus):
     different_members: int = 0
     compared_revision: int = 0
     """The last three fields give the outcome of a leader's latest comparison of v3 data."""
+    backup: BackupStatus | None = None
+    """This is None if the member writes no scheduled backups."""
 
 
 def build_member_metrics(metrics: Exposition, raft: RaftStatus) -> MemberMetrics:
@@ -169,7 +183,17 @@ def build_member_metrics(metrics: Exposition, raft: RaftStatus) -> MemberMetrics
         equal_members=_count(compared.get("equal")),
         different_members=_count(compared.get("different")),
         compared_revision=_count(metrics.value("vard_hash_check_revision")),
+        backup=_backup_status(metrics),
     )
+
+
+def _backup_status(metrics: Exposition) -> BackupStatus | None:
+    age = metrics.value("vard_backup_age_seconds")
+    interval = metrics.value("vard_backup_interval_seconds")
+    if age is None or interval is None or not math.isfinite(interval):
+        return None
+    failure = metrics.label("vard_backup_failing", "reason")
+    return BackupStatus(age if math.isfinite(age) else None, interval, failure)
 
 
 def _server_version(metrics: Exposition) -> str:

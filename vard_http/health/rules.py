@@ -13,9 +13,9 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from vard_http.health.clock import largest_skew
-from vard_http.health.metrics import NO_LEADER, MemberMetrics
+from vard_http.health.metrics import NO_LEADER, BackupStatus, MemberMetrics
 from vard_http.health.snapshot import Observation, PollFailure, Sample
-from vard_http.health.units import format_seconds, format_size
+from vard_http.health.units import format_age, format_seconds, format_size
 
 
 class Level(IntEnum):
@@ -63,6 +63,10 @@ RESERVE_BYTES: Final = 32 << 20
 
 _DISK_WARN_FACTOR: Final = 4
 """Free disk space below this multiple of the required space is a warning."""
+
+BACKUP_OVERDUE_INTERVALS: Final = 2
+BACKUP_OVERDUE_MARGIN_SECONDS: Final = 10
+"""A scheduled backup is overdue after this many intervals, plus the margin for very short ones."""
 
 _UNKNOWN_MEMBER: Final = "0"
 """A CORRUPT alarm has this member ID if no majority shows which member is wrong."""
@@ -433,6 +437,26 @@ def check_open_files(observation: Observation) -> Iterator[Finding]:
         yield make_finding("files", "ok", percent=math.ceil(max(usages) * 100))
 
 
+def check_backups(observation: Observation) -> Iterator[Finding]:
+    """Checks that each member with --backup-dir has a recent backup, and that none is failing."""
+    for name, metrics in observation.after.named_metrics():
+        if metrics.backup is not None:
+            yield _backup_finding(metrics.backup, name)
+
+
+def _backup_finding(status: BackupStatus, name: str) -> Finding:
+    if status.age_seconds is None:
+        outcome = "never" if status.failure else "none-yet"
+        return make_finding("backup", outcome, name, reason=status.failure)
+    limit = BACKUP_OVERDUE_INTERVALS * status.interval_seconds + BACKUP_OVERDUE_MARGIN_SECONDS
+    is_overdue = status.age_seconds > limit
+    values = {"age": format_age(status.age_seconds), "reason": status.failure}
+    if status.failure:
+        level = Level.FAIL if is_overdue else Level.WARN
+        return make_finding("backup", "failing", name, level, **values)
+    return make_finding("backup", "overdue" if is_overdue else "ok", name, None, **values)
+
+
 RULES: Final = (
     # Consensus
     check_health,
@@ -452,6 +476,7 @@ RULES: Final = (
     check_disk,
     check_space,
     check_open_files,
+    check_backups,
 )
 
 

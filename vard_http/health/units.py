@@ -5,6 +5,7 @@ from typing import Final
 UNKNOWN: Final = "-"
 
 _SIZE_UNITS: Final = "BKMGTP"
+_AGE_UNITS: Final = (("d", 86_400), ("h", 3600), ("m", 60))
 
 
 def format_seconds(value: float) -> str:
@@ -12,6 +13,14 @@ def format_seconds(value: float) -> str:
     if value < 0.9995:  # anything larger would round to 1000ms
         return f"{_three_digits(value * 1000)}ms"
     return f"{_three_digits(value)}s"
+
+
+def format_age(seconds: float) -> str:
+    """Returns a long duration in its largest unit, such as `40s`, `12m`, `1.5h` or `3d`."""
+    for unit, unit_seconds in _AGE_UNITS:
+        if seconds >= unit_seconds:
+            return f"{round(seconds / unit_seconds, 1):g}{unit}"
+    return f"{seconds:.0f}s"
 
 
 def format_size(value: float | None) -> str:

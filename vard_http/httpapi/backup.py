@@ -28,16 +28,20 @@ async def authorize(service: Service, request: Request) -> Response | None:
 
 async def backup(service: Service, _: Request) -> Response:
     """Streams a consistent backup. It has no CORS headers, so that no web page can read it."""
-    replica = service.replica
+    parts = await backup_parts(service.replica)
+    content_type = (b"Content-Type", b"application/octet-stream")
+    return Response(200, (content_type, service.cluster_id), parts=parts, cors=False)
+
+
+async def backup_parts(replica: ServerReplica) -> Iterator[bytes]:
+    """Returns the parts of a backup file of the current state. Each step needs the storage idle."""
     await flush_history(replica)
     machine = replica.machine
     version = VERSIONS[machine.has_applier_state]
     header = Header(version, replica.cluster_id, replica.applied, replica.term, machine.store.index)
     chunks = unless_replaced(replica, chain(machine.freeze(), machine.freeze_persistent()))
     deadline = replica.clock.monotonic() + download_timeout_seconds(machine.snapshot_bytes)
-    parts = write_archive(header, _with_deadline(deadline, replica, chunks))
-    content_type = (b"Content-Type", b"application/octet-stream")
-    return Response(200, (content_type, service.cluster_id), parts=parts, cors=False)
+    return write_archive(header, _with_deadline(deadline, replica, chunks))
 
 
 def _with_deadline(

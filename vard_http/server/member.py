@@ -29,6 +29,7 @@ from vard_http.replica import ServerReplica, StartError, start_replica
 from vard_http.replica.history_erasure import HistoryEraser
 from vard_http.replica.join import SslContextFactory
 from vard_http.replica.log_gap import close_log_gap
+from vard_http.server.backups import ScheduledBackups
 from vard_http.server.discovery import discover_cluster
 from vard_http.server.process import max_connections
 from vard_http.server.routes import member_routes
@@ -283,6 +284,11 @@ class Member:
         self._jobs.append(stalls.watch)
 
         self._jobs.append(partial(close_log_gap, self.replica))
+
+        if self.config.backup_dir:
+            backups = ScheduledBackups(self.replica, self.config)
+            self.service.metric_sources.append(backups.metrics)
+            self._jobs.append(backups.run)
 
     def _mount_routes(self) -> None:
         """Builds the web UI, if it is enabled, and mounts the whole HTTP API on the service."""

@@ -110,6 +110,29 @@ tests:
           - exp_labels: {job: vard-http, instance: n1, severity: critical}
             exp_annotations: {summary: 20% of the requests to n1 fail.}
 
+  - name: the backups of one member stop, and another member never had one
+    interval: 1m
+    input_series:
+      - {series: 'vard_backup_age_seconds{job="vard-http", instance="n1"}', values: 0+60x150}
+      - {series: 'vard_backup_age_seconds{job="vard-http", instance="n2"}', values: +Inf+0x150}
+      - {series: 'vard_backup_interval_seconds{job="vard-http", instance="n1"}', values: 3600x150}
+      - {series: 'vard_backup_interval_seconds{job="vard-http", instance="n2"}', values: 3600x150}
+      - {series: 'vard_backup_failing{job="vard-http", instance="n1", reason=""}', values: 0x150}
+      - {series: 'vard_backup_failing{job="vard-http", instance="n2", reason="full"}', values: 1x150}
+    alert_rule_test:
+      - alertname: VardBackupFailing
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {job: vard-http, instance: n2, severity: warning}
+            exp_annotations: {summary: The scheduled backups of n2 fail.}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="VardBackupOverdue", alertstate="firing"})
+        eval_time: 90m
+        exp_samples: [{labels: "{}", value: 1}]
+      - expr: count(ALERTS{alertname="VardBackupOverdue", alertstate="firing"})
+        eval_time: 140m
+        exp_samples: [{labels: "{}", value: 2}]
+
   - name: all is well
     interval: 1m
     input_series:

@@ -1,0 +1,167 @@
+"""These tests check when a member writes scheduled backups, and which files it keeps."""
+
+from __future__ import annotations
+
+import errno
+import os
+import shutil
+import time
+
+import pytest
+
+from tests.unit.httpapi.support import running_replica
+from vard_http.backup import directory
+from vard_http.backup.archive import read_backup
+from vard_http.config import load
+from vard_http.server.backups import ScheduledBackups
+
+HOUR = 3600
+
+
+class ShiftedClock:
+    """Runs with the real clock, but its wall time is ahead by `seconds`."""
+
+    seconds = 0
+    monotonic = staticmethod(time.monotonic)
+
+    def time_ns(self):
+        return time.time_ns() + self.seconds * 10**9
+
+
+@pytest.fixture
+async def replica():
+    async with running_replica() as replica:
+        replica.clock = ShiftedClock()
+        yield replica
+
+
+@pytest.fixture
+def start(replica, tmp_path):
+    """Returns a function that creates the schedule as a member does when it starts."""
+
+    def start(name="n1"):
+        flags = [f"--name={name}", f"--backup-dir={tmp_path}", "--backup-keep=2"]
+        return ScheduledBackups(replica, load(flags, {}))
+
+    return start
+
+
+@pytest.fixture(params=["unnamed", "named"])
+def either_kind_of_draft(request, monkeypatch):
+    if request.param == "named":
+        monkeypatch.setattr(directory, "_open_unnamed", lambda _: None)
+
+
+def metric(backups, name):
+    samples = (sample for family in backups.metrics() for sample in family.samples)
+    return next(sample for sample in samples if sample.name == f"vard_backup_{name}")
+
+
+def files(path):
+    return sorted(path.iterdir())
+
+
+async def back_up_at(hours, backups, replica):
+    replica.clock.seconds = int(hours * HOUR)
+    await backups.back_up_if_due()
+
+
+@pytest.mark.usefixtures("either_kind_of_draft")
+async def test_the_first_backup_is_due_at_once_and_is_private(start, replica, tmp_path):
+    await start().back_up_if_due()
+    (path,) = files(tmp_path)
+    assert read_backup(path).cluster_id == replica.cluster_id
+    assert path.stat().st_mode & 0o777 == 0o600
+
+
+async def test_a_restart_neither_repeats_nor_skips_a_backup(start, replica, tmp_path):
+    await start().back_up_if_due()
+    restarted = start()
+    await back_up_at(0.5, restarted, replica)
+    assert len(files(tmp_path)) == 1
+    assert metric(restarted, "age_seconds").value >= HOUR / 2
+    await back_up_at(1, start(), replica)
+    assert len(files(tmp_path)) == 2
+
+
+async def test_only_the_oldest_of_the_members_own_files_are_deleted(start, replica, tmp_path):
+    backups = start()
+    await backups.back_up_if_due()
+    (oldest,) = files(tmp_path)
+    shutil.copy(oldest, oldest.with_suffix(".copy.backup"))
+    await start("n1-b").back_up_if_due()
+    others = set(files(tmp_path)) - {oldest}
+    for hours in (1, 2):
+        await back_up_at(hours, backups, replica)
+    assert not oldest.exists()
+    assert (len(others), len(set(files(tmp_path)) - others)) == (2, 2)
+    assert all(path.exists() for path in others)
+
+
+async def test_a_clock_that_is_set_back_does_not_suspend_backups(start, replica, tmp_path):
+    backups = start()
+    for hours in (100, 101):
+        await back_up_at(hours, backups, replica)
+    future = set(files(tmp_path))
+    for hours in (0, 1):
+        await back_up_at(hours, backups, replica)
+    assert len(set(files(tmp_path)) - future) == len(files(tmp_path)) == 2
+
+
+async def test_a_damaged_backup_does_not_count_and_is_deleted_first(start, replica, tmp_path):
+    backups = start()
+    for hours in (0, 1):
+        await back_up_at(hours, backups, replica)
+    intact, damaged = files(tmp_path)
+    damaged.write_bytes(damaged.read_bytes()[:-1])
+    await start().back_up_if_due()
+    assert (len(files(tmp_path)), intact.exists(), damaged.exists()) == (2, True, False)
+
+
+@pytest.mark.usefixtures("either_kind_of_draft")
+async def test_a_full_disk_leaves_the_old_backups_only(start, replica, tmp_path, monkeypatch):
+    def fail(*_):
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    backups = start()
+    await backups.back_up_if_due()
+    before = files(tmp_path)
+    with monkeypatch.context() as patch:
+        patch.setattr(directory.Draft, "_sync", fail)
+        await back_up_at(1, backups, replica)
+    assert files(tmp_path) == before
+    assert metric(backups, "failing")[1:3] == ({"reason": "No space left on device"}, 1)
+    await backups.back_up_if_due()
+    assert (metric(backups, "failing").value, metric(backups, "failures_total").value) == (0, 1)
+    assert len(files(tmp_path)) == 2
+
+
+async def test_a_backup_that_reads_back_differently_is_dropped(start, tmp_path, monkeypatch):
+    write = directory.Draft.write
+    monkeypatch.setattr(
+        directory.Draft, "write", lambda draft, parts: write(draft, [*parts[:-1], bytes(32)])
+    )
+    backups = start()
+    await backups.back_up_if_due()
+    assert not files(tmp_path)
+    assert "checksum" in metric(backups, "failing").labels["reason"]
+    assert metric(backups, "age_seconds").value == float("inf")
+
+
+async def test_a_backup_leaves_the_space_that_the_member_needs(start, tmp_path, monkeypatch):
+    almost_full = shutil.disk_usage(tmp_path)._replace(free=50 << 20)
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: almost_full)
+    backups = start()
+    await backups.back_up_if_due()
+    assert not files(tmp_path)
+    assert "the member needs the space" in metric(backups, "failing").labels["reason"]
+
+
+def test_the_next_draft_replaces_what_a_kill_has_left(tmp_path, monkeypatch):
+    monkeypatch.setattr(directory, "_open_unnamed", lambda _: None)
+    own = directory.BackupDirectory(tmp_path, "../n1", 1, tmp_path)
+    abandoned = own.create_draft()
+    assert len(files(tmp_path)) == 1
+    own.create_draft().discard()
+    assert not files(tmp_path)
+    abandoned.discard()
