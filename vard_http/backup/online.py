@@ -6,8 +6,9 @@ It finds out which of the v2 and v3 APIs each server has, and runs copy_v2.py an
 from collections.abc import Sequence
 
 from vard_http.backup.copy_accounts import copy_accounts
+from vard_http.backup.copy_leases import LeaseCopier
 from vard_http.backup.copy_v2 import BulkWriter, V2Copier, V2Missing
-from vard_http.backup.copy_v3 import copy_v3
+from vard_http.backup.copy_v3 import V3Copier
 from vard_http.backup.errors import TransferError
 from vard_http.backup.follow import follow_changes
 from vard_http.backup.options import ConnectionOptions
@@ -46,12 +47,13 @@ def import_online(
         import_v2(source, target, hidden=hidden, overwrite=overwrite)
         return
 
+    v2_copier = None
     target_lacks_v2 = False
     try:
-        import_v2(source, target, hidden=hidden, overwrite=overwrite)
+        v2_copier = import_v2(source, target, hidden=hidden, overwrite=overwrite)
     except V2Missing as missing:
         print_status(str(missing))
-        target_lacks_v2 = missing.url == target_url
+        target_lacks_v2 = missing.url == target.endpoints[0]
 
     try:
         # The import copies the source's users, so their login also works when it is repeated.
@@ -64,7 +66,13 @@ def import_online(
                 " import into the etcd behind it"
             ) from missing
     else:
-        _import_v3(source_v3, target_v3, overwrite=overwrite)
+        with LeaseCopier(source_v3, target_v3) as leases:
+            for line in V3Copier(source_v3, target_v3, leases, overwrite=overwrite).copy():
+                print_status(line)
+            if v2_copier is not None and v2_copier.paths_due_for_ttl_check():
+                # These v2 keys may have been refreshed in the source, and expired in the target.
+                list(v2_copier.copy())
+            _import_accounts(source_v3, target_v3, overwrite=overwrite)
     if target_lacks_v2:
         raise TransferError(f"v2's keys were left out: {target_url} does not serve the v2 API")
 
@@ -77,8 +85,8 @@ def import_v2(
     overwrite: bool,
     follow: bool = False,
     bulk_writer: BulkWriter | None = None,
-) -> None:
-    """Copies the v2 keys. With `follow` it keeps copying their changes until Ctrl-C."""
+) -> V2Copier:
+    """Copies the v2 keys, and returns the copier. With `follow` it copies changes until Ctrl-C."""
 
     def show_progress(done: int, total: int) -> None:
         print_status(f"{done} of {total} nodes", transient=True)
@@ -90,12 +98,11 @@ def import_v2(
     report = follow_changes(copier) if follow else copier.copy()
     for line in report:
         print_status(line)
+    return copier
 
 
-def _import_v3(source: V3Server, target: V3Server, *, overwrite: bool) -> None:
-    """Copies the v3 keys and leases, and the users and roles if the login is permitted to."""
-    for line in copy_v3(source, target, overwrite=overwrite):
-        print_status(line)
+def _import_accounts(source: V3Server, target: V3Server, *, overwrite: bool) -> None:
+    """Copies the v3 users and roles, if the login is permitted to."""
     try:
         for line in copy_accounts(source, target, overwrite=overwrite):
             print_status(line)

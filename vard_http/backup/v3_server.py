@@ -1,19 +1,46 @@
 """This module wraps a v3 client with the few operations that an import needs from a server."""
 
+import time
 from base64 import b64decode
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
+from functools import partial
 from http import HTTPStatus
+from itertools import chain
 from typing import Any, BinaryIO, Final, TypeVar
 
+from vard_http.client import ApiError
+from vard_http.client.model import Response
 from vard_http.client.requests import Call, json_request
 from vard_http.client.v3 import Client, KeyValue, Refused, V3Missing, keys
-from vard_http.client.v3.messages import LineSplitter, read_stream_message, rpc_call
+from vard_http.client.v3.limits import PageSizer
+from vard_http.client.v3.messages import (
+    COMPACTED,
+    PERMISSION_DENIED,
+    UNKNOWN,
+    LineSplitter,
+    read_stream_message,
+    rpc_call,
+)
 
 T = TypeVar("T")
 
 _SMALLEST_KEY: Final = b"\0"
 _NO_RANGE_END: Final = b"\0"
 """As `range_end`, a zero byte selects all keys from `key` on."""
+
+_OVERLOADED: Final = "too many requests"
+_OVERLOAD_DELAYS_SECONDS: Final = (0.1, 0.3, 1, 3, 5, 10, 10, 30)
+
+_LIMIT_MESSAGES: Final = {
+    HTTPStatus.REQUEST_ENTITY_TOO_LARGE: "the request is too large",
+    HTTPStatus.TOO_MANY_REQUESTS: _OVERLOADED,
+}
+
+_QUOTA_ADVICE: Final = (
+    "; raise its --quota-backend-bytes or free space, run `etcdctl alarm disarm`, and then run this"
+    " again: it resumes where it stopped"
+)
 
 
 class V3Server:
@@ -30,13 +57,25 @@ class V3Server:
         return self.call(rpc_call(path, message))
 
     def call(self, call: Call[T]) -> T:
-        """Sends a call and returns its result. Raises the errors of `rpc` and of the call."""
-        try:
-            return self._client.call(call)
-        except Refused as error:
-            raise Refused(f"{self.url}: {error}", error.code) from None
-        except V3Missing:
-            raise V3Missing(f"{self.url} has no v3 API") from None
+        """Sends a call and returns its result. Raises the errors of `rpc` and of the call.
+
+        While the server rejects the call as overloaded, it is repeated at growing intervals.
+        """
+        delays = iter(_OVERLOAD_DELAYS_SECONDS)
+        while True:
+            try:
+                return self._client.call(replace(call, read=partial(_read_response, call)))
+            except Refused as error:
+                delay = next(delays, None)
+                if delay is None or _OVERLOADED not in str(error).lower():
+                    raise self._explain(error) from None
+            except V3Missing:
+                raise V3Missing(f"{self.url} has no v3 API") from None
+            time.sleep(delay)
+
+    def _explain(self, error: Refused) -> Refused:
+        advice = _QUOTA_ADVICE if "database space exceeded" in str(error) else ""
+        return Refused(f"{self.url}: {error}{advice}", error.code)
 
     @property
     def is_authenticated(self) -> bool:
@@ -50,21 +89,46 @@ class V3Server:
 
     def download(self, file: BinaryIO) -> None:
         """Writes the server's database to `file`, as `etcdctl snapshot save` does."""
+        try:
+            self._download(file)
+        except Refused as error:
+            # Up to etcd 3.5, a stream can report a token that has ended with status 200.
+            if not self._client.api.is_stale_token(error):
+                raise
+            self.revision()  # This logs in again.
+            file.seek(0)
+            file.truncate()
+            self._download(file)
+
+    def _download(self, file: BinaryIO) -> None:
         request = json_request("POST", "/v3/maintenance/snapshot", {})
-        lines = LineSplitter()
-        for piece in self._client.stream(request, self.url):
-            for line in lines.feed(piece):
-                try:
-                    file.write(b64decode(read_stream_message(line).get("blob", "")))
-                except Refused as error:
-                    raise Refused(f"{self.url}: {error}", error.code) from None
+        try:
+            for line in _lines(self._client.stream(request, self.url)):
+                file.write(b64decode(read_stream_message(line).get("blob", "")))
+        except Refused as error:
+            raise self._explain(error) from None
+        except ApiError as error:
+            code = PERMISSION_DENIED if "permission denied" in str(error) else UNKNOWN
+            raise self._explain(Refused(str(error), code)) from None
 
     def all_keys(self) -> Iterator[KeyValue]:
-        """Yields all keys in order, at one revision. Raises Refused if that gets compacted."""
+        """Yields all keys in order, at one revision, or after a compaction at the then current one.
+
+        Starting over instead would never end if the scan is slower than the compactions.
+        """
         start: bytes | None = _SMALLEST_KEY
         revision = 0
+        sizer = PageSizer()
         while start is not None:
-            page = self.call(keys.read_page(start, _NO_RANGE_END, revision))
+            try:
+                page = self.call(keys.read_page(start, _NO_RANGE_END, revision, limit=sizer.limit))
+            except Refused as error:
+                if error.code == COMPACTED and revision:
+                    revision = 0
+                elif not sizer.shrink_after(error):
+                    raise
+                continue
+            sizer.record(page.keys)
             yield from page.keys
             start = page.next
             revision = revision or page.revision
@@ -72,3 +136,17 @@ class V3Server:
     def revision(self) -> int:
         """Returns the server's current revision."""
         return self.call(keys.read_page(_SMALLEST_KEY, b"", 0)).revision
+
+
+def _read_response(call: Call[T], response: Response) -> T:
+    """Reads a call's response. A proxy reports its own limits with a status and no JSON."""
+    if response.status in _LIMIT_MESSAGES and not response.body.startswith(b"{"):
+        raise Refused(_LIMIT_MESSAGES[HTTPStatus(response.status)], UNKNOWN)
+    return call.read(response)
+
+
+def _lines(pieces: Iterable[bytes]) -> Iterator[bytes]:
+    """Yields the lines of a stream. Up to etcd 3.5, an error at its end has no line break."""
+    splitter = LineSplitter()
+    for piece in chain(pieces, [b"\n"]):
+        yield from filter(None, splitter.feed(piece))

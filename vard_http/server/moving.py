@@ -27,6 +27,8 @@ from vard_http.v2.store import StoreError
 _FILES_PER_TRANSACTION: Final = 40
 """etcd allows 128 compares per transaction. Each file needs two, and each directory one."""
 
+_BATCH_BYTES: Final = 1 << 20
+
 
 def move_keys(
     v2_client: Client,
@@ -68,8 +70,7 @@ def _create_files(upstream: UpstreamWatcher, url: str, plan: Plan) -> Iterator[S
     files = [
         step for step in plan.steps if complex_paths.isdisjoint((step.path, *parents(step.path)))
     ]
-    for first in range(0, len(files), _FILES_PER_TRANSACTION):
-        steps = files[first : first + _FILES_PER_TRANSACTION]
+    for steps in _batches(files):
         try:
             transaction = Transaction(upstream.prefix)
             for ancestor in {ancestor for step in steps for ancestor in parents(step.path)}:
@@ -85,6 +86,22 @@ def _create_files(upstream: UpstreamWatcher, url: str, plan: Plan) -> Iterator[S
             yield from (StepResult(step, OutcomeUnknown({url: str(error)})) for step in steps)
             return
         yield from (StepResult(step, None, revision) for step in steps if revision)
+
+
+def _batches(steps: Sequence[Step]) -> Iterator[list[Step]]:
+    """Groups steps into batches that an etcd with default limits accepts in one transaction."""
+    batch: list[Step] = []
+    batch_bytes = 0
+    for step in steps:
+        size = len(step.path) + len(step.entry.value or b"")
+        if len(batch) == _FILES_PER_TRANSACTION or (batch and batch_bytes + size > _BATCH_BYTES):
+            yield batch
+            batch = []
+            batch_bytes = 0
+        batch.append(step)
+        batch_bytes += size
+    if batch:
+        yield batch
 
 
 def _is_plain_create(step: Step) -> bool:
