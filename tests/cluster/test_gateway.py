@@ -17,6 +17,9 @@ from tests.harness import v3
 from tests.harness.gateway import PREFIX, Gateway, running_gateways
 from tests.harness.processes import Server
 from tests.harness.wire import open_watch
+from vard_http.client import Client
+from vard_http.client import v3 as v3_client
+from vard_http.client.v3.leases import leases
 
 UPSTREAMS = [pytest.param("etcd", marks=pytest.mark.etcd), "vard"]
 
@@ -88,13 +91,37 @@ def test_in_order_keys_have_increasing_names(gateways: tuple[Server, list[Gatewa
     assert len(set(names)) == len(names) == 30
 
 
+def test_replaced_leases_are_revoked_unless_a_v3_client_uses_them(
+    gateways: tuple[Server, list[Gateway]],
+) -> None:
+    upstream, both = gateways
+    with v3_client.Client(upstream.endpoint.client_url) as client:
+
+        def lease_of(key: str) -> int:
+            return client.get(f"{PREFIX}/{key}").lease
+
+        foreign = client.grant(600)
+        client.put(f"{PREFIX}/ttl/foreign", "", lease=foreign)
+        write(both[0], "ttl/shared", "", ttl=600)
+        shared = lease_of("ttl/shared")
+        client.put("attached", "", lease=shared)
+        write(both[0], "ttl/deleted", "", ttl=600)
+        with Client(both[0].endpoint.client_url) as v2:
+            v2.delete("/ttl", recursive=True)
+        for number in range(10):
+            write(both[number % 2], "refreshed", "", ttl=600)
+        needed = {foreign, shared, lease_of("refreshed")}
+        wait_until(lambda: set(client.call(leases())) == needed, "the other leases are revoked")
+        assert client.get("attached") is not None
+
+
 def test_a_new_gateway_serves_events_from_before_its_start(
     gateways: tuple[Server, list[Gateway]],
 ) -> None:
     upstream, (first, _) = gateways
     index = write(first, "kept", "1")
     write(first, "kept", "2")
-    with Gateway([upstream.endpoint.client_url]) as fresh:
+    with Gateway([f"127.0.0.1:{upstream.port}"]) as fresh:
         fresh.start()
         event = json.loads(get(fresh, f"/v2/keys/kept?wait=true&waitIndex={index + 1}").body)
         assert event["node"]["value"] == "2"
@@ -125,7 +152,7 @@ def test_a_gateway_presents_its_client_certificate_upstream(tmp_path: Path) -> N
     flags += [f"--peer-cert-file={pair.cert_file}", f"--peer-key-file={pair.key_file}"]
     with (
         https_server("etcd", authority) as upstream,
-        Gateway([upstream.https_url], flags) as gateway,
+        Gateway([upstream.https_url.removeprefix("https://")], flags) as gateway,
     ):
         gateway.start()
         write(gateway, "a", "1")

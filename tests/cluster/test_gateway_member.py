@@ -47,7 +47,9 @@ def test_a_member_does_not_start_if_the_flag_would_hide_existing_keys() -> None:
         server.start()
         assert value_of(server, "a") is None
         write(server, "a", "2")
-        assert "move them" in start_failure(server, [V2_ON_V3])
+        write(server, "b/_locks/x", "2")
+        failure = start_failure(server, [V2_ON_V3])
+        assert all(text in failure for text in ("move them", "(/a, /b)", "hidden /b/_locks:"))
 
 
 @pytest.mark.parametrize("text", ["v3", "v3:", "v3:legacy", "v3:/a//b", "v2"])

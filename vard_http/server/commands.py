@@ -50,7 +50,10 @@ class _PassThroughCommand(click.Command):
 
 @click.command("gateway", cls=_PassThroughCommand, context_settings=options.HELP_LAYOUT)
 @click.option(
-    "--endpoints", required=True, metavar="URL,...", help="Client URLs of the upstream etcd."
+    "--endpoints",
+    required=True,
+    metavar="URL,...",
+    help="Client URLs of the upstream etcd. HOST:PORT means HTTPS if a --peer-* TLS file is given.",
 )
 @click.option(
     "--prefix",
@@ -73,11 +76,11 @@ def gateway(
     if bool(user) != bool(password_file):
         raise click.UsageError("--user needs --password-file, and the other way round")
     try:
-        urls = Endpoints(endpoints).urls
+        Endpoints(endpoints)  # The scheme of `host:port` depends on flags that are read later.
         password = password_file.read_text().rstrip("\n") if password_file else user
     except (ValueError, OSError) as error:
         raise click.UsageError(str(error)) from error
-    return UpstreamConfig(urls, parse_prefix(prefix), user, password), list(flags)
+    return UpstreamConfig(endpoints.split(","), parse_prefix(prefix), user, password), list(flags)
 
 
 def read_gateway_options(arguments: Sequence[str]) -> tuple[UpstreamConfig, Sequence[str]]:

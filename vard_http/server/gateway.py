@@ -8,6 +8,7 @@ from contextlib import AsyncExitStack
 import msgspec
 import orjson
 
+from vard_http.client.endpoints import Endpoints
 from vard_http.client.v3 import AsyncClient
 from vard_http.config import Config
 from vard_http.config.identity import format_id, member_id
@@ -60,8 +61,11 @@ async def run_gateway(config: Config, upstream_config: UpstreamConfig) -> signal
     listening = bind(config.listen_client_urls, reuse_port=config.socket_reuse_port)
     async with AsyncExitStack() as stack:
         tls = ReloadingContext(TlsContexts(peer_settings(config)).client_context)
+        uses_tls = bool(
+            config.peer_trusted_ca_file or config.peer_cert_file or config.peer_client_cert_file
+        )
         client = AsyncClient(
-            upstream_config.endpoints,
+            Endpoints(upstream_config.endpoints, tls=uses_tls).urls,
             username=upstream_config.user,
             password=upstream_config.password,
             tls=tls,
@@ -92,7 +96,7 @@ async def serve(
     stack.callback(asyncio.ensure_future(upstream.run()).cancel)
     await upstream.start()
     backend = GatewayBackend(upstream, _gateway_cluster(config), config.claim_version)
-    for job in (backend.run_expiry(), upstream.probe()):
+    for job in (backend.run_expiry(), upstream.leases.run(), upstream.probe()):
         stack.callback(asyncio.ensure_future(job).cancel)
     service = GatewayService(
         backend,

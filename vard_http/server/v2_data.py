@@ -6,10 +6,11 @@ All members must use the same setting, so the first one to start records it in t
 import asyncio
 import contextlib
 import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterator
 from functools import partial
 from typing import Any, Final, TypeVar
 
+from vard_http.backup.tree import summarize_paths
 from vard_http.client import ClientError
 from vard_http.client.model import Response as ClientResponse
 from vard_http.client.requests import Call, Request
@@ -101,6 +102,7 @@ class V2OnV3:
         """Starts the background tasks and waits until the mirror is up to date."""
         self._tasks.append(asyncio.ensure_future(self._upstream.run()))
         self._tasks.append(asyncio.ensure_future(self._keys.run_expiry()))
+        self._tasks.append(asyncio.ensure_future(self._upstream.leases.run()))
         await self._upstream.start()
 
     def close(self) -> None:
@@ -130,10 +132,35 @@ def _required_change(store: Store, setting: str) -> Command | None:
         )
     keys = store.peek(KEYS_ROOT)
     if setting and isinstance(keys, Directory) and keys.children:
-        raise StartError(
-            f"--v2-data={setting} would hide the keys in the separate v2 store: start"
-            f" all members with --v2-data={_OWN} and move them, as docs/gateway.md says"
-        )
+        raise StartError(_describe_own_keys(keys, setting))
     if recorded == setting:
         return None
     return Create(time.time_ns(), V2_DATA_SETTING_PATH, setting.encode())
+
+
+def _describe_own_keys(keys: Directory, setting: str) -> str:
+    """Returns the error for keys in v2's own store. It names those that no listing would show."""
+    top_level = sorted(b"/" + name for name in keys.children)
+    message = (
+        f"--v2-data={setting} would hide the keys in the separate v2 store"
+        f" ({summarize_paths(top_level)}): start all members with --v2-data={_OWN} and move them,"
+        " as docs/gateway.md says"
+    )
+    if hidden := sorted(_hidden_paths(keys)):
+        message += (
+            f". No listing shows the hidden {summarize_paths(hidden)}: name each to `move` with"
+            " --hidden, and delete it by its name"
+        )
+    return message
+
+
+def _hidden_paths(root: Directory) -> Iterator[bytes]:
+    """Yields the outermost paths whose last name begins with an underscore."""
+    stack = [(b"", root)]
+    while stack:
+        path, directory = stack.pop()
+        for name, child in directory.children.items():
+            if name.startswith(b"_"):
+                yield path + b"/" + name
+            elif isinstance(child, Directory):
+                stack.append((path + b"/" + name, child))

@@ -8,20 +8,19 @@ The mirror (mirror.py) is a copy in memory of the v2 keys that the upstream stor
 
 import asyncio
 import contextlib
-import secrets
 import time
 from collections.abc import Callable, Container, Coroutine
 from copy import copy
-from itertools import count
 from typing import Any, Final, Self
 
 from vard_http.client import ClientError
-from vard_http.client.v3.messages import PERMISSION_DENIED, Refused
+from vard_http.client.v3.messages import INVALID_ARGUMENT, PERMISSION_DENIED, Refused
 from vard_http.raft import NOBODY
 from vard_http.replica import MemberConflict, ReplicaError
 from vard_http.statemachine import Cluster, Member
 from vard_http.v2.api.backend import Outcome, OutcomeCallback, read_failure
-from vard_http.v2.on_v3.layout import KEYS_ROOT, lease_id, subtree_end
+from vard_http.v2.on_v3.layout import KEYS_ROOT, subtree_end
+from vard_http.v2.on_v3.leases import UnusedLease
 from vard_http.v2.on_v3.planning import PlannedWrite
 from vard_http.v2.on_v3.upstream import UpstreamWatcher
 from vard_http.v2.store import Command, Create, Directory, Event, Store, StoreError, Sync, apply
@@ -34,10 +33,6 @@ WRITE_TIMEOUT_SECONDS: Final = 7.0
 """A write that keeps conflicting with other writes fails after this long."""
 
 EXPIRY_INTERVAL_SECONDS: Final = 0.5
-
-_NANOSECONDS_PER_SECOND: Final = 1_000_000_000
-_MAX_LEASE_TTL_SECONDS: Final = 9_000_000_000
-_LEASE_IDS_PER_MILLISECOND: Final = 32
 
 
 class UpstreamAccounts(Accounts):
@@ -71,7 +66,6 @@ class GatewayBackend:
         self.pin_reads = mirror.pin_reads
         self.watch = mirror.watch
         self._permissions: UserPermissions | None = None
-        self._lease_numbers = count(secrets.randbelow(_LEASE_IDS_PER_MILLISECOND))
         self._tasks: set[asyncio.Task[None]] = set()
 
     def restricted_to(self, permissions: UserPermissions) -> Self:
@@ -170,8 +164,14 @@ class GatewayBackend:
     update_member = remove_member
 
     async def health_failure(self, *, excluded: Container[AlarmType], serializable: bool) -> str:
-        """Requires that the mirror catches up in time. A gateway has no alarms of its own."""
-        return "" if serializable else await read_failure(self.read_barrier)
+        """Requires a quorum upstream and a working watch. A gateway has no alarms of its own."""
+        return "" if serializable else await read_failure(self._check_upstream)
+
+    async def _check_upstream(self) -> None:
+        try:
+            await self.upstream.check_health()
+        except ClientError as error:
+            raise ReplicaError(b"etcdserver: request timed out") from error
 
     async def run_expiry(self) -> None:
         """Deletes expired nodes until cancelled. If several gateways try, one of them succeeds.
@@ -211,28 +211,28 @@ class GatewayBackend:
                     raise unauthorized_error()
             if isinstance(command, Create) and command.in_order:
                 self._mirror.name_in_order(planned)
-            if planned.leased_put is not None:
-                planned.leased_put["lease"] = await self._grant_lease(planned.expires)
-            revision, event = await self.upstream.write(planned.transaction.message())
+            revision, event = await self._commit(planned)
             if revision:
                 return event or ReplicaError(b"etcdserver: request timed out")
             is_current = True
 
-    async def _grant_lease(self, expires: int) -> int:
-        """Grants a lease that ends at `expires` and returns its ID. etcd's minimum is 2 seconds."""
-        remaining = -((time.time_ns() - expires) // _NANOSECONDS_PER_SECOND)
-        seconds = min(max(remaining, 1), _MAX_LEASE_TTL_SECONDS)
-        number = next(self._lease_numbers) % _LEASE_IDS_PER_MILLISECOND
-        while True:
-            lease = lease_id(expires, number)
-            try:
-                await self.upstream.call("lease/grant", repeatable=False, ID=lease, TTL=seconds)
-                return lease
-            except Refused as error:
-                if not error.lease_exists:
-                    raise
-                # The ID is taken. Try the next number in a neighbouring millisecond.
-                number += _LEASE_IDS_PER_MILLISECOND + 1
+    async def _commit(self, planned: PlannedWrite) -> tuple[int, Event | None]:
+        """Sends a planned write, with a new lease if it has a TTL. See `UpstreamWatcher.write`."""
+        if planned.leased_put is None:
+            return await self.upstream.write(planned.transaction.message())
+        leases = self.upstream.leases
+        lease = planned.leased_put["lease"] = await leases.grant(planned.expires)
+        unused = UnusedLease(lease, planned.path.removeprefix(KEYS_ROOT))
+        try:
+            revision, event = await self.upstream.write(planned.transaction.message())
+        except Refused as error:
+            # After any other error the write may have succeeded, and still needs its lease.
+            if error.code in (INVALID_ARGUMENT, PERMISSION_DENIED):
+                leases.release([unused])
+            raise
+        if not revision:
+            leases.release([unused])
+        return revision, event
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> None:
         """Runs a coroutine in the background, and holds a reference to it until it is done."""

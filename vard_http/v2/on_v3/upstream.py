@@ -7,30 +7,41 @@ transactions, and waits until the mirror has applied them.
 """
 
 import asyncio
+import contextlib
 import math
 import time
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from heapq import heappop, heappush
 from itertools import count
-from typing import Any, Final, Protocol, TypeVar
-
-import msgspec
+from typing import Any, Final, NamedTuple
 
 from vard_http.client import ClientError
-from vard_http.client.requests import Call, Request, json_request
 from vard_http.client.v3 import messages as v3
 from vard_http.client.v3.keys import read_page
+from vard_http.client.v3.limits import PageSizer
 from vard_http.logger import Logger
+from vard_http.v2.on_v3.changes import (
+    Changes,
+    Unavailable,
+    V3Client,
+    WatchCompacted,
+    decode_changes,
+    first_change,
+    open_watch,
+)
 from vard_http.v2.on_v3.layout import LAST_ACTION_KEY, SYNC_KEY, subtree_end
-from vard_http.v2.on_v3.mirror import KeyChange, ReloadRequired, TreeMirror, build_content
+from vard_http.v2.on_v3.leases import FileLeases, UnusedLease
+from vard_http.v2.on_v3.mirror import ReloadRequired, TreeMirror, build_content
 from vard_http.v2.store import Event
-
-T = TypeVar("T")
 
 log = Logger("gateway")
 
 REPLAYED_REVISIONS: Final = 1000
 """The mirror starts this far in the past, so a client can resume a watch from another gateway."""
+
+MAX_IDLE_LAG_REVISIONS: Final = REPLAYED_REVISIONS // 2
+"""The index of an idle mirror may lag this far, and is still valid on a gateway that just started.
+"""
 
 SYNC_PUT_DELAY_SECONDS: Final = 0.02
 """A change normally arrives within this time. After it, a put of SYNC_KEY forces an event."""
@@ -49,37 +60,11 @@ _LARGE_RESPONSE_BYTES: Final = 1 << 17
 """A larger watch response is decoded in a thread and applied in slices."""
 
 
-class V3Client(Protocol):
-    """A V3Client calls a v3 JSON API and manages auth tokens, as v3.AsyncClient does."""
+class _Effect(NamedTuple):
+    """An _Effect holds what the writer of a revision needs to know once the mirror has it."""
 
-    async def call(self, call: Call[T]) -> T:
-        """Executes a call and returns its result, or raises its error."""
-
-    def stream(self, request: Request) -> AsyncIterator[bytes]:
-        """Yields the response body in pieces. Raises ClientError, also if it is truncated."""
-
-
-class Unavailable(ClientError):
-    """Raised when the mirror does not receive the upstream's changes."""
-
-
-class _KeyValue(msgspec.Struct, gc=False):
-    key: bytes
-    mod_revision: int
-    value: bytes = b""
-    lease: int = 0
-    create_revision: int = 0
-
-
-class _WatchEvent(msgspec.Struct, gc=False):
-    kv: _KeyValue
-    type: str = ""
-
-
-class _WatchResponse(msgspec.Struct):
-    events: Sequence[_WatchEvent] = ()
-    canceled: bool = False
-    compact_revision: int = 0
+    event: Event | None = None
+    unused_leases: Sequence[UnusedLease] = ()
 
 
 class UpstreamWatcher:
@@ -99,6 +84,7 @@ class UpstreamWatcher:
     ) -> None:
         self._can_fail_over = can_fail_over
         self.mirror = TreeMirror(prefix)
+        self.leases = FileLeases(client, prefix)
         self.ready = asyncio.Event()
         self.header: Mapping[str, str] = {}
         self._auth_enabled = False
@@ -112,14 +98,18 @@ class UpstreamWatcher:
         self._last_received = 0.0
         self._extra_silence_seconds = 0.0
         """Each failover in a row tolerates more silence, because a large change is slow."""
+        self._checked_revision = 0
+        """`check_watch` has looked for changes up to this revision."""
+        self._expected_revision = 0
+        """`check_watch` has seen a change at this revision, so the mirror must reach it."""
         self._revision_lock = asyncio.Lock()
         self._next_catch_up: asyncio.Future[None] | None = None
         self._revision_waiters: list[tuple[int, int, asyncio.Future[None]]] = []
         self._ids = count()
         self._writes_in_flight: dict[int, int] = {}
         """Maps the ID of each pending write to the mirror's index when it began."""
-        self._events: dict[int, Event] = {}
-        """Holds the v2 event of each revision since the oldest pending write began."""
+        self._effects: dict[int, _Effect] = {}
+        """Holds the effect of each revision since the oldest pending write began."""
 
     async def call(
         self, path: str, token: str | None = None, /, *, repeatable: bool = True, **message: Any
@@ -144,7 +134,9 @@ class UpstreamWatcher:
                 await self.wait_for_revision(revision)
                 return 0, None
             await self._await_mirror(revision, CATCH_UP_TIMEOUT_SECONDS)
-            return revision, self._events.get(revision)
+            effect = self._effects.get(revision, _Effect())
+            self.leases.release(effect.unused_leases)
+            return revision, effect.event
         finally:
             del self._writes_in_flight[number]
 
@@ -219,7 +211,7 @@ class UpstreamWatcher:
         """Waits until the mirror is up to date. `run` must be running."""
         await self.ready.wait()
         while True:
-            if await self._probe_once():
+            if await self._probe_once(self.catch_up):
                 return
             await asyncio.sleep(RETRY_INTERVAL_SECONDS)
 
@@ -236,10 +228,10 @@ class UpstreamWatcher:
                 await asyncio.wait((self._watch,))
                 if not self._watch.cancelled():
                     self._watch.result()
-            except ReloadRequired:
+            except (ReloadRequired, WatchCompacted):
                 self._needs_reload = True
                 continue
-            except (ClientError, KeyError, ValueError, msgspec.DecodeError) as error:
+            except (ClientError, KeyError, ValueError) as error:
                 log.warning("watching etcd failed; retrying", error=str(error))
             finally:
                 if self._watch is not None:
@@ -250,17 +242,58 @@ class UpstreamWatcher:
         """Checks periodically whether auth is enabled. This also detects a partition while idle."""
         while True:
             await asyncio.sleep(PROBE_INTERVAL_SECONDS)
-            await self._probe_once()
+            await self._probe_once(self.check_watch)
 
-    async def _probe_once(self) -> bool:
-        """Checks whether auth is enabled and catches up. Returns whether the upstream responded."""
+    async def _probe_once(self, check: Callable[[], Awaitable[None]]) -> bool:
+        """Finds out whether auth is enabled, and runs `check`. Returns whether both succeeded."""
         try:
             self._auth_enabled = await self._rejects_anonymous_clients()
-            await self.catch_up()
+            await check()
         except ClientError as error:
             log.warning("etcd is unreachable", error=str(error))
             return False
         return True
+
+    async def check_health(self) -> None:
+        """Raises ClientError unless the upstream has a quorum and the watch works."""
+        await self.current_revision()
+        if self._watch is None or self._watch.done():
+            raise Unavailable("the watch is not running")
+        await self._await_mirror(self._expected_revision, CATCH_UP_TIMEOUT_SECONDS)
+
+    async def check_watch(self) -> None:
+        """Fails over if the watch has missed a change. Raises ClientError.
+
+        Unlike `catch_up`, this normally writes nothing. Gateways with different prefixes would
+        otherwise react to each other's puts of SYNC_KEY forever. A second watch shows instead
+        whether the new revisions concern this prefix.
+        """
+        newest = await self.current_revision()
+        await asyncio.sleep(SYNC_PUT_DELAY_SECONDS)
+        lag = newest - self.mirror.index
+        if lag <= 0:
+            return
+        if lag > MAX_IDLE_LAG_REVISIONS or await self._is_compacted():
+            await self.wait_for_revision(newest)
+            return
+        after = max(self.mirror.index, self._checked_revision)
+        if newest > after:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(WATCH_SILENCE_SECONDS):
+                    self._expected_revision = await first_change(self._client, self.prefix, after)
+            self._checked_revision = newest
+        await self._await_mirror(self._expected_revision, CATCH_UP_TIMEOUT_SECONDS)
+
+    async def _is_compacted(self) -> bool:
+        """Returns whether a new watch could not continue where the mirror is."""
+        key = v3.to_base64(self.prefix + SYNC_KEY)
+        try:
+            await self.call("kv/range", key=key, count_only=True, revision=self.mirror.index + 1)
+        except v3.Refused as error:
+            if error.code != v3.COMPACTED:
+                raise
+            return "compacted" in str(error)  # A future revision has the same code.
+        return False
 
     async def _rejects_anonymous_clients(self) -> bool:
         try:
@@ -285,60 +318,45 @@ class UpstreamWatcher:
                 if error.code != v3.COMPACTED or revision == current:
                     raise
         self.mirror.load(await asyncio.to_thread(build_content, revision, keys))
+        self.leases.load(keys)
         self._needs_reload = False
+        self._checked_revision = 0
+        self._expected_revision = 0
 
     async def _all_keys(self, revision: int) -> Sequence[v3.KeyValue]:
         first: bytes | None = self.prefix + b"/"
+        end = subtree_end(self.prefix)
         keys: list[v3.KeyValue] = []
+        sizer = PageSizer()
         while first is not None:
-            page = await self._client.call(read_page(first, subtree_end(self.prefix), revision))
+            try:
+                page = await self._client.call(read_page(first, end, revision, limit=sizer.limit))
+            except v3.Refused as error:
+                if sizer.shrink_after(error):
+                    continue
+                raise
+            sizer.record(page.keys)
             keys += (kv._replace(key=kv.key[len(self.prefix) :]) for kv in page.keys)
             first = page.next
         return keys
 
     async def _watch_changes(self) -> None:
         """Opens a watch and applies its changes. Raises ClientError, ReloadRequired."""
-        create_request = {
-            "key": v3.to_base64(self.prefix + b"/"),
-            "range_end": v3.to_base64(subtree_end(self.prefix)),
-            "start_revision": self.mirror.index + 1,
-        }
-        request = json_request("POST", "/v3/watch", {"create_request": create_request})
         lines = v3.LineSplitter()
         loop = asyncio.get_running_loop()
         self._last_received = min(self._last_received, loop.time())
-        async for piece in self._client.stream(request):
+        async for piece in open_watch(self._client, self.prefix, self.mirror.index):
             self._last_received = loop.time()
             for line in lines.feed(piece):
                 if len(line) > _LARGE_RESPONSE_BYTES:
-                    await self._apply_in_slices(await asyncio.to_thread(self._decode_changes, line))
+                    changes = await asyncio.to_thread(decode_changes, line, self.prefix)
+                    await self._apply_in_slices(changes)
                 else:
-                    self._apply(self._decode_changes(line))
+                    self._apply(decode_changes(line, self.prefix))
                 self.ready.set()
         raise Unavailable("the connection was closed")
 
-    def _decode_changes(self, line: bytes) -> Mapping[int, Sequence[KeyChange]]:
-        """Decodes a watch response into changes by revision. Raises Unavailable.
-
-        The changes of one revision never span two responses.
-        """
-        result = msgspec.json.decode(line, type=dict[str, _WatchResponse], strict=False).get(
-            "result"
-        )
-        if result is None or result.canceled:
-            self._needs_reload = bool(result and result.compact_revision)
-            raise Unavailable(line.decode())
-        changes: dict[int, list[KeyChange]] = {}
-        for event in result.events:
-            kv = event.kv
-            key = kv.key[len(self.prefix) :]
-            relative = v3.KeyValue(key, kv.value, kv.lease, kv.mod_revision, kv.create_revision)
-            changes.setdefault(relative.revision, []).append(
-                KeyChange(relative, event.type == "DELETE")
-            )
-        return changes
-
-    async def _apply_in_slices(self, changes: Mapping[int, Sequence[KeyChange]]) -> None:
+    async def _apply_in_slices(self, changes: Changes) -> None:
         """Applies changes in steps, and yields to the event loop between them.
 
         A large revision that a v3 client wrote is split into several steps too.
@@ -353,9 +371,9 @@ class UpstreamWatcher:
                 else (len(group) - 1) // _CHANGES_PER_SLICE * _CHANGES_PER_SLICE
             )
             for first in range(0, last_slice_start, _CHANGES_PER_SLICE):
-                self.mirror.apply_revision(
-                    revision, group[first : first + _CHANGES_PER_SLICE], time.time_ns()
-                )
+                part = group[first : first + _CHANGES_PER_SLICE]
+                self.mirror.apply_revision(revision, part, time.time_ns())
+                self.leases.track(part)
                 # The revision is incomplete, so the mirror must not report it as reached yet.
                 self.mirror.index = revision - 1
                 await asyncio.sleep(0)
@@ -363,17 +381,18 @@ class UpstreamWatcher:
             await asyncio.sleep(0)
         self._last_received = asyncio.get_running_loop().time()
 
-    def _apply(self, changes: Mapping[int, Sequence[KeyChange]]) -> None:
+    def _apply(self, changes: Changes) -> None:
         """Applies changes to the mirror and wakes the callers that wait for their revisions."""
         now = time.time_ns()
         for revision, group in changes.items():
             self._extra_silence_seconds = 0.0
             event = self.mirror.apply_revision(revision, group, now)
-            if self._writes_in_flight and event is not None:
-                self._events[revision] = event
+            unused_leases = self.leases.track(group)
+            if self._writes_in_flight:
+                self._effects[revision] = _Effect(event, unused_leases)
         oldest = next(iter(self._writes_in_flight.values()), self.mirror.index)
-        while self._events and (first := next(iter(self._events))) <= oldest:
-            del self._events[first]
+        while self._effects and (first := next(iter(self._effects))) <= oldest:
+            del self._effects[first]
         while self._revision_waiters and self._revision_waiters[0][0] <= self.mirror.index:
             reached = heappop(self._revision_waiters)[2]
             if not reached.done():

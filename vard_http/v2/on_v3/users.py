@@ -126,7 +126,8 @@ class UpstreamAuthorizer(KeysAuthorizer):
         self, credentials: Credentials, previous: UpstreamIdentity | None
     ) -> UpstreamIdentity | None:
         if previous is not None:
-            with suppress(Refused):  # The token has expired, or the password has changed.
+            # The token may have ended. etcd 3.4 reports one such case with status 500.
+            with suppress(ClientError):
                 return await self._load_identity(previous.name, previous.token)
         try:
             basic = basic_auth.parse_basic_auth(credentials.authorization) or ()
@@ -167,7 +168,18 @@ class UpstreamAuthorizer(KeysAuthorizer):
     async def accounts_for(self, credentials: Credentials) -> auth_store.Accounts:
         """Returns the upstream's users and roles in v2's form, for root. Raises ClientError."""
         identity = await self.identify(credentials) if self.accounts.enabled else None
-        token = identity.token if identity else None
+        if identity is None or identity.token is None:
+            return await self._read_accounts(None)
+        try:
+            return await self._read_accounts(identity.token)
+        except ClientError:
+            # The cached token may have ended, so log in again.
+            identity = await self._verify_password(credentials, None)
+            if identity is None:
+                raise
+        return await self._read_accounts(identity.token)
+
+    async def _read_accounts(self, token: str | None) -> auth_store.Accounts:
         call = self._upstream.call
         store = Store()
         roles = set((await call("auth/role/list", token)).get("roles", ()))

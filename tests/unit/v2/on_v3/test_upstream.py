@@ -13,8 +13,9 @@ from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.client import AsyncClient, ClientError
 from vard_http.client.model import Response
 from vard_http.client.requests import Call, Request
-from vard_http.client.v3.messages import to_base64
+from vard_http.client.v3.messages import Refused, to_base64
 from vard_http.v2.on_v3 import upstream
+from vard_http.v2.on_v3.changes import decode_changes
 from vard_http.v2.on_v3.layout import Transaction
 from vard_http.v2.on_v3.upstream import REPLAYED_REVISIONS, UpstreamWatcher
 
@@ -66,6 +67,66 @@ async def test_the_watch_fails_over_from_a_silent_member(monkeypatch: pytest.Mon
     assert event is not None
     assert (event.action, event.path, event.index) == ("set", b"/1/a", 2)
     assert etcd.watched == [2, 2]
+
+
+class BusyElsewhereEtcd(FakeEtcd):
+    """Has writes only outside the prefix, so no watch reports any. It records the paths called."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.targets: list[str] = []
+
+    async def call(self, call: Call[Mapping[str, Any]]) -> Mapping[str, Any]:
+        self.targets.append(call.request.target)
+        return await super().call(call)
+
+    async def stream(self, request: Request) -> AsyncIterator[bytes]:
+        yield b'{"result":{"created":true}}\n'
+        await asyncio.Event().wait()
+
+
+async def test_writes_elsewhere_cause_no_write_of_an_idle_gateway(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(upstream, "WATCH_SILENCE_SECONDS", 0.01)
+    etcd = BusyElsewhereEtcd()
+    watcher = UpstreamWatcher(cast(AsyncClient, etcd), b"/p")
+    running = asyncio.create_task(watcher.run())
+    await watcher.ready.wait()
+    for _ in range(2):
+        etcd.revision += 1
+        await watcher.check_watch()
+        await watcher.check_health()
+    running.cancel()
+    assert set(etcd.targets) == {"/v3/kv/range"}
+
+
+async def test_an_idle_gateway_notices_a_change_that_its_watch_has_missed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(upstream, "WATCH_SILENCE_SECONDS", 0.2)
+    monkeypatch.setattr(upstream, "RETRY_INTERVAL_SECONDS", 0.0)
+    etcd = FakeEtcd()
+    watcher = UpstreamWatcher(cast(AsyncClient, etcd), b"/p")
+    running = asyncio.create_task(watcher.run())
+    await watcher.ready.wait()
+    etcd.revision = 2
+    await watcher.check_watch()
+    running.cancel()
+    assert watcher.mirror.peek(b"/1/a") is not None
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        b'{"error":"token ended","message":"token ended","code":16}',
+        b'{"error":{"grpc_code":16,"http_code":401,"message":"token ended"}}',
+        b'{"error":{"code":16,"message":"token ended"}}',
+    ],
+)
+def test_each_form_of_an_error_ends_the_watch_with_its_message(line: bytes) -> None:
+    with pytest.raises(Refused, match=r"^token ended$"):
+        decode_changes(line, b"/p")
 
 
 class RestoredEtcd(FakeEtcd):
