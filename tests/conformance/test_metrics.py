@@ -18,7 +18,7 @@ pytestmark = pytest.mark.etcd
 
 UNSUPPORTED_NAME_PARTS = (
     "_bbolt",
-    "_defrag",
+    "_defrag_duration",
     "etcd_snap_",
     "rebalance",
     "spill",
@@ -34,18 +34,11 @@ ONLY_ETCD = {
     "etcd_debugging_mvcc_total_put_size_in_bytes",
     "etcd_debugging_mvcc_watch_stream_total",
     "etcd_mvcc_db_open_read_transactions",
-    "etcd_server_client_requests",
-    "etcd_debugging_auth_revision",
     "etcd_debugging_disk_backend_commit_write_duration_seconds",
     "etcd_debugging_snap_save_marshalling_duration_seconds",
     "etcd_disk_backend_snapshot_duration_seconds",
-    "etcd_disk_wal_write_bytes",
-    "etcd_disk_wal_write_bytes_total",
     "etcd_server_go_version",
-    "etcd_server_heartbeat_send_failures",
     "etcd_server_learner_promote_successes",
-    "etcd_server_slow_apply",
-    "etcd_server_slow_read_indexes",
     "etcd_server_snapshot_apply_in_progress_total",
 }
 COUNTERS_SERVED_AS_GAUGES = {"etcd_server_health_failures", "etcd_server_health_success"}
@@ -106,6 +99,8 @@ V3_REQUESTS: Sequence[tuple[str, Mapping[str, Any]]] = (
     ("KV/Put", {"key": "Yw==", "lease": "7"}),
     ("Lease/LeaseRevoke", {"ID": "7"}),
     ("Lease/LeaseRevoke", {"ID": "7"}),
+    ("KV/DeleteRange", {"key": "AA==", "range_end": "AA=="}),
+    ("KV/DeleteRange", {"key": "YQ=="}),
     ("KV/Compact", {"revision": "3"}),
 )
 
@@ -138,6 +133,8 @@ COUNTED = (
     "etcd_debugging_lease_renewed",
     "etcd_debugging_lease_revoked",
     "etcd_debugging_server_lease_expired",
+    "etcd_debugging_auth_revision",
+    "etcd_server_client_requests",
     "etcd_mvcc_delete",
     "etcd_mvcc_put",
     "etcd_mvcc_txn",
@@ -162,7 +159,7 @@ class Scraped(NamedTuple):
 
 def scrape_after_requests(kind: Kind) -> Scraped:
     started = time.monotonic()
-    with start_server(kind) as server:
+    with start_server(kind, ["--metrics=extensive"]) as server:
         _send_requests(server)
         with server.connect() as connection:
             text = connection.request("GET", "/metrics").body.decode()
@@ -243,6 +240,14 @@ def test_grpc_counters_match(name: str, both: tuple[Scraped, Scraped]) -> None:
 def test_histograms_have_etcds_buckets(name: str, both: tuple[Scraped, Scraped]) -> None:
     etcd, vard = both
     assert vard.samples(name).keys() == etcd.samples(name).keys()
+
+
+def test_handling_times_have_etcds_buckets_and_counts(both: tuple[Scraped, Scraped]) -> None:
+    etcd, vard = (scraped.samples("grpc_server_handling_seconds") for scraped in both)
+    assert {key for key, value in etcd.items() if value} <= vard.keys()
+    counts = {key: value for key, value in etcd.items() if value and key[0].endswith("_count")}
+    assert counts
+    assert counts.items() <= vard.items()
 
 
 def test_durations_are_counted_and_measured_in_seconds(both: tuple[Scraped, Scraped]) -> None:

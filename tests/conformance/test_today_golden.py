@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping
+from contextlib import ExitStack
 
 import pytest
 
 from tests.conformance.v3golden import TODAY_GOLDEN_FILE, Replay, load
+from tests.harness.ports import lease_port
 from tests.harness.processes import start_server
 
 pytestmark = pytest.mark.smoke
+
+RECORDED_LEARNER_PORTS = (14990, 14991)
 
 DEPARTURES: Mapping[str, Mapping[int, str]] = {
     "gone": {0: "/config/local/log stays under every claim"},
@@ -27,6 +32,14 @@ DEPARTURES: Mapping[str, Mapping[int, str]] = {
 
 @pytest.mark.parametrize("name", load(TODAY_GOLDEN_FILE))
 def test_vard_responds_as_recorded(name: str) -> None:
-    steps = load(TODAY_GOLDEN_FILE)[name]
-    with start_server("vard", ["--claim-version=3.7.1", *steps[0]["flags"]]) as server:
+    text = json.dumps(load(TODAY_GOLDEN_FILE)[name])
+    with ExitStack() as stack:
+        # The member connects to the learners that a scenario adds, so their ports must be ours.
+        for port in RECORDED_LEARNER_PORTS:
+            lease = lease_port()
+            stack.callback(lease.release)
+            text = text.replace(f"127.0.0.1:{port}", f"127.0.0.1:{lease.port}")
+        steps = tuple(json.loads(text))
+        flags = ["--claim-version=3.7.1", *steps[0]["flags"]]
+        server = stack.enter_context(start_server("vard", flags))
         assert Replay(server, steps).run(DEPARTURES.get(name, {})) == []

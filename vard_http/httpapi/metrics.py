@@ -16,7 +16,9 @@ from prometheus_client import GC_COLLECTOR, PLATFORM_COLLECTOR, PROCESS_COLLECTO
 from prometheus_client.exposition import generate_latest
 
 from vard_http import __version__
+from vard_http.config import Config
 from vard_http.config.identity import format_id
+from vard_http.config.table import FEATURE_GATES
 from vard_http.raft import NOBODY
 from vard_http.replica import Histogram, ServerReplica
 from vard_http.v2.api.request import Request, Response
@@ -41,6 +43,9 @@ _DEFINITIONS: Final = {
 }
 """Maps the name of each metric in metrics.txt to its type and help text."""
 
+_BETA_GATES: Final = ("FastLeaseKeepAlive", "TxnModeWriteWithSharedBuffer")
+"""etcd labels its other feature gates as ALPHA."""
+
 _KINDS: Final = {
     "counter": core.CounterMetricFamily,
     "gauge": core.GaugeMetricFamily,
@@ -57,6 +62,7 @@ async def metrics(service: Service, request: Request) -> Response:
         _request_metrics(service),
         _network_metrics(replica),
         _server_metrics(service),
+        _probe_metrics(replica),
     ]
     families = chain(
         *parts, vard_metrics(replica), *(source() for source in service.metric_sources)
@@ -129,7 +135,9 @@ def _disk_metrics(replica: ServerReplica) -> Iterator[Metric]:
     yield family("etcd_mvcc_db_total_size_in_use_in_bytes", in_use)
     yield family("etcd_debugging_snap_save_total_duration_seconds", counters.snapshot_save)
     yield family("etcd_disk_backend_commit_duration_seconds", counters.backend_commit)
+    yield family("etcd_disk_defrag_inflight", counters.defragmentations > 0)
     yield family("etcd_disk_wal_fsync_duration_seconds", counters.wal_fsync)
+    yield family("etcd_disk_wal_write_bytes_total", counters.log_bytes_written)
 
 
 def _request_metrics(service: Service) -> Iterator[Metric]:
@@ -153,6 +161,8 @@ def _network_metrics(replica: ServerReplica) -> Iterator[Metric]:
     trips = {(format_id(id),): histogram for id, histogram in replica.metrics.round_trips.items()}
     sent = {(to,): peer.sent_bytes for to, peer in peers.items()}
     failures = {(to,): peer.lost_messages for to, peer in peers.items()}
+    known = {(me, format_id(id)): 1 for id in replica.cluster.members}
+    yield family("etcd_network_known_peers", known, "Local", "Remote")
     yield family("etcd_network_active_peers", active, "Local", "Remote")
     yield family("etcd_network_disconnected_peers_total", lost, "Local", "Remote")
     yield family("etcd_network_peer_received_bytes_total", received, "From")
@@ -177,8 +187,36 @@ def _server_metrics(service: Service) -> Iterator[Metric]:
     yield family("etcd_server_leader_changes_seen_total", counters.leader_changes)
     yield family("etcd_server_proposals_failed_total", counters.proposals_failed)
     yield family("etcd_server_read_indexes_failed_total", counters.reads_failed)
+    yield family("etcd_server_heartbeat_send_failures_total", counters.late_heartbeats)
+    yield family("etcd_server_slow_apply_total", counters.slow_applies)
+    yield family("etcd_server_slow_read_indexes_total", replica.reads.retries)
     yield family("etcd_server_id", {(format_id(replica.me),): 1}, "server_id")
     yield family("etcd_server_version", {(replica.settings.claimed_version,): 1}, "server_version")
+
+
+def _probe_metrics(replica: ServerReplica) -> Iterator[Metric]:
+    counters = replica.metrics
+    counts = {
+        (probe, check, "success" if passed else "error"): count
+        for (probe, check, passed), count in counters.probe_counts.items()
+    }
+    yield family("etcd_server_healthcheck", counters.probe_results, "type", "name")
+    yield family("etcd_server_healthchecks_total", counts, "type", "name", "status")
+
+
+def feature_metrics(config: Config) -> Iterator[Metric]:
+    """Yields the state of etcd's feature gates. A gate that has no effect here is 0."""
+    enabled = {
+        "CompactHashCheck": config.compact_hash_check_enabled,
+        "InitialCorruptCheck": config.initial_corrupt_check,
+        "LeaseCheckpoint": config.enable_lease_checkpoint,
+        "LeaseCheckpointPersist": config.enable_lease_checkpoint,
+    }
+    gates = {
+        (gate, "BETA" if gate in _BETA_GATES else "ALPHA"): enabled.get(gate, False)
+        for gate in sorted(FEATURE_GATES)
+    }
+    yield family("etcd_server_feature_enabled", gates, "name", "stage")
 
 
 def vard_metrics(replica: ServerReplica) -> Iterator[Metric]:

@@ -118,7 +118,8 @@ class RaftLoop:
         self._timer = DeadlineTimer(clock, self._on_timer)
         self._next_timeout_check = 0.0
         self._next_housekeeping = 0.0
-        self._cycle_started = 0.0
+        self._cycle_started = clock.monotonic()
+        self._late_heartbeat_seconds = 2 * raft.state.settings.heartbeat_interval / 1000
         self._stalled_seconds = 0.0
         """This is the total time in which no message could be received; see `raft_time_ms`."""
 
@@ -162,7 +163,14 @@ class RaftLoop:
         if self.stopped or self._writer.busy or not scheduler.scheduled:
             return
         scheduler.scheduled = False
+        previous_start = self._cycle_started
         self._cycle_started = self._clock.monotonic()
+        # A leader runs a cycle for each heartbeat, so a long gap means that one is late.
+        if (
+            self._cycle_started - previous_start > self._late_heartbeat_seconds
+            and self._raft.is_leader
+        ):
+            self._metrics.late_heartbeats += len(self._transport.peers)
         try:
             if self._full_disk.active:
                 self._run_full_disk_cycle(self._cycle_started)

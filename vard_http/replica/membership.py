@@ -59,7 +59,7 @@ def _quorum(members: int) -> int:
     return members // 2 + 1
 
 
-def validate(cluster: Cluster, change: Change) -> None:
+def validate(cluster: Cluster, change: Change, max_learners: int = 1) -> None:
     """Checks that `change` is consistent with the current members.
 
     Raises MemberConflict, MemberRemoved or MemberUnknown, or a plain MembershipError if it violates
@@ -79,7 +79,7 @@ def validate(cluster: Cluster, change: Change) -> None:
     if any(url in new_urls for other in others for url in other.peer_urls):
         raise MemberConflict("membership: peerURL exists")
     learners = len(cluster.members) - len(cluster.voters)
-    if change.operation == "learn" and context.learner and learners:
+    if change.operation == "learn" and context.learner and learners >= max_learners:
         raise MembershipError("etcdserver: too many learner members in cluster")
     if change.operation == "add" and not cluster.members[change.node].learner:
         raise MembershipError("etcdserver: can only promote a learner member")

@@ -8,8 +8,8 @@ from bisect import bisect_left
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from math import sqrt
-from typing import Final
+from math import inf, sqrt
+from typing import Final, Self
 
 from vard_http.peer import Transport
 from vard_http.peer.outbound import Peer
@@ -50,6 +50,16 @@ class Histogram:
         self.counts[bisect_left(self.bounds, value)] += 1
         self.total += value
 
+    @classmethod
+    def merged(cls, bounds: Sequence[float], histograms: Iterable["Histogram"]) -> Self:
+        """Returns the sum of `histograms`, each of whose bounds must include all of `bounds`."""
+        result = cls(bounds)
+        for histogram in histograms:
+            result.total += histogram.total
+            for bound, count in zip((*histogram.bounds, inf), histogram.counts, strict=True):
+                result.counts[bisect_left(bounds, bound)] += count
+        return result
+
 
 class Rate:
     """Computes message and byte rates over the last RATE_WINDOW_SAMPLES (v2 contract 12.2)."""
@@ -87,6 +97,12 @@ class Metrics:
         """
         self.proposals_failed = 0
         self.reads_failed = 0
+        self.slow_applies = 0
+        self.late_heartbeats = 0
+        """This counts, for each follower, a leader's pauses of over two heartbeat intervals."""
+        self.defragmentations = 0
+        """This many Defragment requests are in progress."""
+        self.log_bytes_written = 0
         self.wal_fsync = Histogram(DISK_BUCKETS_SECONDS)
         """This times each durable append to the Raft log."""
         self.backend_commit = Histogram(DISK_BUCKETS_SECONDS)

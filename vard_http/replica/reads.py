@@ -54,6 +54,8 @@ class LinearizableReads:
         self._new: list[PendingRead] = []
         self._batches: dict[int, ReadBatch] = {}
         self._batch_until = 0.0
+        self.retries = 0
+        """This counts the ReadIndex requests that were repeated for lack of a reply."""
 
     def __bool__(self) -> bool:
         return bool(self._new or self._batches)
@@ -75,6 +77,7 @@ class LinearizableReads:
         for context, batch in self._batches.items():
             if batch.index is None and batch.requested_at <= retry_before:
                 batch.requested_at = now
+                self.retries += 1
                 yield context
         if self.due(now):
             self._batch_until = now + READ_BATCH_SECONDS

@@ -13,7 +13,7 @@ from vard_http.raft import CONFIGURATION, NORMAL, Raft, Ready, decode_data
 from vard_http.raft.messages import AnyMessage, Entry, InstallSnapshot, ReadState, SnapshotMeta
 from vard_http.replica.callbacks import run_callback
 from vard_http.replica.clock import Clock
-from vard_http.replica.metrics import Traffic
+from vard_http.replica.metrics import Metrics, Traffic
 from vard_http.replica.presence import Presence
 from vard_http.replica.proposals import Proposals
 from vard_http.replica.reads import LinearizableReads
@@ -41,6 +41,8 @@ class ReplicaReadyHandler:
         snapshotter: Snapshotter,
         transport: Transport,
         traffic: Traffic,
+        metrics: Metrics,
+        slow_apply_seconds: float,
         proposals: Proposals,
         reads: LinearizableReads,
         presence: Presence,
@@ -63,6 +65,10 @@ class ReplicaReadyHandler:
         self._snapshotter = snapshotter
         self._transport = transport
         self._traffic = traffic
+        self._metrics = metrics
+        self._slow_apply_seconds = slow_apply_seconds
+        self._apply_seconds = 0.0
+        """The slices of the entry that is being applied have taken this long so far."""
         self._proposals = proposals
         self._reads = reads
         self._presence = presence
@@ -142,6 +148,7 @@ class ReplicaReadyHandler:
         committed = self.unapplied
         pending = self._proposals.pending
         decode = machine.decode
+        monotonic = self._clock.monotonic
         while committed:
             entry = committed[0]
             if entry.kind == NORMAL:
@@ -150,9 +157,14 @@ class ReplicaReadyHandler:
                 proposal = pending.get(number)
                 # A command that was proposed here is still in memory and needs no decoding.
                 command = proposal.command if proposal else decode(data[REQUEST_NUMBER_BYTES:])
+                started = monotonic()
                 outcome = machine.apply(entry.index, command)
+                self._apply_seconds += monotonic() - started
                 if outcome is UNFINISHED:
                     break
+                if self._apply_seconds > self._slow_apply_seconds:
+                    self._metrics.slow_applies += 1
+                self._apply_seconds = 0.0
                 self.applied = entry.index
                 if proposal is not None:
                     run_callback(pending.pop(number).done, outcome)

@@ -173,7 +173,7 @@ class Reconfiguration:
                             peer_urls = existing.peer_urls
                     context = ChangeContext(peer_urls, cluster.changed_at, request_id, learner)
                     change = Change(operation, member, encode_change_context(context))
-                    validate(cluster, change)
+                    validate(cluster, change, self._settings.max_learners)
                     lags = self._raft.is_leader and not self._raft.is_in_sync(member)
                     if is_promotion and lags:
                         raise MembershipError(_NOT_IN_SYNC)

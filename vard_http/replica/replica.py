@@ -154,6 +154,8 @@ class Replica(Generic[M]):
             snapshotter=self._snapshotter,
             transport=transport,
             traffic=self.traffic,
+            metrics=self.metrics,
+            slow_apply_seconds=settings.slow_apply,
             proposals=self.proposals,
             reads=self.reads,
             presence=self.presence,

@@ -21,11 +21,14 @@ class ReplicaSettings(msgspec.Struct, frozen=True):
     snapshot_count: int
     election_timeout: float
     strict_reconfig_check: bool = True
+    max_learners: int = 1
     quota_bytes: int = 0
     data_dir: str = "."
     claimed_version: str = ETCD_VERSION
     """The member reports this etcd version to clients."""
     catch_up_entries: int = CATCH_UP_ENTRIES
+    slow_apply: float = 0.1
+    """An entry counts as slow in the metrics if applying it takes longer than this."""
 
     @property
     def claim(self) -> Claim:

@@ -89,6 +89,8 @@ def start_replica(
             strict_reconfig_check=config.strict_reconfig_check,
             quota_bytes=max(0, config.quota_backend_bytes),
             data_dir=config.data_dir,
+            max_learners=config.max_learners,
+            slow_apply=config.warning_apply_duration / 1e9,  # The setting is in nanoseconds.
             claimed_version=config.claim_version,
         ),
         raft.Settings(

@@ -94,3 +94,4 @@ class StorageWriter:
         if ready.entries or ready.hard_state is not None:
             storage.append(ready.entries, ready.hard_state)
             self._metrics.wal_fsync.observe(storage.commit_seconds)
+            self._metrics.log_bytes_written += sum(len(entry.data) for entry in ready.entries)

@@ -449,6 +449,7 @@ def _mount_hash_check(
     triggers = Triggers(
         after_start=config.initial_corrupt_check,
         after_compaction=config.compact_hash_check_enabled,
+        compaction_rest_seconds=config.compact_hash_check_time / NANOSECONDS_PER_SECOND,
         period_seconds=config.corrupt_check_time / NANOSECONDS_PER_SECOND,
     )
     check = HashCheck(replica, hashes.query, triggers)

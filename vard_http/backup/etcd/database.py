@@ -74,7 +74,8 @@ def _fill(applier: V3Applier, database: DatabaseReader) -> list[str]:
     store.applied = int.from_bytes(meta.get(b"consistent_index", b""), "big")
     for _, value in database.bucket(b"lease"):
         lease = decode(pb.StoredLease, value)
-        store.leases.grant(lease.ID, lease.TTL)
+        granted = store.leases.grant(lease.ID, lease.TTL)
+        granted.checkpoint = max(0, min(lease.RemainingTTL, lease.TTL))
     orphans = {key: id for key, id in lease_of.items() if store.leases.get(id) is None}
     for id in sorted(set(orphans.values())):
         store.leases.grant(id, MISSING_LEASE_SECONDS)

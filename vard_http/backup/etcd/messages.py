@@ -114,6 +114,19 @@ class Header(Message):
     username: Annotated[str, 2] = ""
 
 
+class LeaseCheckpoint(Message):
+    """Mirrors etcdserverpb.LeaseCheckpoint."""
+
+    lease: Annotated[int, 1] = 0
+    seconds: Annotated[int, 2] = 0
+
+
+class LeaseCheckpoints(Message):
+    """Mirrors etcdserverpb.LeaseCheckpointRequest."""
+
+    checkpoints: Annotated[Sequence[LeaseCheckpoint], 1] = ()
+
+
 class InternalRequest(Message):
     """Mirrors etcdserverpb.InternalRaftRequest, without the read-only requests."""
 
@@ -124,6 +137,7 @@ class InternalRequest(Message):
     compaction: Annotated[v3.CompactionRequest | None, 7] = None
     lease_grant: Annotated[v3.LeaseGrantRequest | None, 8] = None
     lease_revoke: Annotated[v3.LeaseRevokeRequest | None, 9] = None
+    lease_checkpoint: Annotated[LeaseCheckpoints | None, 11] = None
     header: Annotated[Header | None, 100] = None
     auth_enable: Annotated[pb.AuthEnableRequest | None, 1000] = None
     auth_disable: Annotated[pb.AuthDisableRequest | None, 1011] = None
@@ -147,7 +161,7 @@ class InternalRequest(Message):
         return next((request for request in requests if request is not None), None)
 
 
-_NO_WRITES: Final = ("v2", "header", "version_set", "attributes_set")
+_NO_WRITES: Final = ("v2", "lease_checkpoint", "header", "version_set", "attributes_set")
 
 
 class ConfChange(Message):

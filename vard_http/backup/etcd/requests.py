@@ -23,6 +23,7 @@ from vard_http.statemachine.protocol import ChangeContext, encode_change_context
 from vard_http.v2 import store as v2
 from vard_http.v2.store import Store, StoreError
 from vard_http.v3.mvcc.apply import V3Applier
+from vard_http.v3.mvcc.checkpoints import KIND_CHECKPOINTS, Checkpoint, encode_checkpoints
 from vard_http.v3.mvcc.commands import KIND_ACCESS, encode_command, encode_user_command
 from vard_http.v3.pb.administration import AuthUserAddRequest, AuthUserChangePasswordRequest
 from vard_http.v3.pb.protobuf import DecodeError, decode
@@ -64,6 +65,8 @@ def replay_log(store: Store, applier: V3Applier, entries: Sequence[pb.EtcdEntry]
                     urls = [url.decode() for url in attributes.client_urls]
                     value = members.attributes(attributes.name.decode(), urls)
                     _apply(store, v2.Set(now, members.attributes_path(published.member), value))
+                case pb.InternalRequest(lease_checkpoint=pb.LeaseCheckpoints() as checkpoints):
+                    _apply_checkpoints(applier, entry.index, checkpoints)
                 case pb.InternalRequest():
                     _apply_v3(applier, entry.index, request)
         except ValueError as error:
@@ -140,6 +143,13 @@ def _apply_v3(applier: V3Applier, index: int, request: pb.InternalRequest) -> No
     applier.check(KIND_ACCESS, body)
     while applier.apply(index, KIND_ACCESS, body) is None:
         pass  # a large command is applied in slices
+
+
+def _apply_checkpoints(applier: V3Applier, index: int, request: pb.LeaseCheckpoints) -> None:
+    """Records or clears the remaining time of leases, unless the database file already has."""
+    checkpoints = [Checkpoint(each.lease, max(0, each.seconds)) for each in request.checkpoints]
+    if index > applier.store.applied:
+        applier.apply(index, KIND_CHECKPOINTS, encode_checkpoints(checkpoints))
 
 
 def command_of(request: pb.EtcdRequest, now: int) -> v2.Command:

@@ -20,6 +20,7 @@ import msgspec
 
 from vard_http.v3.mvcc.auth_store import LoginListener
 from vard_http.v3.mvcc.batches import KIND_BATCH, apply_batch, check_batch, decode_batch
+from vard_http.v3.mvcc.checkpoints import KIND_CHECKPOINTS, decode_checkpoints
 from vard_http.v3.mvcc.commands import (
     KIND_ACCESS,
     KIND_BOUNDED,
@@ -81,7 +82,15 @@ class V3Applier:
     """
 
     is_persistent = True
-    kinds = (KIND_V3, KIND_ACCESS, KIND_PUTS, KIND_SWAPS, KIND_BOUNDED, KIND_BATCH)
+    kinds = (
+        KIND_V3,
+        KIND_ACCESS,
+        KIND_PUTS,
+        KIND_SWAPS,
+        KIND_BOUNDED,
+        KIND_BATCH,
+        KIND_CHECKPOINTS,
+    )
 
     def __init__(self, rows: Rows) -> None:
         self.store = MvccStore(rows)
@@ -113,6 +122,8 @@ class V3Applier:
             check_batch(decode_batch(body))
         elif kind in (KIND_PUTS, KIND_SWAPS):
             check_batch(decode_old_batch(body, kind))
+        elif kind == KIND_CHECKPOINTS:
+            decode_checkpoints(body)
         else:
             check_command(body, kind)
 
@@ -133,6 +144,8 @@ class V3Applier:
             outcome = apply_batch(store, decode_batch(body), self._publish)
         elif kind in (KIND_PUTS, KIND_SWAPS):
             outcome = apply_batch(store, decode_old_batch(body, kind), self._publish, bounded=False)
+        elif kind == KIND_CHECKPOINTS:
+            outcome = store.checkpoint(decode_checkpoints(body))
         elif (outcome := apply_command(store, body, kind)) is None:
             return None
         store.applied = index

@@ -1,7 +1,8 @@
 """This module tracks when leases expire (v3 contract 5). It is used only on the leader.
 
-Keepalives are not replicated, so a new leader gives every lease its full TTL again. The caller
-supplies the time and proposes the revocations; see v3/services/lessor.py.
+Keepalives are not replicated, so a new leader gives every lease its full TTL again, or the time of
+its checkpoint. The caller supplies the time and proposes the revocations; see
+v3/services/lessor.py.
 """
 
 from collections.abc import Iterable
@@ -56,9 +57,11 @@ class Deadlines:
     """
 
     def __init__(self, leases: Leases, now: int, extra: int) -> None:
-        """Gives every lease its full TTL plus `extra` nanoseconds."""
+        """Gives every lease the time of its checkpoint or its full TTL, plus `extra`
+        nanoseconds."""
         self._deadlines = {
-            lease.id: now + lease.ttl * _NANOSECONDS_PER_SECOND + extra for lease in leases
+            lease.id: now + (lease.checkpoint or lease.ttl) * _NANOSECONDS_PER_SECOND + extra
+            for lease in leases
         }
         self._heap: list[tuple[int, int]] = []
         self._rebuild_heap()
@@ -83,6 +86,10 @@ class Deadlines:
     def remaining(self, lease: Lease, now: int) -> int:
         """Returns the lease's remaining time in seconds, rounded down."""
         return max(0, (self._deadlines[lease.id] - now) // _NANOSECONDS_PER_SECOND)
+
+    def remaining_rounded_up(self, lease: Lease, now: int) -> int:
+        """Returns a number of seconds that is no less than the lease's remaining time."""
+        return max(0, -((now - self._deadlines[lease.id]) // _NANOSECONDS_PER_SECOND))
 
     def is_expired(self, lease: Lease, now: int) -> bool:
         return self._deadlines[lease.id] <= now

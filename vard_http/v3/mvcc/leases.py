@@ -1,7 +1,7 @@
 """This module holds the replicated state of leases (v3 contract 5).
 
-Every member knows each lease's ID, its granted TTL and its keys. Only the leader knows when a lease
-expires; see lease_expiry.py.
+Every member knows each lease's ID, its granted TTL, its keys and its checkpoint. Only the leader
+knows when a lease expires; see lease_expiry.py.
 """
 
 from collections.abc import Callable, Iterator
@@ -20,6 +20,8 @@ class Lease(msgspec.Struct, gc=False):
     id: int
     ttl: int
     keys: set[bytes] = msgspec.field(default_factory=set)
+    checkpoint: int = 0
+    """Unless it is 0, a new leader gives the lease this many seconds instead of its TTL."""
 
 
 LeaseListener = Callable[[Lease], None]

@@ -17,6 +17,7 @@ import msgspec
 
 from vard_http.v3.mvcc.alarms import AlarmStore
 from vard_http.v3.mvcc.auth_store import AuthStore
+from vard_http.v3.mvcc.checkpoints import Checkpoint
 from vard_http.v3.mvcc.deferred import DeferredValues
 from vard_http.v3.mvcc.errors import KEY_NOT_FOUND
 from vard_http.v3.mvcc.key_index import Item
@@ -45,8 +46,10 @@ DELETE_SLICE_KEYS: Final = 5000
 DELETE_SLICE_BYTES: Final = 4 << 20
 
 # The store's metadata has one entry "state", and an entry "lease/ID" with the TTL of each lease.
+# A lease with a checkpoint also has an entry "checkpoint/ID" with its seconds.
 _STATE_NAME: Final = "state"
 _LEASE_PREFIX: Final = "lease/"
+_CHECKPOINT_PREFIX: Final = "checkpoint/"
 _TTL_BYTES: Final = 8
 
 _STATE_FORMAT: Final = struct.Struct(">QqqQ")
@@ -97,7 +100,8 @@ class MvccStore:
         for name, value in metadata.items():
             if name.startswith(_LEASE_PREFIX):
                 lease_id = int(name.removeprefix(_LEASE_PREFIX))
-                self.leases.grant(lease_id, int.from_bytes(value, "big"))
+                lease = self.leases.grant(lease_id, int.from_bytes(value, "big"))
+                lease.checkpoint = int.from_bytes(metadata.get(_checkpoint_name(lease), b""), "big")
         for item in self.revisions.load(revision, compacted, next_number):
             # Versions 0.4 and 0.5 could bring back a key whose lease was revoked.
             if self.leases.get(item.lease) is not None:
@@ -107,7 +111,16 @@ class MvccStore:
         """Returns the whole state except the rows, as metadata entries."""
         state = {_STATE_NAME: self._encode_state()}
         leases = {_lease_name(lease): _encode_ttl(lease) for lease in self.leases}
-        return state | leases | self.auth.metadata() | self.alarms.metadata()
+        return state | leases | self._optional_metadata()
+
+    def _optional_metadata(self) -> dict[str, bytes]:
+        """Returns the entries for checkpoints, users and alarms, which many stores lack."""
+        checkpoints = {
+            _checkpoint_name(lease): _encode_checkpoint(lease)
+            for lease in self.leases
+            if lease.checkpoint
+        }
+        return checkpoints | self.auth.metadata() | self.alarms.metadata()
 
     def digest(self) -> Iterator[str]:
         """Computes a fingerprint of the keys, their history, the leases, users and alarms.
@@ -119,7 +132,7 @@ class MvccStore:
             yield ""
             return
         leases = sorted((lease.id, lease.ttl) for lease in self.leases)
-        others = sorted((self.auth.metadata() | self.alarms.metadata()).items())
+        others = sorted(self._optional_metadata().items())
         fingerprint = hashlib.sha256(repr([leases, *others] if others else leases).encode())
         for _ in self.revisions.fingerprint(fingerprint):
             yield ""
@@ -253,6 +266,15 @@ class MvccStore:
         self.counters.granted += 1
         return pb.LeaseGrantResponse(header=self._header(), ID=lease.id, TTL=lease.ttl)
 
+    def checkpoint(self, checkpoints: Sequence[Checkpoint]) -> Headed:
+        """Records or clears the remaining time of leases. Those that have ended are skipped."""
+        for lease_id, seconds in checkpoints:
+            if (lease := self.leases.get(lease_id)) is not None:
+                lease.checkpoint = min(seconds, lease.ttl)
+                value = _encode_checkpoint(lease) if seconds else None
+                self.revisions.rows.set_metadata(_checkpoint_name(lease), value)
+        return Headed(header=self._header())
+
     def alarm(self, request: pb.AlarmRequest) -> pb.AlarmResponse:
         """Executes an Alarm request. The response has no header."""
         return self.alarms.execute(request)
@@ -285,6 +307,8 @@ class MvccStore:
         self.counters.revoked += 1
         self.leases.end(lease)
         self.revisions.rows.set_metadata(_lease_name(lease), None)
+        if lease.checkpoint:
+            self.revisions.rows.set_metadata(_checkpoint_name(lease), None)
         response = pb.LeaseRevokeResponse(header=self._header())
         self.changes = self.revisions.commit()
         return response
@@ -380,6 +404,14 @@ def compacted_at(metadata: Mapping[str, bytes], revision: int) -> dict[str, byte
 
 def _lease_name(lease: Lease) -> str:
     return f"{_LEASE_PREFIX}{lease.id}"
+
+
+def _checkpoint_name(lease: Lease) -> str:
+    return f"{_CHECKPOINT_PREFIX}{lease.id}"
+
+
+def _encode_checkpoint(lease: Lease) -> bytes:
+    return lease.checkpoint.to_bytes(_TTL_BYTES, "big")
 
 
 def _encode_ttl(lease: Lease) -> bytes:

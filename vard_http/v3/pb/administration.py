@@ -99,6 +99,7 @@ class StoredLease(Message):
 
     ID: Annotated[int, 1] = 0
     TTL: Annotated[int, 2] = 0
+    RemainingTTL: Annotated[int, 3] = 0
 
 
 # Auth. User and Role are the forms in which etcd stores users and roles.

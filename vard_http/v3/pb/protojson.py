@@ -83,8 +83,13 @@ def _read_message(message: type[M], value: object, depth: int) -> M:
 def _read_list(field: Field, value: object, depth: int) -> list[Any]:
     if not isinstance(value, list):
         raise _invalid(field)
-    elements = (_read(field, element, depth) for element in value)
-    return [element for element in elements if element is not None]
+    elements = []
+    # A comprehension would add a stack frame for each level of nesting.
+    for item in value:
+        element = _read(field, item, depth)
+        if element is not None:
+            elements.append(element)
+    return elements
 
 
 def _read(field: Field, value: object, depth: int) -> Any:

@@ -14,7 +14,7 @@ from vard_http.v3.mvcc.errors import DEADLINE, RESOURCE_EXHAUSTED, UNIMPLEMENTED
 from vard_http.v3.rpc.calls import CallObserver, Methods
 from vard_http.v3.rpc.grpc_call import CallRoute, GrpcCall
 from vard_http.v3.rpc.grpc_wire import GZIP, GZIP_HEADER, STATUS_200
-from vard_http.v3.rpc.metrics import CallCounters
+from vard_http.v3.rpc.metrics import UNEXPORTED, CallCounters, api_version_of
 
 SWEEP_INTERVAL_SECONDS: Final = 0.1
 """Deadlines are checked at this interval, so a call may exceed its deadline by this much.
@@ -69,8 +69,6 @@ class GrpcServer:
         self.connections: set[_Connection] = set()
         self._services = {path.rpartition(b"/")[0] for path in methods}
         self.counters = {path: CallCounters() for path in methods}
-        self._unknown_method_counters = CallCounters()
-        """Calls to unknown methods are counted here. These counters are never exported."""
         self.deadlines: dict[GrpcCall, float] = {}
         """Maps open calls to their deadlines on the event loop's clock."""
         self._awaiting_pong: set[_Connection] = set()
@@ -152,7 +150,7 @@ class GrpcServer:
             name = encoding.decode("utf-8", "replace")
             reason = f'grpc: Decompressor is not installed for grpc-encoding "{name}"'
             error = StatusError(UNIMPLEMENTED, reason)
-        counters = self.counters.get(head.path, self._unknown_method_counters)
+        counters = self.counters.get(head.path, UNEXPORTED)
         # The response echoes the content type, which may have a suffix such as "+proto".
         headers: tuple[Field, ...] = (STATUS_200, (b"content-type", content_type))
         if encoding == GZIP:
@@ -165,6 +163,7 @@ class GrpcServer:
             error,
             counters,
             self._observer,
+            api_version_of(metadata),
             gzip=encoding == GZIP,
         )
         head.route = route

@@ -66,6 +66,7 @@ class CallRoute(msgspec.Struct):
     """If this is set, the call is rejected with it."""
     counters: CallCounters
     observer: CallObserver | None
+    api_version: str
     gzip: bool = False
     """This is true if the client compresses its messages. The responses are then compressed too."""
 
@@ -108,6 +109,7 @@ class GrpcCall(msgspec.Struct, eq=False):
     metadata: Mapping[bytes, bytes]
     peer: str
     trace: CallTrace
+    _started_at: float = msgspec.field(default_factory=monotonic)
     closed: bool = False
     on_close: Callable[[], object] | None = None
     _message: bytes | None = None
@@ -422,7 +424,7 @@ class GrpcCall(msgspec.Struct, eq=False):
             self._queue.close()
         connection.deadlines.pop(self, None)
         route = self._route
-        route.counters.handled[code] += 1
+        route.counters.record_end(code, monotonic() - self._started_at)
         if route.observer is not None:
             route.observer(route.path, self, code)
         if self._handler is not None:

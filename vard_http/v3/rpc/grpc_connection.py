@@ -82,7 +82,7 @@ class GrpcConnection(Http2Connection):
         except ValueError:
             self.http2.output.reset(event.stream, PROTOCOL_ERROR)
             return
-        route.counters.started += 1
+        route.counters.started[route.api_version] += 1
         call = GrpcCall(
             self, event.stream, route, route.metadata, self.peer, CallTrace(self.last_received_at)
         )

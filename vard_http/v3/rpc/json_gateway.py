@@ -9,6 +9,7 @@ import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from itertools import islice
+from time import monotonic
 from typing import Final
 
 from vard_http.claim import DEFAULT_CLAIM, Claim
@@ -30,7 +31,9 @@ from vard_http.v3.rpc.calls import (
     Streaming,
     parse_grpc_timeout,
 )
+from vard_http.v3.rpc.grpc_wire import OK_CODE
 from vard_http.v3.rpc.json_errors import error_line, gateway_error, method_error, stream_error
+from vard_http.v3.rpc.metrics import UNEXPORTED, CallCounters
 from vard_http.v3.rpc.streaming import LargeResponse
 
 MAX_COMMAS_PER_REQUEST: Final = 50_000
@@ -60,6 +63,7 @@ async def handle_request(
     *,
     memory: MemoryBudget | None = None,
     claim: Claim = DEFAULT_CLAIM,
+    counters: CallCounters = UNEXPORTED,
 ) -> Response:
     """Calls `method` with the JSON in `body`, and returns the HTTP response.
 
@@ -75,7 +79,9 @@ async def handle_request(
     try:
         timeout = _timeout_seconds(headers)
         if isinstance(method, Streaming):
-            stream = JsonStream(method, metadata, peer, names, memory or MemoryBudget(), claim)
+            stream = JsonStream(
+                method, metadata, peer, names, memory or MemoryBudget(), claim, counters
+            )
             return await stream.begin(text)
         request, _ = parse_request(claim, method.request_type, text)
     except GoJsonError as error:
@@ -85,6 +91,9 @@ async def handle_request(
     except StatusError as error:
         return stream_error(claim, error)  # An interceptor has rejected the stream.
     call = LocalCall(metadata, peer, names)
+    counters.record_start(metadata)
+    started_at = monotonic()
+    code = errors.CANCELED
     try:
         method.handle(call, request)
         if timeout is None:  # Skipping asyncio.timeout saves time in the common case.
@@ -92,15 +101,17 @@ async def handle_request(
         else:
             async with asyncio.timeout(timeout):
                 message = await call.response
+        code = OK_CODE
         if isinstance(message, LargeResponse):
             return await _large_response(message, memory)
     except TimeoutError:
-        return gateway_error(
-            claim, StatusError(errors.DEADLINE_EXCEEDED, "context deadline exceeded")
-        )
+        code = errors.DEADLINE_EXCEEDED
+        return gateway_error(claim, StatusError(code, "context deadline exceeded"))
     except StatusError as error:
+        code = error.code
         return method_error(claim, error)
     finally:
+        counters.record_end(code, monotonic() - started_at)
         if call.on_close is not None:
             call.on_close()
     return Response(200, SUCCESS_HEADERS, to_json(message))
@@ -186,6 +197,7 @@ class JsonStream:
         certificate_names: tuple[bytes, ...],
         memory: MemoryBudget,
         claim: Claim,
+        counters: CallCounters,
     ) -> None:
         self.metadata = metadata
         self.peer = peer
@@ -206,6 +218,9 @@ class JsonStream:
         self._paused = False
         self._waits_for_memory = False
         self._handler = method.open(self)
+        self._counters = counters
+        self._started_at = monotonic()
+        counters.record_start(metadata)
 
     @property
     def busy(self) -> bool:
@@ -229,6 +244,7 @@ class JsonStream:
     def send(
         self, response: Message, suffixes: Sequence[bytes] = NO_SUFFIXES, encoded: bytes = b""
     ) -> None:
+        self._counters.sent += len(suffixes)
         for suffix in suffixes:
             line = _result_line(response, suffix)
             self._lines.append(line)
@@ -236,6 +252,7 @@ class JsonStream:
         self._changed.set()
 
     def send_large(self, response: LargeResponse, *, last: bool = False) -> None:
+        self._counters.sent += 1
         self._lines.append(response)
         self._unread_bytes += _MAX_UNREAD_BYTES  # The stream is busy until this has been sent.
         self.closed = self.closed or last
@@ -283,6 +300,7 @@ class JsonStream:
             await self._changed.wait()
             return
         requests = list(islice(self._requests, _MAX_REQUESTS_PER_BURST))
+        self._counters.received += len(requests)
         for request in requests:
             self._handler.receive(request)
         if len(requests) == _MAX_REQUESTS_PER_BURST:
@@ -312,6 +330,9 @@ class JsonStream:
             self._close()
 
     def _close(self) -> None:
+        final_code = OK_CODE if self._error is None else self._error.code
+        code = final_code if self.closed else errors.CANCELED
+        self._counters.record_end(code, monotonic() - self._started_at)
         self._handler.close()
         for line in self._lines:
             if isinstance(line, LargeResponse):

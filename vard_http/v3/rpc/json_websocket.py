@@ -17,6 +17,7 @@ from vard_http.v3.mvcc.errors import INVALID_ARGUMENT, StatusError
 from vard_http.v3.rpc.calls import Streaming
 from vard_http.v3.rpc.json_errors import error_line
 from vard_http.v3.rpc.json_gateway import JsonStream, request_text
+from vard_http.v3.rpc.metrics import CallCounters
 
 _ERROR_START: Final = b'{"error":'
 """The line of an error starts like this. It is the only line that may lack a final line feed."""
@@ -29,10 +30,12 @@ async def serve_websocket(
     peer: str,
     memory: MemoryBudget,
     claim: Claim,
+    counters: CallCounters,
 ) -> None:
     """Runs one call of `method` until it ends or `socket` closes. Raises ConnectionError."""
     try:
-        await _connect(JsonStream(method, _metadata_of(headers), peer, (), memory, claim), socket)
+        stream = JsonStream(method, _metadata_of(headers), peer, (), memory, claim, counters)
+        await _connect(stream, socket)
         return
     except GoJsonError as error:
         failure = StatusError(INVALID_ARGUMENT, str(error))

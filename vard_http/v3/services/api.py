@@ -15,7 +15,7 @@ from prometheus_client.core import Metric
 
 from vard_http.config import Config
 from vard_http.config.setting import Nanoseconds
-from vard_http.httpapi.metrics import family
+from vard_http.httpapi.metrics import family, feature_metrics
 from vard_http.httpapi.routing import redirect
 from vard_http.net.handler import RequestHandler
 from vard_http.net.limits import ConnectionLimiter, UpgradedProtocol, limits_streams
@@ -38,7 +38,7 @@ from vard_http.v3.rpc.grpc import GrpcLimits, GrpcServer
 from vard_http.v3.rpc.grpc_connection import GrpcConnection
 from vard_http.v3.rpc.json_limit import GatewayLimit
 from vard_http.v3.rpc.json_paths import PATHS
-from vard_http.v3.rpc.metrics import call_metrics, store_metrics
+from vard_http.v3.rpc.metrics import call_metrics, duration_metrics, store_metrics
 from vard_http.v3.services.auth import AuthService
 from vard_http.v3.services.authorizer import Authorizer
 from vard_http.v3.services.cluster import ClusterService
@@ -96,13 +96,16 @@ class V3Api:
 
         `by_certificate` is true if client certificates authenticate users.
         """
+        self._config = config
         self._memory = memory
         self._quota_bytes = config.quota_backend_bytes or DEFAULT_QUOTA_BYTES
         """As in etcd, a negative quota means no limit."""
         store_limit = self._quota_bytes if self._quota_bytes > 0 else sys.maxsize
         self._member = MemberHost(replica, config.max_request_bytes, store_limit, memory)
         _record_logins(replica, tokens)
-        self._lessor = Lessor(replica, _retention(config))
+        self._lessor = Lessor(
+            replica, _retention(config), writes_checkpoints=config.enable_lease_checkpoint
+        )
         self._peer_client = PeerClient(replica, make_context)
         self._forwarder = LeaseForwarder(replica, self._lessor, self._peer_client.send_queries)
         self._methods = self._build_methods(replica, config, passwords, tokens)
@@ -113,11 +116,12 @@ class V3Api:
         self._gateway_limit = (
             GatewayLimit(config.max_concurrent_streams) if limits_streams(config) else None
         )
-        self._gateway_methods = {
-            b"%b/%b" % (prefix, path.encode()): self._methods[f"/{name}".encode()]
+        self._gateway_paths = {
+            b"%b/%b" % (prefix, path.encode()): f"/{name}".encode()
             for prefix in PREFIXES
             for path, name in PATHS.items()
         }
+        """This maps the paths of the JSON gateway to gRPC paths."""
         self.max_body = 2 * config.max_request_bytes + GRPC_OVERHEAD_BYTES
         """A JSON body may have this many bytes. Base64 alone makes a request a third longer."""
 
@@ -173,6 +177,9 @@ class V3Api:
         yield family("etcd_server_quota_backend_bytes", self._quota_bytes)
         yield from store_metrics(self._member.applier)
         yield from call_metrics(self._methods, self._server.counters)
+        extensive = self._config.metrics == "extensive"
+        yield from duration_metrics(self._methods, self._server.counters, extensive=extensive)
+        yield from feature_metrics(self._config)
 
     def make_connection(
         self, limiter: ConnectionLimiter, handler: RequestHandler | None = None
@@ -195,8 +202,8 @@ class V3Api:
         if request.path == b"/v3":
             return redirect(request.method, request.prefix + b"/v3/", b"")
         claim = self._member.claim
-        method = self._gateway_methods.get(request.path)
-        if method is None:
+        path = self._gateway_paths.get(request.path)
+        if path is None:
             # etcd's gateway and its outer router word their 404 responses differently.
             in_gateway = request.path.startswith((b"/v3/", b"/v3beta/"))
             return json_errors.unknown_path(claim) if in_gateway else not_found()
@@ -206,18 +213,31 @@ class V3Api:
             await self._gateway_limit.admit()
         peer = request.address or "unix"
         return await json_gateway.handle_request(
-            method, request.headers, request.body, peer, memory=self._memory, claim=claim
+            self._methods[path],
+            request.headers,
+            request.body,
+            peer,
+            memory=self._memory,
+            claim=claim,
+            counters=self._server.counters[path],
         )
 
     async def serve_websocket(self, request: Request, socket: WebSocket) -> None:
         """Serves a WebSocket on the gateway's path of a streaming method."""
-        method = self._gateway_methods[request.path]
+        path = self._gateway_paths[request.path]
+        method = self._methods[path]
         assert isinstance(method, Streaming)
         if self._gateway_limit is not None:
             await self._gateway_limit.admit()
         peer = request.address or "unix"
         await json_websocket.serve_websocket(
-            method, request.headers, socket, peer, self._memory, self._member.claim
+            method,
+            request.headers,
+            socket,
+            peer,
+            self._memory,
+            self._member.claim,
+            self._server.counters[path],
         )
 
     async def call_in_process(self, path: str, body: bytes, token: str) -> Response:

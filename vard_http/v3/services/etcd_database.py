@@ -36,7 +36,10 @@ class EtcdDatabase:
         self._revisions = store.revisions
         self._revision = store.revisions.revision
         self._compacted = store.revisions.compacted
-        self._leases = [(lease.id, lease.ttl) for lease in store.leases]
+        self._leases = [
+            pb.StoredLease(ID=lease.id, TTL=lease.ttl, RemainingTTL=lease.checkpoint)
+            for lease in store.leases
+        ]
         # The rows of a snapshot from the leader can be ahead of the member's log.
         meta = {_CONSISTENT_INDEX: max(applied, store.applied).to_bytes(8, "big")}
         if self._compacted >= 0:
@@ -110,11 +113,11 @@ class EtcdDatabase:
 
     def _lease_slices(self) -> Iterator[list[Pair]]:
         # etcd's keys sort the ids as unsigned numbers. The `+ 1` ensures at least one slice.
-        self._leases.sort(key=lambda lease: lease[0] % 2**64)
+        self._leases.sort(key=lambda lease: lease.ID % 2**64)
         for start in range(0, len(self._leases) + 1, _LEASES_PER_SLICE):
             yield [
-                (id.to_bytes(8, "big", signed=True), encode(pb.StoredLease(ID=id, TTL=ttl)))
-                for id, ttl in self._leases[start : start + _LEASES_PER_SLICE]
+                (lease.ID.to_bytes(8, "big", signed=True), encode(lease))
+                for lease in self._leases[start : start + _LEASES_PER_SLICE]
             ]
 
 

@@ -45,11 +45,10 @@ UNKNOWN_MEMBER: Final = 0
 
 POLL_INTERVAL_SECONDS: Final = 1.0
 
-COMPACTION_REST_SECONDS: Final = 10.0
 COMPACTION_REST_FACTOR: Final = 9
 """A compaction triggers a check only after a pause since the previous check.
 
-The pause is the longer of COMPACTION_REST_SECONDS and this multiple of that check's duration.
+The pause is the longer of --compact-hash-check-time and this multiple of that check's duration.
 Together with `peer_hashes.REST_FACTOR`, this limits checks to 1% of a member's time.
 """
 
@@ -70,6 +69,8 @@ class Triggers:
     after_start: bool = True
     after_compaction: bool = True
     period_seconds: float = 0.0
+    compaction_rest_seconds: float = 10.0
+    """A compaction triggers a check no sooner than this after the previous check."""
 
 
 class _State(NamedTuple):
@@ -168,7 +169,9 @@ class HashCheck:
         seen = self._seen
         started = now.term != seen.term or now.connected_since != seen.connected_since
         disarmed = bool(seen.alarmed - now.alarmed)
-        compaction_rest = max(COMPACTION_REST_SECONDS, COMPACTION_REST_FACTOR * self._last_duration)
+        compaction_rest = max(
+            triggers.compaction_rest_seconds, COMPACTION_REST_FACTOR * self._last_duration
+        )
         compaction = now.compacted > max(0, seen.compacted) and idle_seconds >= compaction_rest
         return (
             (triggers.after_start and (started or disarmed))

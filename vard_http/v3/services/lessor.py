@@ -4,7 +4,8 @@ Only the leader knows when a lease expires. The following rules guarantee that a
 TTL from the moment the client sent a keepalive that was acknowledged:
 
 - The leader responds only after a quorum has confirmed its term since the query arrived. Any
-  later leader is elected after that, and gives every lease its full TTL again.
+  later leader is elected after that, and gives every lease its full TTL again, or the time of a
+  checkpoint that was measured after the keepalive (`lease_checkpoints`).
 - It does not respond while a grant or revocation in its log could change the result. Other
   unapplied entries do not matter, so a long apply does not delay keepalives.
 - It appends a revocation only to its own log, in the term of the decision, and only if the lease
@@ -28,6 +29,7 @@ from vard_http.v3.mvcc.leases import Lease
 from vard_http.v3.mvcc.retention import Retention
 from vard_http.v3.pb import messages as pb
 from vard_http.v3.pb.protobuf import Message
+from vard_http.v3.services.lease_checkpoints import LeaseCheckpointer
 from vard_http.v3.services.unapplied_leases import UnappliedLeaseChanges
 
 LEASE_CHECK_INTERVAL_SECONDS: Final = 0.25
@@ -69,12 +71,20 @@ class _Term(NamedTuple):
     clock: LeaseClock
     deadlines: Deadlines
     unapplied: UnappliedLeaseChanges
+    checkpointer: LeaseCheckpointer
 
 
 class Lessor:
     """Renews and expires leases while this member leads."""
 
-    def __init__(self, replica: ServerReplica, retention: Retention | None) -> None:
+    def __init__(
+        self,
+        replica: ServerReplica,
+        retention: Retention | None,
+        *,
+        writes_checkpoints: bool = False,
+    ) -> None:
+        self._writes_checkpoints = writes_checkpoints
         self._replica = replica
         self._retention = retention
         self._term: _Term | None = None
@@ -129,6 +139,8 @@ class Lessor:
                 return UNDECIDED if is_lagging else DENIED
             # This happens even if the result is UNDECIDED, because the revocation may be rejected.
             term.deadlines.renew(lease, now)
+            if not term.checkpointer.confirm_renewal(lease):
+                return UNDECIDED
         if term.unapplied.revokes(lease.id):
             return UNDECIDED
         if query.renew:
@@ -209,6 +221,8 @@ class Lessor:
             leases = self._replica.v3.store.leases
             for lease_id in term.deadlines.due(cutoff):
                 self._expire(term, leases.find(lease_id), cutoff)
+            if self._writes_checkpoints:
+                term.checkpointer.write_due(term.clock.read(self._monotonic_ns()))
         if compact_to:
             with contextlib.suppress(UnsupportedByCluster):
                 command = self._command(pb.CompactionRequest(revision=compact_to))
@@ -272,11 +286,18 @@ class Lessor:
         # As in etcd, clients get one extra election timeout to find the new leader.
         extension_ns = int(replica.settings.election_timeout * _NANOSECONDS_PER_SECOND)
         deadlines = Deadlines(leases, 0, extension_ns)
+        unapplied = UnappliedLeaseChanges(replica)
+        checkpointer = LeaseCheckpointer(replica, deadlines, unapplied)
+
+        def forget(lease: Lease) -> None:
+            deadlines.forget(lease)
+            checkpointer.forget(lease)
+
         leases.set_listeners(
             on_grant=lambda lease: deadlines.renew(lease, clock.read(self._monotonic_ns())),
-            on_end=deadlines.forget,
+            on_end=forget,
         )
-        return _Term(replica.term, clock, deadlines, UnappliedLeaseChanges(replica))
+        return _Term(replica.term, clock, deadlines, unapplied, checkpointer)
 
     def _monotonic_ns(self) -> int:
         return int(self._replica.clock.monotonic() * _NANOSECONDS_PER_SECOND)

@@ -175,10 +175,13 @@ class MaintenanceService:
         self._authorizer.authorize_locally(call, request)
         # Compacted rows must be deleted first, so that their space is reclaimed too.
         await await_callback(lambda done: self._member.when_compacted(lambda: done(None)))
+        self._replica.metrics.defragmentations += 1
         try:
             await self._replica.defragment()
         except StorageError as error:
             raise StatusError(errors.UNKNOWN, str(error)) from None
+        finally:
+            self._replica.metrics.defragmentations -= 1
         return pb.Headed()
 
     async def hash(self, call: Call, request: pb.HashRequest) -> pb.HashResponse:

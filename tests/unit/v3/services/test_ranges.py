@@ -158,5 +158,7 @@ async def test_each_range_is_counted_once_in_the_metrics(
 ) -> None:
     await reader.round_trip("KV/Range", SERIALIZABLE)
     counters = reader.server.counters[b"/etcdserverpb.KV/Range"]
-    assert counters.started == counters.handled[0] == replica.v3.store.counters.ranges == 2
+    assert (
+        counters.started["unknown"] == counters.handled[0] == replica.v3.store.counters.ranges == 2
+    )
     assert counters.received_bytes == 2 * len(encode(SERIALIZABLE))
