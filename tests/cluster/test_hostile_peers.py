@@ -124,7 +124,7 @@ def test_a_disconnect_during_the_handshake_logs_no_warning(server: Server) -> No
 
 @pytest.mark.parametrize(
     ("cluster", "target", "reason"),
-    [("1", None, "cluster ID mismatch"), (None, "1", "this is server ")],
+    [("1", None, "cluster ID mismatch"), (None, "1", "ignored streaming request; ID mismatch")],
     ids=["another cluster", "another member"],
 )
 def test_a_wrong_cluster_or_member_id_gets_412_and_is_logged_once(

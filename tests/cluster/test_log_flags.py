@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.processes import Kind, Server, start_server
+from tests.cluster.client import wait_until
+from tests.harness.processes import Endpoint, Kind, Server, start_server
 
 KINDS = ("vard", pytest.param("etcd", marks=pytest.mark.etcd))
 PLAIN = re.compile(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d{6} [CEWNID] \| [a-z/-]+: .*")
@@ -51,3 +52,17 @@ def test_an_unwritable_log_file_is_named_in_the_error(kind: Kind) -> None:
         assert server.wait_end() == 1
         reason = 'open sink "/nowhere/x": open /nowhere/x: no such file or directory'
         assert f"error verifying flags, {reason}. See" in server.log()
+
+
+def test_a_member_of_another_cluster_logs_what_bitnami_waits_for() -> None:
+    ours, theirs = Endpoint("ours"), Endpoint("theirs")
+    cluster = f"ours={ours.peer_url},theirs={theirs.peer_url}"
+    flags = ["--claim-version=3.6.5"]
+    with (
+        Server("vard", theirs) as stranger,
+        Server("vard", ours, initial_cluster=cluster, extra_flags=flags) as member,
+    ):
+        member.spawn()
+        wait_until(lambda: "peer not reachable" in member.log(), "it has its data")
+        stranger.start()
+        wait_until(lambda: '"error":"cluster ID mismatch"' in member.log(), "it is rejected")

@@ -68,3 +68,22 @@ def test_removed_context_is_no_longer_the_default(home: Path) -> None:
         1,
         "Error:  unknown context prod; known contexts: spare\n",
     )
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_the_file_may_be_written_by_hand_on_windows(home: Path, encoding: str) -> None:
+    text = '{"kept": {"é": {"endpoints": "a:1"}}, "in_use": "é"}\r\n'
+    (home / "vardctl" / "contexts.json").write_text(text, encoding)
+    assert vardctl(home, "context", "list") == RunResult(0, "* é  a:1\n", "")
+
+
+@pytest.mark.parametrize(
+    ("saved", "reason"),
+    [('{"ca-file": "c"}', "ca-file"), ('{"endpoints": ["a:1"]}', "endpoints"), ("1", "object")],
+)
+def test_an_invalid_context_is_reported(home: Path, saved: str, reason: str) -> None:
+    (home / "vardctl" / "contexts.json").write_text(f'{{"kept": {{"a": {saved}}}}}')
+    result = vardctl(home, "context", "list")
+    assert result.status == 1
+    assert "contexts.json" in result.err
+    assert reason in result.err

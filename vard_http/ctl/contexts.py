@@ -1,7 +1,7 @@
 """This module implements `vardctl context`, which saves connection options under a name."""
 
 import json  # orjson rejects the surrogates in file names that are not UTF-8
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields
 from pathlib import Path
 from typing import Any, Final
 
@@ -36,11 +36,30 @@ class Contexts:
         """Reads the file, which may be missing. Raises CommandError if it is invalid."""
         try:
             # Given bytes, json detects a byte order mark and UTF-16.
-            return cls(**json.loads(cls.path().read_bytes() or b"{}"))
+            contexts = cls(**json.loads(cls.path().read_bytes() or b"{}"))
+            contexts._validate()
         except FileNotFoundError:
             return cls()
         except (OSError, ValueError, TypeError) as error:
             raise command_error(ExitCode.BAD_ARGUMENTS, f"{cls.path()}: {error}") from error
+        return contexts
+
+    def _validate(self) -> None:
+        """Raises ValueError for what an edit by hand may have broken."""
+        if not isinstance(self.kept, dict) or not isinstance(self.in_use, str):
+            raise ValueError("kept must be an object, and in_use a string")
+        types = {option.name: type(option.default) for option in fields(Options)}
+        for name, saved in self.kept.items():
+            if not isinstance(saved, dict):
+                raise ValueError(f"the context {name} must be an object")
+            for option, value in saved.items():
+                if option not in types:
+                    raise ValueError(f"the context {name} has the unknown option {option}")
+                expected = types[option]
+                if not isinstance(value, int | float if expected is float else expected):
+                    raise ValueError(
+                        f"{option} of the context {name} must be a {expected.__name__}"
+                    )
 
     def write(self) -> None:
         """Writes the file, and creates its directory if necessary."""
@@ -122,8 +141,8 @@ def list_contexts() -> None:
     contexts = Contexts.read()
     for name, saved in sorted(contexts.kept.items()):
         marker = "*" if name == contexts.in_use else " "
-        cluster = saved["discovery_srv"] or saved["endpoints"]
-        user = f"  as {saved['username']}" if saved["username"] else ""
+        cluster = saved.get("discovery_srv") or saved.get("endpoints", DEFAULT_ENDPOINTS)
+        user = f"  as {saved['username']}" if saved.get("username") else ""
         echo(f"{marker} {name}  {cluster}{user}")
 
 

@@ -254,6 +254,7 @@ class Member:
             self.memory,
         )
         passwords = self.service.authorizer.passwords
+        passwords.set_cost(config.bcrypt_cost)
         self.on_stop(self.service.close)
         self.v3 = V3Api(
             replica,

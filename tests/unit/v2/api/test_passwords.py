@@ -223,3 +223,14 @@ async def test_a_new_hash_has_etcds_format_and_matches(passwords: PasswordChecke
 async def test_a_hash_made_by_etcd_matches(passwords: PasswordChecker) -> None:
     assert await _check(passwords, User(b"root", ETCD_HASH), b"rp")
     assert not await _check(passwords, User(b"root", ETCD_HASH), b"rq")
+
+
+async def test_the_cost_applies_to_new_hashes_and_to_unknown_users(
+    passwords: PasswordChecker, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    passwords.set_cost(5)
+    assert (await passwords.hash(b"p")).startswith(b"$2a$05$")
+    checked = []
+    monkeypatch.setattr(bcrypt, "checkpw", lambda _, stored: bool(checked.append(stored)))
+    assert not await passwords.verify(User(b"nobody", NO_HASH), b"p")
+    assert checked[0].startswith(b"$2a$05$")

@@ -137,3 +137,20 @@ def test_a_key_for_another_method_is_rejected(
 def test_the_jwt_library_is_imported_only_when_configured() -> None:
     script = "import sys, vard_http.cli; print('jwt' in sys.modules)"
     assert subprocess.check_output([sys.executable, "-c", script]) == b"False\n"
+
+
+@pytest.mark.parametrize("options", ["jwt,sign-method=HS256,tll=1s", "simple,ttl=1s"])
+def test_an_unknown_option_is_rejected(options: str) -> None:
+    with pytest.raises(ConfigError, match="has no option t"):
+        make_tokens(load([f"--auth-token={options}"], {}))
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_a_key_file_may_come_from_windows(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, encoding: str
+) -> None:
+    token = jwt_tokens(monkeypatch, tmp_path, "sign-method=ES256", "priv-key=key").make(("u", 7), 0)
+    for option, path in (("priv-key", tmp_path / "key"), ("pub-key", tmp_path / "pub")):
+        path.write_text(path.read_text(), encoding, newline="\r\n")
+        reader = JwtTokens({"sign-method": "ES256", option: str(path)})
+        assert reader.caller(enabled_auth(), token) == ("u", 7)
