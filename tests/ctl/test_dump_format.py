@@ -196,3 +196,8 @@ def test_a_dump_may_be_saved_by_windows(file_format: FileFormat, encoding: str) 
     document = Document(b"/", {"/é".encode(): TreeEntry(b"one\ntwo\n", None)})
     text = write_document(document, file_format).decode().replace("\n", "\r\n")
     assert read_document(text.encode(encoding)) == document
+
+
+def test_a_whole_number_may_have_a_point() -> None:
+    text = b'{"format": "vardctl-dump", "version": 1.0, "key": "/", "index": 7.0}'
+    assert read_document(text).index == 7

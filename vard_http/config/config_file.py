@@ -140,6 +140,8 @@ class _Reader:
 
     def _store(self, setting: Setting, raw: RawValue) -> None:
         """Records a value. The last one wins, unless that would drop a security setting."""
+        if "\0" in raw.text:  # No flag can have this character, and no path may.
+            raise verification_error(f"{raw.source}: the value has a NUL character")
         earlier = self.values.get(setting.name)
         if earlier and earlier.text and earlier.text != raw.text:
             conflict = f"{raw.source}: {setting.name} is set twice, to different values"
@@ -189,7 +191,11 @@ def _to_raw_value(setting: Setting, node: Node, location: str) -> RawValue | Non
     else:
         found = "mapping"
     expected = " or ".join(_TYPE_NAMES[accepted] for accepted in accepted_types)
-    advice = "; quote it to make it a string" if found == "bool" and str in accepted_types else ""
+    advice = ""
+    if found == "bool" and str in accepted_types:
+        advice = "; quote it to make it a string"
+    elif found == "str":
+        advice = "; it must not be in quotes"
     raise verification_error(
         f"{location}: expected {expected}, not {found}{advice} ({setting.allowed_description})"
     )

@@ -5,6 +5,7 @@ as separators, and thus any indented JSON. The types of scalars follow Go's rule
 scalar keeps its text, because only the setting decides whether `off` or `007` is a string.
 """
 
+import base64
 import re
 from collections.abc import Iterator
 from contextlib import suppress
@@ -23,7 +24,7 @@ _TRUE: Final = ("y", "Y", "yes", "Yes", "YES", "true", "True", "TRUE", "on", "On
 _FALSE: Final = ("n", "N", "no", "No", "NO", "false", "False", "FALSE", "off", "Off", "OFF")
 _FLOAT: Final = re.compile(r"[-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]+)?")
 
-_STRING_TAGS: Final = ("!", "tag:yaml.org,2002:str")
+_BINARY_TAG: Final = "tag:yaml.org,2002:binary"
 _TYPED_TAGS: Final = [f"tag:yaml.org,2002:{name}" for name in ("bool", "float", "int", "null")]
 _MERGE_KEY: Final = "<<"
 
@@ -76,8 +77,12 @@ def _describe(error: yaml.MarkedYAMLError, data: bytes) -> str:
     if error.problem_mark is None:
         return reason
     number = error.problem_mark.line
-    has_tab = any(b"\t" in line for line in data.splitlines()[number : number + 1])
-    return f"line {number + 1}: {reason}{' (indent with spaces, not tabs)' if has_tab else ''}"
+    lines_so_far = data.splitlines()[: number + 1]
+    if any("\N{NO-BREAK SPACE}".encode() in line for line in lines_so_far):
+        reason += " (the file has a no-break space, which is not a separator)"
+    elif any(line.lstrip(b" ").startswith(b"\t") for line in lines_so_far[number:]):
+        reason += " (indent with spaces, not tabs)"
+    return f"line {number + 1}: {reason}"
 
 
 def _build(event: yaml.Event, events: Iterator[yaml.Event], anchors: dict[str, Node]) -> Node:
@@ -88,7 +93,10 @@ def _build(event: yaml.Event, events: Iterator[yaml.Event], anchors: dict[str, N
             raise ValueError(f"unknown anchor '{event.anchor}' referenced")
         return anchors[event.anchor]
     node: Node
-    if isinstance(event, yaml.ScalarEvent):
+    if isinstance(event, yaml.ScalarEvent) and event.tag == _BINARY_TAG:
+        text = base64.b64decode(event.value).decode()
+        node = Scalar(text, text)
+    elif isinstance(event, yaml.ScalarEvent):
         node = Scalar(event.value, _resolve(event))
     else:
         children = []
@@ -101,30 +109,33 @@ def _build(event: yaml.Event, events: Iterator[yaml.Event], anchors: dict[str, N
 
 
 def _section(keys_and_values: list[Node]) -> Section:
-    """Pairs up keys and values. A merge key (`<<`) adds the entries that are not given."""
+    """Pairs up keys and values, and replaces each merge key (`<<`) with the entries that it names.
+
+    A later key overrides a merged one. In Go, but not in YAML's specification, a merged key also
+    overrides an earlier one, so that case is left as a repeated key for the caller to report.
+    """
     entries: list[tuple[str, Node]] = []
     merged: dict[str, Node] = {}
     for key, value in zip(keys_and_values[::2], keys_and_values[1::2], strict=True):
         if not isinstance(key, Scalar):
             raise ValueError("a key must be a string")
         if key.text != _MERGE_KEY:
+            merged.pop(key.text, None)
             entries.append((key.text, value))
             continue
-        for source in value if isinstance(value, list) else [value]:
+        for source in reversed(value) if isinstance(value, list) else [value]:
             if not isinstance(source, Section):
                 raise ValueError("map merge requires map or sequence of maps as the value")
-            merged = dict(source.entries) | merged
-    given = dict(entries)
-    return Section([(key, value) for key, value in merged.items() if key not in given] + entries)
+            merged.update(source.entries)
+    return Section([*entries, *merged.items()])
 
 
 def _resolve(event: yaml.ScalarEvent) -> str | bool | int | float | None:
     """Returns a scalar's value. A float without a fraction is an integer, as it is in JSON."""
     text: str = event.value
-    if event.tag in _STRING_TAGS or (event.style and not event.tag):
+    is_typed = event.tag in _TYPED_TAGS if event.tag else not event.style
+    if not is_typed:
         return text
-    if event.tag and event.tag not in _TYPED_TAGS:
-        raise ValueError(f"the tag {event.tag} is not supported")
     if text in _NULL:
         return None
     if text in _TRUE or text in _FALSE:

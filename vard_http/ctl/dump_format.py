@@ -139,7 +139,7 @@ def read_document(text: bytes, file_format: FileFormat | None = None) -> Documen
         file_format = "json" if text.lstrip()[:1] == b"{" else "yaml"
     try:
         if file_format == "json":
-            file = msgspec.json.decode(text, type=_File)
+            file = msgspec.json.decode(text, type=_File, strict=False)
         else:
             file = msgspec.convert(yaml.load(text, Loader=_BaseLoader), _File, strict=False)
     except (msgspec.MsgspecError, yaml.YAMLError, UnicodeDecodeError, RecursionError) as error:

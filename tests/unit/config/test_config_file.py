@@ -167,7 +167,8 @@ def test_durations_are_nanoseconds_or_strings(path: Path) -> None:
         ('enable-v2: "true"\n', ": enable-v2: expected true or false, not str"),
         ("name: false\n", ": name: expected a string, not bool; quote it to make it a string"),
         ("name: a\n---\nname: b\n", ": expected one YAML document"),
-        ("name: !vault a\n", ": error converting YAML: the tag !vault is not supported"),
+        ('name: "a\\0"\n', ": name: the value has a NUL character"),
+        ("name:\xa0a\ndebug: y\n", ": error converting YAML: line 2: mapping values are not"),
         ("socket-options:\n\treuse-port: true\n", ": error converting YAML: line 2: "),
         ("proxy: maybe\n", ": proxy: invalid value (proxy takes off, readonly or on)"),
         ("listen-peer-urls: foo\n", ": listen-peer-urls: URL scheme must be http"),
@@ -207,6 +208,8 @@ SPELLINGS = {
     "short boolean": PLAIN_FILE.replace("false", "n").encode(),
     "list": PLAIN_FILE.replace("a,b", "\n- b\n- a").encode(),
     "merge key": f"<<: {{name: other, pre-vote: true}}\n{PLAIN_FILE}".encode(),
+    "binary": PLAIN_FILE.replace("é", "!!binary w6k=").encode(),
+    "Ansible's tag": PLAIN_FILE.replace("é", "!!python/unicode 'é'").encode(),
     "tags": PLAIN_FILE.replace("é", "!!str é").replace("false", "!!bool 'false'").encode(),
 }
 
@@ -223,8 +226,9 @@ def test_an_unquoted_string_is_taken_as_written(path: Path, text: str) -> None:
     assert load_file(path, f"initial-cluster-token: {text}\n").initial_cluster_token == text
 
 
-def test_a_repeated_key_gives_a_warning(path: Path) -> None:
-    config = load_file(path, "name: a\nname: b\n")
+@pytest.mark.parametrize("second", ["name: b", "<<: {name: b}"])
+def test_a_repeated_key_gives_a_warning(path: Path, second: str) -> None:
+    config = load_file(path, f"name: a\n{second}\n")
     assert config.name == "b"
     assert config.warnings == (
         f"{path}: name: name is set twice, to different values; the last one is used",
