@@ -195,7 +195,7 @@ def _to_raw_value(setting: Setting, node: Node, location: str) -> RawValue | Non
     if found == "bool" and str in accepted_types:
         advice = "; quote it to make it a string"
     elif found == "str":
-        advice = "; it must not be in quotes"
+        advice = "; a value in quotes is a string"
     raise verification_error(
         f"{location}: expected {expected}, not {found}{advice} ({setting.allowed_description})"
     )
