@@ -56,6 +56,7 @@ nav:
       - Compatibility with etcd: compatibility.md
       - The v2 contract: etcd-v2-contract.md
       - The v3 contract: etcd-v3-contract.md
+      - The contract of etcd 3.5 to 3.7: etcd-today-contract.md
       - vard's wire protocol: vard-protocol.md
   - Administration:
       - Installing and running: running.md
