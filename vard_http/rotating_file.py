@@ -82,7 +82,8 @@ class RotatingFile:
             moment += timedelta(milliseconds=1)
         with contextlib.suppress(FileNotFoundError):  # Another program has moved the file.
             self._path.rename(self._backup_path(moment))
-        full, self._file = self._file, self._open(mode)
+        full = self._file
+        self._file = self._open(mode)
         full.close()
         with contextlib.suppress(RuntimeError):  # The interpreter is shutting down.
             self._cleaner.submit(self._clean_up)
@@ -111,7 +112,8 @@ class RotatingFile:
 
     def _backups(self) -> dict[datetime, list[Path]]:
         """Returns the backups by time. After a crash, one may be both plain and compressed."""
-        stem, suffix = re.escape(self._path.stem), re.escape(self._path.suffix)
+        stem = re.escape(self._path.stem)
+        suffix = re.escape(self._path.suffix)
         pattern = re.compile(rf"{stem}-({_TIME_PATTERN}){suffix}(\.gz)?")
         backups: dict[datetime, list[Path]] = {}
         for file in self._path.parent.iterdir():

@@ -191,7 +191,8 @@ def _feature_violations(config: Config) -> Iterator[Violation]:
 
 
 def _tls_version_violations(config: Config) -> Iterator[Violation]:
-    lowest, highest = config.tls_min_version, config.tls_max_version
+    lowest = config.tls_min_version
+    highest = config.tls_max_version
     if highest and lowest > highest:
         reason = f"min version ({lowest}) is greater than max version ({highest})"
         yield reason, "tls-min-version", "tls-max-version"

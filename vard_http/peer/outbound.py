@@ -233,5 +233,6 @@ class Peer:
             self._last_error = error
             fields = {"error": error}
             if hs.CLUSTER_MISMATCH in error:  # Bitnami's start script waits for exactly this field.
-                fields = {"error": hs.CLUSTER_MISMATCH, "detail": error}
+                detail = error.partition(hs.CLUSTER_MISMATCH)[2].strip(" ()")
+                fields = {"error": hs.CLUSTER_MISMATCH, "detail": detail}
             log.warning("peer not reachable", peer=f"{self.member_id:x}", url=url, **fields)

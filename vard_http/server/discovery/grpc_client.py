@@ -1,7 +1,7 @@
 """This module is the gRPC client of v3 discovery: one connection, and one call at a time.
 
 The package's own v3 client cannot be used, because it needs the JSON gateway. A discovery service
-may have that turned off or on another port, and it cannot identify a user by a certificate there.
+may have that disabled or on another port, and it cannot identify a user by a certificate there.
 """
 
 import asyncio

@@ -98,7 +98,8 @@ class Registry:
         return parse_registrations(values, size, "discovery: invalid peer URL")
 
     async def _log_in(self, channel: Channel) -> None:
-        name, password = self._config.discovery_user, self._config.discovery_password
+        name = self._config.discovery_user
+        password = self._config.discovery_password
         if not password:
             name, _, password = name.partition(":")
         if not name:
