@@ -54,4 +54,4 @@ def _text(pipe: io.TextIOWrapper) -> str:
     pipe.flush()
     content = pipe.buffer
     assert isinstance(content, io.BytesIO)
-    return content.getvalue().decode()
+    return content.getvalue().decode(errors="surrogateescape")

@@ -19,6 +19,7 @@ EXAMPLES = [line for line in EXAMPLES_FILE.read_text().splitlines() if not line.
 NOT_RUN = (
     *("watch", "exec-watch", "elect", "status --watch", "--context", "check", "import"),
     *("member add", "member update", "member remove"),
+    *("lock --revoke", "lease show", "lease timetolive", "lease keep-alive", "lease revoke"),
 )
 
 

@@ -45,6 +45,11 @@ def test_endpoints_default_to_http() -> None:
     assert Session(parsed).endpoints == ("http://10.0.0.1:2379", "http://10.0.0.2:2379")
 
 
+def test_tls_options_make_https_the_default() -> None:
+    parsed = options(["--endpoints", "a:1,http://b:2"], {"ETCDCTL_CACERT": "ca.pem"})
+    assert Session(parsed).endpoints == ("https://a:1", "http://b:2")
+
+
 @pytest.mark.parametrize(
     ("variable", "option", "value"),
     [
@@ -109,7 +114,7 @@ def test_debug_prints_the_member_list_request_too() -> None:
     ("line", "expected"),
     [
         ("dump -o", {"output": None}),
-        ("dump -o -f yaml", {"output": None, "file_format": "yaml", "key": "/"}),
+        ("dump -o -f yaml", {"output": None, "file_format": "yaml", "key": ""}),
         ("dump -f --source listing", {"file_format": None, "source": "listing"}),
         ("load /dev/null --to --dry-run", {"to": None, "dry_run": True}),
         ("load /dev/null -f", {"file_format": None}),

@@ -1,20 +1,18 @@
-"""This module implements etcdctl's `auth`, `user` and `role` commands for the v2 API."""
+"""This module implements the commands `auth`, `user` and `role`, with etcdctl's v2 syntax."""
 
 from collections.abc import Callable, Sequence
-from http import HTTPStatus
-from typing import Any
 
 import click
 
-from vard_http.backup.tree import path_of, text_of
-from vard_http.client import Response, accounts
-from vard_http.client.model import raise_for_status
-from vard_http.client.requests import Call
+from vard_http.ctl.accounts import Accounts
+from vard_http.ctl.api import api_flags, pass_backend
 from vard_http.ctl.console import CommandError, ExitCode, echo, prompt_password
 from vard_http.ctl.goflags import GoGroup
 from vard_http.ctl.options import exact_arguments, no_arguments, positional
-from vard_http.ctl.session import Session, pass_session
+from vard_http.ctl.v2.accounts import V2Accounts
+from vard_http.ctl.v3.accounts import V3Accounts
 
+_pass_accounts = pass_backend(V2Accounts, V3Accounts)
 _parse_user_name = exact_arguments("Please provide a username")
 _parse_role_name = exact_arguments("Please provide a role name")
 
@@ -30,133 +28,128 @@ _readwrite_option = click.option(
     "--readwrite", "--rw", is_flag=True, help="Read and write permission."
 )
 
-auth = GoGroup("auth", help="Enable or disable authentication.")
-user = GoGroup("user", help="Add, show, change and remove users.")
-role = GoGroup("role", help="Add, show, change and remove roles.")
+auth = api_flags(GoGroup("auth", help="Enable or disable authentication."))
+user = api_flags(GoGroup("user", help="Add, show, change and remove users."))
+role = api_flags(GoGroup("role", help="Add, show, change and remove roles."))
 
 
 @auth.command("enable")
 @no_arguments
-@pass_session
-def enable_auth(session: Session) -> None:
+@_pass_accounts
+def enable_auth(accounts: Accounts) -> None:
     """Enable authentication. The user root must exist."""
-    session.admin_call(accounts.enable_auth())
+    accounts.enable()
     echo("Authentication Enabled")
 
 
 @auth.command("disable")
 @no_arguments
-@pass_session
-def disable_auth(session: Session) -> None:
+@_pass_accounts
+def disable_auth(accounts: Accounts) -> None:
     """Disable authentication, which gives every client full access."""
-    session.admin_call(accounts.disable_auth())
+    accounts.disable()
     echo("Authentication Disabled")
+
+
+@auth.command("status")
+@no_arguments
+@_pass_accounts
+def auth_status(accounts: Accounts) -> None:
+    """Show whether authentication is enabled."""
+    echo("Authentication Enabled" if accounts.is_enabled() else "Authentication Disabled")
 
 
 @user.command("list")
 @no_arguments
-@pass_session
-def list_users(session: Session) -> None:
+@_pass_accounts
+def list_users(accounts: Accounts) -> None:
     """List the users."""
-    for account in session.admin_call(accounts.users()):
-        echo(account.name)
+    for name in accounts.users():
+        echo(name)
 
 
 @user.command("get")
 @positional("USER", _parse_user_name, "name")
-@pass_session
-def get_user(session: Session, name: str) -> None:
+@_pass_accounts
+def get_user(accounts: Accounts, name: str) -> None:
     """Show a user's roles."""
-    account = session.admin_call(accounts.user(name))
-    echo(f"User: {account.name}\nRoles: {' '.join(account.roles)}")
+    echo(f"User: {name}\nRoles: {' '.join(accounts.roles_of(name))}")
 
 
 @user.command("add")
 @positional("USER[:PASSWORD]", _parse_user_name, "credentials")
-@pass_session
-def add_user(session: Session, credentials: str) -> None:
+@_pass_accounts
+def add_user(accounts: Accounts, credentials: str) -> None:
     """Add a user. Prompts for the password if it is omitted."""
     name, colon, password = credentials.partition(":")
     if not colon:
         password = prompt_password("New password: ")
-    session.admin_call(accounts.add_user(name, password))
+    accounts.add_user(name, password)
     echo(f"User {name} created")
 
 
 @user.command("remove")
 @positional("USER", _parse_user_name, "name")
-@pass_session
-def remove_user(session: Session, name: str) -> None:
+@_pass_accounts
+def remove_user(accounts: Accounts, name: str) -> None:
     """Remove a user."""
-    session.admin_call(accounts.remove_user(name))
+    accounts.remove_user(name)
     echo(f"User {name} removed")
 
 
 @user.command("passwd")
 @positional("USER", _parse_user_name, "name")
-@pass_session
-def change_password(session: Session, name: str) -> None:
+@_pass_accounts
+def change_password(accounts: Accounts, name: str) -> None:
     """Prompt for a user's new password and set it."""
-    request = accounts.change_password(name, prompt_password("New password: ")).request
-    if not session.admin_call(Call(request, _user_existed, final=True)):
-        # The request has created the user. etcdctl then fails with an empty message.
-        raise CommandError(ExitCode.BAD_ARGUMENTS, "")
+    accounts.change_password(name, prompt_password("New password: "))
     echo("Password updated")
-
-
-def _user_existed(response: Response) -> bool:
-    """Returns whether the request updated a user instead of creating one. Raises ApiError."""
-    raise_for_status(response)
-    return response.status == HTTPStatus.OK
 
 
 @user.command("grant")
 @_roles_option
 @positional("USER")
-@pass_session
-def grant_roles(session: Session, roles: tuple[str, ...], arguments: Sequence[str]) -> None:
+@_pass_accounts
+def grant_roles(accounts: Accounts, roles: tuple[str, ...], arguments: Sequence[str]) -> None:
     """Grant roles to a user."""
-    _change_roles(session, accounts.grant_roles, roles, arguments)
+    _change_roles(accounts.grant_roles, roles, arguments)
 
 
 @user.command("revoke")
 @_roles_option
 @positional("USER")
-@pass_session
-def revoke_roles(session: Session, roles: tuple[str, ...], arguments: Sequence[str]) -> None:
+@_pass_accounts
+def revoke_roles(accounts: Accounts, roles: tuple[str, ...], arguments: Sequence[str]) -> None:
     """Revoke roles from a user."""
-    _change_roles(session, accounts.revoke_roles, roles, arguments)
+    _change_roles(accounts.revoke_roles, roles, arguments)
 
 
 def _change_roles(
-    session: Session,
-    build_call: Callable[[str, tuple[str, ...]], Call[Any]],
-    roles: tuple[str, ...],
-    arguments: Sequence[str],
+    change: Callable[[str, Sequence[str]], None], roles: Sequence[str], arguments: Sequence[str]
 ) -> None:
     # etcdctl checks the flag before the argument.
     if not roles:
         raise CommandError(ExitCode.BAD_ARGUMENTS, "No roles specified; please use `--roles`")
     name = _parse_user_name(arguments)
-    session.admin_call(build_call(name, roles))
+    change(name, roles)
     echo(f"User {name} updated")
 
 
 @role.command("list")
 @no_arguments
-@pass_session
-def list_roles(session: Session) -> None:
+@_pass_accounts
+def list_roles(accounts: Accounts) -> None:
     """List the roles."""
-    for listed_role in session.admin_call(accounts.roles(), detailed_statuses=()):
-        echo(listed_role.name)
+    for name in accounts.roles():
+        echo(name)
 
 
 @role.command("get")
 @positional("ROLE", _parse_role_name, "name")
-@pass_session
-def get_role(session: Session, name: str) -> None:
+@_pass_accounts
+def get_role(accounts: Accounts, name: str) -> None:
     """Show a role's permissions."""
-    details = session.admin_call(accounts.role(name))
+    details = accounts.role(name)
     echo(f"Role: {details.name}")
     echo("\n\t".join(["KV Read:", *details.read]))
     echo("\n\t".join(["KV Write:", *details.write]))
@@ -164,21 +157,19 @@ def get_role(session: Session, name: str) -> None:
 
 @role.command("add")
 @positional("ROLE", _parse_role_name, "name")
-@pass_session
-def add_role(session: Session, name: str) -> None:
+@_pass_accounts
+def add_role(accounts: Accounts, name: str) -> None:
     """Add a role without permissions."""
-    if any(existing.name == name for existing in session.admin_call(accounts.roles())):
-        raise CommandError(ExitCode.BAD_ARGUMENTS, f"Role {name} already exists")
-    session.admin_call(accounts.add_role(name))
+    accounts.add_role(name)
     echo(f"Role {name} created")
 
 
 @role.command("remove")
 @positional("ROLE", _parse_role_name, "name")
-@pass_session
-def remove_role(session: Session, name: str) -> None:
+@_pass_accounts
+def remove_role(accounts: Accounts, name: str) -> None:
     """Remove a role."""
-    session.admin_call(accounts.remove_role(name))
+    accounts.remove_role(name)
     echo(f"Role {name} removed")
 
 
@@ -188,13 +179,20 @@ def remove_role(session: Session, name: str) -> None:
 @_write_option
 @_readwrite_option
 @positional("ROLE")
-@pass_session
+@_pass_accounts
 def grant_permission(
-    session: Session, path: str, read: bool, write: bool, readwrite: bool, arguments: Sequence[str]
+    accounts: Accounts,
+    path: str,
+    read: bool,
+    write: bool,
+    readwrite: bool,
+    arguments: Sequence[str],
 ) -> None:
     """Allow a role to read or write keys."""
-    paths = _parse_permission(path, read, write, readwrite)
-    _change_permission(session, accounts.grant_permissions, "granted", paths, arguments)
+    read, write = _parse_permission(accounts, path, read, write, readwrite)
+    name = _parse_role_name(arguments)
+    changed = accounts.grant(name, path, read=read, write=write)
+    _report_permission_change(name, changed, "granted")
 
 
 @role.command("revoke")
@@ -203,44 +201,36 @@ def grant_permission(
 @_write_option
 @_readwrite_option
 @positional("ROLE")
-@pass_session
+@_pass_accounts
 def revoke_permission(
-    session: Session, path: str, read: bool, write: bool, readwrite: bool, arguments: Sequence[str]
+    accounts: Accounts,
+    path: str,
+    read: bool,
+    write: bool,
+    readwrite: bool,
+    arguments: Sequence[str],
 ) -> None:
     """Revoke a role's permission to read or write keys."""
-    paths = _parse_permission(path, read, write, readwrite)
-    _change_permission(session, accounts.revoke_permissions, "revoked", paths, arguments)
+    read, write = _parse_permission(accounts, path, read, write, readwrite)
+    name = _parse_role_name(arguments)
+    changed = accounts.revoke(name, path, read=read, write=write)
+    _report_permission_change(name, changed, "revoked")
 
 
-def _parse_permission(path: str, read: bool, write: bool, readwrite: bool) -> dict[str, list[str]]:
-    """Validates the flags and returns the affected paths under "read" and "write"."""
+def _parse_permission(
+    accounts: Accounts, path: str, read: bool, write: bool, readwrite: bool
+) -> tuple[bool, bool]:
+    """Validates the flags, and returns whether they are about reading and about writing."""
     if not path:
         raise CommandError(ExitCode.BAD_ARGUMENTS, "No path specified; please use `--path`")
-    canonical = text_of(path_of(path))
-    if path.endswith("/") and canonical != "/":
-        canonical += "/"
-    if canonical != path:
-        reason = f"Not canonical path; please use `--path={canonical}`"
-        raise CommandError(ExitCode.BAD_ARGUMENTS, reason)
+    accounts.check_pattern(path)
     if [read, write, readwrite].count(True) != 1:
         reason = "Please specify exactly one of --read, --write or --readwrite"
         raise CommandError(ExitCode.BAD_ARGUMENTS, reason)
-    return {
-        "read": [path] if read or readwrite else [],
-        "write": [path] if write or readwrite else [],
-    }
+    return read or readwrite, write or readwrite
 
 
-def _change_permission(
-    session: Session,
-    build_call: Callable[..., Call[Any]],
-    past_tense: str,
-    paths: dict[str, list[str]],
-    arguments: Sequence[str],
-) -> None:
-    name = _parse_role_name(arguments)
-    before = session.admin_call(accounts.role(name))
-    after = session.admin_call(build_call(name, read=paths["read"], write=paths["write"]))
-    if after == before:
+def _report_permission_change(name: str, changed: bool, past_tense: str) -> None:
+    if not changed:
         echo(f"Role unchanged; already {past_tense}", end="")  # etcdctl omits the newline too
     echo(f"Role {name} updated")

@@ -8,7 +8,7 @@ import click
 from click.core import ParameterSource
 from click.shell_completion import CompletionItem, get_completion_class
 
-from vard_http.client import Client
+from vard_http.ctl.backends import keyspace_of
 from vard_http.ctl.console import echo
 from vard_http.ctl.contexts import resolve_options
 from vard_http.ctl.goflags import GoCommand
@@ -40,7 +40,7 @@ def completion(ctx: click.Context, shell: str) -> None:
 def complete_key(
     ctx: click.Context, parameter: click.Parameter, incomplete: str
 ) -> list[CompletionItem[str]]:
-    """Returns the v2 keys that start with `incomplete`, up to the next path segment.
+    """Returns the keys that start with `incomplete`, up to the next path segment.
 
     Only the first positional argument is a key. The result is empty if the cluster does not respond
     in time, or if the user would have to be prompted for a password.
@@ -52,22 +52,15 @@ def complete_key(
     keys: list[str] = []
     with contextlib.suppress(Exception):  # a message would garble the user's command line
         options = resolve_options(ctx.find_root())
-        if options.username and ":" not in options.username:
+        if options.username and ":" not in options.username and not options.password:
             return []
         options = replace(
             options, timeout=COMPLETION_TIMEOUT_SECONDS, total_timeout=COMPLETION_TIMEOUT_SECONDS
         )
-        with Session(options).client as client:
-            keys = _list_keys(client, "/" + incomplete.lstrip("/"))
+        with contextlib.closing(Session(options)) as session:
+            keyspace = keyspace_of(session)
+            keys = keyspace.complete(incomplete)
             if len(keys) == 1 and keys[0].endswith("/"):
                 # Shells add a space after a single match, so offer the directory's contents.
-                keys = _list_keys(client, keys[0]) or keys
-    with_leading_slash = not incomplete or incomplete.startswith("/")
-    return [CompletionItem(key if with_leading_slash else key[1:]) for key in keys]
-
-
-def _list_keys(client: Client, prefix: str) -> list[str]:
-    """Returns the keys in `prefix`'s directory that start with it. Directories end in a slash."""
-    nodes = client.get(prefix.rpartition("/")[0] or "/", sorted=True).node.nodes
-    keys = (f"{node.key}/" if node.dir else node.key for node in nodes)
-    return [key for key in keys if key.startswith(prefix) and key.isprintable()]
+                keys = keyspace.complete(keys[0]) or keys
+    return [CompletionItem(key) for key in keys if key.isprintable()]

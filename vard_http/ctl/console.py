@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from vard_http.client import ClientError, ClusterUnavailable, RaftInternal
+from vard_http.client import ClientError, ClusterUnavailable, RaftInternal, v3
 from vard_http.terminal import write
 
 if TYPE_CHECKING:
@@ -54,6 +54,10 @@ def from_client_error(
             ": out of space, because the disk is nearly full or --quota-backend-bytes is reached;"
             " reads and deletes still work"
         )
+    elif isinstance(error, v3.Refused) and "space exceeded" in reason:
+        reason += ": `vardctl alarm list` says how to make v3 accept writes again"
+    elif isinstance(error, v3.Refused) and "user name is empty" in reason:
+        reason += ": v3 has authentication enabled, so give --user NAME before the command"
     status = unavailable_status if isinstance(error, ClusterUnavailable) else ExitCode.SERVER_ERROR
     return command_error(status, reason)
 
@@ -86,6 +90,15 @@ def prompt_password(prompt: str) -> str:
     password = sys.stdin.readline().removesuffix("\n").removesuffix("\r")
     echo()
     return password
+
+
+def confirm(action: str) -> None:
+    """Prompts for permission to do `action`, a verb phrase. Raises CommandError without it."""
+    if not sys.stdin.isatty():
+        reason = f"cannot prompt for confirmation without a terminal: use --yes to {action}"
+        raise command_error(ExitCode.BAD_ARGUMENTS, reason)
+    if not click.confirm(f"{action[0].upper()}{action[1:]}?", err=True):
+        raise command_error(ExitCode.BAD_ARGUMENTS, "not confirmed, so nothing was changed")
 
 
 @contextlib.contextmanager

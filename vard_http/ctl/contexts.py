@@ -8,12 +8,16 @@ from typing import Any, Final
 import click
 from click.core import ParameterSource
 
+from vard_http.ctl.api import api_flags, flagged_api
 from vard_http.ctl.console import ExitCode, command_error, echo
 from vard_http.ctl.goflags import GoGroup
 from vard_http.ctl.session import DEFAULT_ENDPOINTS, Options, Session, pass_session
 
 _FILE_OPTIONS: Final = ("cert_file", "key_file", "ca_file")
 _CLUSTER_OPTIONS: Final = ("endpoints", "discovery_srv", "discovery_srv_name", "insecure_discovery")
+
+_SPARSE_OPTIONS: Final = ("api", "insecure_skip_tls_verify")
+"""These are saved only if they are set, because earlier releases reject a context that has them."""
 
 
 @dataclass
@@ -87,12 +91,15 @@ def resolve_options(ctx: click.Context) -> Options:
     contexts = Contexts.read()
     if not name and {sources["endpoints"], sources["discovery_srv"]} == {ParameterSource.DEFAULT}:
         name = contexts.in_use
-    saved = contexts.find(name) if name else {}
+    # A variable that was set for another cluster must not turn off the verification of this one.
+    saved = {"insecure_skip_tls_verify": False, **contexts.find(name)} if name else {}
     overrides = {
         option: value
         for option, value in saved.items()
         if sources[option] is not ParameterSource.COMMANDLINE
     }
+    if api := flagged_api(ctx):
+        overrides["api"] = api
     return Options(**{**ctx.params, **overrides})
 
 
@@ -104,20 +111,24 @@ context = GoGroup(
 
 @context.command("save")
 @click.argument("name")
+@api_flags
 @pass_session
 def save(session: Session, name: str) -> None:
-    """Save the cluster, TLS and user options as NAME.
+    """Save the cluster, TLS and user options, and the choice of --v2 or --v3, as NAME.
 
     The password is not saved; commands prompt for it.
     """
     options = session.options
     saved = {option: getattr(options, option) for option in _CLUSTER_OPTIONS}
     if not options.endpoints and not options.discovery_srv:
-        saved["endpoints"] = DEFAULT_ENDPOINTS
+        saved["endpoints"] = options.default_endpoints
     for option in _FILE_OPTIONS:
         # The context may be used from another working directory.
         file = getattr(options, option)
         saved[option] = str(Path(file).absolute()) if file else ""
+    for option in _SPARSE_OPTIONS:
+        if value := getattr(options, option):
+            saved[option] = value
     saved["username"] = options.username.partition(":")[0]
     contexts = Contexts.read()
     contexts.kept[name] = saved
@@ -143,7 +154,8 @@ def list_contexts() -> None:
         marker = "*" if name == contexts.in_use else " "
         cluster = saved.get("discovery_srv") or saved.get("endpoints", DEFAULT_ENDPOINTS)
         user = f"  as {saved['username']}" if saved.get("username") else ""
-        echo(f"{marker} {name}  {cluster}{user}")
+        api = f"  v{saved['api']}" if saved.get("api") else ""
+        echo(f"{marker} {name}  {cluster}{user}{api}")
 
 
 @context.command("remove")

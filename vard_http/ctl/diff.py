@@ -2,21 +2,19 @@
 
 import difflib
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import suppress
 from datetime import datetime
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import click
 
 from vard_http.backup.tree import printable_path, text_of
-from vard_http.client import history
+from vard_http.ctl.backends import pass_keyspace
 from vard_http.ctl.completion import complete_key
-from vard_http.ctl.console import ExitCode, command_error
+from vard_http.ctl.console import ExitCode, command_error, echo_error
 from vard_http.ctl.goflags import parse_seconds
-from vard_http.ctl.key_state import KeyState, normalize_key, read_key, select_client
-from vard_http.ctl.options import v3_option
-from vard_http.ctl.session import Session, pass_session
+from vard_http.ctl.keyspace import Keyspace, KeyState, Moment
 from vard_http.terminal import Styled, write
 
 _LINE_COLOURS: Final = {"+": "green", "-": "red"}
@@ -32,16 +30,15 @@ class ChangedKey(NamedTuple):
 
 @click.command()
 @click.argument("key_at_time", metavar="KEY@WHEN", shell_complete=complete_key)
-@v3_option
-@pass_session
-def diff(session: Session, key_at_time: str, use_v3: bool) -> None:
+@pass_keyspace
+def diff(keyspace: Keyspace, key_at_time: str) -> None:
     """Show how KEY and the keys below it have changed since WHEN.
 
     WHEN is an index from `vardctl history`, a time such as 2026-12-24T18:00, or an age such as
     1h30m.
     """
     key, when = split_key_at_time(key_at_time)
-    for changed in find_changed_keys(session, key, when, use_v3):
+    for changed in find_changed_keys(keyspace, key, when):
         print_diff(changed.key, changed.old_value, changed.current.value, when, "now")
 
 
@@ -53,24 +50,25 @@ def split_key_at_time(argument: str) -> tuple[str, str]:
     return key, when
 
 
-def find_changed_keys(session: Session, key: str, when: str, use_v3: bool) -> Iterator[ChangedKey]:
+def find_changed_keys(keyspace: Keyspace, key: str, when: str) -> Iterator[ChangedKey]:
     """Yields the keys at or below `key` that had another value at `when`. Raises CommandError."""
-    client = select_client(session, use_v3)
-    call = history.was(normalize_key(key, use_v3), **_parse_when(when), api=3 if use_v3 else 2)
-    for path, old_value in client.call(call).items():
-        current = read_key(client, text_of(path))
+    old_values = keyspace.values_at(key, _parse_when(when))
+    if not old_values and (hint := keyspace.miss_hint(key)):
+        echo_error(f"Nothing has changed in {keyspace.name}{hint}")
+    for path, old_value in old_values.items():
+        current = keyspace.read(text_of(path))
         if current.value != old_value:
             yield ChangedKey(path, old_value, current)
 
 
-def _parse_when(when: str) -> Mapping[str, Any]:
-    """Converts an index, a time or an age to keyword arguments of `history.was`."""
+def _parse_when(when: str) -> Moment:
+    """Parses an index, a time or an age. Raises CommandError."""
     if when.isascii() and when.isdigit():
-        return {"revision": int(when)}
+        return Moment(revision=int(when))
     with suppress(ValueError):
-        return {"at": datetime.fromisoformat(when).timestamp()}
+        return Moment(at=datetime.fromisoformat(when).timestamp())
     with suppress(ValueError):
-        return {"at": time.time() - parse_seconds(when)}
+        return Moment(at=time.time() - parse_seconds(when))
     raise command_error(ExitCode.BAD_ARGUMENTS, f"{when!r} is not an index, a time or a duration")
 
 

@@ -1,12 +1,16 @@
-"""This module encodes and decodes the JSON and YAML files of `vardctl dump` and `vardctl load`."""
+"""This module encodes and decodes the JSON and YAML files of `vardctl dump` and `vardctl load`.
 
-import base64
+It has the layout that both APIs share, and v2's documents. v3/dump_format.py has v3's.
+"""
+
+from datetime import UTC, datetime
 from typing import Any, Final, Literal
 
 import msgspec
 import yaml
 
 from vard_http.backup.tree import Tree, TreeEntry, clean_path, is_within, parents, printable_path
+from vard_http.ctl.formatting import encode_field
 from vard_http.files import to_utf8
 
 try:
@@ -21,6 +25,10 @@ FileFormat = Literal["json", "yaml"]
 FORMAT: Final = "vardctl-dump"
 VERSION: Final = 1
 
+V2_API: Final = 2
+V3_API: Final = 3
+"""These are the values of the field `api`."""
+
 _MAX_TTL_SECONDS: Final = (1 << 63) - 1
 
 _UNSET: Final = msgspec.UNSET
@@ -33,7 +41,7 @@ class DocumentError(Exception):
 
 
 class Document(msgspec.Struct, frozen=True):
-    """Holds a dump: the subtree `tree` with its root at `key`.
+    """Holds a v2 dump: the subtree `tree` with its root at `key`.
 
     `index` is the etcd index at which it was read, and `taken` the time (RFC 3339). `exact` is
     False if it came from a listing, which may lack hidden nodes and bytes that are not UTF-8.
@@ -46,11 +54,24 @@ class Document(msgspec.Struct, frozen=True):
     exact: bool = True
 
 
+def current_time() -> str:
+    """Returns the time for the field `taken`."""
+    return datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+
+
 def write_document(document: Document, file_format: FileFormat) -> bytes:
     """Returns the file as UTF-8 text. It lists the nodes in order, parents first."""
-    header = {"format": FORMAT, "version": VERSION, **_encode_field("key", document.key)}
+    header = encode_field("key", document.key)
     header |= {"index": document.index, "taken": document.taken, "exact": document.exact}
     nodes = [_encode_node(path, document.tree[path]) for path in sorted(document.tree)]
+    return encode_file(header, nodes, file_format)
+
+
+def encode_file(
+    header: dict[str, Any], nodes: list[dict[str, Any]], file_format: FileFormat
+) -> bytes:
+    """Returns a file with the name and version of the format, the header's fields and the nodes."""
+    header = {"format": FORMAT, "version": VERSION, **header}
     if file_format == "yaml":
         return yaml.dump(
             {**header, "nodes": nodes},
@@ -68,17 +89,9 @@ def write_document(document: Document, file_format: FileFormat) -> bytes:
 
 
 def _encode_node(path: bytes, entry: TreeEntry) -> dict[str, Any]:
-    record = _encode_field("key", path)
-    record |= {"dir": True} if entry.value is None else _encode_field("value", entry.value)
+    record = encode_field("key", path)
+    record |= {"dir": True} if entry.value is None else encode_field("value", entry.value)
     return record if entry.ttl is None else {**record, "ttl": entry.ttl}
-
-
-def _encode_field(name: str, content: bytes) -> dict[str, Any]:
-    """Returns the field as a string, or as `NAME_base64` if the content is not UTF-8."""
-    try:
-        return {name: content.decode()}
-    except UnicodeDecodeError:
-        return {f"{name}_base64": base64.b64encode(content).decode()}
 
 
 class _Dumper(_SafeDumper):
@@ -112,20 +125,35 @@ class _Node(_KeyFields):
     value: _OptionalText = _UNSET
     value_base64: _OptionalBase64 = _UNSET
     ttl: int | None = None
+    lease: str | None = None
 
 
-class _File(_KeyFields):
+class _Lease(msgspec.Struct, forbid_unknown_fields=True):
+    """Declares the fields of a v3 lease in the file."""
+
+    id: str
+    ttl: int
+
+
+class DumpFile(_KeyFields):
     """Declares the top-level fields of the file."""
 
     format: str
     version: int
+    api: int = V2_API
     index: int = 0
     taken: str = ""
     exact: bool = True
+    leases: list[_Lease] = msgspec.field(default_factory=list)
     nodes: list[_Node] = msgspec.field(default_factory=list)
 
 
 def read_document(text: bytes, file_format: FileFormat | None = None) -> Document:
+    """Parses a v2 dump. Raises DocumentError."""
+    return document_of(parse_file(text, file_format))
+
+
+def parse_file(text: bytes, file_format: FileFormat | None = None) -> DumpFile:
     """Parses a dump. Without `file_format`, the first character decides between JSON and YAML.
 
     Plain YAML scalars are read as strings, so `value: 8080` means those four characters. Raises
@@ -139,15 +167,24 @@ def read_document(text: bytes, file_format: FileFormat | None = None) -> Documen
         file_format = "json" if text.lstrip()[:1] == b"{" else "yaml"
     try:
         if file_format == "json":
-            file = msgspec.json.decode(text, type=_File, strict=False)
+            file = msgspec.json.decode(text, type=DumpFile, strict=False)
         else:
-            file = msgspec.convert(yaml.load(text, Loader=_BaseLoader), _File, strict=False)
+            file = msgspec.convert(yaml.load(text, Loader=_BaseLoader), DumpFile, strict=False)
     except (msgspec.MsgspecError, yaml.YAMLError, UnicodeDecodeError, RecursionError) as error:
         raise DocumentError(f"not a dump in {file_format.upper()}: {error}") from error
     if file.format != FORMAT:
         raise DocumentError(f"not a dump: its format is {file.format!r}, not {FORMAT!r}")
     if file.version != VERSION:
         raise DocumentError(f"unsupported version {file.version}; expected {VERSION}")
+    if file.api not in (V2_API, V3_API):
+        raise DocumentError(f"unsupported API {file.api}; expected {V2_API} or {V3_API}")
+    return file
+
+
+def document_of(file: DumpFile) -> Document:
+    """Returns the v2 nodes in a file. Raises DocumentError."""
+    if file.api == V3_API or file.leases or any(node.lease for node in file.nodes):
+        raise DocumentError("this is a dump of v3 keys: load it with --v3")
     key = _decode_path("the file", file)
     return Document(key, _build_tree(key, file.nodes), file.index, file.taken, file.exact)
 
@@ -166,7 +203,7 @@ def _build_tree(root: bytes, nodes: list[_Node]) -> Tree:
             )
         if path in tree:
             raise DocumentError(f"{location} is a duplicate")
-        tree[path] = _decode_entry(location, node)
+        tree[path] = decode_entry(location, node)
     for path in tree:
         for parent in parents(path):
             if parent in tree and not tree[parent].is_directory:
@@ -174,30 +211,43 @@ def _build_tree(root: bytes, nodes: list[_Node]) -> Tree:
     return tree
 
 
-def _decode_path(location: str, record: _KeyFields) -> bytes:
+def decode_key(location: str, record: _KeyFields) -> bytes:
+    """Returns the key of a file or node. `location` names it in a DocumentError."""
     key = _decode_field(location, "key", record.key, record.key_base64)
     if key is None:
         raise DocumentError(f"{location} has no key")
+    return key
+
+
+def _decode_path(location: str, record: _KeyFields) -> bytes:
+    key = decode_key(location, record)
     path = clean_path(key)
     if path != key:
         raise DocumentError(
             f"{location} has the key {printable_path(key)},"
-            f" whose canonical form is {printable_path(path)}"
+            f" whose canonical form is {printable_path(path)}; v3 keys are loaded with --v3"
         )
     return path
 
 
-def _decode_entry(location: str, node: _Node) -> TreeEntry:
+def decode_entry(location: str, node: _Node) -> TreeEntry:
+    """Returns the value and the TTL of a node. `location` names it in a DocumentError."""
     value = _decode_field(location, "value", node.value, node.value_base64)
     if node.dir and value is not None:
         raise DocumentError(f"{location} is a directory with a value")
     if not node.dir and value is None:
         raise DocumentError(f"{location} has no value; a directory has `dir: true`")
-    if node.ttl is not None and not 0 < node.ttl <= _MAX_TTL_SECONDS:
-        raise DocumentError(
-            f"{location} has a TTL of {node.ttl} s; it must be at least 1 and fit in int64"
-        )
+    if node.ttl is not None:
+        check_ttl(location, node.ttl)
     return TreeEntry(value, node.ttl)
+
+
+def check_ttl(location: str, ttl: int) -> None:
+    """Raises DocumentError for a TTL that no server accepts."""
+    if not 0 < ttl <= _MAX_TTL_SECONDS:
+        raise DocumentError(
+            f"{location} has a TTL of {ttl} s; it must be at least 1 and fit in int64"
+        )
 
 
 def _decode_field(

@@ -9,20 +9,12 @@ from typing import Final
 
 import click
 
-from vard_http.backup.tree import REPLACEMENT_CHARACTER
+from vard_http.ctl import escapes
+from vard_http.ctl.backends import pass_keyspace
 from vard_http.ctl.completion import complete_key
 from vard_http.ctl.console import ExitCode, command_error, echo, echo_error
-from vard_http.ctl.key_state import (
-    CONFLICT_ERRORS,
-    AnyClient,
-    KeyState,
-    compare_and_swap,
-    normalize_key,
-    read_key,
-    select_client,
-)
-from vard_http.ctl.options import optional_value_option, v3_option
-from vard_http.ctl.session import Session, pass_session
+from vard_http.ctl.keyspace import CONFLICT_ERRORS, Keyspace, KeyState
+from vard_http.ctl.options import optional_value_option
 
 _MAX_FILE_SUFFIX_CHARACTERS: Final = 64
 
@@ -38,32 +30,39 @@ _MAX_FILE_SUFFIX_CHARACTERS: Final = 64
 @click.option(
     "--force", is_flag=True, help="Edit a value even if the server may have replaced bytes in it."
 )
-@v3_option
-@pass_session
-def edit(session: Session, key: str, ttl: int | None, force: bool, use_v3: bool) -> None:
-    """Edit the value of KEY in $VISUAL or $EDITOR.
+@click.option("--raw", is_flag=True, help="Give the editor a binary value without escapes.")
+@pass_keyspace
+def edit(keyspace: Keyspace, key: str, ttl: int | None, force: bool, raw: bool) -> None:
+    r"""Edit the value of KEY in $VISUAL or $EDITOR.
 
     The value is written by compare-and-swap. If another client has changed KEY in the meantime,
     nothing is written and your text is saved in a file. A missing KEY is created. An unchanged
-    value is not written.
+    value is not written. In a binary value, bytes are escaped as \xNN and backslashes as \\.
     """
-    key = normalize_key(key, use_v3)
-    client = select_client(session, use_v3)
-    original = read_key(client, key)
+    original = keyspace.read(key)
+    if not original.index and (hint := keyspace.miss_hint(key)):
+        echo_error(f"{key} does not exist in {keyspace.name}{hint}")
+    key = keyspace.normalize(key)
     if original.is_directory:
         reason = f"{key} is a directory, which has no value to edit"
         raise command_error(ExitCode.SERVER_ERROR, reason)
-    original_text = _editor_text(original)
-    if REPLACEMENT_CHARACTER in original_text and not force and not use_v3:
+    if not (original.is_exact or force):
         raise command_error(
             ExitCode.SERVER_ERROR,
             f"{key} has U+FFFD in its value, which the v2 API returns in place of bytes that are"
             " not UTF-8; editing would lose them. Use --force to edit anyway",
         )
+    value = original.value or b""
+    is_escaped = escapes.is_binary(value) and not raw
+    original_text = _editor_text(value, is_escaped)
     path = _create_file(key, original_text)
     try:
         _run_editor(path)
-        echo(f"{key}: {_save(client, key, ttl, original, path.read_bytes())}")
+        text = path.read_bytes()
+        if text == original_text:
+            echo(f"{key}: not changed, nothing written")
+        else:
+            echo(f"{key}: {_save(keyspace, key, ttl, original, _edited_value(text, is_escaped))}")
     except BaseException:
         # Whatever went wrong, the user's changes must not be lost.
         if path.read_bytes() != original_text:
@@ -74,9 +73,19 @@ def edit(session: Session, key: str, ttl: int | None, force: bool, use_v3: bool)
     path.unlink()
 
 
-def _editor_text(state: KeyState) -> bytes:
-    """Returns the value with a final newline, which editors would add. `_save` removes it."""
-    return state.value + b"\n" if state.value else b""
+def _editor_text(value: bytes, is_escaped: bool) -> bytes:
+    """Returns the value with a final newline, which editors would add."""
+    text = escapes.escape(value) if is_escaped else value
+    return text + b"\n" if text else b""
+
+
+def _edited_value(text: bytes, is_escaped: bool) -> bytes:
+    """Reverses `_editor_text`. Raises CommandError for an invalid escape."""
+    text = text.removesuffix(b"\n")
+    try:
+        return escapes.unescape(text) if is_escaped else text
+    except ValueError as error:
+        raise command_error(ExitCode.BAD_ARGUMENTS, f"nothing written: {error}") from None
 
 
 def _create_file(key: str, text: bytes) -> Path:
@@ -97,12 +106,10 @@ def _run_editor(path: Path) -> None:
         click.edit(filename=path)
 
 
-def _save(client: AnyClient, key: str, ttl: int | None, original: KeyState, text: bytes) -> str:
-    """Writes the edited text if it has changed, and returns a description of the outcome."""
-    if text == _editor_text(original):
-        return "not changed, nothing written"
+def _save(keyspace: Keyspace, key: str, ttl: int | None, original: KeyState, value: bytes) -> str:
+    """Writes the edited value, and returns a description of the outcome."""
     try:
-        index = compare_and_swap(client, key, original, text.removesuffix(b"\n"), ttl)
+        index = keyspace.compare_and_swap(key, original, value, ttl)
     except CONFLICT_ERRORS as conflict:
         reason = f"{key}: changed by another client in the meantime ({conflict})"
         raise command_error(ExitCode.SERVER_ERROR, reason) from None

@@ -1,21 +1,20 @@
 """This module implements `vardctl find`, which searches the keys and values of both APIs."""
 
 import re
-from collections.abc import Iterator
 from typing import Final
 
 import click
 
-from vard_http.backup.tree import path_of, printable_path, text_of, tree_of
+from vard_http.backup.tree import printable_path
 from vard_http.client import ClientError, KeyNotFound
 from vard_http.client.v3 import V3Missing
+from vard_http.ctl.api import api_flags
+from vard_http.ctl.backends import keyspaces_of
 from vard_http.ctl.completion import complete_key
 from vard_http.ctl.console import CommandError, ExitCode, echo_error, echo_json, from_client_error
-from vard_http.ctl.formatting import ELLIPSIS, output_width, shorten
+from vard_http.ctl.formatting import ELLIPSIS, encode_field, output_width, shorten
 from vard_http.ctl.session import Session, pass_session
 from vard_http.terminal import Styled, write
-
-KeyValues = Iterator[tuple[bytes, bytes]]
 
 _MIN_VALUE_COLUMNS: Final = 20
 
@@ -29,32 +28,33 @@ _MIN_VALUE_COLUMNS: Final = 20
     shell_complete=complete_key,
     help="Search only KEY and the keys below it.",
 )
+@api_flags
 @pass_session
 def find(session: Session, text: str, under: str) -> int:
     """List the keys whose name or value contains TEXT, ignoring case.
 
-    Both APIs are searched, and each result starts with v2 or v3. It shows the first line of the
-    value that contains TEXT, or else the first line; `-o json` shows the whole value. The exit
-    status is 4 if nothing matches.
+    Both APIs are searched unless one is chosen, and each result starts with v2 or v3. It shows the
+    first line of the value that contains TEXT, or else the first line; `-o json` shows the whole
+    value. The exit status is 4 if nothing matches.
     """
     needle = _fold_case(text)
-    sources = (("v2", _list_v2), ("v3", _list_v3))
+    keyspaces = keyspaces_of(session)
     matches = 0
     failures = []
-    for api, list_keys in sources:
+    for keyspace in keyspaces:
         try:
-            for key, value in list_keys(session, under):
+            for key, value in keyspace.scan(under):
                 if needle in key.lower() or needle in value.lower():
                     matches += 1
-                    _print_match(session, api, key, value, text)
+                    _print_match(session, keyspace.name, key, value, text)
         except (KeyNotFound, V3Missing):
             continue
         except ClientError as error:
             failures.append(from_client_error(error))
-            echo_error(f"{api}: {error}")
+            echo_error(f"{keyspace.name}: {error}")
     if matches:
         return ExitCode.SUCCESS
-    if len(failures) == len(sources):
+    if len(failures) == len(keyspaces):
         raise failures[0]  # nothing was searched, so "nothing found" would be misleading
     raise CommandError(ExitCode.SERVER_ERROR, "nothing found")
 
@@ -63,18 +63,10 @@ def _fold_case(text: str) -> bytes:
     return text.encode(errors="surrogateescape").lower()
 
 
-def _list_v2(session: Session, under: str) -> KeyValues:
-    tree = tree_of(session.client.get(text_of(path_of(under)), recursive=True).node)
-    return ((path, entry.value) for path, entry in sorted(tree.items()) if entry.value is not None)
-
-
-def _list_v3(session: Session, under: str) -> KeyValues:
-    return ((key_value.key, key_value.value) for key_value in session.v3.range(under))
-
-
 def _print_match(session: Session, api: str, key: bytes, value: bytes, text: str) -> None:
     if session.wants_json():
-        echo_json({"api": api, "key": text_of(key), "value": text_of(value)}, ensure_ascii=False)
+        record = {"api": api, **encode_field("key", key), **encode_field("value", value)}
+        echo_json(record, ensure_ascii=False)
         return
     needle = _fold_case(text)
     lines = value.splitlines() or [b""]

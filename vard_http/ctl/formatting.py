@@ -1,9 +1,11 @@
-"""This module fits values and tables to the width of the output."""
+"""This module formats values, times and tables for the output."""
 
+import base64
 import shutil
 import sys
 from collections.abc import Sequence
-from typing import Final
+from datetime import datetime
+from typing import Any, Final
 
 from vard_http.backup.tree import printable_path
 
@@ -36,3 +38,22 @@ def column_widths(rows: Sequence[Sequence[str]]) -> list[int]:
 def format_row(row: Sequence[str], widths: Sequence[int]) -> str:
     """Returns the cells left-aligned in their columns, two spaces apart."""
     return "  ".join(map(str.ljust, row, widths)).rstrip()
+
+
+def format_table(header: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
+    """Returns the header and the rows as lines with aligned columns."""
+    widths = column_widths([header, *rows])
+    return "\n".join(format_row(row, widths) for row in (header, *rows))
+
+
+def format_time(seconds: float) -> str:
+    """Returns a time in seconds since 1970 as the local date and time."""
+    return datetime.fromtimestamp(seconds).strftime("%Y-%m-%d %H:%M:%S")
+
+
+def encode_field(name: str, content: bytes) -> dict[str, Any]:
+    """Returns a field for JSON or YAML: a string, or `NAME_base64` if the content is not UTF-8."""
+    try:
+        return {name: content.decode()}
+    except UnicodeDecodeError:
+        return {f"{name}_base64": base64.b64encode(content).decode()}

@@ -98,6 +98,8 @@ class GoValue(click.ParamType[T]):
         try:
             return self._parse(value)
         except ValueError as error:
+            if isinstance(param, click.Argument):
+                raise click.UsageError(f"invalid argument {quote(value)}: {error}", ctx) from error
             flag = param.opts[0].lstrip("-") if param is not None else ""
             reason = f"invalid value {quote(value)} for flag -{flag}: {error}"
             raise click.UsageError(reason, ctx) from error

@@ -1,17 +1,17 @@
 """This module implements `vardctl history`, which lists the recorded changes of a key."""
 
-from datetime import datetime
 from typing import Any, Final
 
 import click
 
-from vard_http.backup.tree import printable_path, text_of
-from vard_http.client.history import Change, changes
+from vard_http.backup.tree import printable_path
+from vard_http.client.history import Change
+from vard_http.client.requests import raw
+from vard_http.ctl.backends import pass_keyspace
 from vard_http.ctl.completion import complete_key
 from vard_http.ctl.console import ExitCode, command_error, echo, echo_json
-from vard_http.ctl.formatting import column_widths, format_row, shorten
-from vard_http.ctl.key_state import normalize_key, select_client
-from vard_http.ctl.options import v3_option
+from vard_http.ctl.formatting import encode_field, format_table, format_time, shorten
+from vard_http.ctl.keyspace import Keyspace
 from vard_http.ctl.purge import purge
 from vard_http.ctl.session import Session, pass_session
 
@@ -47,9 +47,9 @@ class HistoryCommand(click.Command):
     default=20,
     help="Number of changes to show. [default: 20]",
 )
-@v3_option
+@pass_keyspace
 @pass_session
-def history(session: Session, key: str, count: int, use_v3: bool) -> None:
+def history(session: Session, keyspace: Keyspace, key: str, count: int) -> None:
     """Show who changed KEY, when, and to what, newest first.
 
     With `-o json`, values are not shortened. `diff` and `restore` accept an index from this list as
@@ -57,29 +57,27 @@ def history(session: Session, key: str, count: int, use_v3: bool) -> None:
 
     See `vardctl history purge --help` for how to delete history.
     """
-    key = normalize_key(key, use_v3)
-    recent = _fetch_changes(session, key, count, use_v3)
+    recent = _fetch_changes(keyspace, key, count)
     if not recent:
-        reason = f"no history for {printable_path(key.encode())}"
+        name = printable_path(raw(keyspace.normalize(key)))
+        reason = f"no history for {name}{keyspace.miss_hint(key)}"
         raise command_error(ExitCode.SERVER_ERROR, reason)
     if session.wants_json():
         for change in recent:
-            value = None if change.value is None else text_of(change.value)
-            echo_json({**change._asdict(), "value": value}, ensure_ascii=False)
+            record = change._asdict()
+            if change.value is not None:
+                record |= encode_field("value", record.pop("value"))
+            echo_json(record, ensure_ascii=False)
         return
-    rows = [_HEADER, *map(_table_row, recent)]
-    widths = column_widths(rows)
-    for row in rows:
-        echo(format_row(row, widths))
+    echo(format_table(_HEADER, [_table_row(change) for change in recent]))
 
 
-def _fetch_changes(session: Session, key: str, count: int, use_v3: bool) -> list[Change]:
+def _fetch_changes(keyspace: Keyspace, key: str, count: int) -> list[Change]:
     """Returns up to `count` changes, newest first. The server sends them in pages."""
-    client = select_client(session, use_v3)
     fetched: list[Change] = []
     before = None
     while len(fetched) < count:
-        page = client.call(changes(key, before=before, api=3 if use_v3 else 2))
+        page = keyspace.changes(key, before)
         if not page:
             break
         fetched += page
@@ -89,7 +87,7 @@ def _fetch_changes(session: Session, key: str, count: int, use_v3: bool) -> list
 
 def _table_row(change: Change) -> tuple[str, ...]:
     if change.at:
-        when = datetime.fromtimestamp(change.at).strftime("%Y-%m-%d %H:%M:%S")
+        when = format_time(change.at)
         author = change.by or "the cluster"  # no client is involved when a TTL expires
     else:
         when = "earlier"

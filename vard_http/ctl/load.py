@@ -1,6 +1,6 @@
 """This module implements `vardctl load`, which writes the nodes of a dump to a cluster.
 
-It compares the dump with the cluster, builds a plan with `vard_http.backup.plan` and executes it.
+It compares the dump with the cluster, shows the resulting plan and executes it.
 """
 
 from collections import Counter
@@ -8,18 +8,10 @@ from typing import BinaryIO, Final
 
 import click
 
-from vard_http.backup.execution import StepResult, execute_phases
-from vard_http.backup.plan import Mode, Plan, Step, make_plan
-from vard_http.backup.tree import (
-    Tree,
-    hidden_roots,
-    move_subtree,
-    parents,
-    path_of,
-    pluralize,
-    printable_path,
-)
-from vard_http.client import Client, KeyNotFound
+from vard_http.backup.execution import StepResult
+from vard_http.backup.plan import Mode, Plan, Step
+from vard_http.backup.tree import pluralize, printable_path
+from vard_http.ctl.api import api_flags
 from vard_http.ctl.completion import complete_key
 from vard_http.ctl.console import (
     CommandError,
@@ -30,10 +22,12 @@ from vard_http.ctl.console import (
     echo_error,
     spinner,
 )
-from vard_http.ctl.dump_format import Document, DocumentError, FileFormat, read_document
+from vard_http.ctl.dump_format import V3_API, DocumentError, FileFormat, parse_file
 from vard_http.ctl.options import optional_value_option
-from vard_http.ctl.session import Session, pass_session
-from vard_http.ctl.subtree import Subtree, read_subtree
+from vard_http.ctl.session import V3, Session, pass_session
+from vard_http.ctl.transfer import Load
+from vard_http.ctl.v2.transfer import V2Transfer
+from vard_http.ctl.v3.transfer import V3Transfer
 
 _CONFLICT_ADVICE: Final = {
     "create": "; --mode overwrite changes values and TTLs",
@@ -65,6 +59,7 @@ _CONFLICT_ADVICE: Final = {
     help="[default: detected from the first character of the file]",
 )
 @click.option("--dry-run", is_flag=True, help="Show the changes without making them.")
+@api_flags
 @pass_session
 def load(
     session: Session,
@@ -79,58 +74,28 @@ def load(
     Nodes that already match are skipped, so an interrupted load can be repeated. Each node is
     written only if no other client has changed it since the comparison. TTLs restart from the
     values in the file. The exit status is 0 only if the cluster ends up with everything in FILE.
+
+    A v3 dump is loaded into v3. With --v3, a v2 dump is too, and its TTLs become leases.
     """
     try:
-        document = read_document(file.read(), file_format)
+        dumped = parse_file(file.read(), file_format)
+        # A v3 dump selects v3 by itself, unless the user has chosen an API.
+        uses_v3 = session.options.api == V3 or (not session.options.api and dumped.api == V3_API)
+        transfer = V3Transfer(session) if uses_v3 else V2Transfer(session)
+        with spinner("comparing the file with the cluster"):
+            planned = transfer.plan_load(dumped, to, mode)
     except DocumentError as error:
         raise command_error(ExitCode.BAD_ARGUMENTS, f"{file.name}: {error}") from error
-    root = document.key if to is None else path_of(to)
-    wanted = _relocate(document, root)
-    with spinner(f"reading {printable_path(root)}"):
-        try:
-            current = read_subtree(session.client, root, hidden=hidden_roots(wanted))
-        except KeyNotFound:
-            current = Subtree({}, 0)
-    existing = current.tree if document.exact else _without_unlisted_hidden(current.tree, wanted)
-    plan = make_plan(wanted, existing, mode)
+    plan = planned.plan
     _print_plan(plan, dry_run=dry_run)
-    if mode == "replace" and (current.inexact_reason or not document.exact):
-        reason = current.inexact_reason or "the file was made from a listing, which omits them"
-        echo_error(f"Hidden nodes that are not in the file are not removed: {reason}")
+    for warning in planned.warnings:
+        echo_error(warning)
     if plan.conflicts:
         conflicts = pluralize(len(plan.conflicts), "conflict", "conflicts")
         advice = _CONFLICT_ADVICE.get(mode, "")
         raise command_error(ExitCode.SERVER_ERROR, f"{conflicts}, nothing written{advice}")
     if not dry_run and any(plan.phases):
-        _execute_plan(session.client, plan)
-
-
-def _relocate(document: Document, root: bytes) -> Tree:
-    """Returns the document's nodes with their paths moved under `root`."""
-    root_entry = document.tree.get(document.key)
-    if root == b"/" and root_entry is not None:
-        if not root_entry.is_directory:
-            reason = "the file holds one key: --to must name a key"
-            raise command_error(ExitCode.BAD_ARGUMENTS, reason)
-        if root_entry.ttl is not None:
-            name = printable_path(document.key)
-            echo_error(f"The TTL of {name} is left out: the root cannot have one")
-    return move_subtree(document.tree, document.key, root)
-
-
-def _without_unlisted_hidden(existing: Tree, wanted: Tree) -> Tree:
-    """Hides from the plan the hidden nodes that an inexact dump cannot know, and their parents.
-
-    `--mode replace` would otherwise remove them.
-    """
-    protected = set()
-    for path, entry in existing.items():
-        if path not in wanted and hidden_roots({path: entry}):
-            protected.add(path)
-            protected.update(parents(path))
-    return {
-        path: entry for path, entry in existing.items() if path in wanted or path not in protected
-    }
+        _execute_plan(planned)
 
 
 def _print_plan(plan: Plan, *, dry_run: bool) -> None:
@@ -148,18 +113,18 @@ def _print_plan(plan: Plan, *, dry_run: bool) -> None:
     echo_error(", ".join(summary))
 
 
-def _execute_plan(client: Client, plan: Plan) -> None:
+def _execute_plan(planned: Load) -> None:
     """Executes the plan with a progress bar. Raises CommandError unless every step succeeds."""
     from rich.progress import BarColumn, MofNCompleteColumn, Progress, TimeRemainingColumn
 
-    total = sum(map(len, plan.phases))
+    total = sum(map(len, planned.plan.phases))
     results: list[StepResult] = []
     columns = (BarColumn(), MofNCompleteColumn(), TimeRemainingColumn())
     stderr = console(stderr=True)
     try:
         with Progress(*columns, console=stderr, disable=not stderr.is_terminal) as progress:
             task = progress.add_task("", total=total)
-            for result in execute_phases(client, plan.phases):
+            for result in planned.execute():
                 results.append(result)
                 progress.advance(task)
     except KeyboardInterrupt:

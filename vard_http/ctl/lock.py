@@ -1,4 +1,4 @@
-"""This module implements `vardctl lock` and `vardctl elect` on top of the client's v2 locks."""
+"""This module implements `vardctl lock` and `vardctl elect` on top of the client's locks."""
 
 import contextlib
 import os
@@ -10,12 +10,15 @@ from enum import IntEnum
 
 import click
 
-from vard_http.client import ClientError, Lock
+from vard_http.client import ClientError, Leader, Lock
 from vard_http.client.sync import SIGNAL_CHECK_INTERVAL_SECONDS
+from vard_http.ctl.api import pass_backend
 from vard_http.ctl.console import ExitCode, command_error, echo, echo_error
-from vard_http.ctl.options import optional_value_option
+from vard_http.ctl.lock_api import Locks
+from vard_http.ctl.options import optional_value_option, yes_option
 from vard_http.ctl.processes import SignalForwarder, Signalled
-from vard_http.ctl.session import Session, pass_session
+from vard_http.ctl.v2.locks import V2Locks
+from vard_http.ctl.v3.locks import V3Locks
 
 
 class LockExitCode(IntEnum):
@@ -27,6 +30,7 @@ class LockExitCode(IntEnum):
     NOT_FOUND = 127
 
 
+_pass_locks = pass_backend(V2Locks, V3Locks)
 _ttl_option = click.option(
     "--ttl",
     type=click.IntRange(min=1),
@@ -57,16 +61,24 @@ _timeout_option = optional_value_option(
     help="Delay between SIGTERM and SIGKILL when the lock is lost. Also how long to wait for"
     " COMMAND's children when it exits after a signal.",
 )
-@click.option("--who", is_flag=True, help="Print the current holder without taking the lock.")
-@pass_session
+@click.option(
+    "--who",
+    is_flag=True,
+    help="Print the holder without taking the lock. In v3, also its time left and the waiters.",
+)
+@click.option("--revoke", is_flag=True, help="Revoke the holder's lease (v3 only).")
+@yes_option
+@_pass_locks
 def lock(
-    session: Session,
+    locks: Locks,
     name: str,
     command: Sequence[str],
     ttl: int,
     timeout: float | None,
     grace: float,
     who: bool,
+    revoke: bool,
+    yes: bool,
 ) -> int:
     """Run COMMAND while holding the lock NAME, and exit with its status.
 
@@ -77,27 +89,32 @@ def lock(
 
     Without COMMAND, the fencing index and the key are printed, and the lock is held until SIGINT or
     SIGTERM. On a terminal, a waiter prints the host and process ID of the holder.
+
+    With --v3, the lock is the same as that of `etcdctl lock NAME`.
     """
+    if revoke:
+        if command:
+            raise command_error(ExitCode.BAD_ARGUMENTS, "--revoke does not run a COMMAND")
+        locks.revoke(name, confirmed=yes)
+        return ExitCode.SUCCESS
+    if who:
+        locks.show(name)
+        return ExitCode.SUCCESS
     # Do not wait for the lock if the command cannot run anyway.
     if command and shutil.which(command[0]) is None:
         if os.path.exists(command[0]):
             raise command_error(LockExitCode.NOT_EXECUTABLE, f"{command[0]}: cannot be executed")
         raise command_error(LockExitCode.NOT_FOUND, f"{command[0]}: no such command")
-    named_lock = session.client.lock(_normalize_name(name), ttl=ttl)
-    if who or sys.stderr.isatty():
-        holder = named_lock.holder()
-        if who:
-            echo(holder.value if holder else "-")
-            return ExitCode.SUCCESS
-        if holder:
-            echo_error(f"waiting: {holder.value} holds the lock {name}")
+    named_lock = locks.lock(name, ttl)
+    if sys.stderr.isatty() and (holder := named_lock.holder()):
+        echo_error(f"waiting: {_describe(holder)} holds the lock {name}")
     with SignalForwarder() as signals:
         try:
             if not named_lock.acquire(timeout):
                 reason = f"the lock {name} was not acquired within {timeout:g} s"
                 with contextlib.suppress(ClientError):  # the cluster may be unreachable
                     if holder := named_lock.holder():
-                        reason += f": {holder.value} holds it"
+                        reason += f": {_describe(holder)} holds it"
                 raise command_error(LockExitCode.TIMED_OUT, reason)
             if command:
                 return _run_command(named_lock, command, signals, grace)
@@ -112,20 +129,21 @@ def lock(
 @click.option("--listen", is_flag=True, help="Print the leader now and whenever it changes.")
 @_ttl_option
 @_timeout_option
-@pass_session
+@_pass_locks
 def elect(
-    session: Session, name: str, value: str | None, listen: bool, ttl: int, timeout: float | None
+    locks: Locks, name: str, value: str | None, listen: bool, ttl: int, timeout: float | None
 ) -> int:
     """Campaign in the election NAME with VALUE, and lead until SIGINT or SIGTERM.
 
     Once elected, it prints the fencing index, which increases with every leader, and VALUE. It
     resigns on exit. If the leadership is lost, the exit status is 75.
 
-    With --listen, it prints the index and value of each leader, or - while there is none.
+    With --listen, it prints the index and value of each leader, or - while there is none. With
+    --v3, the election is the same as that of `etcdctl elect NAME`.
     """
     if listen == (value is not None):
         raise command_error(ExitCode.BAD_ARGUMENTS, "give either VALUE, to lead, or --listen")
-    election = session.client.election(_normalize_name(name), ttl=ttl)
+    election = locks.election(name, ttl)
     if value is None:
         for leader in election.observe():
             echo("-" if leader is None else f"{leader.fencing_index} {leader.value}")
@@ -136,12 +154,8 @@ def elect(
         return _hold(election, value, "the leadership")
 
 
-def _normalize_name(name: str) -> str:
-    """Removes redundant slashes from a lock or election name. Raises CommandError if invalid."""
-    segments = [segment for segment in name.split("/") if segment]
-    if not segments or "." in segments or ".." in segments:
-        raise command_error(ExitCode.BAD_ARGUMENTS, f"{name!r} is not a valid name")
-    return "/".join(segments)
+def _describe(holder: Leader) -> str:
+    return holder.value or "another client"  # etcdctl's locks have no value
 
 
 def _hold(held: Lock, label: str, description: str) -> int:

@@ -19,10 +19,11 @@ import click
 
 from vard_http import __version__
 from vard_http.client import ClientError
+from vard_http.ctl.api import api_flags
 from vard_http.ctl.console import CommandError, ExitCode, echo, echo_error, from_client_error
 from vard_http.ctl.contexts import resolve_options
 from vard_http.ctl.goflags import GO_DURATION, GoCommand, GoGroup
-from vard_http.ctl.session import DEFAULT_ENDPOINTS, Options, Session
+from vard_http.ctl.session import DEFAULT_ENDPOINTS, V2, V3, Options, Session
 
 _INTERRUPTED_EXIT_CODE: Final = 130  # 128 + SIGINT, as shells report it
 _SHORT_HELP_COLUMNS: Final = 100
@@ -36,10 +37,10 @@ SECTIONS: Final[Mapping[str, Mapping[str, str]]] = {
         "update": "keys:update",
         "rm": "keys:rm",
         "ls": "keys:ls",
-        "mkdir": "keys:mkdir",
-        "setdir": "keys:setdir",
-        "updatedir": "keys:updatedir",
-        "rmdir": "keys:rmdir",
+        "mkdir": "directories:mkdir",
+        "setdir": "directories:setdir",
+        "updatedir": "directories:updatedir",
+        "rmdir": "directories:rmdir",
         "watch": "watch:watch",
         "exec-watch": "watch:exec_watch",
         "find": "find:find",
@@ -61,6 +62,13 @@ SECTIONS: Final[Mapping[str, Mapping[str, str]]] = {
         "edit": "edit:edit",
     },
     "Locks and elections": {"lock": "lock:lock", "elect": "lock:elect"},
+    "Leases and maintenance (v3)": {
+        "lease": "lease:lease",
+        "alarm": "maintenance:alarm",
+        "compact": "maintenance:compact",
+        "defragment": "maintenance:defragment",
+        "defrag": "maintenance:defragment",  # etcdctl's name
+    },
     "Monitoring": {
         "status": "status:status",
         "check": "check:check",
@@ -132,6 +140,14 @@ def _add_examples(command: click.Command, name: str) -> None:
     help="Use the cluster that `vardctl context save` stored under this name.",
 )
 @click.option(
+    "--api",
+    type=click.Choice([V2, V3]),
+    envvar="VARDCTL_API",
+    callback=lambda _ctx, _parameter, api: api or Options.api,
+    help="The API for commands that have neither --v2 nor --v3. [default: 2]",
+)
+@api_flags
+@click.option(
     "--debug", is_flag=True, default=Options.debug, help="Print each request as a cURL command."
 )
 @click.option(
@@ -143,6 +159,8 @@ def _add_examples(command: click.Command, name: str) -> None:
 @click.option(
     "--output",
     "-o",
+    "--write-out",
+    "-w",
     metavar="FORMAT",
     default=Options.output,
     show_default=True,
@@ -190,48 +208,70 @@ def _add_examples(command: click.Command, name: str) -> None:
 )
 @click.option(
     "--cert-file",
+    "--cert",
     type=click.Path(),
     metavar="FILE",
     default=Options.cert_file,
-    envvar=["VARDCTL_CERT_FILE", "ETCDCTL_CERT_FILE"],
+    envvar=["VARDCTL_CERT_FILE", "ETCDCTL_CERT_FILE", "ETCDCTL_CERT"],
     help="TLS client certificate.",
 )
 @click.option(
     "--key-file",
+    "--key",
     type=click.Path(),
     metavar="FILE",
     default=Options.key_file,
-    envvar=["VARDCTL_KEY_FILE", "ETCDCTL_KEY_FILE"],
+    envvar=["VARDCTL_KEY_FILE", "ETCDCTL_KEY_FILE", "ETCDCTL_KEY"],
     help="Private key of the client certificate.",
 )
 @click.option(
     "--ca-file",
+    "--cacert",
     type=click.Path(),
     metavar="FILE",
     default=Options.ca_file,
-    envvar=["VARDCTL_CA_FILE", "ETCDCTL_CA_FILE"],
+    envvar=["VARDCTL_CA_FILE", "ETCDCTL_CA_FILE", "ETCDCTL_CACERT"],
     help="CA certificates to trust.",
+)
+@click.option(
+    "--insecure-skip-tls-verify",
+    is_flag=True,
+    default=Options.insecure_skip_tls_verify,
+    envvar=["VARDCTL_INSECURE_SKIP_TLS_VERIFY", "ETCDCTL_INSECURE_SKIP_TLS_VERIFY"],
+    help="Accept any server certificate, and therefore also a man in the middle.",
 )
 @click.option(
     "--username",
     "-u",
+    "--user",
     metavar="NAME[:PASSWORD]",
     default=Options.username,
-    envvar=["VARDCTL_USERNAME", "ETCDCTL_USERNAME"],
+    envvar=["VARDCTL_USERNAME", "VARDCTL_USER", "ETCDCTL_USERNAME", "ETCDCTL_USER"],
     help="Authenticate as this user. Prompts for the password if it is omitted.",
 )
 @click.option(
+    "--password",
+    metavar="PASSWORD",
+    default=Options.password,
+    envvar=["VARDCTL_PASSWORD", "ETCDCTL_PASSWORD"],
+    help="The password of a user that is given without one.",
+)
+@click.option(
     "--timeout",
+    "--dial-timeout",
     type=GO_DURATION,
     metavar="DURATION",
     default=Options.timeout,
+    envvar="ETCDCTL_DIAL_TIMEOUT",
     help="Timeout for a request to one member. [default: 2s]",
 )
 @click.option(
     "--total-timeout",
+    "--command-timeout",
     type=GO_DURATION,
     metavar="DURATION",
     default=Options.total_timeout,
+    envvar="ETCDCTL_COMMAND_TIMEOUT",
     help="Timeout for a request across all members that are tried. [default: 5s]",
 )
 @click.version_option(
@@ -239,7 +279,7 @@ def _add_examples(command: click.Command, name: str) -> None:
 )
 @click.pass_context
 def vardctl(ctx: click.Context, /, **_: Any) -> None:
-    """Inspect and change a vard_http cluster, or an etcd cluster through its v2 API."""
+    """Inspect and change a vard_http or etcd cluster, through its v2 or v3 API."""
     ctx.obj = Session(resolve_options(ctx))
 
 

@@ -6,9 +6,11 @@ from typing import Any, TypeVar
 
 import click
 
-from vard_http.backup.tree import path_of, text_of
 from vard_http.ctl.completion import complete_key
 from vard_http.ctl.console import CommandError, ExitCode, command_error
+from vard_http.ctl.goflags import GO_INT, GoValue
+from vard_http.ctl.keyspace import Scope
+from vard_http.ctl.v3.leases import parse_lease
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -22,7 +24,31 @@ output_option = click.option(
     help="Output format: simple or json. [default: the global --output]",
 )
 
-v3_option = click.option("--v3", "use_v3", is_flag=True, help="KEY is a v3 key.")
+yes_option = click.option("--yes", "-y", is_flag=True, help="Do not prompt for confirmation.")
+
+# Like etcdctl, this treats zero and negative values as no TTL.
+ttl_option = click.option(
+    "--ttl",
+    type=GO_INT,
+    metavar="SECONDS",
+    default=0,
+    callback=lambda _ctx, _parameter, ttl: ttl if ttl > 0 else None,
+    help="Time to live.",
+)
+
+prefix_option = click.option(
+    "--prefix", is_flag=True, help="Select all keys that begin with KEY (v3 only)."
+)
+
+LEASE_ID = GoValue("lease", parse_lease)
+"""Accepts a lease ID in hexadecimal."""
+
+
+def scope_of(*, recursive: bool, prefix: bool) -> Scope:
+    """Returns the scope that the flags `--recursive` and `--prefix` select."""
+    if prefix:
+        return Scope.PREFIX
+    return Scope.SUBTREE if recursive else Scope.KEY
 
 
 def optional_value_option(*names: str, **settings: Any) -> Callable[[F], F]:
@@ -73,13 +99,10 @@ def no_arguments(function: F) -> F:
 
 
 def first_key(arguments: Sequence[str]) -> str:
-    """Returns the first argument as a v2 key. Raises CommandError if there is none.
-
-    `.` and `..` are resolved as Go's `path.Clean` resolves them.
-    """
+    """Returns the first argument as the key. Raises CommandError if there is none."""
     if not arguments:
         raise command_error(ExitCode.BAD_ARGUMENTS, "key required")
-    return text_of(path_of(arguments[0]))
+    return arguments[0]
 
 
 def read_value(arguments: Sequence[str]) -> str:

@@ -5,34 +5,27 @@ import sys
 import click
 
 from vard_http.backup.tree import pluralize, printable_path, text_of
+from vard_http.ctl.backends import pass_keyspace
 from vard_http.ctl.completion import complete_key
 from vard_http.ctl.console import ExitCode, command_error, echo_error
 from vard_http.ctl.diff import ChangedKey, find_changed_keys, print_diff, split_key_at_time
-from vard_http.ctl.key_state import (
-    CONFLICT_ERRORS,
-    AnyClient,
-    compare_and_delete,
-    compare_and_swap,
-    select_client,
-)
-from vard_http.ctl.options import v3_option
-from vard_http.ctl.session import Session, pass_session
+from vard_http.ctl.keyspace import CONFLICT_ERRORS, Keyspace
+from vard_http.ctl.options import yes_option
 
 
 @click.command()
 @click.argument("key_at_time", metavar="KEY@WHEN", shell_complete=complete_key)
-@click.option("--yes", "-y", is_flag=True, help="Do not prompt for confirmation.")
+@yes_option
 @click.option("--dry-run", is_flag=True, help="Show the changes without making them.")
-@v3_option
-@pass_session
-def restore(session: Session, key_at_time: str, yes: bool, dry_run: bool, use_v3: bool) -> None:
+@pass_keyspace
+def restore(keyspace: Keyspace, key_at_time: str, yes: bool, dry_run: bool) -> None:
     """Reset KEY and the keys below it to their values at WHEN.
 
     WHEN has the same forms as in `vardctl diff`. The changes are shown first, and each key is
     written only if it has not changed since it was shown.
     """
     key, when = split_key_at_time(key_at_time)
-    changed_keys = list(find_changed_keys(session, key, when, use_v3))
+    changed_keys = list(find_changed_keys(keyspace, key, when))
     for changed in changed_keys:
         print_diff(changed.key, changed.current.value, changed.old_value, "now", when)
     if dry_run or not changed_keys:
@@ -46,7 +39,7 @@ def restore(session: Session, key_at_time: str, yes: bool, dry_run: bool, use_v3
     conflicts = 0
     for changed in changed_keys:
         try:
-            _restore_key(select_client(session, use_v3), changed)
+            _restore_key(keyspace, changed)
         except CONFLICT_ERRORS:
             conflicts += 1
             name = printable_path(changed.key)
@@ -57,8 +50,10 @@ def restore(session: Session, key_at_time: str, yes: bool, dry_run: bool, use_v3
     echo_error(f"{key_count} restored")
 
 
-def _restore_key(client: AnyClient, changed: ChangedKey) -> None:
+def _restore_key(keyspace: Keyspace, changed: ChangedKey) -> None:
     if changed.old_value is None:
-        compare_and_delete(client, changed.key, changed.current)
+        keyspace.compare_and_delete(text_of(changed.key), changed.current)
     else:
-        compare_and_swap(client, text_of(changed.key), changed.current, changed.old_value, ttl=None)
+        keyspace.compare_and_swap(
+            text_of(changed.key), changed.current, changed.old_value, ttl=None
+        )

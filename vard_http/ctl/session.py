@@ -4,19 +4,25 @@ import errno
 import math
 import os
 from collections.abc import Callable, Container, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Final, TypeVar
 
 import click
 
 from vard_http.client import ApiError, Client, ClientError, ClusterUnavailable, Tls, v3
+from vard_http.client.base import BaseClient
+from vard_http.client.endpoints import DEFAULT_TLS_ENDPOINT
 from vard_http.client.exchange import Operation
 from vard_http.client.requests import Call
 from vard_http.ctl.console import CommandError, ExitCode, command_error, echo_error, prompt_password
 from vard_http.gocompat.govalues import quote
 
 DEFAULT_ENDPOINTS: Final = "http://127.0.0.1:2379,http://127.0.0.1:4001"
+
+V2: Final = "2"
+V3: Final = "3"
+"""These are the values of `--api`."""
 
 _ALL_HTTP_STATUSES: Final = range(600)
 
@@ -37,6 +43,7 @@ class Options:
     """
 
     context: str = ""
+    api: str = ""
     debug: bool = False
     no_sync: bool = False
     output: str = "simple"
@@ -47,9 +54,21 @@ class Options:
     cert_file: str = ""
     key_file: str = ""
     ca_file: str = ""
+    insecure_skip_tls_verify: bool = False
     username: str = ""
+    password: str = field(default="", repr=False)
     timeout: float = 2.0
     total_timeout: float = 5.0
+
+    @property
+    def uses_tls(self) -> bool:
+        """Returns whether there is a TLS option, which makes https the default scheme."""
+        return bool(self.ca_file or self.cert_file or self.insecure_skip_tls_verify)
+
+    @property
+    def default_endpoints(self) -> str:
+        """Returns the endpoints that apply if `endpoints` is empty."""
+        return f"{DEFAULT_TLS_ENDPOINT},{DEFAULT_ENDPOINTS}" if self.uses_tls else DEFAULT_ENDPOINTS
 
 
 class Session:
@@ -69,15 +88,16 @@ class Session:
             if discovered:
                 return discovered
         stripped = [endpoint.strip() for endpoint in self.options.endpoints.split(",")]
-        endpoints = list(filter(None, stripped)) or DEFAULT_ENDPOINTS.split(",")
-        return tuple(map(_normalize_endpoint, endpoints))
+        endpoints = list(filter(None, stripped)) or self.options.default_endpoints.split(",")
+        scheme = "https" if self.options.uses_tls else "http"
+        return tuple(_normalize_endpoint(endpoint, scheme) for endpoint in endpoints)
 
     @cached_property
     def credentials(self) -> tuple[str, str] | None:
         """Returns the user name and password, and prompts for the password if necessary."""
         name, colon, password = self.options.username.partition(":")
         if name and not colon:
-            password = prompt_password("Password: ")
+            password = self.options.password or prompt_password("Password: ")
         return (name, password) if name else None
 
     @cached_property
@@ -88,7 +108,7 @@ class Session:
     @cached_property
     def v3(self) -> v3.Client:
         """Returns the v3 client. Raises CommandError."""
-        return self.new_client(v3.Client)
+        return self.new_client(_DebugV3Client if self.options.debug else v3.Client)
 
     @cached_property
     def cluster(self) -> Client:
@@ -106,6 +126,20 @@ class Session:
             except ClientError:
                 pass  # a server without a member list may still serve keys
         return self.client
+
+    def close(self) -> None:
+        """Closes the connections of the clients that have been used."""
+        for name in ("client", "v3"):
+            if name in vars(self):  # this is where cached_property stores its result
+                getattr(self, name).close()
+
+    def select(self, for_v2: T, for_v3: T) -> T:
+        """Returns the argument for the chosen API. Without a choice, that is v2."""
+        return for_v3 if self.options.api == V3 else for_v2
+
+    def select_all(self, for_v2: T, for_v3: T) -> list[T]:
+        """Returns the argument for the chosen API, or both if there is no choice."""
+        return [self.select(for_v2, for_v3)] if self.options.api else [for_v2, for_v3]
 
     def wants_json(self, command_output: str | None = None) -> bool:
         """Returns whether to print JSON. A command's own `--output` overrides the global one."""
@@ -156,7 +190,7 @@ class Session:
             raise CommandError(ExitCode.BAD_ARGUMENTS, reason) from error
 
 
-class _DebugClient(Client):
+class _RequestPrinter(BaseClient):
     """Prints each request as a cURL command."""
 
     def _exchange(self, call: Call[T]) -> Operation[T]:
@@ -169,12 +203,20 @@ class _DebugClient(Client):
         return super()._exchange(call)
 
 
+class _DebugClient(_RequestPrinter, Client):
+    """Is the v2 client for `--debug`."""
+
+
+class _DebugV3Client(_RequestPrinter, v3.Client):
+    """Is the v3 client for `--debug`."""
+
+
 pass_session = click.make_pass_decorator(Session)
 """Passes the Session to a command as its first argument."""
 
 
-def _normalize_endpoint(endpoint: str) -> str:
-    url = endpoint if "://" in endpoint else f"http://{endpoint}"
+def _normalize_endpoint(endpoint: str, scheme: str) -> str:
+    url = endpoint if "://" in endpoint else f"{scheme}://{endpoint}"
     return url.rstrip("/")
 
 
@@ -184,9 +226,14 @@ def _tls_settings(options: Options) -> Tls | None:
     if bool(cert) != bool(key):
         reason = f"KeyFile and CertFile must both be present[key: {key}, cert: {cert}]"
         raise CommandError(ExitCode.BAD_ARGUMENTS, reason)
-    if not (options.ca_file or cert):
+    if not options.uses_tls:
         return None  # loading the system's certificates takes longer than most commands
-    return Tls(options.ca_file or None, cert or None, key or None)
+    return Tls(
+        options.ca_file or None,
+        cert or None,
+        key or None,
+        verify=not options.insecure_skip_tls_verify,
+    )
 
 
 def _discover_endpoints(options: Options) -> Iterator[str]:

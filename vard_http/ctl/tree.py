@@ -1,9 +1,9 @@
-"""This module implements `vardctl tree`, which draws a v2 subtree like the `tree` command."""
+"""This module implements `vardctl tree`, which draws a subtree like the `tree` command."""
 
 import math
 import posixpath
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
 import click
@@ -11,23 +11,21 @@ import click
 from vard_http.backup.tree import (
     Tree,
     TreeEntry,
-    path_of,
     pluralize,
     printable_path,
-    text_of,
-    tree_of,
 )
+from vard_http.ctl.backends import pass_keyspace
 from vard_http.ctl.completion import complete_key
 from vard_http.ctl.formatting import output_width, shorten
+from vard_http.ctl.keyspace import Keyspace
 from vard_http.ctl.options import optional_value_option
-from vard_http.ctl.session import Session, pass_session
 from vard_http.terminal import Styled, write
 
 _MIN_VALUE_COLUMNS: Final = 10
 
 
 @click.command()
-@click.argument("key", default="/", shell_complete=complete_key)
+@click.argument("key", default="", shell_complete=complete_key)
 @optional_value_option(
     "--depth", "-L", type=click.IntRange(min=0), metavar="N", help="Draw only N levels."
 )
@@ -35,17 +33,16 @@ _MIN_VALUE_COLUMNS: Final = 10
 @click.option(
     "--quorum", is_flag=True, help="Read through a quorum, so that the result is not stale."
 )
-@pass_session
-def tree(session: Session, key: str, depth: int | None, values: bool, quorum: bool) -> None:
+@pass_keyspace
+def tree(keyspace: Keyspace, key: str, depth: int | None, values: bool, quorum: bool) -> None:
     """Draw KEY and everything below it, with values and TTLs.
 
-    Servers do not list hidden nodes, whose names start with `_`, so one is shown only if KEY names
-    it.
+    v2 does not list hidden nodes, whose names start with `_`, so one is shown only if KEY names it.
+    In v3, the slashes in keys are shown as directories.
     """
-    root = path_of(key)
-    nodes = tree_of(session.client.get(text_of(root), recursive=True, quorum=quorum).node)
+    root, nodes, parents = keyspace.outline(key, values=values, quorum=quorum)
     width = output_width() if values else None
-    for line in draw(nodes, root, depth):
+    for line in draw(nodes, root, depth, parents):
         write(*_style_line(line, width))
     key_count = sum(not entry.is_directory for entry in nodes.values())
     directory_count = sum(entry.is_directory for path, entry in nodes.items() if path != root)
@@ -67,17 +64,33 @@ class TreeLine(NamedTuple):
     omitted: int
 
 
-def draw(tree: Tree, root: bytes, depth: int | None = None) -> Iterator[TreeLine]:
-    """Yields lines for `root` and its descendants, sorted by name, down to `depth` levels."""
+def draw(
+    tree: Tree, root: bytes, depth: int | None = None, parents: Mapping[bytes, bytes] | None = None
+) -> Iterator[TreeLine]:
+    """Yields lines for `root` and its descendants, sorted by name, down to `depth` levels.
+
+    `parents` has the parent of each descendant. Without it, the paths are those of v2.
+    """
+    if parents is None:
+        parents = {path: posixpath.dirname(path) for path in tree.keys() - {root}}
     children: dict[bytes, list[bytes]] = defaultdict(list)
-    for path in sorted(tree.keys() - {root}):
-        children[posixpath.dirname(path)].append(path)
+    for path in sorted(parents):
+        children[parents[path]].append(path)
+
+    def name_of(path: bytes) -> str:
+        if path == root:
+            return printable_path(root)
+        parent = parents[path]
+        name = path[len(parent) :]
+        if parent and not parent.endswith(b"/"):
+            name = name[1:] or name  # v3 can have both the keys /app and /app/
+        return printable_path(name)
 
     def count_descendants(path: bytes) -> int:
         return sum(1 + count_descendants(child) for child in children[path])
 
     def visit(path: bytes, branches: str, indent: str, levels: float) -> Iterator[TreeLine]:
-        name = printable_path(path if path == root else posixpath.basename(path))
+        name = name_of(path)
         entry = tree.get(path, TreeEntry(None))  # a Tree has no entry for "/"
         if not levels:
             yield TreeLine(branches, name, entry, omitted=count_descendants(path))
@@ -95,7 +108,9 @@ def _style_line(line: TreeLine, width: int | None) -> Iterator[Styled]:
     """Yields the styled pieces of a line. The value fills `width`, or is omitted for None."""
     entry = line.entry
     name = line.name
-    if entry.is_directory and not name.endswith("/"):
+    if not name:
+        name = "(all keys)"  # the root of v3 has no name
+    elif entry.is_directory and not name.endswith("/"):
         name += "/"
     notes = ""
     if line.omitted:

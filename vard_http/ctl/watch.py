@@ -1,17 +1,16 @@
-"""This module implements etcdctl's `watch` and `exec-watch` commands for v2 keys."""
+"""This module implements the commands `watch` and `exec-watch`."""
 
 import os
 import shutil
 import subprocess
 import sys
 import time
-from collections.abc import Iterator, Sequence
-from typing import Final
+from collections.abc import Sequence
 
 import click
 
-from vard_http.client.model import read_result
-from vard_http.client.requests import Call, Request, key_path, with_query
+from vard_http.client.requests import raw
+from vard_http.ctl.backends import pass_keyspace
 from vard_http.ctl.console import (
     CommandError,
     ExitCode,
@@ -20,62 +19,55 @@ from vard_http.ctl.console import (
     echo_error,
     interruptible,
 )
+from vard_http.ctl.events import KeyEvent, print_event
 from vard_http.ctl.formatting import shorten
 from vard_http.ctl.goflags import GO_INT, GoCommand
-from vard_http.ctl.keys import EmptyResponse, KeyEvent, print_event, send_key_request
-from vard_http.ctl.options import first_key, positional
+from vard_http.ctl.keyspace import Keyspace
+from vard_http.ctl.options import first_key, positional, prefix_option, scope_of
 from vard_http.ctl.session import Session, pass_session
 from vard_http.gocompat.govalues import quote
-
-_MAX_WAIT_SECONDS: Final = 2_000_000.0
-"""Stands in for no timeout, because poll(2) accepts at most about 24 days."""
 
 _after_index_option = click.option(
     "--after-index",
     type=GO_INT,
     metavar="INDEX",
     default=0,
-    help="Start with the first change after this index.",
+    help="Start with the first change after this index or revision.",
 )
 _recursive_option = click.option(
     "--recursive", "-r", is_flag=True, help="Also watch all keys below KEY."
 )
 
 
-def _watch_events(
-    session: Session, key: str, after_index: int, recursive: bool
-) -> Iterator[KeyEvent]:
-    """Yields the events after `after_index` by long polling. An index of 0 means from now on."""
-    index = max(after_index, 0)
-    while True:
-        next_index = index + 1 if index else None
-        query = {"wait": True, "waitIndex": next_index, "recursive": recursive or None}
-        target = with_query(key_path(key), query)
-        request = Request("GET", target, repeatable=True, hold=_MAX_WAIT_SECONDS)
-        try:
-            event = send_key_request(session, Call(request, read_result))
-        except EmptyResponse:
-            continue
-        yield event
-        index = event.node["modifiedIndex"]
-
-
 @click.command(cls=GoCommand)
 @click.option("--forever", "-f", is_flag=True, help="Keep watching until Ctrl-C.")
 @_after_index_option
 @_recursive_option
-@positional("KEY", first_key, "key")
+@prefix_option
+@positional("KEY")
+@pass_keyspace
 @pass_session
-def watch(session: Session, forever: bool, after_index: int, recursive: bool, key: str) -> None:
+def watch(
+    session: Session,
+    keyspace: Keyspace,
+    forever: bool,
+    after_index: int,
+    recursive: bool,
+    prefix: bool,
+    arguments: Sequence[str],
+) -> None:
     """Wait for a key to change, and show the change.
 
     On a terminal, each line also has the time and the previous value. In a pipe, or with an
     `--output` other than simple, the output is the same as etcdctl's.
     """
+    keyspace.check_arguments(arguments, 1)
+    key = first_key(arguments)
+    scope = scope_of(recursive=recursive, prefix=prefix)
     interactive = sys.stdout.isatty() and session.options.output == "simple"
     start_index = None
     with interruptible():
-        for event in _watch_events(session, key, after_index, recursive):
+        for event in keyspace.watch(key, scope, after_index):
             if start_index is None:
                 start_index = event.index
             if interactive:
@@ -83,7 +75,7 @@ def watch(session: Session, forever: bool, after_index: int, recursive: bool, ke
             if event.node.get("dir"):
                 continue  # etcdctl neither prints a change of a directory nor exits after one
             if not interactive:
-                if recursive:
+                if recursive or prefix:
                     echo(f"[{event.action}] {event.node['key']}")
                 print_event(session, event)
             if not forever:
@@ -99,20 +91,21 @@ def _format_change(event: KeyEvent, start_index: int) -> str:
     if node.get("dir"):
         line += "/"
     if node.get("value") is not None:
-        line += f" = {shorten(node['value'].encode(), value_width)}"
+        line += f" = {shorten(raw(node['value']), value_width)}"
     previous_value = (event.prev_node or {}).get("value")
     if previous_value:
-        line += f"  (was {shorten(previous_value.encode(), value_width)})"
+        line += f"  (was {shorten(raw(previous_value), value_width)})"
     return line
 
 
 @click.command("exec-watch", cls=GoCommand)
 @_after_index_option
 @_recursive_option
+@prefix_option
 @positional("KEY -- COMMAND [ARGUMENT]...")
-@pass_session
+@pass_keyspace
 def exec_watch(
-    session: Session, after_index: int, recursive: bool, arguments: Sequence[str]
+    keyspace: Keyspace, after_index: int, recursive: bool, prefix: bool, arguments: Sequence[str]
 ) -> None:
     """Run a command for every change of a key.
 
@@ -128,12 +121,16 @@ def exec_watch(
     else:
         key = first_key(arguments[-1:])
         command = arguments[:-1]
+    scope = scope_of(recursive=recursive, prefix=prefix)
     running: list[subprocess.Popen[bytes]] = []
     with interruptible():
-        for event in _watch_events(session, key, after_index, recursive):
+        for event in keyspace.watch(key, scope, after_index):
             node = event.node
             if node.get("dir"):
                 echo_error(f"Ignored dir {node.get('key', '')} change")
+                continue
+            if "\0" in node.get("key", "") + (node.get("value") or ""):
+                echo_error(f"Ignored change of {node['key']}: a variable cannot hold a zero byte")
                 continue
             environment = {
                 **os.environ,

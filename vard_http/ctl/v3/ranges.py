@@ -1,0 +1,116 @@
+"""This module reads ranges of v3 keys in pages, and treats the slashes in keys as directories.
+
+v3 itself has only a flat, sorted set of keys. Here the subtree of KEY is that key and all keys that
+begin with KEY/. If KEY is empty or ends with a slash, it is a plain prefix.
+"""
+
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from vard_http.client import v3
+from vard_http.client.v3.keys import Page, prefix_range_end, read_page
+from vard_http.client.v3.messages import PERMISSION_DENIED, to_base64
+
+_NAMES_PER_PAGE: Final = 2000
+"""A page without values can have more keys. Servers count the whole range for every page."""
+
+_SMALLEST_KEY: Final = b"\0"
+"""v3 has no empty key, so the range of all keys starts here."""
+
+
+class KeyRange(NamedTuple):
+    """A KeyRange has the keys from `first` up to `end`, or only `first` if `end` is empty."""
+
+    first: bytes
+    end: bytes = b""
+
+    @classmethod
+    def of_prefix(cls, prefix: bytes) -> "KeyRange":
+        """Returns the range of the keys that begin with `prefix`."""
+        return cls(prefix or _SMALLEST_KEY, prefix_range_end(prefix))
+
+    def fields(self) -> dict[str, str]:
+        """Returns the range as the fields of a request."""
+        return {"key": to_base64(self.first), "range_end": to_base64(self.end)}
+
+
+def directory_of(key: bytes) -> bytes:
+    """Returns the prefix of the keys below `key`."""
+    return key if not key or key.endswith(b"/") else key + b"/"
+
+
+def is_in_subtree(key: bytes, root: bytes) -> bool:
+    """Returns whether `key` is `root` or below it."""
+    return key == root or key.startswith(directory_of(root))
+
+
+class Snapshot:
+    """A Snapshot reads keys at one revision: the given one, or else that of its first read.
+
+    It holds one page at a time. A read raises Refused if the revision has been compacted.
+    """
+
+    def __init__(self, client: v3.Client, revision: int = 0) -> None:
+        self._client = client
+        self.revision = revision
+
+    def subtree_ranges(self, root: bytes) -> list[KeyRange]:
+        """Returns the ranges that make up the subtree of `root`, in order.
+
+        A user with a permission for /app/* may not read /app itself, which is then left out.
+        """
+        below = KeyRange.of_prefix(directory_of(root))
+        if root == directory_of(root):
+            return [below]
+        try:
+            self._page(KeyRange(root), values=False)
+        except v3.Refused as error:
+            if error.code != PERMISSION_DENIED:
+                raise
+            return [below]
+        return [KeyRange(root), below]
+
+    def subtree(self, root: bytes, *, values: bool = True) -> Iterator[v3.KeyValue]:
+        """Yields the key `root` and the keys below it, in order."""
+        for key_range in self.subtree_ranges(root):
+            yield from self.keys(key_range, values=values)
+
+    def keys(self, key_range: KeyRange, *, values: bool = True) -> Iterator[v3.KeyValue]:
+        """Yields the keys of a range, in order."""
+        first: bytes | None = key_range.first
+        while first is not None:
+            page = self._page(KeyRange(first, key_range.end), values=values)
+            yield from page.keys
+            first = page.next
+
+    def children(
+        self, prefix: bytes, *, values: bool = False
+    ) -> Iterator[tuple[bytes, v3.KeyValue | None]]:
+        """Yields the names that begin with `prefix`, up to and including the next slash.
+
+        Each name comes with its key, or with None for a directory. At most one page of a directory
+        is read, however many keys it has.
+        """
+        remaining = KeyRange.of_prefix(prefix)
+        while True:
+            page = self._page(remaining, values=values)
+            directory = None
+            for kv in page.keys:
+                slash = kv.key.find(b"/", len(prefix))
+                if slash < 0:
+                    directory = None
+                    yield kv.key, kv
+                elif directory != kv.key[: slash + 1]:
+                    directory = kv.key[: slash + 1]
+                    yield directory, None
+            if page.next is None:
+                return
+            first = page.next if directory is None else prefix_range_end(directory)
+            remaining = KeyRange(first, remaining.end)
+
+    def _page(self, key_range: KeyRange, *, values: bool) -> Page:
+        limit = None if values else _NAMES_PER_PAGE
+        call = read_page(*key_range, self.revision, limit=limit, keys_only=not values)
+        page = self._client.call(call)
+        self.revision = self.revision or page.revision
+        return page
