@@ -233,6 +233,6 @@ class Peer:
             self._last_error = error
             fields = {"error": error}
             if hs.CLUSTER_MISMATCH in error:  # Bitnami's start script waits for exactly this field.
-                detail = error.partition(hs.CLUSTER_MISMATCH)[2].strip(" ()")
+                detail = error.replace(f"{hs.CLUSTER_MISMATCH} ", "")
                 fields = {"error": hs.CLUSTER_MISMATCH, "detail": detail}
             log.warning("peer not reachable", peer=f"{self.member_id:x}", url=url, **fields)
