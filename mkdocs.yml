@@ -65,6 +65,7 @@ nav:
       - Migrating from etcd and back: moving.md
       - The v2 gateway: gateway.md
       - A local development cluster: dev.md
+      - HTTP servers and aiohttp: http-servers.md
       - The web UI: ui.md
       - Operations: operations.md
       - Runbooks: runbooks.md

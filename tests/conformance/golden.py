@@ -131,22 +131,24 @@ def replay(
     If `created` is false, createdIndex is not compared. `after` is called after each step.
     """
     with server.connect() as connection:
-        return list(_Replay(scenario, server, connection, created).run(after))
+        return list(Replay(scenario, server, connection, created).run(after))
 
 
 @dataclass
-class _OpenWatch:
+class OpenWatch:
     step: Step
     incoming: Incoming
 
 
 @dataclass
-class _Replay:
+class Replay:
+    """Replays one scenario. A subclass can send the requests through another client."""
+
     scenario: Scenario
     server: Server
     connection: Connection
     created: bool
-    watches: list[_OpenWatch] = field(default_factory=list)
+    watches: list[OpenWatch] = field(default_factory=list)
 
     def __post_init__(self) -> None:
         own = self.server.endpoint
@@ -186,7 +188,7 @@ class _Replay:
         self.connection.close()
         self.connection = self.server.connect()
 
-    def _bytes(self, request: Request) -> bytes:
+    def _body(self, request: Request) -> bytes | None:
         body: bytes | None = None
         if request.body is not None:
             body = self.placeholders.fill(request.body).encode()
@@ -194,11 +196,14 @@ class _Replay:
             body = (
                 request.body_gen.prefix + request.body_gen.fill * request.body_gen.count
             ).encode()
+        return body
+
+    def _bytes(self, request: Request) -> bytes:
         path = self.placeholders.fill(request.path)
-        return request_bytes(request.method, path, request.headers, body)
+        return request_bytes(request.method, path, request.headers, self._body(request))
 
     def _compare(self, step: Step, response: Response) -> str | None:
-        head = _head_difference(step, response.head)
+        head = head_difference(step, response.head)
         if head is not None or step.compare == "status":
             return head
         return self._difference(step, response.body, step.compare)
@@ -214,8 +219,8 @@ class _Replay:
 
     def _open(self, step: Step) -> str | None:
         incoming = open_watch(self.server.port, self.placeholders.fill(step.request.path))
-        self.watches.append(_OpenWatch(step, incoming))
-        return _head_difference(step, incoming.wait_head())
+        self.watches.append(OpenWatch(step, incoming))
+        return head_difference(step, incoming.wait_head())
 
     def _check_watches(self, number: int) -> Iterator[Mismatch]:
         """Compares the watches that are due after step `number`.
@@ -229,7 +234,7 @@ class _Replay:
             if problem is not None:
                 yield Mismatch(watch.step, problem)
 
-    def _watch_difference(self, watch: _OpenWatch) -> str | None:
+    def _watch_difference(self, watch: OpenWatch) -> str | None:
         def difference() -> str | None:
             if watch.incoming.finished != watch.step.finished:
                 return f"  finished: expected {watch.step.finished}, got {watch.incoming.finished}"
@@ -245,7 +250,7 @@ class _Replay:
         return difference()
 
 
-def _head_difference(step: Step, head: Head) -> str | None:
+def head_difference(step: Step, head: Head) -> str | None:
     recorded = step.response
     if head.status != recorded.status:
         return f"  status: expected {recorded.status}, got {head.status}"

@@ -202,7 +202,7 @@ class GatewayStream:
         headers = dict(self._response.getheaders())
         if response.status != 200:
             body = response.read().decode()
-            return {"status": response.status, "headers": _compared_headers(headers), "body": body}
+            return {"status": response.status, "headers": compared_headers(headers), "body": body}
         stream_headers = {name: headers[name] for name in ("Content-Type", "Transfer-Encoding")}
         return {"status": 200, "headers": stream_headers, **self.read(expect)}
 
@@ -213,7 +213,7 @@ class GatewayStream:
         self._connection.close()
 
 
-def _compared_headers(headers: Mapping[str, str]) -> Mapping[str, str]:
+def compared_headers(headers: Mapping[str, str]) -> Mapping[str, str]:
     return {name: headers[name] for name in COMPARED_HEADERS if name in headers}
 
 
@@ -255,5 +255,5 @@ class Client:
         response = connection.getresponse()
         body = response.read().decode()
         connection.close()
-        headers = _compared_headers(dict(response.getheaders()))
+        headers = compared_headers(dict(response.getheaders()))
         return {"status": response.status, "headers": headers, "body": body}

@@ -14,6 +14,7 @@ from urllib.parse import quote
 
 import aiohttp
 import pytest
+from pytest_aiohttp import AiohttpClient
 
 from tests.cluster.secure import Authority
 from tests.harness.http1 import Head
@@ -23,6 +24,7 @@ from tests.unit.httpapi.support import listening, make_service, running_replica
 from tests.unit.replica.support import until
 from vard_http.health.poll import Observer
 from vard_http.health.snapshot import Observation
+from vard_http.httpapi.app import make_app
 from vard_http.replica import ServerReplica
 from vard_http.server.routes import ui_routes
 from vard_http.ui import WebUi
@@ -67,13 +69,20 @@ def mount_ui(service: Service) -> None:
     service.mount(*ui_routes(ui))
 
 
-@pytest.fixture
-async def member() -> AsyncIterator[Member]:
+@pytest.fixture(params=["builtin", "aiohttp"])
+async def member(
+    request: pytest.FixtureRequest, aiohttp_client: AiohttpClient
+) -> AsyncIterator[Member]:
     async with running_replica() as node, aiohttp.ClientSession() as session:
         service = make_service(node)
         mount_ui(service)
-        async with listening(service) as port:
-            yield Member(node, port, session)
+        if request.param == "aiohttp":
+            client = await aiohttp_client(make_app(service))
+            yield Member(node, client.port, client.session)
+            await client.close()
+        else:
+            async with listening(service) as port:
+                yield Member(node, port, session)
 
 
 def basic(user: str, password: str) -> str:

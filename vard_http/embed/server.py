@@ -127,18 +127,21 @@ class Server:
 
     @property
     def address(self) -> str:
-        """Returns `endpoint` in the form `host:port`, which gRPC libraries expect."""
-        return address_of(self.endpoint)
+        """Returns the `host:port` that gRPC libraries expect.
+
+        It is that of `endpoint`, unless gRPC has its own listener, as with `http_server="aiohttp"`.
+        """
+        return address_of(local_url((*self.config.listen_grpc_urls, self.endpoint)[0]))
 
     @property
     def host(self) -> str:
         """Returns the host of `endpoint`."""
-        return split_host_port(self.address)[0]
+        return split_host_port(address_of(self.endpoint))[0]
 
     @property
     def port(self) -> int:
         """Returns the port of `endpoint`."""
-        return int(split_host_port(self.address)[1])
+        return int(split_host_port(address_of(self.endpoint))[1])
 
     # These properties describe the current state.
 

@@ -157,7 +157,7 @@ async def serve_websocket(
 ) -> web.StreamResponse:
     """Accepts a valid upgrade request, runs `handle`, and closes the WebSocket."""
     subprotocol = subprotocol_of(call.headers)
-    response = web.WebSocketResponse(
+    response: web.WebSocketResponse[Literal[False]] = web.WebSocketResponse(
         timeout=CLOSE_TIMEOUT_SECONDS,
         protocols=(subprotocol.decode(),) if subprotocol else (),
         autoping=False,

@@ -47,7 +47,9 @@ async def serve_with_aiohttp(
     stack.push_async_callback(runner.cleanup)
     stack.callback(limiter.close)
     make_connection = partial(_Connection, runner.server, limiter, member.service.client_cert_auth)
-    for listener in await serve(listening, make_connection, security):
+    # aiohttp does not speak HTTP/2, so TLS must not offer it.
+    http1_security = TlsContexts(security.settings, http2=False)
+    for listener in await serve(listening, make_connection, http1_security):
         stack.callback(listener.close)
     return stack
 

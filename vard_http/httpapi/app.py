@@ -35,7 +35,7 @@ from vard_http.net.http1 import MAX_HEAD_BYTES
 from vard_http.net.responses import header_pairs
 from vard_http.net.urls import UrlError, split_target
 from vard_http.net.websocket import wants_websocket
-from vard_http.v2.api.request import Request, not_found, plain_error, without_cors
+from vard_http.v2.api.request import TEXT, Request, Response, not_found
 from vard_http.v2.api.route_table import Route
 from vard_http.v2.api.service import Service
 
@@ -47,6 +47,11 @@ HANDLER_ARGS: Final = {
     "auto_decompress": False,  # etcd ignores the Content-Encoding of a request.
 }
 """Configures aiohttp's parser, unless the application is mounted in another one."""
+
+BAD_REQUEST: Final = Response(
+    400, ((b"Content-Type", TEXT),), b"400 Bad Request", cors=False, close=True
+)
+"""Go's server responds like this to a request that it cannot parse."""
 
 ROUTES: Final = web.AppKey("routes", Mapping[web.AbstractRoute, Route])
 """Maps aiohttp's routes to the entries of server/routes.py that they were made from."""
@@ -158,7 +163,7 @@ async def allow_origins(request: web.Request, handler: Handler) -> web.StreamRes
     try:
         call = request[REQUEST] = _parse_head(request)
     except UrlError:
-        return await respond(request, without_cors(plain_error(400, b"400 Bad Request")))
+        return await respond(request, BAD_REQUEST)
     if preflight := routing.check_preflight(service, method, call.path):
         return await respond(request, preflight)
     return await handler(request)
@@ -179,7 +184,7 @@ async def check_route(request: web.Request, handler: Handler) -> web.StreamRespo
     # One byte beyond the limit shows that the body is too long.
     body = await read_body(request, limit + 1) if limit else b""
     if body is None:
-        return await respond(request, plain_error(400, b"400 Bad Request: malformed body"))
+        return await respond(request, BAD_REQUEST)
     if rejection := routing.check_body(route, call.method, body):
         return await respond(request, rejection)
     request[REQUEST] = msgspec.structs.replace(call, body=body)

@@ -7,6 +7,7 @@ Besides etcd's APIs, a member can serve the protocol of vard, Verdi's key-value 
 """
 
 import asyncio
+import importlib
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from contextlib import AsyncExitStack, ExitStack
 from functools import partial
@@ -15,7 +16,7 @@ from typing import Any, Final, Self
 
 from vard_http.config import Config
 from vard_http.config.model import MAX_REQUEST_BYTES
-from vard_http.config.urls import address_of, scheme_of
+from vard_http.config.urls import UNIX_SCHEMES, address_of, scheme_of
 from vard_http.httpapi.handler import serve_clients
 from vard_http.httpapi.peers import PeerHandler
 from vard_http.logger import Logger
@@ -108,6 +109,11 @@ class Member:
         return bound_urls(self.sockets["client"])
 
     @property
+    def grpc_urls(self) -> list[str]:
+        """Returns the URLs that serve nothing but gRPC, or else `client_urls`."""
+        return bound_urls(self.sockets["grpc"] or self.sockets["client"])
+
+    @property
     def peer_urls(self) -> list[str]:
         """Returns the peer URLs that are bound, with the actual port in place of a port 0."""
         return bound_urls(self.sockets["peer"])
@@ -148,9 +154,13 @@ class Member:
             client_settings(config) if _has_tls(config) else TlsSettings()
         )
         self._tokens = make_tokens(config)
+        if config.http_server == "aiohttp":
+            # The import takes long enough to delay heartbeats, so it precedes the start of Raft.
+            importlib.import_module("vard_http.httpapi.aiohttp_server")
         self._bind("peer", config.listen_peer_urls)
         self._bind("client", config.listen_client_urls)
         self._bind("client-http", config.listen_client_http_urls)
+        self._bind("grpc", _grpc_only_urls(config))
         self._bind("metrics", config.listen_metrics_urls)
         self._bind("vard", config.listen_vard_urls)
 
@@ -329,22 +339,33 @@ class Member:
             log.info(f"listening for metrics on {url}")
 
     async def _serve_clients(self) -> None:
-        """Serves HTTP and gRPC, on the same ports unless --listen-client-http-urls is set."""
+        """Serves HTTP and gRPC.
+
+        They share the client ports, unless HTTP has ports of its own or aiohttp serves it.
+        """
         limiter = ConnectionLimiter(
             self.service.limits.connections,
             memory=self.memory,
             max_streams=stream_limit(self.config),
         )
-        http_sockets = self.sockets["client-http"]
-        frontend = await serve_clients(
-            self.service,
-            http_sockets or self.sockets["client"],
-            self.client_tls,
-            limiter,
-            http2_factory=None if http_sockets else self.v3.make_connection,
-        )
+        has_http_ports = bool(self.sockets["client-http"])
+        http_sockets = self.sockets["client-http" if has_http_ports else "client"]
+        if self.config.http_server == "aiohttp":
+            # The default server starts faster because it does not import aiohttp.
+            from vard_http.httpapi.aiohttp_server import serve_with_aiohttp
+
+            frontend = await serve_with_aiohttp(self, http_sockets, self.client_tls, limiter)
+        else:
+            frontend = await serve_clients(
+                self.service,
+                http_sockets,
+                self.client_tls,
+                limiter,
+                http2_factory=None if has_http_ports else self.v3.make_connection,
+            )
         self._cleanup.push_async_callback(frontend.aclose)
-        if http_sockets:
+        await self._serve_grpc(self.sockets["grpc"], limiter)
+        if has_http_ports:
             await self._serve_grpc(self.sockets["client"], limiter)
 
     async def _serve_grpc(self, sockets: Iterable[BoundSocket], limiter: ConnectionLimiter) -> None:
@@ -369,11 +390,26 @@ class Member:
         )
 
 
+def _grpc_only_urls(config: Config) -> Sequence[str]:
+    """Returns --listen-grpc-urls, or their default if aiohttp has taken the client URLs.
+
+    That default is a free port beside each client URL. A fixed port would keep a second member from
+    starting on the same machine.
+    """
+    if config.listen_grpc_urls or config.listen_client_http_urls or config.http_server != "aiohttp":
+        return config.listen_grpc_urls
+    return [
+        f"{url}-grpc" if scheme_of(url) in UNIX_SCHEMES else f"{url.rpartition(':')[0]}:0"
+        for url in config.listen_client_urls
+    ]
+
+
 def _has_tls(config: Config) -> bool:
     """Returns whether any client-facing listener uses TLS."""
     urls = (
         *config.listen_client_urls,
         *config.listen_client_http_urls,
+        *config.listen_grpc_urls,
         *config.listen_metrics_urls,
         *config.listen_vard_urls,
     )
@@ -466,5 +502,7 @@ def _log_listeners(sockets: Mapping[str, Sequence[BoundSocket]]) -> None:
         insecure = "insecure " if plain else ""
         warning = ", this is strongly discouraged!" if plain else ""
         log.info(f"serving {insecure}client requests on {address_of(url)}{warning}", notice=plain)
+    for url in bound_urls(sockets["grpc"]):
+        log.info(f"serving gRPC requests on {url}")
     for url in bound_urls(sockets["vard"]):
         log.info(f"serving vard's clients on {address_of(url)}")

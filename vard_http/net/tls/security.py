@@ -30,11 +30,12 @@ class TlsContexts:
 
     Unlike in etcd, that includes the CA file. If the new files cannot be used, perhaps because only
     a certificate but not its key has been written so far, the previous ones stay in use. Raises
-    TlsError if the initial ones cannot be used.
+    TlsError if the initial ones cannot be used. Without `http2`, the server offers only HTTP/1.1.
     """
 
-    def __init__(self, settings: TlsSettings) -> None:
+    def __init__(self, settings: TlsSettings, *, http2: bool = True) -> None:
         self.settings = settings
+        self._http2 = http2
         if settings.allowed_cns and settings.allowed_hostnames:
             cns, hostnames = ",".join(settings.allowed_cns), ",".join(settings.allowed_hostnames)
             raise TlsError(
@@ -101,6 +102,8 @@ class TlsContexts:
         settings = self.settings
         authorities = read_file(settings.trusted_ca_file) if settings.trusted_ca_file else b""
         server = contexts.server_context(settings, authorities, self._check_client)
+        if not self._http2:
+            server.set_alpn_protocols(["http/1.1"])
         has_files = settings.cert_file or settings.client_cert_file or settings.trusted_ca_file
         return server, self._build_client(authorities) if has_files else None
 

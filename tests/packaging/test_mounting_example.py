@@ -1,0 +1,31 @@
+"""This test runs the program in docs/http-servers.md, which mounts the API in another app."""
+
+from __future__ import annotations
+
+import re
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.wire import FORM, Connection
+from tests.packaging.distributions import ROOT
+
+
+def test_the_example_serves_its_page_and_the_api(tmp_path: Path) -> None:
+    page = (ROOT / "docs" / "http-servers.md").read_text()
+    (source,) = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
+    command = [sys.executable, "-c", source, "0"]
+    with subprocess.Popen(command, cwd=tmp_path, stdout=subprocess.PIPE, text=True) as program:
+        try:
+            with Connection(int(program.stdout.readline().rpartition(":")[2])) as connection:
+                assert connection.request("GET", "/").body == b"The web UI is at /etcd/ui"
+                assert b'src="/etcd/ui/app.js"' in connection.request("GET", "/etcd/ui").body
+                form = {"Content-Type": FORM}
+                created = connection.request("PUT", "/etcd/v2/keys/colour", form, b"value=red")
+                assert created.status == 201
+            program.send_signal(signal.SIGINT)
+            program.wait(TIMEOUT_SECONDS)
+        finally:
+            program.kill()

@@ -1,0 +1,111 @@
+"""Tests the limits and the listeners of --http-server=aiohttp, and where its parser differs."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+
+import pytest
+
+from tests.harness.wire import FORM, request_bytes
+from tests.unit.httpapi.serving import AIOHTTP, BUILTIN, serving
+from tests.unit.replica.support import until
+from vard_http.embed import Server
+from vard_http.httpapi import aiohttp_io, aiohttp_server
+from vard_http.net import memory
+
+
+@contextlib.asynccontextmanager
+async def connection(api, data):
+    """Sends `data` on a new connection, and yields its reader."""
+    reader, writer = await asyncio.open_connection(api.origin.host, api.origin.port)
+    writer.write(data)
+    try:
+        yield reader
+    finally:
+        writer.transport.abort()
+
+
+async def status_of(api, data):
+    """Returns the status of the first response to `data`, or None if there is none."""
+    async with connection(api, data) as reader:
+        with contextlib.suppress(ConnectionError):
+            if line := await reader.readline():
+                return int(line.split()[1])
+    return None
+
+
+async def test_connections_are_limited(aiohttp_client):
+    version = request_bytes("GET", "/version")
+    async with serving(AIOHTTP, aiohttp_client, max_connections=1) as api:
+        async with connection(api, version) as reader:
+            assert b" 200 " in await reader.readline()
+            assert await status_of(api, version) is None
+        while await status_of(api, version) != 200:  # noqa: ASYNC110
+            await asyncio.sleep(0)
+
+
+@pytest.mark.parametrize(
+    "data",
+    [
+        b"GET /version HTTP/1.1\r\nX: " + b"x" * 5000,
+        request_bytes("PUT", "/v2/keys/k", {"Content-Type": FORM}, b"x" * 9000)[:-1],
+    ],
+    ids=["head", "body"],
+)
+async def test_a_partial_request_is_counted_and_times_out(data, aiohttp_client, monkeypatch):
+    monkeypatch.setattr(aiohttp_server, "HEAD_TIMEOUT_SECONDS", 0.2)
+    monkeypatch.setattr(aiohttp_io, "BODY_TIMEOUT_SECONDS", 0.2)
+    monkeypatch.setattr(memory, "CHECK_INTERVAL_SECONDS", 0.05)
+    async with serving(AIOHTTP, aiohttp_client) as api:
+        budget = api.member.memory
+        sizes = []
+        reserve = budget.reserve
+
+        def record(owner, size, *arguments, **options):
+            sizes.append(size)
+            return reserve(owner, size, *arguments, **options)
+
+        monkeypatch.setattr(budget, "reserve", record)
+        assert await status_of(api, data) is None
+        assert max(sizes) >= 5000
+        await until(lambda: budget.used_bytes == 0)
+
+
+async def test_a_response_that_is_not_read_is_counted(aiohttp_client):
+    value = "x" * (8 << 20)
+    async with serving(AIOHTTP, aiohttp_client) as api:
+        await api.request("PUT", "/v2/keys/k?noValueOnSuccess=true", data={"value": value})
+        async with connection(api, request_bytes("GET", "/v2/keys/k")):
+            await until(lambda: api.member.memory.used_bytes > len(value))
+        await until(lambda: api.member.memory.used_bytes == 0)
+
+
+DIFFERENCES = [
+    (request_bytes("FOO", "/v2/keys/k"), 405, 400),
+    (b"GET /version HTTP/1.1\nHost: h\n\n", 200, 400),
+    (b"GET /version HTTP/1.1\r\nHost: h\r\nX: a\r\n b\r\n\r\n", 200, 400),
+    (request_bytes("GET", "/version", {f"X-{n}": "" for n in range(200)}), 200, 400),
+    (request_bytes("GET", "/version", {"X": "x" * 70_000}), 200, 400),
+    (request_bytes("GET", "/v2%2Fkeys/"), 200, 404),
+    (request_bytes("PUT", "/none", {"Expect": "100-continue", "Content-Length": "1"}), 404, 100),
+]
+"""Lists requests with their statuses on the built-in listener and on aiohttp's server."""
+
+
+@pytest.mark.parametrize("kind", [BUILTIN, AIOHTTP])
+async def test_the_documented_differences_exist(kind, aiohttp_client):
+    async with serving(kind, aiohttp_client) as api:
+        statuses = [await status_of(api, data) for data, _, _ in DIFFERENCES]
+    assert statuses == [row[1 if kind == BUILTIN else 2] for row in DIFFERENCES]
+
+
+@pytest.mark.parametrize("http_server", [BUILTIN, AIOHTTP])
+async def test_grpc_can_have_a_listener_of_its_own(http_server):
+    settings = {"http_server": http_server, "listen_grpc_urls": "http://127.0.0.1:0"}
+    async with Server(shared_loop=True, **settings) as server:
+        assert server.member.grpc_urls == [f"http://{server.address}"] != server.endpoints
+        reader, writer = await asyncio.open_connection(*server.address.split(":"))
+        writer.write(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
+        assert (await reader.readexactly(4))[3] == 4  # The fourth byte is the type SETTINGS.
+        writer.transport.abort()
