@@ -28,7 +28,7 @@ endef
 
 .PHONY: help run cluster dev-cluster lint unit test test-slow test-all test-pythons coverage etcd \
     system-deps dist docs screenshots patroni kubernetes simulate faults fuzz bench-vard \
-    bench-etcd bench-compare upgrade clean test-simulation test-verification test-clusters \
+    bench-etcd bench-compare bench-locust upgrade clean test-simulation test-verification test-clusters \
     test-conformance test-e2e
 # The groups of tests must not overlap, even under `make -j`.
 .NOTPARALLEL:
@@ -54,6 +54,7 @@ help:
 	@echo "                   FLAGS='--objects 500 --secrets-mb 20 --store etcd'"
 	@echo "make patroni       fail PostgreSQL over under Patroni; installs PostgreSQL; FLAGS=etcd3"
 	@echo "make bench-compare benchmark vard_http beside etcd; see docs/benchmarks.md"
+	@echo "make bench-locust  run Locust against both HTTP servers and etcd; reports in build/locust/"
 	@echo "make bench-vard, make bench-etcd"
 	@echo "                   run vard's own benchmark; FLAGS='--threads 8 --requests 100'"
 	@echo
@@ -212,6 +213,10 @@ bench-vard: $(VENV)/.run
 bench-etcd: $(VENV)/.run
 	@$(call unpack,etcd,etcd-server)
 	@$(BIN)/python -m loadtest bench --service etcd $(FLAGS)
+
+bench-locust: $(VENV)/.loadtest
+	@$(call unpack,etcd,etcd-server)
+	@$(BIN)/python -m loadtest locust $(FLAGS)
 
 # It writes its report even if it is interrupted; FLAGS='--rows all --resume' continues.
 bench-compare: $(VENV)/.loadtest

@@ -1,4 +1,6 @@
-"""This Locust file simulates realistic users of an etcd v2 server.
+"""This Locust file simulates realistic users of etcd's v2 API, and of v3's JSON gateway.
+
+`make bench-locust` runs it against both HTTP servers of vard_http and against etcd.
 
 With the web UI (http://localhost:8089):
 
@@ -11,8 +13,10 @@ Without it:
 
 from __future__ import annotations
 
+import json
 import random
 import time
+from base64 import b64decode, b64encode
 from itertools import count
 from typing import Any
 
@@ -29,17 +33,20 @@ LOCK_TTL_SECONDS = 30
 WATCH_SECONDS = 10.0
 
 _KEYS = "/v2/keys/locust"
+_V3_PREFIX = "/locust"
 _numbers = count(1)
 
 
 @events.test_start.add_listener
 def write_config(environment: Any, **_: Any) -> None:
-    """Writes the settings that `ConfigReader` reads."""
+    """Writes the settings and the objects that the readers read."""
     with requests.Session() as session:
         for application in range(APPLICATIONS):
             for setting in range(SETTINGS):
                 url = f"{environment.host}{_setting(application, setting)}"
                 session.put(url, data={"value": f"{time.time()}"}, timeout=10)
+                body = {"key": _v3_object(application, setting), "value": _base64(time.time())}
+                session.post(f"{environment.host}/v3/kv/put", json=body, timeout=10)
 
 
 class ConfigReader(HttpUser):
@@ -158,28 +165,23 @@ class Watcher(HttpUser):
         except requests.RequestException as error:
             if _timed_out(error):
                 return  # nothing changed
-            self._count(0.0, error)
+            _record_watch(self, "config", 0.0, error)
             time.sleep(1)
 
     def _handle_response(self, response: Any) -> None:
         if response.status_code != 200:
             self.next_index = 0  # the history was cleared (code 401): start with what is new
             if response.status_code != 400:
-                self._count(0.0, RuntimeError(f"{response.status_code} {response.text[:100]}"))
+                _record_watch(
+                    self,
+                    "config",
+                    0.0,
+                    RuntimeError(f"{response.status_code} {response.text[:100]}"),
+                )
             return
         node = response.json()["node"]
         self.next_index = node["modifiedIndex"] + 1
-        self._count(max(time.time() - float(node["value"]), 0.0) * 1000, None)
-
-    def _count(self, milliseconds: float, error: Exception | None) -> None:
-        self.environment.events.request.fire(
-            request_type="WATCH",
-            name="config: a change arrives",
-            response_time=milliseconds,
-            response_length=0,
-            exception=error,
-            context={},
-        )
+        _record_watch(self, "config", _age_ms(node["value"]), None)
 
 
 class Dashboard(HttpUser):
@@ -198,6 +200,137 @@ class Dashboard(HttpUser):
     @task
     def health(self) -> None:
         self.client.get("/health", name="dashboard: health")
+
+
+class V3Reader(HttpUser):
+    """Reads single objects often, and lists those of its application now and then."""
+
+    weight = 8
+    wait_time = between(0.1, 0.5)
+
+    def on_start(self) -> None:
+        self.application = random.randrange(APPLICATIONS)
+
+    @task(9)
+    def read_one(self) -> None:
+        body = {"key": _v3_object(self.application, random.randrange(SETTINGS))}
+        self.client.post("/v3/kv/range", json=body, name="v3 object: get")
+
+    @task
+    def list_all(self) -> None:
+        self.client.post("/v3/kv/range", json=_v3_objects(self.application), name="v3 object: list")
+
+
+class V3Controller(HttpUser):
+    """Updates an object to the current time unless it has changed, as a Kubernetes client does."""
+
+    weight = 2
+    wait_time = between(0.5, 1.5)
+
+    @task
+    def update(self) -> None:
+        key = _v3_object(random.randrange(APPLICATIONS), random.randrange(SETTINGS))
+        response = self.client.post("/v3/kv/range", json={"key": key}, name="v3 object: get")
+        if response.status_code != 200:
+            return
+        revision = response.json().get("kvs", [{}])[0].get("mod_revision", "0")
+        transaction = {
+            "compare": [{"key": key, "target": "MOD", "mod_revision": revision}],
+            "success": [{"request_put": {"key": key, "value": _base64(time.time())}}],
+        }
+        self.client.post("/v3/kv/txn", json=transaction, name="v3 object: update (Txn)")
+
+
+class V3LeaseHolder(HttpUser):
+    """Attaches a key to a lease and keeps it alive, and starts anew if the lease has expired."""
+
+    weight = 3
+    wait_time = between(1, 3)
+
+    def on_start(self) -> None:
+        self.key = _base64(f"{_V3_PREFIX}/nodes/node{next(_numbers)}")
+        self.lease: str | None = None
+
+    def on_stop(self) -> None:
+        if self.lease is not None:
+            self.client.post("/v3/lease/revoke", json={"ID": self.lease}, name="v3 lease: revoke")
+
+    @task
+    def keep_alive(self) -> None:
+        if self.lease is None:
+            self._register()
+            return
+        body = {"ID": self.lease}
+        response = self.client.post("/v3/lease/keepalive", json=body, name="v3 lease: keep alive")
+        if response.status_code == 200 and "TTL" not in response.json().get("result", {}):
+            self.lease = None
+
+    def _register(self) -> None:
+        body = {"TTL": SERVICE_TTL_SECONDS}
+        response = self.client.post("/v3/lease/grant", json=body, name="v3 lease: grant")
+        if response.status_code == 200:
+            self.lease = response.json()["ID"]
+            put = {"key": self.key, "value": _base64("ready"), "lease": self.lease}
+            self.client.post("/v3/kv/put", json=put, name="v3 lease: attach a key")
+
+
+class V3Watcher(HttpUser):
+    """Streams the changes of one application's objects. The latency is the age of a change."""
+
+    weight = 3
+    wait_time = constant(0)
+
+    def on_start(self) -> None:
+        self.request = {"create_request": _v3_objects(random.randrange(APPLICATIONS))}
+
+    @task
+    def watch(self) -> None:
+        url = f"{self.host}/v3/watch"
+        try:
+            with requests.post(url, json=self.request, stream=True, timeout=(10, None)) as response:
+                response.raise_for_status()
+                for line in response.iter_lines(chunk_size=None):
+                    self._handle_message(json.loads(line))
+        except (requests.RequestException, RuntimeError) as error:
+            _record_watch(self, "v3 object", 0.0, error)
+            time.sleep(1)
+
+    def _handle_message(self, message: Any) -> None:
+        if "error" in message:
+            raise RuntimeError(message["error"])
+        for event in message["result"].get("events", ()):
+            _record_watch(self, "v3 object", _age_ms(b64decode(event["kv"]["value"])), None)
+
+
+def _record_watch(user: Any, subject: str, milliseconds: float, error: Exception | None) -> None:
+    """Reports an event or a failure of a watch to Locust's statistics."""
+    user.environment.events.request.fire(
+        request_type="WATCH",
+        name=f"{subject}: a change arrives",
+        response_time=milliseconds,
+        response_length=0,
+        exception=error,
+        context={},
+    )
+
+
+def _age_ms(value: str | bytes) -> float:
+    """Returns the age of a value that holds the time at which it was written."""
+    return max(time.time() - float(value), 0.0) * 1000
+
+
+def _base64(value: object) -> str:
+    return b64encode(str(value).encode()).decode()
+
+
+def _v3_object(application: int, number: int) -> str:
+    return _base64(f"{_V3_PREFIX}/objects/app{application}/object{number}")
+
+
+def _v3_objects(application: int) -> dict[str, str]:
+    """Returns the range of all objects of an application."""
+    directory = f"{_V3_PREFIX}/objects/app{application}"
+    return {"key": _base64(f"{directory}/"), "range_end": _base64(f"{directory}0")}  # 0 follows /
 
 
 def _setting(application: int, setting: int) -> str:

@@ -1,0 +1,75 @@
+"""This module runs Locust against both HTTP servers of vard_http and against etcd.
+
+It keeps Locust's HTML report of each run, and prints a table of the totals.
+"""
+
+from __future__ import annotations
+
+import argparse
+import shutil
+import sys
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from loadtest.cases.mix import AIOHTTP_FLAGS, USERS, LocustMissing, require_locust, run_locust
+from loadtest.servers import Cluster, NoLeader, Side, StartFailed
+
+SERVERS: Mapping[str, tuple[Side, Sequence[str]]] = {
+    "builtin": ("vard", ()),
+    "aiohttp": ("vard", AIOHTTP_FLAGS),
+    "etcd": ("etcd", ()),
+}
+"""This maps the name of each report to the program that it measures, with its flags."""
+
+_HEADER = (
+    "| server | requests | failures | requests/s | p50 ms | p99 ms |\n"
+    "| --- | ---: | ---: | ---: | ---: | ---: |"
+)
+
+
+def main(arguments: Sequence[str]) -> int:
+    """Runs the benchmark. Returns 1 if it could not run, or if a request has failed."""
+    parser = argparse.ArgumentParser(prog="python -m loadtest locust", description=__doc__)
+    parser.add_argument("--users", type=_positive, default=USERS, help="default: %(default)s")
+    parser.add_argument(
+        "--duration", type=_positive, default=30, help="seconds per server; default: %(default)s"
+    )
+    parser.add_argument("--members", type=_positive, default=3, help="default: %(default)s")
+    parser.add_argument("--out", type=Path, default="build/locust", help="default: %(default)s")
+    options = parser.parse_args(arguments)
+    if shutil.which("etcd") is None:
+        print("etcd is not on the PATH: `make bench-locust` unpacks it", file=sys.stderr)
+        return 1
+    totals = {}
+    try:
+        require_locust()
+        options.out.mkdir(parents=True, exist_ok=True)
+        for name, (side, flags) in SERVERS.items():
+            print(f"{name}: {options.users} users for {options.duration} s", file=sys.stderr)
+            with Cluster(side, options.members, flags=flags) as cluster:
+                port = cluster.leader().port
+                totals[name] = run_locust(port, options.users, options.duration, options.out / name)
+    except (LocustMissing, NoLeader, OSError, StartFailed) as error:
+        print(error, file=sys.stderr)
+        return 1
+    table = format_totals(totals)
+    (options.out / "summary.md").write_text(table + "\n")
+    print(table, end="\n\n")
+    print("Locust's reports:", *(options.out / f"{name}.html" for name in totals))
+    return 1 if any(int(total["Failure Count"]) for total in totals.values()) else 0
+
+
+def format_totals(totals: Mapping[str, Mapping[str, str]]) -> str:
+    """Returns a Markdown table with a row for each server's line of totals."""
+    rows = [
+        f"| {name} | {total['Request Count']} | {total['Failure Count']}"
+        f" | {float(total['Requests/s']):.0f} | {total['50%']} | {total['99%']} |"
+        for name, total in totals.items()
+    ]
+    return "\n".join((_HEADER, *rows))
+
+
+def _positive(text: str) -> int:
+    if not text.isdecimal() or int(text) == 0:
+        raise argparse.ArgumentTypeError(f"{text!r} is not a positive number")
+    return int(text)
