@@ -35,7 +35,7 @@ def write(page: Path) -> None:
 
 def _section(title: str, module: ModuleType) -> Iterator[str]:
     """Yields the Markdown for the classes and then the errors that a package exports."""
-    exported = {name: each for name, each in vars(module).items() if inspect.isclass(each)}
+    exported = dict(inspect.getmembers(module, inspect.isclass))
     errors = {name: each for name, each in exported.items() if issubclass(each, Exception)}
     exported |= {each.__name__: each for each in _RETURNED_CLASSES.get(title, ())}
     yield f"## {title}\n"

@@ -4,6 +4,7 @@ Importing a command takes a second on a slow machine. During that time Ctrl-C ki
 directly, because Python would otherwise print a traceback from inside some library.
 """
 
+import gc
 import importlib
 import signal
 import sys
@@ -33,8 +34,12 @@ def _run(module: str, *, without: str = "") -> int:
     interruptible = signal.getsignal(signal.SIGINT) is signal.default_int_handler
     if interruptible:
         signal.signal(signal.SIGINT, signal.SIG_DFL)
+    # Importing creates many objects but no garbage, so collections would only take time.
+    gc.disable()
     with _hidden(without):
         command = importlib.import_module(module)
+    gc.freeze()
+    gc.enable()
     if interruptible:
         signal.signal(signal.SIGINT, signal.default_int_handler)
     try:

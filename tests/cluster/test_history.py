@@ -16,7 +16,8 @@ from tests.cluster.history import changes_of, query_history, values_at
 from tests.harness.processes import Server, start_server
 from tests.harness.rpc import Rpc
 from tests.ui.steps import call_v3, put_v3
-from vard_http.backup.archive import back_up_member, read_backup
+from vard_http.backup.archive import read_backup
+from vard_http.backup.download import back_up_member
 from vard_http.client import Client
 from vard_http.statemachine import ServerMachine
 from vard_http.statemachine.key_history import HistoryApplier

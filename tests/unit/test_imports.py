@@ -20,7 +20,18 @@ threading.Thread(target=print_when_ready, daemon=True).start()
 sys.exit(main())
 """
 
-UNNEEDED = {"aiohttp", "cryptography", "dns", "h2", "jwt", "numpy", "pandas", "rich", "yaml"}
+UNNEEDED = {
+    "aiohttp",
+    "cryptography",
+    "dns",
+    "h2",
+    "jwt",
+    "numpy",
+    "pandas",
+    "rich",
+    "vard_http.client.operations",
+    "yaml",
+}
 
 
 def test_a_member_starts_without_the_libraries_of_optional_features(tmp_path):

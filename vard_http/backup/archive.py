@@ -1,4 +1,4 @@
-"""This module writes, reads and downloads the backup files of `vard-http backup`.
+"""This module writes and reads the backup files of `vard-http backup`.
 
     MAGIC  length header  length chunk  length chunk ...  0  SHA-256 of everything before it
 
@@ -10,7 +10,6 @@ memory, and truncation at any point is detected.
 import io
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from hashlib import sha256
-from http import HTTPStatus
 from itertools import chain
 from pathlib import Path
 from typing import BinaryIO, Final
@@ -18,8 +17,6 @@ from typing import BinaryIO, Final
 import msgspec
 
 from vard_http.backup.errors import TransferError
-from vard_http.client import ApiError, Client, ClientError
-from vard_http.client.requests import get_request
 from vard_http.files import atomic_write
 from vard_http.gocompat.encoding import KEYS_PREFIX
 from vard_http.statemachine import ServerMachine
@@ -218,26 +215,6 @@ def read_nodes(backup: bytes, name: str, top: bytes) -> tuple[Header, list[tuple
 
 Progress = Callable[[int], None]
 """A Progress callback receives the number of bytes written so far."""
-
-
-def back_up_member(client: Client, path: Path, progress: Progress) -> Header:
-    """Downloads a backup from the first working endpoint. Raises TransferError, OSError."""
-    reasons = []
-    for endpoint in client.endpoints:
-        try:
-            parts = client.stream(get_request("/vard/backup"), endpoint)
-            return save_verified(path, parts, progress)
-        except ApiError as error:
-            reasons.append(f"{endpoint} responded {error.status}: {error.message}{_advice(error)}")
-        except ClientError as error:
-            reasons.append(str(error))
-    raise TransferError("; ".join(reasons))
-
-
-def _advice(error: ApiError) -> str:
-    if error.status == HTTPStatus.UNAUTHORIZED:
-        return "; a backup contains users' passwords, so it requires the root role"
-    return "; is that the client URL of vard-http?" if error.status == HTTPStatus.NOT_FOUND else ""
 
 
 def save_verified(path: Path, parts: Iterable[bytes], progress: Progress) -> Header:

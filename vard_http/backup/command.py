@@ -9,6 +9,7 @@ import click
 
 from vard_http.backup import archive, options
 from vard_http.backup.bump import bump_revision
+from vard_http.backup.download import back_up_member
 from vard_http.backup.errors import TransferError
 from vard_http.backup.etcd import read_data_directory, read_snapshot_file
 from vard_http.backup.new_cluster import ClusterPlan, make_data_directory, plan_cluster
@@ -103,7 +104,7 @@ def backup(
     else:
         url = endpoint or _DEFAULT_ENDPOINT
         client = connection.make_client(Client, url, connection.read_login())
-        header = archive.back_up_member(client, file, show_progress)
+        header = back_up_member(client, file, show_progress)
     print_status(
         f"{file}: cluster {format_id(header.cluster_id)} at index {header.etcd_index}"
         f" (Raft index {header.raft_index}, term {header.raft_term}), {file.stat().st_size} bytes"

@@ -3,11 +3,14 @@
 import posixpath
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from vard_http.client import Client, KeyNotFound, Node
+from vard_http.client.errors import KeyNotFound
+
+if TYPE_CHECKING:  # The server imports this module, and starts sooner without the client.
+    from vard_http.client import Client, Node
 
 REPLACEMENT_CHARACTER: Final = "\ufffd".encode()
 
@@ -34,7 +37,7 @@ Tree = dict[bytes, TreeEntry]
 """A Tree maps paths such as b"/app/port" to entries. The root always exists and is omitted."""
 
 
-def read_listing(client: Client, key: bytes, hidden: Iterable[bytes]) -> tuple[Tree, int]:
+def read_listing(client: "Client", key: bytes, hidden: Iterable[bytes]) -> tuple[Tree, int]:
     """Returns the subtree at `key` and the etcd index, using quorum reads. Raises ClientError.
 
     Servers do not list hidden nodes, so each path in `hidden` is read separately, and is skipped if
@@ -48,7 +51,7 @@ def read_listing(client: Client, key: bytes, hidden: Iterable[bytes]) -> tuple[T
     return tree, result.etcd_index
 
 
-def tree_of(top: Node) -> Tree:
+def tree_of(top: "Node") -> Tree:
     """Flattens the nodes of a response into a Tree, omitting those whose TTL has run out."""
     tree: Tree = {}
     stack = [top]

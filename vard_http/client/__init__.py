@@ -5,50 +5,36 @@ docs/client.md is the user guide, and the subpackage `v3` has the clients for th
 
 operations.py assembles the clients from the calls in keys.py, cluster.py and accounts.py.
 exchange.py decides on retries without doing I/O, and connections.py speaks HTTP.
+
+exports.py lists the names of this package. They are imported on first use, because the server needs
+only the modules for TLS and for connecting, and starts a tenth faster without the rest.
 """
 
-from vard_http.client.errors import ApiError as ApiError
-from vard_http.client.errors import ClientError as ClientError
-from vard_http.client.errors import ClusterUnavailable as ClusterUnavailable
-from vard_http.client.errors import CompareFailed as CompareFailed
-from vard_http.client.errors import DirectoryNotEmpty as DirectoryNotEmpty
-from vard_http.client.errors import EtcdError as EtcdError
-from vard_http.client.errors import EventIndexCleared as EventIndexCleared
-from vard_http.client.errors import InvalidAnswer as InvalidAnswer
-from vard_http.client.errors import InvalidRequest as InvalidRequest
-from vard_http.client.errors import KeyNotFound as KeyNotFound
-from vard_http.client.errors import NodeExists as NodeExists
-from vard_http.client.errors import NotDirectory as NotDirectory
-from vard_http.client.errors import NotFile as NotFile
-from vard_http.client.errors import NotHeld as NotHeld
-from vard_http.client.errors import OutcomeUnknown as OutcomeUnknown
-from vard_http.client.errors import RaftInternal as RaftInternal
-from vard_http.client.errors import RootReadOnly as RootReadOnly
-from vard_http.client.errors import Unauthorized as Unauthorized
-from vard_http.client.locks import AsyncElection as AsyncElection
-from vard_http.client.locks import AsyncLock as AsyncLock
-from vard_http.client.locks import Election as Election
-from vard_http.client.locks import Lock as Lock
-from vard_http.client.model import Health as Health
-from vard_http.client.model import Member as Member
-from vard_http.client.model import Node as Node
-from vard_http.client.model import Response as Response
-from vard_http.client.model import Result as Result
-from vard_http.client.model import Role as Role
-from vard_http.client.model import User as User
-from vard_http.client.model import Version as Version
-from vard_http.client.operations import AsyncClient as AsyncClient
-from vard_http.client.operations import Client as Client
-from vard_http.client.queueing import Leader as Leader
-from vard_http.client.streams import AsyncWatch as AsyncWatch
-from vard_http.client.streams import Watch as Watch
-from vard_http.client.tls import Tls as Tls
-from vard_http.client.watching import Item as Item
-from vard_http.client.watching import Resync as Resync
+from importlib import import_module, util
+from typing import TYPE_CHECKING
 
-# isort: split
-# `import vard_http.client` has always made these modules available as attributes.
-from vard_http.client import asking as asking
-from vard_http.client import faces as faces
-from vard_http.client import living as living
-from vard_http.client import space as space
+if TYPE_CHECKING:
+    from vard_http.client.exports import *  # noqa: F403
+else:
+
+    def __getattr__(name: str) -> object:
+        """Returns a submodule or an exported name, and imports it if necessary."""
+        if name.isidentifier() and util.find_spec(f"{__name__}.{name}"):
+            return import_module(f"{__name__}.{name}")
+        _import_exports()
+        if name not in globals():
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        return globals()[name]
+
+    def __dir__() -> list[str]:
+        _import_exports()
+        return list(globals())
+
+
+def _import_exports() -> None:
+    """Adds the exported names to this package. `import *` also gets the imported submodules."""
+    exports = vars(import_module(f"{__name__}.exports"))
+    names = globals()
+    names.update({name: value for name, value in exports.items() if not name.startswith("_")})
+    internal = {"TYPE_CHECKING", "exports", "import_module", "util"}
+    names["__all__"] = [name for name in list(names) if name[0] != "_" and name not in internal]

@@ -41,7 +41,7 @@ def backup(
     """
     # These import the server's code, which would slow down `vardctl --help`.
     from vard_http.backup import TransferError
-    from vard_http.backup.archive import back_up_member
+    from vard_http.backup.download import back_up_member
     from vard_http.backup.new_cluster import copy_directory
 
     if backup_wal_dir:

@@ -9,6 +9,8 @@ from vard_http.config.urls import address_of, scheme_of, split_host_port
 
 LOOPBACK: Final = "127.0.0.1"
 
+DISCOVERY_SETTINGS: Final = ("discovery", "discovery_endpoints", "discovery_srv")
+
 _LOCAL_HOSTS: Final = {"0.0.0.0": LOOPBACK, "[::]": "[::1]"}
 """This maps each wildcard address to an address at which a local client reaches it."""
 
@@ -33,7 +35,7 @@ def with_addresses(settings: Mapping[str, str], reservations: ExitStack) -> dict
         ("listen_peer_urls", "initial_advertise_peer_urls"),
     ):
         result.setdefault(advertised, ",".join(map(local_url, result[listened].split(","))))
-    if not any(keyword.startswith("discovery") for keyword in settings):
+    if not any(settings.get(keyword) for keyword in DISCOVERY_SETTINGS):
         name = result.setdefault("name", "default")
         peer_urls = result["initial_advertise_peer_urls"].split(",")
         result.setdefault("initial_cluster", ",".join(f"{name}={url}" for url in peer_urls))

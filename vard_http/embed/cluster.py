@@ -12,7 +12,7 @@ from typing import Any, Final, Self, Unpack
 import msgspec
 
 from vard_http.config.urls import address_of, split_host_port
-from vard_http.embed.addresses import LOOPBACK
+from vard_http.embed.addresses import DISCOVERY_SETTINGS, LOOPBACK
 from vard_http.embed.keywords import format_settings
 from vard_http.embed.link_matrix import LinkMatrix
 from vard_http.embed.links import LinkProxy
@@ -38,8 +38,7 @@ _MANAGED_SETTINGS: Final = (
     "listen_peer_urls",
     "initial_advertise_peer_urls",
     "initial_cluster",
-    "discovery",
-    "discovery_srv",
+    *DISCOVERY_SETTINGS,
     # The link proxy has to read the handshakes, so the members cannot use TLS among themselves.
     "peer_cert_file",
     "peer_auto_tls",

@@ -59,7 +59,7 @@ def _format(keyword: str, value: object) -> str:
         case timedelta() if setting.kind in _TIME_KINDS:
             return f"{value // timedelta(microseconds=1)}us"
         case [*items] if list in accepted and all(isinstance(item, str) for item in items):
-            return ",".join(items)
+            return ",".join(map(str, items))
     raise TypeError(f"{keyword} must be {annotation_of(setting)}, not {value!r}")
 
 

@@ -79,7 +79,8 @@ class Run:
         await member.discover()
         member.load()
         self.loaded.set_result(None)
-        await member.serve()
+        if not await member.serve():
+            raise StartError("the member has been permanently removed from the cluster")
         self.serving.set_result(None)
         await asyncio.shield(member.finished)
 

@@ -12,7 +12,7 @@ from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from contextlib import AsyncExitStack, ExitStack
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, Self
+from typing import TYPE_CHECKING, Any, Final, Self
 
 from vard_http.config import Config
 from vard_http.config.model import MAX_REQUEST_BYTES
@@ -35,7 +35,7 @@ from vard_http.server.discovery import discover_cluster
 from vard_http.server.process import max_connections
 from vard_http.server.routes import member_routes
 from vard_http.server.stalls import StallMonitor
-from vard_http.server.v2_data import LocalV3Client, V2OnV3, agree_on_v2_data
+from vard_http.server.v2_data import agree_on_v2_data
 from vard_http.storage import exists
 from vard_http.ui import WebUi
 from vard_http.v2.api.backend import MemberBackend
@@ -50,6 +50,9 @@ from vard_http.v3.services.peer_hashes import PATH as HASH_PATH
 from vard_http.v3.services.peer_hashes import PeerHashes
 from vard_http.v3.services.tokens import JwtTokens, SimpleTokens, make_tokens
 from vard_http.vard import VardServer
+
+if TYPE_CHECKING:
+    from vard_http.server.v2_on_v3 import V2OnV3
 
 log = Logger("server")
 
@@ -253,6 +256,9 @@ class Member:
         replica = self.replica
         self._v2_on_v3 = None
         if config.v2_data.startswith("v3:"):
+            # The import is late, because it loads the whole client.
+            from vard_http.server.v2_on_v3 import LocalV3Client, V2OnV3
+
             self._v2_on_v3 = V2OnV3(replica, config.v2_data, LocalV3Client(lambda: self.v3))
         self.service = _make_service(
             config,
@@ -431,7 +437,7 @@ def _divide_connections(available: int, config: Config) -> tuple[int, int]:
 def _make_service(
     config: Config,
     replica: ServerReplica,
-    v2_on_v3: V2OnV3 | None,
+    v2_on_v3: "V2OnV3 | None",
     tls: TlsContexts,
     connections: int,
     tokens: SimpleTokens | JwtTokens,
@@ -459,7 +465,9 @@ def _make_service(
     )
 
 
-async def _prepare_v2_keys(replica: ServerReplica, config: Config, v2_on_v3: V2OnV3 | None) -> None:
+async def _prepare_v2_keys(
+    replica: ServerReplica, config: Config, v2_on_v3: "V2OnV3 | None"
+) -> None:
     """Waits until this member is published and v2's keys can be served. Raises StartError."""
     await asyncio.shield(replica.presence.published)
     await agree_on_v2_data(replica, config.v2_data)

@@ -89,8 +89,8 @@ def ui_routes(ui: WebUi) -> list[Route]:
         ui.route("POST", "/ui/leader", move_leader),
         ui.route("GET,PUT,POST,DELETE", "/ui/v2/*", relay, v2=True),
         ui.route("POST", "/ui/v3/*", relay),
-        ui.route("GET", "/ui/check", ui.poller.check),
-        ui.route("GET", "/ui/status/*", ui.poller.status),
+        ui.route("GET", "/ui/check", lambda *arguments: ui.poller.check(*arguments)),
+        ui.route("GET", "/ui/status/*", lambda *arguments: ui.poller.status(*arguments)),
         ui.route("GET", "/ui/figures", ui.sampler.handle),
         # The page, its files, CORS preflights, and the responses to unknown paths and methods.
         Route(ANY_METHOD, "/ui/*", ui.page, cors=False),

@@ -1,8 +1,8 @@
 """This module checks the host and origin of requests below /ui. server/routes.py lists them."""
 
 from collections.abc import Awaitable, Callable
-from functools import partial
-from typing import Final
+from functools import cached_property, partial
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 
@@ -13,7 +13,6 @@ from vard_http.net.tls import TlsContexts
 from vard_http.net.urls import escape_path
 from vard_http.ui.access import uncached_json
 from vard_http.ui.origins import CSRF_HEADER, OriginPolicy
-from vard_http.ui.peer_poller import PeerPoller
 from vard_http.ui.static_files import FILES, index_page
 from vard_http.ui.status import MetricsSampler
 from vard_http.v2.api.admin_access import require_administrator
@@ -28,6 +27,9 @@ from vard_http.v2.api.request import (
 )
 from vard_http.v2.api.route_table import Handler, Route
 from vard_http.v2.api.service import Service
+
+if TYPE_CHECKING:
+    from vard_http.ui.peer_poller import PeerPoller
 
 log = Logger("ui")
 
@@ -51,8 +53,16 @@ class WebUi:
 
     def __init__(self, service: Service, tls: TlsContexts | None = None) -> None:
         self._hosts = frozenset(service.hosts)
-        self.poller = PeerPoller(service, tls)
+        self._service = service
+        self._tls = tls
         self.sampler = MetricsSampler()
+
+    @cached_property
+    def poller(self) -> "PeerPoller":
+        """Returns the poller. It is imported on first use, because it loads the whole client."""
+        from vard_http.ui.peer_poller import PeerPoller
+
+        return PeerPoller(self._service, self._tls)
 
     def route(self, methods: str, path: str, handler: Handler, *, v2: bool = False) -> Route:
         """Returns a route to `handler` that only the UI's own pages and non-browsers can use."""

@@ -1,0 +1,29 @@
+"""This module downloads a backup from a running member. archive.py defines its format."""
+
+from http import HTTPStatus
+from pathlib import Path
+
+from vard_http.backup.archive import Header, Progress, save_verified
+from vard_http.backup.errors import TransferError
+from vard_http.client import ApiError, Client, ClientError
+from vard_http.client.requests import get_request
+
+
+def back_up_member(client: Client, path: Path, progress: Progress) -> Header:
+    """Downloads a backup from the first working endpoint. Raises TransferError, OSError."""
+    reasons = []
+    for endpoint in client.endpoints:
+        try:
+            parts = client.stream(get_request("/vard/backup"), endpoint)
+            return save_verified(path, parts, progress)
+        except ApiError as error:
+            reasons.append(f"{endpoint} responded {error.status}: {error.message}{_advice(error)}")
+        except ClientError as error:
+            reasons.append(str(error))
+    raise TransferError("; ".join(reasons))
+
+
+def _advice(error: ApiError) -> str:
+    if error.status == HTTPStatus.UNAUTHORIZED:
+        return "; a backup contains users' passwords, so it requires the root role"
+    return "; is that the client URL of vard-http?" if error.status == HTTPStatus.NOT_FOUND else ""

@@ -1,0 +1,97 @@
+"""This module lets a member serve v2 from its own v3 store, for `--v2-data=v3:PREFIX`."""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from typing import Any, TypeVar
+
+from vard_http.client import ClientError
+from vard_http.client.model import Response as ClientResponse
+from vard_http.client.requests import Call, Request
+from vard_http.net.responses import Response
+from vard_http.replica import ServerReplica
+from vard_http.v2.api.backend import MemberBackend, OutcomeCallback
+from vard_http.v2.on_v3.backend import GatewayBackend
+from vard_http.v2.on_v3.upstream import UpstreamWatcher
+from vard_http.v2.on_v3.users import GatewayService
+from vard_http.v2.store import Command
+from vard_http.v3.services.api import V3Api
+
+T = TypeVar("T")
+
+
+class LocalV3Client:
+    """A LocalV3Client is a V3Client that calls this member's JSON gateway in process.
+
+    `get_api` is called for each request. The v3 API cannot be passed directly, because it shares
+    the password checker of the v2 service, which is built on this client.
+    """
+
+    def __init__(self, get_api: Callable[[], V3Api]) -> None:
+        self._get_api = get_api
+
+    async def call(self, call: Call[T]) -> T:
+        """Executes a call and returns its result, or raises its error."""
+        response = await self._send(call.request)
+        return call.read(ClientResponse(response.status, {}, bytes(response.body)))
+
+    async def stream(self, request: Request) -> AsyncIterator[bytes]:
+        """Yields the lines of a streaming response. Raises ClientError."""
+        response = await self._send(request)
+        if response.lines is None:
+            raise ClientError(response.body.decode())
+        async for line in response.lines:
+            yield line
+
+    async def _send(self, request: Request) -> Response:
+        path = request.target.removeprefix("/v3/")
+        return await self._get_api().call_in_process(path, request.body or b"", request.token or "")
+
+
+class _MirroredMemberBackend(MemberBackend):
+    """Serves keys and users from `keys`, and membership and health from the member itself."""
+
+    def __init__(self, replica: ServerReplica, keys: GatewayBackend) -> None:
+        super().__init__(replica)
+        self.store = keys.store
+        self.accounts = keys.accounts
+        self.get = keys.get
+        self.pin_reads = keys.pin_reads
+        self.watch = keys.watch
+        self._keys = keys
+        self.read_index = keys.read_index
+        self.read_barrier = keys.read_barrier
+
+    def propose(self, command: Command, callback: OutcomeCallback, by: str = "") -> None:
+        self._keys.propose(command, callback, by)
+
+
+class V2OnV3:
+    """A V2OnV3 runs the mirror of a member that was started with `--v2-data=v3:PREFIX`."""
+
+    def __init__(self, replica: ServerReplica, setting: str, v3: LocalV3Client) -> None:
+        self._upstream = UpstreamWatcher(
+            v3,
+            setting.removeprefix("v3:").encode(),
+            can_fail_over=False,
+            requires_auth=lambda: replica.v3.store.auth.enabled,
+        )
+        version = replica.settings.claimed_version
+        self._keys = GatewayBackend(self._upstream, replica.cluster, version)
+        self._tasks: list[asyncio.Future[None]] = []
+
+    def make_service(self, replica: ServerReplica, **options: Any) -> GatewayService:
+        """Returns the member's v2 service. `options` are those of Service."""
+        backend = _MirroredMemberBackend(replica, self._keys)
+        return GatewayService(self._keys, backend, replica, **options)
+
+    async def start(self) -> None:
+        """Starts the background tasks and waits until the mirror is up to date."""
+        self._tasks.append(asyncio.ensure_future(self._upstream.run()))
+        self._tasks.append(asyncio.ensure_future(self._keys.run_expiry()))
+        self._tasks.append(asyncio.ensure_future(self._upstream.leases.run()))
+        await self._upstream.start()
+
+    def close(self) -> None:
+        """Cancels the background tasks."""
+        for task in self._tasks:
+            task.cancel()
