@@ -23,12 +23,22 @@ _Protocol = TypeVar("_Protocol", bound=asyncio.Protocol)
 
 
 async def create_connection(
-    make_protocol: Callable[[], _Protocol], host: str, port: int, tls: ssl.SSLContext | None
+    make_protocol: Callable[[], _Protocol],
+    host: str,
+    port: int,
+    tls: ssl.SSLContext | None,
+    tcp_timeout: float | None = None,
 ) -> tuple[asyncio.Transport, _Protocol]:
-    """Does what the event loop's method of this name does, on a socket from `connect`."""
+    """Does what the event loop's method of this name does, on a socket from `connect`.
+
+    `tcp_timeout` limits the time between name resolution and the TLS handshake.
+    """
+    addresses = await _resolve(host, port)
+    async with asyncio.timeout(tcp_timeout):
+        connection = await _connect_to_any(addresses)
     return await asyncio.get_running_loop().create_connection(
         make_protocol,
-        sock=await connect(host, port),
+        sock=connection,
         ssl=tls,
         server_hostname=None if tls is None else host,
     )
@@ -36,26 +46,7 @@ async def create_connection(
 
 async def connect(host: str, port: int) -> socket.socket:
     """Returns a connected, non-blocking socket. Raises the OSError of the first address."""
-    untried = deque(_alternate_families(await _resolve(host, port)))
-    attempts: list[asyncio.Task[socket.socket]] = []
-    running: set[asyncio.Task[socket.socket]] = set()
-    winner = None
-    try:
-        while winner is None and (untried or running):
-            if untried:
-                attempts.append(asyncio.create_task(_connect_to(untried.popleft())))
-                running.add(attempts[-1])
-            delay = FALLBACK_DELAY_SECONDS if untried else None
-            done, running = await asyncio.wait(
-                running, timeout=delay, return_when=asyncio.FIRST_COMPLETED
-            )
-            winner = next((attempt for attempt in done if attempt.exception() is None), None)
-        return (winner or attempts[0]).result()
-    finally:
-        for attempt in attempts:
-            # `cancel` returns False for an attempt that has finished.
-            if attempt is not winner and not attempt.cancel() and attempt.exception() is None:
-                attempt.result().close()
+    return await _connect_to_any(await _resolve(host, port))
 
 
 def connect_blocking(host: str, port: int, timeout: float) -> socket.socket:
@@ -80,6 +71,30 @@ async def _resolve(host: str, port: int) -> Iterable[_AddressInfo]:
     with contextlib.suppress(socket.gaierror):  # An IP address needs no resolver thread.
         return socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
     return await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
+
+
+async def _connect_to_any(addresses: Iterable[_AddressInfo]) -> socket.socket:
+    """Starts staggered attempts, and returns the socket of the first that succeeds."""
+    untried = deque(_alternate_families(addresses))
+    attempts: list[asyncio.Task[socket.socket]] = []
+    running: set[asyncio.Task[socket.socket]] = set()
+    winner = None
+    try:
+        while winner is None and (untried or running):
+            if untried:
+                attempts.append(asyncio.create_task(_connect_to(untried.popleft())))
+                running.add(attempts[-1])
+            delay = FALLBACK_DELAY_SECONDS if untried else None
+            done, running = await asyncio.wait(
+                running, timeout=delay, return_when=asyncio.FIRST_COMPLETED
+            )
+            winner = next((attempt for attempt in done if attempt.exception() is None), None)
+        return (winner or attempts[0]).result()
+    finally:
+        for attempt in attempts:
+            # `cancel` returns False for an attempt that has finished.
+            if attempt is not winner and not attempt.cancel() and attempt.exception() is None:
+                attempt.result().close()
 
 
 def _alternate_families(addresses: Iterable[_AddressInfo]) -> list[_AddressInfo]:

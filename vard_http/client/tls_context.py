@@ -1,7 +1,7 @@
 """This module builds ssl contexts that accept the files and the servers that Go programs accept.
 
 Clients and members both use it. Unlike `ssl.create_default_context`, it verifies certificates in
-the same way on every version of Python, without the strict X.509 checks that 3.13 turns on.
+the same way on every version of Python, without the strict X.509 checks that 3.13 enables.
 """
 
 import contextlib

@@ -13,7 +13,7 @@ from typing import Any, Final, Protocol
 from vard_http.logger import Logger
 from vard_http.net.handler import BODY_TIMEOUT_SECONDS, WRITE_SLICE_BYTES, RequestHandler
 from vard_http.net.hpack import Field
-from vard_http.net.http1 import MAX_DISCARDED_BYTES, BadRequest, Hangup, Head
+from vard_http.net.http1 import BadRequest, Hangup, Head
 from vard_http.net.http2 import Connection
 from vard_http.net.http2_frames import (
     CANCEL,
@@ -32,6 +32,12 @@ PAUSE_WRITING_BYTES: Final = 256 << 10
 """A client counts as slow once flow control delays this much of a stream.
 
 On HTTP/1 the kernel's buffers absorb a burst of that size.
+"""
+
+MAX_DISCARDED_BYTES: Final = 32 << 20
+"""The response waits for the end of a body that announces at most this many unneeded bytes.
+
+An earlier response resets the stream, and some versions of curl then drop the response.
 """
 
 _HEAD_COPIES: Final = 2
@@ -165,7 +171,7 @@ class Http2Exchange:
         self.receive(b"")
 
     def receive(self, data: bytes) -> None:
-        """Adds bytes to the body. The end of a body that is far too long is not waited for."""
+        """Adds bytes to the body. Those beyond its capacity are discarded."""
         if not self._receiving:
             return
         kept = data[: self._body_capacity - len(self._body)]
@@ -174,12 +180,22 @@ class Http2Exchange:
         self._hold(len(kept), waits_for_client=True)
         if self._connection.is_overloaded:
             self.respond(_TOO_MANY_REQUESTS)
-        elif self._received_bytes - len(self._body) >= MAX_DISCARDED_BYTES:
+        elif self._stream.ended:
+            pass  # `half_close` follows.
+        elif len(self._body) == self._body_capacity and not self._ends_soon():
             self._stop_receiving()
-        elif not self._stream.ended:
+        else:
             self._cancel_body_timer()
             loop = asyncio.get_running_loop()
             self._body_timer = loop.call_later(BODY_TIMEOUT_SECONDS, self._reset, CANCEL)
+
+    def _ends_soon(self) -> bool:
+        """Returns whether Content-Length promises an end of the body that is worth waiting for."""
+        assert self._head is not None
+        length = self._head.fields.length
+        if not length:
+            return False
+        return self._received_bytes <= length <= self._body_capacity + MAX_DISCARDED_BYTES
 
     def half_close(self) -> None:
         """Handles the end of the body."""

@@ -27,6 +27,8 @@ log = Logger("transport")
 MIN_RETRY_SECONDS = 0.1
 MAX_RETRY_SECONDS = 1.0
 CONNECT_TIMEOUT_SECONDS = 5.0
+TCP_CONNECT_TIMEOUT_SECONDS = 2.0
+"""While a peer is down, an address that drops packets delays the next attempt by this much."""
 TCP_USER_TIMEOUT_MS = 5000
 MAX_BUFFER_BYTES = 32 << 20
 """Messages are dropped while this many bytes wait in a connection's write buffer."""
@@ -182,7 +184,7 @@ class Peer:
                 await self._run_connections(url)
                 delay = MIN_RETRY_SECONDS
             except (OSError, TimeoutError, hs.HandshakeRejected) as error:
-                self._log_unreachable(f"{type(error).__name__}: {error}", url)
+                self._log_unreachable(f"{type(error).__name__}: {str(error) or 'timed out'}", url)
                 if isinstance(error, hs.HandshakeRejected) and error.status == GONE:
                     self.on_removed()
                 delay = min(2 * delay, MAX_RETRY_SECONDS)
@@ -222,6 +224,7 @@ class Peer:
             parts.hostname or "",
             parts.port or 0,
             self.make_context() if parts.scheme == "https" else None,
+            TCP_CONNECT_TIMEOUT_SECONDS,
         )
         opened.callback(transport.abort)
         await protocol.accepted

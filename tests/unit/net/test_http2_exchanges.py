@@ -158,6 +158,21 @@ async def test_a_body_far_beyond_the_limit_is_cut_and_not_waited_for(client):
     assert len(client.handler.requests[0][1]) == BODY_LIMIT + 1
 
 
+async def test_the_response_waits_for_the_announced_end_of_a_long_body(client):
+    stream = client.request(
+        "PUT", "/echo", bytes(500_000), [("content-length", "500001")], end=False
+    )
+    await until(lambda: client.transport.reading)
+    assert not client.handler.requests
+    client.h2.send_data(stream, b"x", end_stream=True)
+    assert await client.finished(stream) is None
+    assert len(client.bodies[stream]) == BODY_LIMIT + 1
+
+
+async def test_an_endless_body_that_is_not_needed_is_not_waited_for(client):
+    assert client.headers[client.request("POST", "/missing", b"x", end=False)][b":status"] == b"404"
+
+
 async def test_a_client_that_expects_it_gets_100_continue(client):
     stream = client.request("PUT", "/echo", headers=[("expect", "100-continue")], end=False)
     assert client.headers[stream] == {b":status": b"100"}

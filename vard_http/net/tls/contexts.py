@@ -174,11 +174,16 @@ def describe_error(error: Exception) -> str:
     return str(error.args[-1]) if error.args else type(error).__name__
 
 
+def limit_versions(context: ssl.SSLContext, minimum: str, maximum: str) -> None:
+    """Applies the values of --tls-min-version and --tls-max-version, which may be empty."""
+    context.minimum_version = _VERSIONS[minimum or "TLS1.2"]
+    if maximum:
+        context.maximum_version = _VERSIONS[maximum]
+
+
 def _configure(context: Context, settings: TlsSettings) -> None:
     """Sets the protocol versions and the cipher suites."""
-    context.minimum_version = _VERSIONS[settings.min_version or "TLS1.2"]
-    if settings.max_version:
-        context.maximum_version = _VERSIONS[settings.max_version]
+    limit_versions(context, settings.min_version, settings.max_version)
     if not settings.cipher_suites:
         return
     if names := openssl_names(settings.cipher_suites):

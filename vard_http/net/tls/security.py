@@ -157,7 +157,7 @@ def presented_serials(session: Session) -> list[int]:
         chain = session.get_unverified_chain()
     else:
         # Before Python 3.13, the chain is available only on the private inner object.
-        inner: Any = session._sslobj  # type: ignore[attr-defined]
+        inner: Any = session._sslobj  # type: ignore[union-attr]
         sent = inner.get_unverified_chain() or []
         chain = [ssl.PEM_cert_to_DER_cert(cert.public_bytes()) for cert in sent]
     return [x509.load_der_x509_certificate(der).serial_number for der in chain]

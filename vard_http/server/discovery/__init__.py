@@ -6,8 +6,10 @@
 from dataclasses import replace
 from types import MappingProxyType
 
+from vard_http.client.tls import SYSTEM_TLS
 from vard_http.config import Config, check_bootstrap, member_id
 from vard_http.gocompat.govalues import quote
+from vard_http.net.tls.contexts import limit_versions
 from vard_http.server.discovery.common import DUPLICATE_ID, ClusterFull, DiscoveryError, Members
 from vard_http.server.discovery.srv import members_in_dns
 
@@ -75,7 +77,11 @@ async def _query_service(config: Config, own: int) -> Members:
 
     from vard_http.server.discovery.service import DiscoveryClient
 
-    async with aiohttp.ClientSession(cookie_jar=aiohttp.DummyCookieJar()) as session:
+    tls = SYSTEM_TLS.context()
+    limit_versions(tls, config.tls_min_version, config.tls_max_version)
+    async with aiohttp.ClientSession(
+        connector=aiohttp.TCPConnector(ssl=tls), cookie_jar=aiohttp.DummyCookieJar()
+    ) as session:
         client = DiscoveryClient(session, config.discovery, own, config.discovery_proxy)
         if not own:
             return await client.members()

@@ -18,6 +18,7 @@ from h2.connection import H2Connection
 from h2.errors import ErrorCodes
 from h2.exceptions import H2Error
 
+from vard_http.client.dialing import connect
 from vard_http.config.urls import UNIX_SCHEMES, split_endpoint, split_host_port
 from vard_http.server.discovery.common import ServiceDown
 from vard_http.v3.pb.protobuf import DecodeError, Message, decode, encode
@@ -90,7 +91,12 @@ class Channel:
                     )
                     return cls(streams, "localhost", settings)
                 host, port = split_host_port(address)
-                return cls(await asyncio.open_connection(host, port, ssl=tls), address, settings)
+                streams = await asyncio.open_connection(
+                    sock=await connect(host, int(port)),
+                    ssl=tls,
+                    server_hostname=host if tls else None,
+                )
+                return cls(streams, address, settings)
         except (OSError, UnicodeError) as error:  # The latter is for an invalid host name.
             raise ServiceDown(str(error) or "the connection timed out") from error
 

@@ -16,6 +16,7 @@ from vard_http.client.v3.keys import prefix_range_end
 from vard_http.config import Config
 from vard_http.config.identity import format_id
 from vard_http.logger import Logger
+from vard_http.net.tls.contexts import limit_versions
 from vard_http.server.discovery.common import (
     DiscoveryError,
     Members,
@@ -191,6 +192,7 @@ def _channel_settings(config: Config) -> ChannelSettings:
         flags = "--discovery-cert, --discovery-key or --discovery-cacert"
         raise DiscoveryError(f"cannot use {flags}: {error}") from error
     context.set_alpn_protocols(["h2"])
+    limit_versions(context, config.tls_min_version, config.tls_max_version)
     keepalive = _seconds(config.discovery_keepalive_time)
     return ChannelSettings(
         tls=context,
