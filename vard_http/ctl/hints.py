@@ -10,17 +10,21 @@ from contextlib import suppress
 from vard_http.backup.tree import path_of, printable_path, text_of
 from vard_http.client import ClientError
 from vard_http.client.requests import raw
-from vard_http.client.v3.keys import prefix_range_end, read_page
+from vard_http.client.v3.keys import read_page
 from vard_http.ctl.session import Session
+from vard_http.ctl.v3.ranges import KeyRange
 
 
 def v3_key_hint(session: Session, key: str) -> str:
     """Returns a line break and a hint if v3 has `key` or keys below it, or an empty string."""
+    if path_of(key) == b"/":  # the root of v2 stands for all keys
+        has_keys = _v3_has_keys(session, *KeyRange.of_prefix(b""))
+        return "\nv3 has keys: use --v3" if has_keys else ""
     for name in _spellings(key):
         if _v3_has_keys(session, name, b""):
             return f"\nv3 has the key {_quoted(name)}: use --v3"
         directory = name.rstrip(b"/") + b"/"
-        if _v3_has_keys(session, directory, prefix_range_end(directory)):
+        if _v3_has_keys(session, *KeyRange.of_prefix(directory)):
             return f"\nv3 has keys below {_quoted(directory)}: use --v3"
     return ""
 
@@ -28,8 +32,7 @@ def v3_key_hint(session: Session, key: str) -> str:
 def v3_lock_hint(session: Session, name: str) -> str:
     """Returns a hint if the v3 lock `name` has a holder, or an empty string."""
     for spelling in _spellings(name):
-        queue = spelling + b"/"
-        if _v3_has_keys(session, queue, prefix_range_end(queue)):
+        if _v3_has_keys(session, *KeyRange.of_prefix(spelling + b"/")):
             return f"In v3, the lock {_quoted(spelling)} is held: use --v3"
     return ""
 

@@ -89,10 +89,14 @@ def ls(
     if session.options.output != "simple":
         print_event(session, keyspace.listing(key, recursive=recursive, sort=sort, quorum=quorum))
         return
+    is_empty = True
     for name in keyspace.list_names(
         key, recursive=recursive, sort=sort, quorum=quorum, slash=slash
     ):
+        is_empty = False
         echo(name)
+    if is_empty:
+        keyspace.explain_empty_result(key)
 
 
 @click.command("set", cls=GoCommand)

@@ -1,5 +1,6 @@
 """This module defines `Keyspace`, through which vardctl's commands use the keys of either API."""
 
+import sys
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -9,6 +10,7 @@ from typing import ClassVar, Final, NamedTuple
 from vard_http.backup.tree import Tree
 from vard_http.client import CompareFailed, KeyNotFound, NodeExists, v3
 from vard_http.client.history import Change
+from vard_http.ctl.console import echo_error
 from vard_http.ctl.events import KeyEvent
 from vard_http.ctl.session import Session
 
@@ -94,6 +96,11 @@ class Keyspace(ABC):
     @abstractmethod
     def miss_hint(self, key: str) -> str:
         """Returns a line, after a line break, if the other API has the key, or an empty string."""
+
+    def explain_empty_result(self, key: str) -> None:
+        """Says on a terminal if the other API has keys where this one has listed none."""
+        if sys.stderr.isatty() and (hint := self.miss_hint(key)):
+            echo_error(f"There are no keys here in {self.name}{hint}")
 
     @abstractmethod
     def get(self, key: str, *, quorum: bool, sort: bool) -> KeyEvent:

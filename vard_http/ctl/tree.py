@@ -49,6 +49,8 @@ def tree(keyspace: Keyspace, key: str, depth: int | None, values: bool, quorum: 
     directories = pluralize(directory_count, "directory", "directories")
     keys = pluralize(key_count, "key", "keys")
     write("\n", Styled(f"{directories}, {keys}", dim=True))
+    if not key_count:
+        keyspace.explain_empty_result(key)
 
 
 class TreeLine(NamedTuple):

@@ -42,6 +42,14 @@ def test_a_miss_in_v2_says_that_v3_has_the_key(vardctl, client, command):
     assert "v3" not in vardctl(f"{command} other").err
 
 
+def test_an_empty_v2_says_that_v3_has_keys(vardctl, server, client):
+    client.put("greeting", "hello")
+    assert vardctl("dump").err.endswith("\nv3 has keys: use --v3\n")
+    assert vardctl("ls") == RunResult(0, "", "")  # a script gets the output of etcdctl
+    with PtyProcess(server, "ls") as process:
+        process.wait_for_line("v3 has keys: use --v3")
+
+
 def test_a_variable_or_a_context_makes_v3_the_default(vardctl, client):
     client.put("k", "three")
     assert vardctl("get k", VARDCTL_API="3").out == "three\n"

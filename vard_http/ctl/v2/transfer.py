@@ -26,6 +26,7 @@ from vard_http.ctl.dump_format import (
     document_of,
     write_document,
 )
+from vard_http.ctl.hints import v3_key_hint
 from vard_http.ctl.subtree import Source, Subtree, read_subtree
 from vard_http.ctl.transfer import Dump, Load, Transfer
 from vard_http.ctl.v2.keyspace import hinting_at_v3
@@ -49,6 +50,8 @@ class V2Transfer(Transfer):
         document = Document(root, subtree.tree, subtree.index, current_time(), exact)
         summary = f"{pluralize(len(subtree.tree), 'node', 'nodes')} of {printable_path(root)}"
         warnings = [] if exact else list(_describe_omissions(subtree))
+        if not subtree.tree and (hint := v3_key_hint(self._session, key)):
+            warnings.append(f"The dump is empty, because v2 has no keys{hint}")
         return Dump(write_document(document, file_format), summary, warnings)
 
     def plan_load(self, file: DumpFile, to: str | None, mode: Mode) -> Load:
