@@ -7,6 +7,7 @@ import pytest
 from tests.cluster.client import value_of, wait_until, write
 from tests.cluster.transfers import import_keys, run
 from tests.harness.processes import start_server
+from tests.harness.v3 import add_users
 from vard_http.backup.v3_writer import BatchWriter
 from vard_http.client import Client as V2Client
 from vard_http.client.v3 import Client
@@ -66,6 +67,16 @@ def test_an_exhausted_quota_is_reported_with_its_remedy(source, kind):
     client.put("key", "x" * 900_000)
     with start_server(kind, ["--quota-backend-bytes=500000"]) as target:
         assert "raise its --quota-backend-bytes" in import_keys(server, target, status=1)
+
+
+def test_the_role_root_is_copied_between_servers_that_report_it_differently():
+    with (
+        start_server("vard", ["--bcrypt-cost=4"]) as old,
+        start_server("vard", ["--bcrypt-cost=4", "--claim-version=3.7.1"]) as new,
+    ):
+        add_users(old)
+        assert "has all 4 users and roles" in import_keys(old, new)
+        assert "has all 4 users and roles" in import_keys(new, old)
 
 
 def test_what_is_kept_alive_in_the_source_outlives_a_slow_copy(source, monkeypatch):

@@ -13,6 +13,7 @@ from vard_http.backup.errors import TransferError
 from vard_http.backup.etcd.bbolt import DatabaseReader
 from vard_http.backup.etcd.database import is_importable_hash, skipped_passwords_note
 from vard_http.backup.v3_server import V3Server
+from vard_http.client.v3 import Refused
 from vard_http.v3.pb.administration import User
 from vard_http.v3.pb.protobuf import DecodeError, decode
 
@@ -86,7 +87,11 @@ def _send_requests(requests: Sequence[AuthRequest], source: V3Server, target: V3
                 skipped.add(user.name)
             if user.options is not None:
                 message["options"] = {"no_password": user.options.no_password}
-        target.rpc(path, **message)
+        try:
+            target.rpc(path, **message)
+        except Refused as error:
+            name = next(message[field] for field in ("user", "name", "role") if field in message)
+            raise Refused(f"{error} ({path} for {name!r})", error.code) from None
     return skipped
 
 
@@ -105,7 +110,10 @@ def _overwrite_passwords(source: V3Server, target: V3Server) -> set[str]:
 def _read_grants(server: V3Server) -> Grants:
     grants = {}
     for name in server.rpc("auth/role/list").get("roles", ()):
-        permissions = server.rpc("auth/role/get", role=name).get("perm", ())
+        # root may do everything. From etcd 3.6 on it reports a permission that is not stored.
+        permissions = (
+            server.rpc("auth/role/get", role=name).get("perm", ()) if name != "root" else ()
+        )
         grants["role", name] = _merge_permissions(permissions)
     for name in server.rpc("auth/user/list").get("users", ()):
         roles = server.rpc("auth/user/get", name=name).get("roles", ())

@@ -53,7 +53,8 @@ class LeaseCopier:
         """Finds the expired leases that the source has revoked, which also deletes their keys."""
         self.has_lapsed = False
         if self._expired:
-            self._revoked = self._expired - set(self._source.call(leases.leases()))
+            listed = self._source.call(leases.leases())
+            self._revoked = self._expired.difference(listed)
             self._expired = set(self._revoked)  # The others may have been granted again.
 
     def keep(self, lease: int) -> bool:
