@@ -7,6 +7,8 @@ etcdserver/etcdserverpb/etcdserver.proto and raft_internal.proto, membershippb/m
 from collections.abc import Sequence
 from typing import Annotated, Final
 
+import msgspec
+
 from vard_http.v3.pb import administration as pb
 from vard_http.v3.pb import messages as v3
 from vard_http.v3.pb.protobuf import UINT32, UINT64, Message
@@ -27,7 +29,14 @@ class WalMetadata(Message):
     cluster: Annotated[int, 2, UINT64] = 0
 
 
-class Position(Message, frozen=True, order=True):  # type: ignore[misc]  # msgspec allows it
+class Position(msgspec.Struct, frozen=True, order=True):
+    """A Position identifies an entry of etcd's log."""
+
+    index: int
+    term: int
+
+
+class WalSnapshot(Message):
     """Mirrors walpb.Snapshot, the log position of a snapshot."""
 
     index: Annotated[int, 1, UINT64] = 0

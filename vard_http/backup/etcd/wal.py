@@ -86,7 +86,8 @@ def read_wal(files: Sequence[Path]) -> Wal:
                 case _Kind.STATE:
                     state = decode(pb.EtcdHardState, record.data)
                 case _Kind.SNAPSHOT:
-                    snapshots.add(decode(pb.Position, record.data))
+                    snapshot = decode(pb.WalSnapshot, record.data)
+                    snapshots.add(pb.Position(snapshot.index, snapshot.term))
                 case kind:
                     raise damaged(path, f"it has a record of the unknown type {kind}")
             if len(identities) > 1:
