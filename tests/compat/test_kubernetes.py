@@ -13,7 +13,7 @@ from tests.harness.processes import Server, start_server
 PODS = "/registry/pods/"
 EVENTS = "/registry/events/"
 
-CLAIM_VERSION_FLAG = "--claim-version=3.5.13"
+CLAIM_VERSION_FLAG = "--claim-version=3.5.24"
 """From this etcd version on, the apiserver serves consistent reads from its cache."""
 
 

@@ -118,7 +118,7 @@ class ControlPlane:
                 *authority.client_flags(pair),
                 *authority.peer_flags(pair),
                 "--experimental-watch-progress-notify-interval=5s",
-                *(["--claim-version=3.5.13"] if kind == "vard" else []),
+                *(["--claim-version=3.5.24"] if kind == "vard" else []),
             ]
             members.append(
                 Server(kind, endpoint, initial_cluster=cluster, members=3, extra_flags=flags)
