@@ -170,7 +170,7 @@ class RaftLoop:
             self._cycle_started - previous_start > self._late_heartbeat_seconds
             and self._raft.is_leader
         ):
-            self._metrics.late_heartbeats += len(self._transport.peers)
+            self._metrics.late_heartbeats += len(self._machine.cluster.members) - 1
         try:
             if self._full_disk.active:
                 self._run_full_disk_cycle(self._cycle_started)

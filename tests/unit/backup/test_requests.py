@@ -99,6 +99,15 @@ def test_v3_writes_are_applied_unless_the_store_already_has_them() -> None:
     assert applier.store.revisions.revision == 4
 
 
+def test_lease_checkpoints_are_recorded_and_cleared() -> None:
+    def checkpoint(lease: int, seconds: int) -> tuple[int, bytes]:
+        return NORMAL, message(f1=4, f11=message(f1=message(f1=lease, f2=seconds)))
+
+    grants = [(NORMAL, message(f1=4, f8=message(f1=600, f2=lease))) for lease in (7, 8)]
+    _, applier = replayed(*grants, checkpoint(7, 300), checkpoint(8, 300), checkpoint(8, 0))
+    assert {lease.id: lease.checkpoint for lease in applier.store.leases} == {7: 300, 8: 0}
+
+
 def add(member: int, url: str) -> tuple[int, bytes]:
     context = f'{{"id":{member},"peerURLs":["{url}"]}}'.encode()
     return CONFIGURATION, message(f1=1, f2=0, f3=member, f4=context)

@@ -27,6 +27,14 @@ def test_a_value_is_counted_in_the_first_bucket_that_holds_it(value: float, buck
     assert histogram.total == value
 
 
+def test_merging_histograms_moves_their_counts_into_coarser_buckets() -> None:
+    fine = Histogram((1.0, 2.0, 4.0))
+    for value in (0.5, 2.0, 3.0, 9.0):
+        fine.observe(value)
+    merged = Histogram.merged((2.0,), [fine, fine])
+    assert (merged.counts, merged.total) == ([4, 4], 29.0)
+
+
 def test_a_rate_divides_by_the_time_between_the_first_and_last_sample() -> None:
     rate = Rate()
     for second in range(5):

@@ -220,3 +220,27 @@ def test_unbatched_reads_expire_too(reads: LinearizableReads) -> None:
     assert [read.started for read in reads.pop_expired(1.5)] == [1.0]
     assert [read.started for read in reads.pop_expired(2.5)] == [2.0]
     assert not reads
+
+
+def test_a_repeated_read_index_request_counts_as_slow() -> None:
+    reads = LinearizableReads(0)
+    reads.add(lambda _: None, 1.0)
+    assert (list(reads.contexts_to_request(1.0, retry_before=0.5)), reads.retries) == ([1], 0)
+    assert (list(reads.contexts_to_request(2.0, retry_before=1.5)), reads.retries) == ([1], 1)
+
+
+async def test_a_leaders_pause_counts_as_a_late_heartbeat_for_each_follower(tmp_path: Path) -> None:
+    network = Network()
+    clock = AdjustableClock()
+    settings = Settings(heartbeat_interval=60_000, election_timeout=3_600_000)
+    replicas = [
+        make_replica(new_storage(tmp_path / str(n), n, 3), network, settings=settings, clock=clock)
+        for n in (1, 2, 3)
+    ]
+    await start_with_first_as_leader(replicas)
+    clock.ahead += 121
+    await propose(replicas[0])
+    assert [replica.metrics.late_heartbeats for replica in replicas] == [2, 0, 0]
+    for replica in reversed(replicas):
+        replica.leadership.transfer = partial(asyncio.sleep, 0)
+        await replica.stop()
