@@ -62,12 +62,14 @@ def test_the_compacted_revision_has_the_hash_that_it_had_before(server: Server, 
     put(server, "k", "old")
     revision = put(server, "k", "new")
     before = post_v3(server, "maintenance/hashkv")
+    post_v3(server, "kv/compaction", revision=0)
+    assert post_v3(server, "maintenance/hashkv")["hash"] == before["hash"]
     post_v3(server, "kv/compaction", revision=revision, physical=True)
     after = post_v3(server, "maintenance/hashkv", revision=revision)
     if minor < 5:
         assert after["code"] == 11
     else:
-        assert (after["hash"], after["compact_revision"]) == (before["hash"], "-1")
+        assert (after["hash"], after.get("compact_revision")) == (before["hash"], None)
     assert post_v3(server, "maintenance/hashkv", revision=revision - 1)["code"] == 11
 
 

@@ -14,7 +14,11 @@ SKIPPED_SCENARIOS = {"v2v3": "--v2-data replaces this mode, with another key lay
 """Maps the scenarios that are not replayed to the reason."""
 
 NEEDS_AUTH = "as in 3.4.42, an unauthenticated client is rejected"
+LATER_RPC = "the RPCs and paths of later versions are served under every claim"
 DEPARTURES: Mapping[str, Mapping[int, str]] = {
+    "auth-tokens": dict.fromkeys((21, 23), "as in 3.5.32, a token may follow the word Bearer"),
+    "gw-paths": dict.fromkeys((11, 12, 13), LATER_RPC),
+    "grpc-layer": dict.fromkeys((2, 3, 4), LATER_RPC),
     "cluster-learner": {10: "as in 3.5.31, a learner stays a learner when its URLs change"},
     "auth-kv": dict.fromkeys((56, 57), "as in 3.4.42, only root may compact"),
     "auth-txn": {

@@ -67,9 +67,12 @@ class CompactionHasher:
         return KeysHash(checksums[-1], reader.revision)
 
     async def hash_of(self, revision: int) -> KeysHash | None:
-        """Returns the hash of the compaction at `revision`, or None if there is none."""
+        """Returns the hash of the compaction at `revision`, or None if there is none.
+
+        As in a request, 0 means the current revision even after a compaction at 0.
+        """
         task = self._task
-        if task is None or revision != self._compacted:
+        if task is None or not 0 < revision == self._compacted:
             return None
         await asyncio.wait([task])
         return None if task.cancelled() else task.result()

@@ -43,6 +43,7 @@ from vard_http.v3.pb import messages as pb
 from vard_http.v3.pb.protobuf import decode
 from vard_http.v3.rpc.calls import LocalCall, ServerStream
 from vard_http.v3.services import maintenance
+from vard_http.v3.services.compaction_hash import CompactionHasher
 from vard_http.v3.services.maintenance import MaintenanceService
 
 VALUE = bytes(100_000)
@@ -64,8 +65,9 @@ def service_of(replica: ServerReplica) -> MaintenanceService:
     """Returns a Maintenance service that authorizes every call."""
     member = FakeMember()
     member.applier = replica.v3
+    member.compaction_hasher = CompactionHasher(replica, on_done=lambda: None)
     authorizer = SimpleNamespace(authorize_locally=lambda *_: None)
-    return MaintenanceService(replica, member, authorizer, executor=None)
+    return MaintenanceService(replica, member, authorizer, executor=None, quota_bytes=0)
 
 
 class Download:
