@@ -20,6 +20,7 @@ from base64 import b64decode, b64encode
 from itertools import count
 from typing import Any
 
+import gevent
 import requests
 from locust import HttpUser, between, constant, events, task
 from urllib3.exceptions import ReadTimeoutError
@@ -39,14 +40,22 @@ _numbers = count(1)
 
 @events.test_start.add_listener
 def write_config(environment: Any, **_: Any) -> None:
-    """Writes the settings and the objects that the readers read."""
+    """Writes the settings and the objects that the readers read.
+
+    The applications are written concurrently, because this counts towards the time of the run.
+    """
+    writers = [gevent.spawn(_write_application, environment.host, n) for n in range(APPLICATIONS)]
+    gevent.joinall(writers, raise_error=True)
+
+
+def _write_application(host: str, application: int) -> None:
+    now = str(time.time())
     with requests.Session() as session:
-        for application in range(APPLICATIONS):
-            for setting in range(SETTINGS):
-                url = f"{environment.host}{_setting(application, setting)}"
-                session.put(url, data={"value": f"{time.time()}"}, timeout=10)
-                body = {"key": _v3_object(application, setting), "value": _base64(time.time())}
-                session.post(f"{environment.host}/v3/kv/put", json=body, timeout=10)
+        for setting in range(SETTINGS):
+            session.put(f"{host}{_setting(application, setting)}", data={"value": now}, timeout=10)
+        keys = (_v3_object(application, number) for number in range(SETTINGS))
+        puts = [{"request_put": {"key": key, "value": _base64(now)}} for key in keys]
+        session.post(f"{host}/v3/kv/txn", json={"success": puts}, timeout=10)
 
 
 class ConfigReader(HttpUser):
