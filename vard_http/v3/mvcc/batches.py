@@ -23,6 +23,7 @@ from vard_http.v3.mvcc import commands
 from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.mvcc.stamps import size_of
 from vard_http.v3.mvcc.store import MvccStore
+from vard_http.v3.mvcc.transactions import VALUE_TARGET
 from vard_http.v3.pb import messages as pb
 from vard_http.v3.pb.protobuf import DecodeError, Message
 
@@ -186,7 +187,7 @@ def _txn_cost(store: MvccStore, request: pb.TxnRequest, budget: int) -> int:
     """Returns the cost of all comparisons and of both branches."""
     cost = 0
     for compare in request.compare:
-        if compare.target == pb.CompareTarget.VALUE:
+        if compare.target == VALUE_TARGET:
             cost += _values_cost(store, compare.key, compare.range_end, budget)
         elif compare.range_end:
             cost += _range_cost(store, compare.key, compare.range_end, budget)

@@ -31,6 +31,9 @@ from vard_http.v3.pb import messages as pb
 MAX_KEYS: Final = 100_000
 MAX_VALUE_BYTES: Final = 64 << 20
 
+VALUE_TARGET: Final = pb.CompareTarget.VALUE.value
+"""This is a plain integer, because looking up a member of an enum is slow."""
+
 _MISSING: Final = Item(b"")
 """A missing key is compared as this item, whose numbers are all zero."""
 
@@ -84,7 +87,7 @@ def value_ranges(request: pb.TxnRequest) -> Iterator[tuple[bytes, bytes]]:
     while stack:
         txn = stack.pop()
         for compare in txn.compare:
-            if compare.target == pb.CompareTarget.VALUE:
+            if compare.target == VALUE_TARGET:
                 yield compare.key, compare.range_end
         for operation in (*txn.success, *txn.failure):
             if operation.request_txn is not None:
@@ -107,13 +110,16 @@ def check_values(revisions: Revisions, request: pb.TxnRequest) -> None:
 
 def choose_branch(revisions: Revisions, request: pb.TxnRequest) -> ChosenBranch:
     """Evaluates the comparisons of a Txn and of the Txns nested in its chosen branch."""
-    succeeded = all(compare_holds(revisions, compare) for compare in request.compare)
+    succeeded = True
+    for compare in request.compare:
+        if not compare_holds(revisions, compare):
+            succeeded = False
+            break
     operations = request.success if succeeded else request.failure
-    nested = {
-        index: choose_branch(revisions, operation.request_txn)
-        for index, operation in enumerate(operations)
-        if operation.request_txn is not None
-    }
+    nested = {}
+    for index, operation in enumerate(operations):
+        if operation.request_txn is not None:
+            nested[index] = choose_branch(revisions, operation.request_txn)
     return ChosenBranch(succeeded, operations, nested)
 
 
@@ -150,13 +156,12 @@ def compare_holds(revisions: Revisions, compare: pb.Compare) -> bool:
 
     An empty range counts as one key whose numbers are zero. A comparison of its value always fails.
     """
-    items = revisions.live_in_range(compare.key, compare.range_end)
-    if len(items) == 1:
-        # This is the common case, and it saves creating a generator.
-        return _compare_item(revisions, items[0], compare)
-    if items:
+    if not compare.range_end:
+        if (item := revisions.get_live(compare.key)) is not None:
+            return _compare_item(revisions, item, compare)
+    elif items := revisions.live_in_range(compare.key, compare.range_end):
         return all(_compare_item(revisions, item, compare) for item in items)
-    return compare.target != pb.CompareTarget.VALUE and _compare_item(revisions, _MISSING, compare)
+    return compare.target != VALUE_TARGET and _compare_item(revisions, _MISSING, compare)
 
 
 def _compare_item(revisions: Revisions, item: Item, compare: pb.Compare) -> bool:
@@ -170,7 +175,7 @@ def _compare_item(revisions: Revisions, item: Item, compare: pb.Compare) -> bool
         get_number, operand_field = _NUMERIC_TARGETS[compare.target]
         actual = get_number(item)
         operand = getattr(compare, operand_field) or 0
-    elif compare.target == pb.CompareTarget.VALUE:
+    elif compare.target == VALUE_TARGET:
         actual = fields_of(revisions.newest(item)).value
         operand = compare.value or b""
     return compare.result not in _OPERATORS or _OPERATORS[compare.result](actual, operand)

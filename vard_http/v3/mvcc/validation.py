@@ -21,6 +21,8 @@ MAX_NESTED_OPERATIONS: Final = 16_384
 _MAX_TXN_DEPTH: Final = MAX_DEPTH // 2
 """Txns can nest this deep in protobuf, where each level takes a TxnRequest and a RequestOp."""
 
+_SORT_TARGETS: Final = frozenset(map(int, pb.SortTarget))
+
 _INT64_RANGE: Final = range(-(1 << 63), 1 << 63)
 
 # etcd's quota charges these fixed sizes for a Put and for a lease.
@@ -31,7 +33,7 @@ _LEASE_OVERHEAD_BYTES: Final = 64
 def check_range(request: pb.RangeRequest) -> None:
     if not request.key:
         raise errors.EMPTY_KEY.error()
-    if not 0 <= request.sort_target <= pb.SortTarget.VALUE:
+    if request.sort_target not in _SORT_TARGETS:
         raise errors.INVALID_SORT.error()
 
 
@@ -70,15 +72,18 @@ def added_bytes(request: object) -> int:
     if type(request) is pb.PutRequest:
         return _PUT_OVERHEAD_BYTES + len(request.key) + len(request.value)
     if type(request) is pb.TxnRequest:
-        return max(
-            sum(map(_operation_added_bytes, request.success)),
-            sum(map(_operation_added_bytes, request.failure)),
-        )
+        return max(_branch_added_bytes(request.success), _branch_added_bytes(request.failure))
     return _LEASE_OVERHEAD_BYTES if type(request) is pb.LeaseGrantRequest else 0
 
 
-def _operation_added_bytes(operation: pb.RequestOp) -> int:
-    return added_bytes(operation.request_put or operation.request_txn)
+def _branch_added_bytes(branch: Sequence[pb.RequestOp]) -> int:
+    size = 0
+    for operation in branch:
+        if (put := operation.request_put) is not None:
+            size += _PUT_OVERHEAD_BYTES + len(put.key) + len(put.value)
+        elif operation.request_txn is not None:
+            size += added_bytes(operation.request_txn)
+    return size
 
 
 def check_txn(request: pb.TxnRequest, limit: int = MAX_TXN_OPERATIONS) -> None:
@@ -178,15 +183,16 @@ def _collect_writes(branch: Sequence[pb.RequestOp]) -> tuple[set[bytes], _Deleti
         puts = _add_puts(puts, _union(success_puts, failure_puts), deletions)
         deletions.add_all(success_deletions)
         deletions.add_all(failure_deletions)
-    for operation in branch:
-        if operation.request_put is not None:
-            puts = _add_puts(puts, {operation.request_put.key}, deletions)
-    return puts, deletions
+    keys = [put.key for operation in branch if (put := operation.request_put) is not None]
+    own_puts = set(keys)
+    if len(own_puts) < len(keys):
+        raise errors.DUPLICATE_KEY.error()
+    return _add_puts(puts, own_puts, deletions), deletions
 
 
 def _add_puts(puts: set[bytes], more: set[bytes], deletions: _Deletions) -> set[bytes]:
     """Returns the union of two key sets. Raises DUPLICATE_KEY if `more` conflicts."""
-    if not puts.isdisjoint(more) or (deletions and any(key in deletions for key in more)):
+    if not puts.isdisjoint(more) or (deletions and any(map(deletions.__contains__, more))):
         raise errors.DUPLICATE_KEY.error()
     return _union(puts, more)
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass, field
+from time import monotonic
 from typing import Any, Final, NamedTuple, Protocol
 
 import msgspec
@@ -35,11 +36,11 @@ def status_of(error: Exception) -> StatusError:
 
 
 class CallTrace(msgspec.Struct, gc=False):
-    """Records what a call was and where its time went, for the `CallObserver` of its transport.
+    """Records what a call was and where its time went, for the metrics and a `CallObserver`.
 
     Times are monotonic() seconds, and are 0 for a phase that the call did not reach. The call
     waits in a queue until `started_at`, waits for consensus until `decided_at`, reads its response
-    until `responded_at`, and sends it until the observer is called.
+    until `responded_at`, and sends it until it ends.
     """
 
     received_at: float = 0.0
@@ -170,7 +171,7 @@ class LocalCall:
         self.peer = peer
         self.certificate_names = names
         self.on_close: Callable[[], object] | None = None
-        self.trace = CallTrace()
+        self.trace = CallTrace(monotonic())
         self.response: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
 
     @property

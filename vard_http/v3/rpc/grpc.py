@@ -62,13 +62,13 @@ class GrpcServer:
         limits: GrpcLimits,
         observer: CallObserver | None = None,
     ) -> None:
-        self._observer = observer
+        """`observer` learns of every call that has ended, also of those of the JSON gateway."""
         self.methods = methods
         self.limits = limits
         self.read_head = functools.lru_cache(_HEAD_CACHE_ENTRIES)(read_head)
         self.connections: set[_Connection] = set()
         self._services = {path.rpartition(b"/")[0] for path in methods}
-        self.counters = {path: CallCounters() for path in methods}
+        self.counters = {path: CallCounters(path, observer) for path in methods}
         self.deadlines: dict[GrpcCall, float] = {}
         """Maps open calls to their deadlines on the event loop's clock."""
         self._awaiting_pong: set[_Connection] = set()
@@ -156,13 +156,11 @@ class GrpcServer:
         if encoding == GZIP:
             headers += (GZIP_HEADER,)
         route = CallRoute(
-            head.path,
             method,
             metadata,
             headers,
             error,
             counters,
-            self._observer,
             api_version_of(metadata),
             gzip=encoding == GZIP,
         )

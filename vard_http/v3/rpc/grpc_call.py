@@ -26,7 +26,6 @@ from vard_http.v3.mvcc.errors import (
 from vard_http.v3.pb.protobuf import DecodeError, Message, decode, encode
 from vard_http.v3.rpc.calls import (
     NO_SUFFIXES,
-    CallObserver,
     CallTrace,
     Method,
     StreamHandler,
@@ -57,7 +56,6 @@ LARGE_MESSAGE_BYTES: Final = 64 << 10
 class CallRoute(msgspec.Struct):
     """Holds what follows from a request's headers. Requests with equal headers share one route."""
 
-    path: bytes
     method: Method | None
     metadata: Mapping[bytes, bytes]
     headers: tuple[Field, ...]
@@ -65,7 +63,6 @@ class CallRoute(msgspec.Struct):
     error: StatusError | None
     """If this is set, the call is rejected with it."""
     counters: CallCounters
-    observer: CallObserver | None
     api_version: str
     gzip: bool = False
     """This is true if the client compresses its messages. The responses are then compressed too."""
@@ -109,7 +106,6 @@ class GrpcCall(msgspec.Struct, eq=False):
     metadata: Mapping[bytes, bytes]
     peer: str
     trace: CallTrace
-    _started_at: float = msgspec.field(default_factory=monotonic)
     closed: bool = False
     on_close: Callable[[], object] | None = None
     _message: bytes | None = None
@@ -423,10 +419,7 @@ class GrpcCall(msgspec.Struct, eq=False):
         if self._queue is not None:
             self._queue.close()
         connection.deadlines.pop(self, None)
-        route = self._route
-        route.counters.record_end(code, monotonic() - self._started_at)
-        if route.observer is not None:
-            route.observer(route.path, self, code)
+        self._route.counters.record_end(self, code)
         if self._handler is not None:
             self._handler.close()
         if self.on_close is not None:

@@ -5,6 +5,7 @@ A request is gRPC if its content type says so. Any other is left to the base cla
 
 import asyncio
 from math import inf
+from time import monotonic
 from typing import Final
 
 from vard_http.net.handler import RequestHandler
@@ -84,7 +85,7 @@ class GrpcConnection(Http2Connection):
             return
         route.counters.started[route.api_version] += 1
         call = GrpcCall(
-            self, event.stream, route, route.metadata, self.peer, CallTrace(self.last_received_at)
+            self, event.stream, route, route.metadata, self.peer, CallTrace(monotonic())
         )
         self.calls[event.stream.id] = call
         error = route.error

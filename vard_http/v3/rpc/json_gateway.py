@@ -92,7 +92,10 @@ async def handle_request(
         return stream_error(claim, error)  # An interceptor has rejected the stream.
     call = LocalCall(metadata, peer, names)
     counters.record_start(metadata)
-    started_at = monotonic()
+    trace = call.trace
+    trace.started_at = trace.received_at
+    trace.request = request
+    trace.request_bytes = len(body)
     code = errors.CANCELED
     try:
         method.handle(call, request)
@@ -102,8 +105,12 @@ async def handle_request(
             async with asyncio.timeout(timeout):
                 message = await call.response
         code = OK_CODE
+        trace.responded_at = monotonic()
         if isinstance(message, LargeResponse):
+            trace.response_bytes = message.size
             return await _large_response(message, memory)
+        response_body = to_json(message)
+        trace.response_bytes = len(response_body)
     except TimeoutError:
         code = errors.DEADLINE_EXCEEDED
         return gateway_error(claim, StatusError(code, "context deadline exceeded"))
@@ -111,10 +118,10 @@ async def handle_request(
         code = error.code
         return method_error(claim, error)
     finally:
-        counters.record_end(code, monotonic() - started_at)
+        counters.record_end(call, code)
         if call.on_close is not None:
             call.on_close()
-    return Response(200, SUCCESS_HEADERS, to_json(message))
+    return Response(200, SUCCESS_HEADERS, response_body)
 
 
 async def _large_response(response: LargeResponse, memory: MemoryBudget | None) -> Response:
@@ -205,7 +212,7 @@ class JsonStream:
         self.on_close: Callable[[], object] | None = None
         self.on_delivered: Callable[[], object] | None = None
         """If this is set, it is called in place of the half-close, and `feed` may follow."""
-        self.trace = CallTrace()
+        self.trace = CallTrace(monotonic())
         self.closed = False
         self._memory = memory
         self._claim = claim
@@ -219,7 +226,6 @@ class JsonStream:
         self._waits_for_memory = False
         self._handler = method.open(self)
         self._counters = counters
-        self._started_at = monotonic()
         counters.record_start(metadata)
 
     @property
@@ -249,10 +255,12 @@ class JsonStream:
             line = _result_line(response, suffix)
             self._lines.append(line)
             self._unread_bytes += len(line)
+            self.trace.response_bytes += len(line)
         self._changed.set()
 
     def send_large(self, response: LargeResponse, *, last: bool = False) -> None:
         self._counters.sent += 1
+        self.trace.response_bytes += response.size
         self._lines.append(response)
         self._unread_bytes += _MAX_UNREAD_BYTES  # The stream is busy until this has been sent.
         self.closed = self.closed or last
@@ -269,6 +277,7 @@ class JsonStream:
 
     def feed(self, text: str) -> None:
         """Sets the requests to deliver next. All earlier ones must have been delivered."""
+        self.trace.request_bytes += len(text)
         self._requests = _parse_requests(self._claim, self._handler.request_type, text)
         self._changed.set()
 
@@ -332,7 +341,7 @@ class JsonStream:
     def _close(self) -> None:
         final_code = OK_CODE if self._error is None else self._error.code
         code = final_code if self.closed else errors.CANCELED
-        self._counters.record_end(code, monotonic() - self._started_at)
+        self._counters.record_end(self, code)
         self._handler.close()
         for line in self._lines:
             if isinstance(line, LargeResponse):

@@ -6,6 +6,7 @@ Counters start at zero with the process.
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
+from time import monotonic
 from typing import Final
 
 from prometheus_client.core import Metric
@@ -13,7 +14,7 @@ from prometheus_client.core import Metric
 from vard_http.httpapi.metrics import family
 from vard_http.replica.metrics import Histogram, exponential_buckets
 from vard_http.v3.mvcc.apply import V3Applier
-from vard_http.v3.rpc.calls import Method, Methods, Unary
+from vard_http.v3.rpc.calls import Call, CallObserver, Method, Methods, Unary
 from vard_http.v3.rpc.grpc_wire import OK_CODE
 
 CODE_NAMES: Final = (
@@ -72,6 +73,8 @@ def _new_histogram() -> Histogram:
 class CallCounters:
     """Counts the calls of one method. `received` and `sent` count the messages of streams."""
 
+    path: bytes = b""
+    observer: CallObserver | None = None
     started: defaultdict[str, int] = field(default_factory=lambda: defaultdict(int))
     """This counts calls by the API version of their client."""
     handled: list[int] = field(default_factory=lambda: [0] * len(CODE_NAMES))
@@ -87,10 +90,13 @@ class CallCounters:
         """Records a new call."""
         self.started[api_version_of(metadata)] += 1
 
-    def record_end(self, code: int, seconds: float) -> None:
-        """Records a call that has ended with the status `code` after this long."""
+    def record_end(self, call: Call, code: int) -> None:
+        """Records a call that has ended with the status `code`. All transports report here."""
+        seconds = monotonic() - call.trace.received_at
         self.handled[code] += 1
         (self.success_seconds if code == OK_CODE else self.failure_seconds).observe(seconds)
+        if self.observer is not None:
+            self.observer(self.path, call, code)
 
 
 UNEXPORTED: Final = CallCounters()
