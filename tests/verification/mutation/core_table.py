@@ -172,6 +172,10 @@ READS = (
     ),
     caught(reads.read_before_own_commit, core("snapshot", "linearizable_reads")),
     caught(
+        reads.read_confirmed_by_any_request,
+        unit("raft/test_reads.py::test_any_other_request_of_a_follower_needs_a_round"),
+    ),
+    caught(
         reads.read_in_an_earlier_round,
         unit("raft/test_reads.py::test_a_round_sent_before_a_read_does_not_confirm_it"),
     ),

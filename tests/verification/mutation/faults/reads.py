@@ -34,6 +34,15 @@ def read_before_own_commit(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(dispatch, "handle_read_index", handle_read_index)
 
 
+def read_confirmed_by_any_request(patch: pytest.MonkeyPatch) -> None:
+    """A leader takes a follower's request for an acknowledgement, whatever its term."""
+
+    def handle_read_index(state: State, node: int, m: ReadIndex) -> None:
+        read_index.handle_read_index(state, node, ReadIndex(m.context, state.current_term))
+
+    patch.setattr(dispatch, "handle_read_index", handle_read_index)
+
+
 def read_in_an_earlier_round(patch: pytest.MonkeyPatch) -> None:
     """A read joins a round whose heartbeats were sent before it arrived."""
     patch.setattr(ReadQueue, "close_round", lambda _: None)
