@@ -59,7 +59,10 @@ def test_only_the_documented_endpoints_are_open_without_credentials() -> None:
         paths = {route.base for route in routes} - {"/v2/keys"}  # The guest role decides on keys.
         statuses = {path: _without_a_user(server, path) for path in paths}
     open_to_all = {path for path, status in statuses.items() if status < 400}
-    assert {path.rstrip("/") for path in open_to_all} == set(re.findall(r"`(/.*?)`", listed[1]))
+    # The page lists the probes without the paths of their single checks.
+    assert {re.sub(r"^(/livez|/readyz)/.*", r"\1", path) for path in open_to_all} == set(
+        re.findall(r"`(/.*?)`", listed[1])
+    )
 
 
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="needs openssl")

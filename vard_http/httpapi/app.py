@@ -31,6 +31,7 @@ from vard_http.httpapi.aiohttp_io import (
 )
 from vard_http.httpapi.aiohttp_requests import OpenRequests
 from vard_http.logger import Logger
+from vard_http.net.addresses import unmapped
 from vard_http.net.http1 import MAX_HEAD_BYTES
 from vard_http.net.responses import header_pairs
 from vard_http.net.urls import UrlError, split_target
@@ -216,7 +217,7 @@ def _parse_head(request: web.Request) -> Request:
         # As in Go, the first value of a repeated header counts.
         {name.lower(): value for name, value in reversed(request.raw_headers)},
         b"",
-        address=request.remote or "",
+        address=unmapped(request.remote or ""),
         prefix=prefix,
     )
 

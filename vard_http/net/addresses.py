@@ -17,7 +17,12 @@ def ip_and_port(address: object) -> tuple[str, int] | None:
     if not isinstance(address, tuple):
         return None
     host, port = address[:2]
-    return (host.removeprefix(_IPV4_MAPPED_PREFIX) if "." in host else host), port
+    return unmapped(host), port
+
+
+def unmapped(host: str) -> str:
+    """Returns the IPv4 address that an IPv6 address stands for, or else `host`."""
+    return host.removeprefix(_IPV4_MAPPED_PREFIX) if "." in host else host
 
 
 def join_host_port(host: str, port: int) -> str:

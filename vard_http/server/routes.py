@@ -23,6 +23,7 @@ from vard_http.v2.api.keys import MAX_FORM_BYTES
 from vard_http.v2.api.route_table import ANY_METHOD, Route
 from vard_http.v2.api.service import Service
 from vard_http.v3.rpc.json_paths import PATHS as V3_PATHS
+from vard_http.v3.services.api import PREFIXES as V3_PREFIXES
 from vard_http.v3.services.api import V3Api
 
 _v2 = partial(Route, v2=True)
@@ -66,7 +67,7 @@ def v3_routes(v3: V3Api) -> list[Route]:
     """Returns the JSON gateway: /v3/kv/range, /v3/watch and the other paths of json_paths.py."""
     gateway = partial(Route, handler=v3.handle, guard=v3.authorize, max_body=v3.max_body)
     routes = []
-    for prefix in ("/v3", "/v3beta"):
+    for prefix in map(bytes.decode, V3_PREFIXES):
         for path in V3_PATHS:
             if v3.is_streaming(path):
                 routes.append(gateway("POST,GET", f"{prefix}/{path}", websocket=v3.serve_websocket))
