@@ -54,6 +54,7 @@ WATCH_SILENCE_SECONDS: Final = 1.0
 PROBE_INTERVAL_SECONDS: Final = 2.0
 RETRY_INTERVAL_SECONDS: Final = 0.3
 
+_HEALTH_WAIT_SECONDS: Final = 0.2
 _MAX_EXTRA_SILENCE_SECONDS: Final = 60
 _CHANGES_PER_SLICE: Final = 2000
 _LARGE_RESPONSE_BYTES: Final = 1 << 17
@@ -190,6 +191,9 @@ class UpstreamWatcher:
             async with asyncio.timeout(seconds):
                 await reached
         except TimeoutError:
+            # An idle mirror may never reach the revision, which would leave the entry forever.
+            while self._revision_waiters and self._revision_waiters[0][2].done():
+                heappop(self._revision_waiters)
             raise Unavailable("timed out waiting for changes from etcd") from None
         finally:
             fail_over_timer.cancel()
@@ -256,9 +260,13 @@ class UpstreamWatcher:
 
     async def check_health(self) -> None:
         """Raises ClientError unless the upstream has a quorum and the watch works."""
-        await self.current_revision()
+        newest = await self.current_revision()
         if self._watch is None or self._watch.done():
             raise Unavailable("the watch is not running")
+        if newest > self._checked_revision:
+            # Changes may be in flight. If none arrives, `check_watch` finds out whether one is due.
+            with contextlib.suppress(Unavailable):
+                await self._await_mirror(newest, _HEALTH_WAIT_SECONDS)
         await self._await_mirror(self._expected_revision, CATCH_UP_TIMEOUT_SECONDS)
 
     async def check_watch(self) -> None:
@@ -269,9 +277,9 @@ class UpstreamWatcher:
         whether the new revisions concern this prefix.
         """
         newest = await self.current_revision()
-        await asyncio.sleep(SYNC_PUT_DELAY_SECONDS)
         lag = newest - self.mirror.index
-        if lag <= 0:
+        silent_seconds = asyncio.get_running_loop().time() - self._last_received
+        if lag <= 0 or silent_seconds < WATCH_SILENCE_SECONDS:
             return
         if lag > MAX_IDLE_LAG_REVISIONS or await self._is_compacted():
             await self.wait_for_revision(newest)

@@ -88,9 +88,9 @@ class BusyElsewhereEtcd(FakeEtcd):
 async def test_writes_elsewhere_cause_no_write_of_an_idle_gateway(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(upstream, "WATCH_SILENCE_SECONDS", 0.01)
+    monkeypatch.setattr(upstream, "WATCH_SILENCE_SECONDS", 0.0)
     etcd = BusyElsewhereEtcd()
-    watcher = UpstreamWatcher(cast(AsyncClient, etcd), b"/p")
+    watcher = UpstreamWatcher(cast(AsyncClient, etcd), b"/p", can_fail_over=False)
     running = asyncio.create_task(watcher.run())
     await watcher.ready.wait()
     for _ in range(2):
@@ -111,7 +111,10 @@ async def test_an_idle_gateway_notices_a_change_that_its_watch_has_missed(
     running = asyncio.create_task(watcher.run())
     await watcher.ready.wait()
     etcd.revision = 2
-    await watcher.check_watch()
+    async with asyncio.timeout(TIMEOUT_SECONDS):
+        while watcher.mirror.index < 2:
+            await watcher.check_watch()
+            await asyncio.sleep(0.01)
     running.cancel()
     assert watcher.mirror.peek(b"/1/a") is not None
 
