@@ -29,7 +29,7 @@ from vard_http.server.process import (
 from vard_http.server.routes import PROCESS_ROUTES, V2_ROUTES
 from vard_http.statemachine import Cluster, Member
 from vard_http.v2.api.execution import ClientLimits
-from vard_http.v2.api.request import CONTENT_JSON, Request, Response
+from vard_http.v2.api.request import CONTENT_JSON, Request, Response, not_found
 from vard_http.v2.api.route_table import Route
 from vard_http.v2.api.service import Service
 from vard_http.v2.on_v3.backend import GatewayBackend
@@ -114,6 +114,7 @@ async def serve(
         *PROCESS_ROUTES,
         Route("GET", "/v2/stats/self", _statistics),
         Route("GET", "/v2/stats/leader", _statistics),
+        Route("GET", "/debug/vars", _debug_variables),
     )
     limiter = ConnectionLimiter(connections, max_streams=stream_limit(config))
     frontend = await serve_clients(service, listening, client_tls, limiter)
@@ -128,6 +129,11 @@ def _gateway_cluster(config: Config) -> Cluster:
         members[gateway_id] = Member(gateway_id, (url,), f"gateway-{number}", (url,))
     major, minor, _ = config.claim_version.split(".", 2)
     return Cluster(members, version=f"{major}.{minor}.0")
+
+
+async def _debug_variables(service: Service, request: Request) -> Response:
+    """Handles GET /debug/vars, which a gateway lacks. As in etcd, other methods get status 405."""
+    return not_found()
 
 
 async def _statistics(service: Service, request: Request) -> Response:
