@@ -176,7 +176,9 @@ def _import_server():
     sys.argv[1:] = ["--version"]
     with contextlib.redirect_stdout(io.StringIO()), contextlib.suppress(SystemExit):
         runpy.run_module("vard_http", run_name="__main__")
-    importlib.import_module("vard_http.server.standalone")
+    # A member imports these on first use. Importing them here saves that time in every child.
+    for library in ("aiohttp", "prometheus_client", "vard_http.client.exports"):
+        importlib.import_module(library)
     # Otherwise each child's first collection would copy every page that holds an object.
     gc.freeze()
 

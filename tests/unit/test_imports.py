@@ -22,13 +22,16 @@ sys.exit(main())
 
 UNNEEDED = {
     "aiohttp",
+    "click",
     "cryptography",
     "dns",
     "h2",
     "jwt",
     "numpy",
     "pandas",
+    "prometheus_client",
     "rich",
+    "sqlite_utils",
     "vard_http.client.operations",
     "yaml",
 }

@@ -1,7 +1,10 @@
 """Serves /metrics for Prometheus: etcd's metrics (v2 contract 15) and a few named vard_*.
 
 All values are read from the member at scrape time. Some counters have the type gauge, as in etcd.
+prometheus_client is imported at the first scrape, so that the server starts sooner.
 """
+
+from __future__ import annotations
 
 import gzip
 import re
@@ -10,10 +13,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from itertools import accumulate, chain
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any, Final, cast
-
-from prometheus_client import GC_COLLECTOR, PLATFORM_COLLECTOR, PROCESS_COLLECTOR, Metric, core
-from prometheus_client.exposition import generate_latest
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from vard_http import __version__
 from vard_http.config import Config
@@ -25,6 +25,9 @@ from vard_http.v2.api.request import Request, Response
 from vard_http.v2.api.service import Service
 from vard_http.v2.store import Store
 from vard_http.v3.pb.messages import AlarmType
+
+if TYPE_CHECKING:
+    from prometheus_client import Metric
 
 Value = float | Histogram
 Labelled = Mapping[Any, Value]
@@ -46,12 +49,6 @@ _DEFINITIONS: Final = {
 _BETA_GATES: Final = ("FastLeaseKeepAlive", "TxnModeWriteWithSharedBuffer")
 """etcd labels its other feature gates as ALPHA."""
 
-_KINDS: Final = {
-    "counter": core.CounterMetricFamily,
-    "gauge": core.GaugeMetricFamily,
-    "histogram": core.HistogramMetricFamily,
-}
-
 
 async def metrics(service: Service, request: Request) -> Response:
     """Serves /metrics, for any HTTP method."""
@@ -72,6 +69,8 @@ async def metrics(service: Service, request: Request) -> Response:
 
 def exposition(families: Iterable[Metric], accepted_codings: bytes) -> Response:
     """Returns the process metrics and `families` as Prometheus text, gzipped if accepted."""
+    from prometheus_client import generate_latest
+
     collector: Any = SimpleNamespace(collect=lambda: chain(_process_metrics(), families))
     body = _TRAILING_POINT_ZERO.sub(b"", generate_latest(collector))
     codings = [coding.strip() for coding in accepted_codings.split(b",")]
@@ -82,6 +81,8 @@ def exposition(families: Iterable[Metric], accepted_codings: bytes) -> Response:
 
 def _process_metrics() -> Iterator[Metric]:
     """Yields prometheus_client's process and Python metrics, and the limits that etcd adds."""
+    from prometheus_client import GC_COLLECTOR, PLATFORM_COLLECTOR, PROCESS_COLLECTOR
+
     for collector in (PROCESS_COLLECTOR, PLATFORM_COLLECTOR, GC_COLLECTOR):
         yield from collector.collect()
     memory, _ = resource.getrlimit(resource.RLIMIT_AS)
@@ -93,8 +94,15 @@ def _process_metrics() -> Iterator[Metric]:
 
 def family(name: str, values: Value | Labelled, *labels: str) -> Metric:
     """Builds a metric defined in metrics.txt from one value, or from values keyed by `labels`."""
+    from prometheus_client import core
+
+    families = {
+        "counter": core.CounterMetricFamily,
+        "gauge": core.GaugeMetricFamily,
+        "histogram": core.HistogramMetricFamily,
+    }
     kind, text = _DEFINITIONS[name]
-    metric: Any = _KINDS[kind](name, text, labels=labels)
+    metric: Any = families[kind](name, text, labels=labels)
     samples = values if isinstance(values, Mapping) else {(): values}
     for label_values, value in samples.items():
         if isinstance(value, Histogram):
@@ -103,7 +111,7 @@ def family(name: str, values: Value | Labelled, *labels: str) -> Metric:
             metric.add_metric(label_values, buckets, value.total)
         else:
             metric.add_metric(label_values, value)
-    return cast(Metric, metric)
+    return cast("Metric", metric)
 
 
 def _store_metrics(store: Store) -> Iterator[Metric]:

@@ -5,6 +5,8 @@ one. The event loop reads the member's state in slices, and threads do all work 
 (backup/directory.py). No failure here stops the member.
 """
 
+from __future__ import annotations
+
 import asyncio
 import concurrent.futures
 import contextlib
@@ -13,9 +15,7 @@ import math
 import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Final, ParamSpec, TypeVar
-
-from prometheus_client import Metric
+from typing import TYPE_CHECKING, Final, ParamSpec, TypeVar
 
 from vard_http.backup import TransferError
 from vard_http.backup.directory import BackupDirectory, BackupFile, Draft
@@ -28,6 +28,9 @@ from vard_http.replica import ReplicaError, ServerReplica
 from vard_http.replica.quota import RESERVE_BYTES
 from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.pb.messages import AlarmType
+
+if TYPE_CHECKING:
+    from prometheus_client import Metric
 
 P = ParamSpec("P")
 T = TypeVar("T")

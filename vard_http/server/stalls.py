@@ -5,18 +5,21 @@ every TICK_INTERVAL_SECONDS. A thread checks it at the same rate and, if it is s
 loop's stack. A stall's duration is known only after it has ended.
 """
 
+from __future__ import annotations
+
 import asyncio
 import sys
 import threading
 import time
 from collections.abc import Iterator
 from types import FrameType
-from typing import Final
-
-from prometheus_client import Metric
+from typing import TYPE_CHECKING, Final
 
 from vard_http.httpapi.metrics import family
 from vard_http.logger import Logger
+
+if TYPE_CHECKING:
+    from prometheus_client import Metric
 
 log = Logger("server")
 

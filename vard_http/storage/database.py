@@ -15,13 +15,11 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from itertools import chain
 from pathlib import Path
-from typing import Any, NamedTuple
-
-from sqlite_utils import Migrations
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from vard_http.files import fsync_directory
 from vard_http.randomness import rng
-from vard_http.storage import files, schema
+from vard_http.storage import files, schema_script
 from vard_http.storage.errors import (
     StorageError,
     StorageFailed,
@@ -30,6 +28,9 @@ from vard_http.storage.errors import (
     explain,
     is_full,
 )
+
+if TYPE_CHECKING:
+    from sqlite_utils import Migrations
 
 PAGE_SIZE = 4096
 
@@ -93,6 +94,29 @@ def _connect(path: Path) -> sqlite3.Connection:
     return sqlite3.connect(uri, uri=True, isolation_level=None, check_same_thread=False, timeout=0)
 
 
+def _create_tables(connection: sqlite3.Connection, migrations: "Migrations | None") -> None:
+    """Applies `migrations`, by default those of this version, to an empty database."""
+    if migrations is None and schema_script.create_tables(connection):
+        return
+    from vard_http.storage import schema  # schema_script.py says why this is imported late.
+
+    schema.migrate(connection, migrations or schema.MIGRATIONS)
+
+
+def _update_tables(
+    connection: sqlite3.Connection, path: Path, migrations: "Migrations | None"
+) -> None:
+    """Applies the pending `migrations`, and checks the tables. Raises StorageError."""
+    if migrations is None and schema_script.matches(connection):
+        return
+    from vard_http.storage import schema
+
+    migrations = migrations or schema.MIGRATIONS
+    if schema.check_version(connection, path, migrations):
+        schema.migrate(connection, migrations)
+    schema.check_tables(connection, path, migrations)
+
+
 def _draft_path(path: Path) -> Path:
     """Returns the path at which a database is built before it is renamed to `path`."""
     return path.with_name(path.name + ".new")
@@ -105,7 +129,7 @@ def _remove_draft(path: Path) -> None:
 
 
 def create(
-    path: Path, migrations: Migrations, rows: Sequence[tuple[str, tuple[object, ...]]]
+    path: Path, migrations: "Migrations | None", rows: Sequence[tuple[str, tuple[object, ...]]]
 ) -> None:
     """Creates the database atomically, with `rows`: pairs of an INSERT and its parameters.
 
@@ -121,8 +145,8 @@ def create(
             connection.execute("PRAGMA synchronous=OFF")
             connection.execute(f"PRAGMA page_size={PAGE_SIZE}")
             connection.execute("PRAGMA journal_mode=MEMORY")
-            connection.execute(f"PRAGMA application_id={schema.APPLICATION_ID}")
-            schema.migrate(connection, migrations)
+            connection.execute(f"PRAGMA application_id={files.APPLICATION_ID}")
+            _create_tables(connection, migrations)
             for sql, parameters in rows:
                 connection.execute(sql, parameters)
     except sqlite3.Error as error:
@@ -156,7 +180,7 @@ class Database:
     permanent; see StorageFailed.
     """
 
-    def __init__(self, path: Path, migrations: Migrations) -> None:
+    def __init__(self, path: Path, migrations: "Migrations | None") -> None:
         """Opens the file. Raises StorageError if it is damaged, foreign, newer, or already open."""
         self.path = path
         self._failure: str | None = None
@@ -196,7 +220,7 @@ class Database:
                     f"{name}={value} here (it stays {actual}); use a local file system"
                 )
 
-    def _check(self, migrations: Migrations) -> None:
+    def _check(self, migrations: "Migrations | None") -> None:
         """Checks the file's integrity and schema, and applies pending migrations."""
         # This takes milliseconds for a log of 100,000 entries, and is the only check of the list of
         # free pages.
@@ -207,9 +231,7 @@ class Database:
         # merges and removes the WAL, and the main file would then demand its WAL forever.
         with suppress(StorageFull):
             self._set_mark(files.AT_REST)
-        if schema.check_version(self._connection, self.path, migrations):
-            schema.migrate(self._connection, migrations)
-        schema.check_tables(self._connection, self.path, migrations)
+        _update_tables(self._connection, self.path, migrations)
 
     def setting(self, name: str) -> object:
         """Returns the value of a PRAGMA."""

@@ -25,7 +25,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 from vard_http.storage.errors import StorageError, damaged
-from vard_http.storage.schema import APPLICATION_ID
+
+APPLICATION_ID = 0x76617264
+"""This is "vard" in ASCII. `PRAGMA application_id` marks the file as this program's with it."""
 
 IN_USE = 1
 """This value of `PRAGMA user_version` means that the main file is incomplete without its WAL.

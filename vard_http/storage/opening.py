@@ -2,8 +2,7 @@
 
 from collections.abc import Sequence
 from pathlib import Path
-
-from sqlite_utils import Migrations
+from typing import TYPE_CHECKING
 
 from vard_http.files import fsync_directory
 from vard_http.raft.messages import HardState
@@ -13,8 +12,10 @@ from vard_http.storage.database import Database
 from vard_http.storage.durable import INSERT_HARD_STATE, Identity, hard_state_row
 from vard_http.storage.errors import StorageError, damaged, unusable
 from vard_http.storage.lock import DirectoryLock
-from vard_http.storage.schema import MIGRATIONS
 from vard_http.storage.storage import Storage
+
+if TYPE_CHECKING:
+    from sqlite_utils import Migrations
 
 DATABASE = "vard.db"
 _INSERT_IDENTITY = "INSERT INTO identity VALUES (1, ?, ?, ?, ?)"
@@ -29,13 +30,13 @@ def exists(data_dir: Path) -> bool:
 
 
 def open_storage(
-    data_dir: Path, identity: Identity | None, *, migrations: Migrations = MIGRATIONS
+    data_dir: Path, identity: Identity | None, *, migrations: "Migrations | None" = None
 ) -> Storage:
     """Opens the database in `data_dir`. If it is missing and `identity` is given, creates it.
 
     Raises StorageError, without replacing or deleting anything, if the directory is in use or
     belongs to etcd, or if the database is another member's, another program's, damaged, or of a
-    newer schema.
+    newer schema. Tests pass `migrations` to act as another version.
     """
     _reject_etcd_directory(data_dir)
     try:
@@ -67,7 +68,7 @@ def _reject_etcd_directory(data_dir: Path) -> None:
 
 
 def _open_locked(
-    path: Path, lock: DirectoryLock, identity: Identity | None, migrations: Migrations
+    path: Path, lock: DirectoryLock, identity: Identity | None, migrations: "Migrations | None"
 ) -> Storage:
     if identity is not None and not path.exists():
         _create(path, identity, migrations)
@@ -85,7 +86,7 @@ def _open_locked(
         raise
 
 
-def _create(path: Path, identity: Identity, migrations: Migrations) -> None:
+def _create(path: Path, identity: Identity, migrations: "Migrations | None") -> None:
     """Creates the database with the member's identity and an empty hard state."""
     wal = files.wal_path(path)
     if wal.exists():

@@ -17,9 +17,6 @@ from sqlite_utils import Database, Migrations
 
 from vard_http.storage.errors import StorageError, damaged
 
-APPLICATION_ID = 0x76617264
-"""This is "vard" in ASCII. `PRAGMA application_id` marks the file as this program's with it."""
-
 MIGRATIONS = Migrations("vard_http")
 
 

@@ -1,11 +1,11 @@
 """Defines `Service`, the state that a member's HTTP endpoints share."""
 
+from __future__ import annotations
+
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterable
-from typing import Final
-
-from prometheus_client.core import Metric
+from typing import TYPE_CHECKING, Final
 
 from vard_http.net import Cors, DateClock, MemoryBudget
 from vard_http.net.urls import without_port
@@ -16,6 +16,9 @@ from vard_http.v2.api.execution import ClientLimits, KeysService
 from vard_http.v2.api.keys import PREFIX as KEYS_PREFIX
 from vard_http.v2.api.route_table import Route, RouteTable
 from vard_http.v3.mvcc.auth_store import AuthStore
+
+if TYPE_CHECKING:
+    from prometheus_client import Metric
 
 NO_LIMITS: Final = ClientLimits()
 

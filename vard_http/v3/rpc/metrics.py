@@ -3,19 +3,22 @@
 Counters start at zero with the process.
 """
 
+from __future__ import annotations
+
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from time import monotonic
-from typing import Final
-
-from prometheus_client.core import Metric
+from typing import TYPE_CHECKING, Final
 
 from vard_http.httpapi.metrics import family
 from vard_http.replica.metrics import Histogram, exponential_buckets
 from vard_http.v3.mvcc.apply import V3Applier
 from vard_http.v3.rpc.calls import Call, CallObserver, Method, Methods, Unary
 from vard_http.v3.rpc.grpc_wire import OK_CODE
+
+if TYPE_CHECKING:
+    from prometheus_client import Metric
 
 CODE_NAMES: Final = (
     "OK",

@@ -4,14 +4,15 @@ The server mounts a `V3Api`. It accepts HTTP/2 connections for gRPC, serves the 
 /v3/ and /v3beta/, and handles lease queries from other members.
 """
 
+from __future__ import annotations
+
 import math
 import sys
 from collections.abc import Callable, Iterable
 from ssl import SSLContext
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import msgspec
-from prometheus_client.core import Metric
 
 from vard_http.config import Config
 from vard_http.config.setting import Nanoseconds
@@ -61,6 +62,9 @@ from vard_http.v3.services.member import MemberHost
 from vard_http.v3.services.range_stream import range_stream_methods
 from vard_http.v3.services.tokens import JwtTokens, SimpleTokens
 from vard_http.v3.services.watch import WatchService
+
+if TYPE_CHECKING:
+    from prometheus_client import Metric
 
 NANOSECONDS_PER_SECOND: Final = 1e9
 """The configuration stores most durations in nanoseconds, as Go does."""

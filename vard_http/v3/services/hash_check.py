@@ -12,15 +12,15 @@ look different. A member that does not reply is left out of the verdict.
 | they differ, and the silent voters would decide | an error is logged, but no alarm yet |
 """
 
+from __future__ import annotations
+
 import asyncio
 import contextlib
 import math
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Hashable, Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import Final, NamedTuple
-
-from prometheus_client.core import Metric
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from vard_http.config.identity import format_id
 from vard_http.httpapi.metrics import family
@@ -37,6 +37,9 @@ from vard_http.v3.services.peer_hashes import (
     NoReply,
     Unsupported,
 )
+
+if TYPE_CHECKING:
+    from prometheus_client import Metric
 
 log = Logger("hashcheck")
 
