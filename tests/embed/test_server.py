@@ -19,7 +19,7 @@ import trustme
 from tests.embed.requests import call, connect, get, put, send
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.embed import ConfigError, Server
-from vard_http.storage import StorageError
+from vard_http.storage import StorageError, StorageFailed
 
 pytestmark = pytest.mark.smoke
 
@@ -36,8 +36,12 @@ def test_servers_in_one_process_are_independent():
         assert statuses == [200, 400]
 
 
-def test_it_serves_grpc():
-    with Server() as server, grpc.insecure_channel(server.address) as channel:
+@pytest.mark.parametrize("http_server", ["builtin", "aiohttp"])
+def test_it_serves_grpc(http_server):
+    with (
+        Server(http_server=http_server) as server,
+        grpc.insecure_channel(server.grpc_address) as channel,
+    ):
         # These bytes are a PutRequest with the key "k" (field 1) and the value "v" (field 2).
         channel.unary_unary("/etcdserverpb.KV/Put")(b"\x0a\x01k\x12\x01v", TIMEOUT_SECONDS)
         assert get(server, "k") == "v"
@@ -133,6 +137,17 @@ async def test_a_shared_loop_runs_the_member_and_is_left_without_tasks():
         with pytest.raises(RuntimeError, match="only `async with`"):
             server.pause()
     assert asyncio.all_tasks() == tasks
+
+
+async def test_a_failure_of_the_member_is_raised_at_the_end_of_the_block():
+    async def run_until_the_disk_fails():
+        async with Server(shared_loop=True) as server:
+            server.member.finished.set_exception(StorageFailed("the disk is gone"))
+            while server.is_running:  # noqa: ASYNC110 - a Server has no event for this
+                await asyncio.sleep(0)
+
+    with pytest.raises(StorageFailed, match="the disk is gone"):
+        await run_until_the_disk_fails()
 
 
 @pytest.mark.parametrize("shared_loop", [False, True])
