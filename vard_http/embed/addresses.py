@@ -27,7 +27,8 @@ def with_addresses(settings: Mapping[str, str], reservations: ExitStack) -> dict
     }
     if result.get("http_server") == "aiohttp" and "listen_client_http_urls" not in result:
         result.setdefault("listen_grpc_urls", _default_url(settings, ""))
-    if settings.get("http_server") == "aiohttp":
+    if settings.get("http_server") == "aiohttp" and "listen_client_http_urls" not in settings:
+        # The member would choose a port for gRPC itself, but another one at each start.
         result.setdefault("listen_grpc_urls", _default_url(settings, ""))
     for keyword, urls in result.items():
         if keyword.startswith("listen_"):

@@ -88,7 +88,8 @@ class Server:
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        in_task, self._in_task = self._in_task, None
+        in_task = self._in_task
+        self._in_task = None
         try:
             if in_task is not None:
                 in_task.run.stop()

@@ -30,7 +30,8 @@ class LoopThread:
 
     def call_soon(self, callback: Callable[[], object]) -> None:
         """Calls `callback` within the loop. A paused loop calls it first, and then continues."""
-        resume, self._resume = self._resume, None
+        resume = self._resume
+        self._resume = None
         if resume is None:
             self._loop.call_soon_threadsafe(callback)
         else:

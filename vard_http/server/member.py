@@ -228,7 +228,8 @@ class Member:
 
         Calling it again does nothing.
         """
-        tasks, self._tasks = self._tasks, []
+        tasks = self._tasks
+        self._tasks = []
         for task in tasks:
             task.cancel()
         await self._cleanup.aclose()
