@@ -109,6 +109,15 @@ class Output:
         """Sends as much of `data` as the windows allow, and queues the rest."""
         if stream.id not in self.streams:
             return
+        size = len(data)
+        fits = size <= MAX_FRAME_BYTES and size <= self.window and size <= stream.window
+        if fits and not (last or stream.queue):
+            # This is the fast path for the messages of a stream, such as watch events.
+            self.sent_parts += 1
+            self.window -= size
+            stream.window -= size
+            self.frames.append(http2_frames.frame(DATA, 0, stream.id, data))
+            return
         if not stream.queue:
             rest = self._send_what_fits(stream, data, last)
             if not rest:

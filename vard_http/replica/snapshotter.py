@@ -146,7 +146,9 @@ class Snapshotter:
         log_bytes = appended - self._covered_bytes
         if self._quota.low_on_space:
             return log_bytes + self._retained_bytes >= 2 * LOW_SPACE_LOG_BYTES
-        return log_bytes >= RETAINED_LOG_BYTES // 2 + self._machine.own_snapshot_bytes
+        excess = log_bytes - RETAINED_LOG_BYTES // 2
+        # The first test saves computing the snapshot's size in most cycles.
+        return excess >= 0 and excess >= self._machine.own_snapshot_bytes
 
     def run_slice(self) -> None:
         """Runs one slice of work. After StorageFull, the work is postponed and later restarted."""

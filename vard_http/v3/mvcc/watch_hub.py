@@ -266,9 +266,13 @@ def _group_watchers(
     for watcher, events in events_by_watcher.items():
         # The fragments of different watchers must not interleave, so these get a group each.
         own_group = watcher if watcher.fragment_bytes is not None else None
-        groups.setdefault((watcher.stream, own_group, *events), []).append(watcher)
+        # Watchers share their event objects. Hashing the events instead would read every byte.
+        groups.setdefault((watcher.stream, own_group, *map(id, events)), []).append(watcher)
     for watchers in groups.values():
         events = events_by_watcher[watchers[0]]
+        if len(watchers) == 1:
+            yield watchers, events
+            continue
         group_size = max(1, MAX_GROUP_BYTES // sum(map(len, events)))
         for start in range(0, len(watchers), group_size):
             yield watchers[start : start + group_size], events

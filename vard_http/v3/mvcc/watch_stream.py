@@ -124,11 +124,12 @@ class WatchStream:
 
     def deliver(self, watchers: list[RangeWatcher], revision: int, events: list[bytes]) -> None:
         """Sends the same events to several watchers, in fragments if needed and allowed."""
+        ids = []
         for watcher in watchers:
             watcher.quiet = False
+            ids.append(watcher.encoded_id)
         self._hub.events += len(events) * len(watchers)
         header = ResponseHeader(revision=revision)
-        ids = [watcher.encoded_id for watcher in watchers]
         limit = watchers[0].fragment_bytes
         if limit is not None:
             # The last response is not marked as a fragment.

@@ -13,12 +13,11 @@ Members before version 0.6.0 send no user, reject one with 400, and know only re
 """
 
 import asyncio
-import itertools
 from collections import deque
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
 from ssl import SSLContext
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
@@ -52,7 +51,7 @@ _QUERY_BYTES: Final = 32
 log = Logger("leases")
 
 ResultCallback = Callable[[int | StatusError], None]
-SendQueries = Callable[[int, Sequence[LeaseQuery]], Awaitable[list[int] | None]]
+SendQueries = Callable[[int, Sequence[LeaseQuery]], Coroutine[Any, Any, list[int] | None]]
 """Sends queries to the member with the given id. It returns None if there is no valid response."""
 
 encode_results: Final = msgspec.json.Encoder().encode
@@ -69,6 +68,15 @@ class _PendingQuery(msgspec.Struct):
     finished: bool = False
 
 
+class _Attempt(msgspec.Struct, eq=False):
+    """Holds a batch that was sent once. Only an attempt at another member needs a task."""
+
+    batch: Sequence[_PendingQuery]
+    timer: asyncio.TimerHandle | None = None
+    task: asyncio.Task[list[int] | None] | None = None
+    requeued: bool = False
+
+
 class LeaseForwarder:
     """Queues this member's lease queries until the leader responds or they time out."""
 
@@ -78,11 +86,12 @@ class LeaseForwarder:
         self._send_queries = send_queries
         self._queue: deque[_PendingQuery] = deque()
         self._pending_count = 0
-        self._task: asyncio.Task[None] | None = None
-        self._attempts: set[asyncio.Task[bool]] = set()
-        self._in_flight: dict[int, Sequence[_PendingQuery]] = {}
-        """Maps attempt numbers to the batches that were sent and have not been requeued."""
-        self._numbers = itertools.count()
+        self._attempts: dict[_Attempt, None] = {}
+        """This ordered set has the attempts that wait for their results."""
+        self._next_batch: asyncio.Handle | None = None
+        """This will send the next batch. It is None while the forwarder is idle."""
+        self._latest: _Attempt | None = None
+        """The next batch is sent early if this attempt succeeds."""
         self._closed = False
         self._loop = asyncio.get_running_loop()
         replica.leadership.add_observer(self._leader_changed)
@@ -95,11 +104,12 @@ class LeaseForwarder:
         self._pending_count += 1
         deadline = self._replica.clock.monotonic() + self._replica.settings.request_timeout
         self._queue.append(_PendingQuery(query, done, deadline))
-        self._start()
+        if self._next_batch is None:
+            self._start()
 
     async def serve_peer(self, queries: Sequence[LeaseQuery]) -> list[int] | None:
         """Returns the results for another member's queries, or None to make it retry."""
-        results = await self._query_lessor(queries)
+        results: list[int] | None = await await_callback(partial(self._lessor.resolve, queries))
         if results is None or (UNDECIDED in results and queries[0].user is None):
             return None  # A member before 0.6.0 would mistake UNDECIDED for a TTL.
         return results
@@ -107,56 +117,81 @@ class LeaseForwarder:
     def close(self) -> None:
         """Stops forwarding. The callbacks of pending queries are never called."""
         self._closed = True
-        if self._task is not None:
-            self._task.cancel()
-        for attempt in self._attempts:
-            attempt.cancel()
+        if self._next_batch is not None:
+            self._next_batch.cancel()
+        for attempt in list(self._attempts):
+            self._abandon(attempt)
 
     def _start(self) -> None:
-        if self._task is None and not self._closed:
-            self._task = self._loop.create_task(self._run())
+        if self._next_batch is None:
+            self._schedule_batch(0)
 
-    async def _run(self) -> None:
-        """Sends batches until the queue is empty."""
-        try:
-            while batch := self._take_batch():
-                attempt = self._loop.create_task(self._attempt(batch))
-                self._attempts.add(attempt)
-                attempt.add_done_callback(self._attempts.discard)
-                await asyncio.wait([attempt], timeout=OVERLAP_SECONDS)
-                if attempt.done() and not attempt.result():
-                    await asyncio.sleep(RETRY_SECONDS)
-        finally:
-            self._task = None
+    def _schedule_batch(self, delay: float) -> None:
+        if self._next_batch is not None:
+            self._next_batch.cancel()
+        if not self._closed:
+            self._next_batch = self._loop.call_later(delay, self._send_batch)
 
-    async def _attempt(self, batch: Sequence[_PendingQuery]) -> bool:
-        """Sends a batch once, requeues what must be retried, and returns whether results came."""
-        number = next(self._numbers)
-        self._in_flight[number] = batch
-        timer = self._loop.call_later(
-            self._replica.settings.election_timeout, self._requeue_attempt, number
-        )
-        results = await self._query_leader([pending.query for pending in batch])
-        timer.cancel()
-        if results is None or len(results) != len(batch):
-            self._requeue_attempt(number)
-            return False
-        was_requeued = self._in_flight.pop(number, None) is None
-        undecided = self._deliver(batch, results)
-        if undecided and not was_requeued:
+    def _send_batch(self) -> None:
+        """Sends the queued queries, if there are any."""
+        self._next_batch = self._latest = None
+        batch = self._take_batch()
+        if not batch:
+            return
+        replica = self._replica
+        attempt = self._latest = _Attempt(batch)
+        self._attempts[attempt] = None
+        self._schedule_batch(OVERLAP_SECONDS)
+        timeout = replica.settings.election_timeout
+        attempt.timer = self._loop.call_later(timeout, self._on_overdue, attempt)
+        queries = [pending.query for pending in batch]
+        if replica.is_leader:
+            self._lessor.resolve(queries, partial(self._on_results, attempt))
+        else:
+            attempt.task = self._loop.create_task(self._send_queries(replica.leader, queries))
+            attempt.task.add_done_callback(partial(self._on_sent, attempt))
+
+    def _on_sent(self, attempt: _Attempt, task: asyncio.Task[list[int] | None]) -> None:
+        if not task.cancelled():
+            self._on_results(attempt, task.result())
+
+    def _on_results(self, attempt: _Attempt, results: Sequence[int] | None) -> None:
+        """Delivers the results of an attempt, and requeues what must be retried."""
+        if attempt not in self._attempts:
+            return
+        self._abandon(attempt)
+        failed = results is None or len(results) != len(attempt.batch)
+        if attempt is self._latest:
+            self._schedule_batch(RETRY_SECONDS if failed else 0)
+        if results is None or failed:
+            self._requeue_attempt(attempt)
+        elif (undecided := self._deliver(attempt.batch, results)) and not attempt.requeued:
             # These wait outside the queue, so that they do not delay other queries.
             self._loop.call_later(RETRY_SECONDS, self._requeue, undecided, errors.TIMED_OUT)
-        return True
 
-    def _requeue_attempt(self, attempt: int) -> None:
+    def _on_overdue(self, attempt: _Attempt) -> None:
+        """Requeues a batch without results. They still count until the request timeout."""
+        timeout = self._replica.settings.request_timeout
+        attempt.timer = self._loop.call_later(timeout, self._abandon, attempt)
+        self._requeue_attempt(attempt)
+
+    def _abandon(self, attempt: _Attempt) -> None:
+        """Stops waiting for the results of an attempt."""
+        self._attempts.pop(attempt, None)
+        for pending in (attempt.timer, attempt.task):
+            if pending is not None:
+                pending.cancel()
+        attempt.timer = attempt.task = None
+
+    def _requeue_attempt(self, attempt: _Attempt) -> None:
         """Requeues the batch of an attempt, at most once."""
-        batch = self._in_flight.pop(attempt, None)
-        if batch is not None:
-            self._requeue(batch, errors.NO_LEADER)
+        if not attempt.requeued:
+            attempt.requeued = True
+            self._requeue(attempt.batch, errors.NO_LEADER)
 
     def _leader_changed(self) -> None:
         """Retries with the new leader without waiting for the old one, which may be paused."""
-        for attempt in self._in_flight:
+        for attempt in self._attempts:
             self._loop.call_soon(self._requeue_attempt, attempt)
 
     def _take_batch(self) -> list[_PendingQuery]:
@@ -169,20 +204,6 @@ class LeaseForwarder:
             batch.append(pending)
             size += _QUERY_BYTES + 2 * len(pending.query.user or b"")  # Base64 needs less than 2x.
         return batch
-
-    async def _query_leader(self, queries: Sequence[LeaseQuery]) -> list[int] | None:
-        replica = self._replica
-        try:
-            async with asyncio.timeout(replica.settings.request_timeout):
-                if replica.is_leader:
-                    return await self._query_lessor(queries)
-                return await self._send_queries(replica.leader, queries)
-        except TimeoutError:
-            return None
-
-    async def _query_lessor(self, queries: Sequence[LeaseQuery]) -> list[int] | None:
-        results: list[int] | None = await await_callback(partial(self._lessor.resolve, queries))
-        return results
 
     def _deliver(
         self, batch: Sequence[_PendingQuery], results: Sequence[int]

@@ -48,8 +48,8 @@ class KeepAliveStream:
         self._forwarder = forwarder
         self._authorizer = authorizer
         self._call = call
-        self._not_started: deque[int] = deque()
-        """The transport had already read the requests for these leases when it was paused."""
+        self._not_started: deque[LeaseKeepAliveRequest] = deque()
+        """The transport had already read these requests when it was paused."""
         self._in_progress: deque[_Renewal] = deque()
         self._authorizing = False
         self._failed = False
@@ -57,8 +57,11 @@ class KeepAliveStream:
         self._advancing = False
 
     def receive(self, request: LeaseKeepAliveRequest) -> None:
-        self._not_started.append(request.ID)
-        self._advance()
+        if self._not_started or not self._may_start():
+            self._not_started.append(request)
+            self._advance()
+        else:
+            self._start(request)
 
     def half_close(self) -> None:
         self._half_closed = True
@@ -97,10 +100,9 @@ class KeepAliveStream:
         blocked = self._authorizing or self._failed or self._call.busy
         return not blocked and len(self._in_progress) < MAX_RENEWALS_PER_STREAM
 
-    def _start(self, lease: int) -> None:
-        renewal = _Renewal(lease)
+    def _start(self, request: LeaseKeepAliveRequest) -> None:
+        renewal = _Renewal(request.ID)
         self._in_progress.append(renewal)
-        request = LeaseKeepAliveRequest(ID=lease)
         if self._authorizer.rejection(self._call, request) is None:
             self._submit(renewal)
         else:

@@ -20,6 +20,8 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
+import msgspec
+
 from vard_http.replica import ReplicaError, ServerReplica
 from vard_http.statemachine import ApplierCommand, UnsupportedByCluster
 from vard_http.v3.mvcc import commands
@@ -52,7 +54,7 @@ _NANOSECONDS_PER_SECOND: Final = 1e9
 ResultsCallback = Callable[[list[int] | None], None]
 
 
-class LeaseQuery(NamedTuple):
+class LeaseQuery(msgspec.Struct, array_like=True, frozen=True, gc=False):
     """Requests a lease's renewal or its remaining time. Members exchange it as a JSON array.
 
     `user` is the user who requests the renewal, and is empty for an anonymous client. It is None if

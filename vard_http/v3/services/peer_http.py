@@ -57,5 +57,11 @@ class PeerHttpClient:
             timeout = aiohttp.ClientTimeout(connect=CONNECT_TIMEOUT_SECONDS)
             # Without a DNS cache, a member whose name has a new address is found immediately.
             connector = aiohttp.TCPConnector(use_dns_cache=False)
-            self._session = aiohttp.ClientSession(connector=connector, timeout=timeout)
+            self._session = aiohttp.ClientSession(
+                connector=connector,
+                timeout=timeout,
+                # Members use neither cookies nor these headers, which cost time in each request.
+                cookie_jar=aiohttp.DummyCookieJar(),
+                skip_auto_headers=("Accept", "Accept-Encoding", "User-Agent"),
+            )
         return self._session
