@@ -29,7 +29,7 @@ def read_member(data_dir: Path, root_password: bytes = b"") -> Content:
     """
     with closing(open_storage(data_dir, None)) as storage:
         recovered = storage.recover()
-        v3 = V3Applier(storage.revisions)
+        v3 = V3Applier(storage.revisions, storage.history)
         machine = ServerMachine((v3, HistoryApplier(storage.history)))
         index = 0
         term = 0

@@ -1,8 +1,8 @@
 """Reads the history of keys for /vard/history: one key's changes, or many keys at a past time.
 
 The history has two sources. v2 changes are written to the history table as they are applied
-(statemachine/key_history.py). v3 changes are rows of the MVCC store, and move to the history table
-when they are compacted.
+(statemachine/key_history.py). v3 changes are rows of the MVCC store, which stay after a
+compaction. The table also has the v3 changes that version 0.6 or older has compacted.
 """
 
 import asyncio
@@ -20,7 +20,7 @@ from vard_http.v2.api.service import Service
 from vard_http.v2.store import Node
 from vard_http.v3.mvcc.deferred import read_batches
 from vard_http.v3.mvcc.errors import StatusError
-from vard_http.v3.mvcc.key_history import V2, V3, Change
+from vard_http.v3.mvcc.key_history import V2, V3, Change, HistoryRules
 from vard_http.v3.mvcc.keyvalue import fields_of, key_of
 from vard_http.v3.mvcc.readers import Pause
 from vard_http.v3.mvcc.revisions import FIRST_REVISION, Revisions
@@ -41,6 +41,7 @@ _FIRST_USER_REVISION: Final = {V2: 64, V3: FIRST_REVISION + 1}
 """A history that starts no later than this is complete. v2 uses its first indexes for members."""
 
 _TOO_MUCH: Final = "Too much has changed since"
+_BEGINS_AT: Final = "The history does not go back that far: it begins at {}"
 _COMPACTED_MEANWHILE: Final = "The keys were compacted while their history was read: try again"
 
 _UNLIMITED: Final = 1 << 62
@@ -156,13 +157,14 @@ async def _key_states(service: Service, query: HistoryQuery) -> AsyncIterator[Ke
         revisions = replica.v3.store.revisions
         before = query.before
         while True:
-            read = partial(_read_v3_states, revisions, query.key, before)
-            states = await read_when_storage_idle(replica, read)
+            states = _read_v3_states(revisions, replica.v3.history_rules, query.key, before)
             if not states:
                 break
             for state in states:
                 yield state
             before = states[-1].revision
+        if revisions.obsolete.has_expired:
+            return  # The table does not continue where the rows end.
         revision = revisions.oldest(query.key)
         already_yielded = revision > 0
     async for change in _stored_changes(replica, query):
@@ -178,11 +180,15 @@ async def _key_states(service: Service, query: HistoryQuery) -> AsyncIterator[Ke
         yield KeyState(revision, value)
 
 
-def _read_v3_states(revisions: Revisions, key: bytes, before: int) -> list[KeyState]:
+def _read_v3_states(
+    revisions: Revisions, rules: HistoryRules, key: bytes, before: int
+) -> list[KeyState]:
     """Returns the next page of a v3 key's states from the MVCC store, newest first."""
     states: list[KeyState] = []
     size = 0
     for row in revisions.changes(key, before):
+        if revisions.is_hidden(row, revisions.compacted, rules):
+            break
         if row.deleted:
             state = KeyState(row.revision, None, row.at, row.by, "delete")
         else:
@@ -209,11 +215,10 @@ async def values_at(
     is_v3 = query.api == V3
     by_time = query.then is None
     revisions = replica.v3.store.revisions
-    compacted_at_start = revisions.compacted
     time_ns = (query.at or 0) * _NANOSECONDS_PER_MILLISECOND
     revision = query.then or 0
     if by_time and is_v3:
-        revision = await read_when_storage_idle(replica, lambda: revisions.revision_at(time_ns))
+        revision = revisions.revision_at(time_ns)
 
     unknown: tuple[bytes, ...] = ()
     # The MVCC store alone covers every v3 revision that has not been compacted.
@@ -223,7 +228,13 @@ async def values_at(
             raise HistoryUnavailable(
                 "The history of this key was purged, or is not kept: see --history-exclude"
             )
-        await _require_history_from(replica, query, time_ns)
+        if not replica.storage.history.is_enabled:
+            raise HistoryUnavailable("This member keeps no history: see --history-bytes")
+    if is_v3 and revision >= revisions.obsolete.history_start:
+        return await _v3_values_at(replica, query, revision, {}), unknown
+    if is_v3 and revisions.obsolete.has_expired:
+        raise HistoryUnavailable(_BEGINS_AT.format(revisions.obsolete.history_start))
+    await _require_history_from(replica, query, time_ns)
 
     values: dict[bytes, bytes | None] = {}
     size = 0
@@ -237,33 +248,52 @@ async def values_at(
             raise HistoryUnavailable(_TOO_MUCH)
 
     if is_v3:
-        # A compaction or a snapshot may have moved changes from one source to the other.
-        is_replaced = revisions is not replica.v3.store.revisions
-        if is_replaced or revisions.compacted != compacted_at_start:
+        # A snapshot or the history's limits may have removed rows while the table was read.
+        if revisions is not replica.v3.store.revisions or revisions.obsolete.has_expired:
             raise HistoryUnavailable(_COMPACTED_MEANWHILE)
-        stamps = dict(revisions.changed_since(*key_range(query), revision))
-        size += sum(len(key) + size_of(stamp) for key, stamp in stamps.items())
-        if size > MAX_POINT_IN_TIME_BYTES:
-            raise HistoryUnavailable(_TOO_MUCH)
+        values = await _v3_values_at(replica, query, revision, values)
+    return values, unknown
+
+
+async def _v3_values_at(
+    replica: ServerReplica, query: HistoryQuery, revision: int, older: dict[bytes, bytes | None]
+) -> dict[bytes, bytes | None]:
+    """Returns the values at `revision` that the MVCC rows show. Raises HistoryUnavailable.
+
+    `older` has the values that the history table shows, for keys whose rows begin later.
+    """
+    revisions = replica.v3.store.revisions
+    stamps = dict(revisions.changed_since(*key_range(query), revision))
+    size = sum(len(key) + size_of(stamp) for key, stamp in stamps.items())
+    size += sum(len(key) + len(value or b"") for key, value in older.items())
+    if size > MAX_POINT_IN_TIME_BYTES:
+        raise HistoryUnavailable(_TOO_MUCH)
+    values: dict[bytes, bytes | None] = dict.fromkeys(stamps) | older
+    stored = [stamp for stamp in stamps.values() if not is_deletion(stamp)]
+    # The open reader keeps these rows from being dropped, although they may be compacted.
+    with closing(revisions.readers.open(revision)) as reader:
         try:
-            await _read_values(replica, stamps, values)
+            for batch in read_batches(revisions, reader, stored):
+                if isinstance(batch, Pause):
+                    await asyncio.sleep(0)
+                else:
+                    values.update((key_of(kv), fields_of(kv).value) for kv in batch)
         except StatusError as error:
             raise HistoryUnavailable(_COMPACTED_MEANWHILE) from error
-    return values, unknown
+    return values
 
 
 async def _require_history_from(replica: ServerReplica, query: HistoryQuery, time_ns: int) -> None:
     """Raises HistoryUnavailable unless the history goes back to `query.then`, or else `time_ns`."""
-    if not replica.storage.history.is_enabled:
-        raise HistoryUnavailable("This member keeps no history: see --history-bytes")
     oldest = await _oldest_change(replica, query.api)
+    if oldest is None and query.api == V3:
+        start = replica.v3.store.revisions.obsolete.history_start
+        raise HistoryUnavailable(_BEGINS_AT.format(start))
     if oldest is None or oldest.revision <= _FIRST_USER_REVISION[query.api]:
         return
     has_gap = oldest.at > time_ns if query.then is None else oldest.revision > query.then + 1
     if has_gap:
-        raise HistoryUnavailable(
-            f"The history does not go back that far: it begins at {oldest.revision}"
-        )
+        raise HistoryUnavailable(_BEGINS_AT.format(oldest.revision))
 
 
 async def _oldest_change(replica: ServerReplica, api: int) -> Change | None:
@@ -291,22 +321,3 @@ def _prefixes_without_history(replica: ServerReplica, query: HistoryQuery) -> tu
         for prefix in (*history.excluded, *(purge.prefix for purge in purges))
         if query.key.startswith(prefix) or (query.below and prefix.startswith(query.key))
     )
-
-
-async def _read_values(
-    replica: ServerReplica, stamps: dict[bytes, int], values: dict[bytes, bytes | None]
-) -> None:
-    """Reads the MVCC rows that `stamps` identify into `values`, in batches. Raises StatusError."""
-    revisions = replica.v3.store.revisions
-    for key, stamp in stamps.items():
-        if is_deletion(stamp):
-            values.setdefault(key, None)
-    stored = [stamp for stamp in stamps.values() if not is_deletion(stamp)]
-    # Some of these rows may already be compacted. The open reader keeps them from being deleted.
-    with closing(revisions.readers.open(revisions.swept_to)) as reader:
-        next_batch = partial(next, read_batches(revisions, reader, stored), None)
-        while (batch := await read_when_storage_idle(replica, next_batch)) is not None:
-            if isinstance(batch, Pause):
-                await asyncio.sleep(0)
-            else:
-                values.update((key_of(kv), fields_of(kv).value) for kv in batch)

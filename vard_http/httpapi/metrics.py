@@ -136,11 +136,10 @@ def _store_metrics(store: Store) -> Iterator[Metric]:
 def _disk_metrics(replica: ServerReplica) -> Iterator[Metric]:
     """Yields the metrics of the SQLite database, which also holds the v3 store."""
     counters = replica.metrics
-    file_bytes = replica.storage.file_bytes
-    in_use = min(file_bytes, replica.machine.snapshot_bytes)
-    yield family("etcd_debugging_mvcc_db_total_size_in_bytes", file_bytes)
-    yield family("etcd_mvcc_db_total_size_in_bytes", file_bytes)
-    yield family("etcd_mvcc_db_total_size_in_use_in_bytes", in_use)
+    store = replica.v3.store
+    yield family("etcd_debugging_mvcc_db_total_size_in_bytes", store.allocated_size)
+    yield family("etcd_mvcc_db_total_size_in_bytes", store.allocated_size)
+    yield family("etcd_mvcc_db_total_size_in_use_in_bytes", store.size_in_use)
     yield family("etcd_debugging_snap_save_total_duration_seconds", counters.snapshot_save)
     yield family("etcd_disk_backend_commit_duration_seconds", counters.backend_commit)
     yield family("etcd_disk_defrag_inflight", counters.defragmentations > 0)

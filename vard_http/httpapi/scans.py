@@ -8,7 +8,6 @@ A slice is a short step of work, after which the event loop can run other tasks.
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import closing, contextmanager
-from functools import partial
 from typing import Final, TypeVar
 
 from vard_http.replica import ServerReplica, await_callback
@@ -59,13 +58,8 @@ def unless_replaced(replica: ServerReplica, slices: Iterator[T]) -> Iterator[T]:
 
 
 async def scan(replica: ServerReplica, slices: Iterator[T]) -> AsyncIterator[T]:
-    """Yields `unless_replaced(replica, slices)`, taking each step when the storage is idle.
-
-    A step runs before the storage's next write. Constant writes therefore cannot starve a scan, and
-    a scan does not have to poll.
-    """
-    step = partial(next, unless_replaced(replica, slices), None)
-    while (item := await read_when_storage_idle(replica, step)) is not None:
+    """Yields `unless_replaced(replica, slices)`, and lets other tasks run after each step."""
+    for item in unless_replaced(replica, slices):
         yield item
         await asyncio.sleep(0)
 
@@ -81,7 +75,10 @@ async def flush_history(replica: ServerReplica) -> None:
 
 
 async def read_when_storage_idle(replica: ServerReplica, read: Callable[[], T]) -> T:
-    """Calls `read` when no other thread is using the storage, and returns its result."""
+    """Calls `read` when no other thread is using the storage, and returns its result.
+
+    v2's key history needs this. The call comes before the next write, so writes cannot starve it.
+    """
 
     def attempt(callback: Callable[[T | Exception], None]) -> None:
         if replica.storage.worker.is_busy_in_other_thread:

@@ -16,7 +16,7 @@ from vard_http.raft import messages as msg
 from vard_http.raft.configuration import Change, ChangeRejected, decode_change
 from vard_http.raft.dispatch import handle_message
 from vard_http.raft.election import handle_timeout
-from vard_http.raft.log import batches
+from vard_http.raft.log import Archive, batches
 from vard_http.raft.membership import (
     begin_transfer,
     check_quorum,
@@ -41,14 +41,20 @@ class Raft:
     __slots__ = ("_ready_outstanding", "state")
 
     def __init__(
-        self, me: int, recovered: Recovered, settings: Settings, chance: RandomSource, now: int
+        self,
+        me: int,
+        recovered: Recovered,
+        settings: Settings,
+        chance: RandomSource,
+        now: int,
+        archive: Archive | None = None,
     ) -> None:
         """Starts as a follower with the durable state in `recovered`.
 
         `me` is this server's ID. `chance` randomizes election timeouts. `now` is a monotonic time
-        in milliseconds.
+        in milliseconds. Without an `archive`, only the entries in memory are sent to followers.
         """
-        self.state = State(me, recovered, settings, chance, now)
+        self.state = State(me, recovered, settings, chance, now, archive)
         self._ready_outstanding = False
 
     @property

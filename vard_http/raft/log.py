@@ -7,7 +7,7 @@ on Raft.
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from operator import attrgetter
-from typing import TypeVar
+from typing import Protocol, TypeVar
 
 from vard_http.raft.configuration import decode_data
 from vard_http.raft.messages import CONFIGURATION, Configuration, Entry, Proposal, SnapshotMeta
@@ -53,6 +53,23 @@ def batches(items: Sequence[Item], max_bytes: int) -> Iterator[Sequence[Item]]:
         stop = find_batch_end(items, start, max_bytes)
         yield items[start:stop]
         start = stop
+
+
+class Archive(Protocol):
+    """Gives access to the durable log, which may begin before the one in memory.
+
+    A leader sends these older entries to a follower that would otherwise need another snapshot.
+    """
+
+    @property
+    def first_index(self) -> int:
+        """Returns the index of the first entry."""
+
+    def term_at(self, index: int) -> int | None:
+        """Returns the term of the entry at `index`, or None if there is no such entry."""
+
+    def entries(self, first: int, max_bytes: int) -> list[Entry]:
+        """Returns the entries from `first` that fit into about `max_bytes`, and at least one."""
 
 
 class Log:

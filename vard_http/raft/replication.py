@@ -144,7 +144,8 @@ def replicate(
     state: State, node: int, progress: Progress, heartbeat: bool, appends: Appends
 ) -> None:
     """Adds to `appends` everything that `node` should receive now (Raft.v `replicaMessage`)."""
-    if progress.mode != "snapshot" and progress.next_index <= state.log.offset:
+    is_behind_memory = progress.mode != "snapshot" and progress.next_index <= state.log.offset
+    if is_behind_memory and not _is_archived(state, progress.next_index - 1):
         # The entries that this follower needs have been compacted.
         progress.become_snapshot(state.snapshot)
     if progress.mode == "snapshot":
@@ -182,6 +183,11 @@ def replicate(
         schedule_flush(state)
 
 
+def _is_archived(state: State, index: int) -> bool:
+    """Returns whether the archive has the entries from `index` to those in memory."""
+    return state.archive is not None and state.archive.first_index <= index
+
+
 def schedule_flush(state: State) -> None:
     """Makes sure that a flush is scheduled, because a message was deferred."""
     delay = state.settings.notice_delay
@@ -190,15 +196,24 @@ def schedule_flush(state: State) -> None:
 
 
 def build_append(state: State, progress: Progress, *, entries: bool = True) -> AppendEntries:
-    """Builds the next AppendEntries for a follower whose previous entry is still in the log."""
+    """Builds the next AppendEntries for a follower whose previous entry is in memory or
+    archived."""
     log = state.log
     previous = progress.next_index - 1
     batch: tuple[msg.Entry, ...] = ()
-    size = 0
-    if entries:
-        batch = tuple(log.batch(progress.next_index, state.settings.max_append_bytes))
-        size = data_bytes(batch)
-    term = log.term_at(previous)
+    max_bytes = state.settings.max_append_bytes
+    if previous >= log.offset:
+        term = log.term_at(previous)
+        if entries:
+            batch = tuple(log.batch(progress.next_index, max_bytes))
+    else:
+        assert state.archive is not None
+        term = state.archive.term_at(previous)
+        if entries:
+            archived = state.archive.entries(progress.next_index, max_bytes)
+            # Beyond the offset, the log in memory is the one that counts.
+            batch = tuple(archived[: log.offset - previous])
+    size = data_bytes(batch)
     assert term is not None
     if progress.mode == "replicate":
         if batch:

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple, Protocol
 import msgspec
 
 from vard_http.raft import messages as msg
-from vard_http.raft.log import Log
+from vard_http.raft.log import Archive, Log
 from vard_http.raft.messages import NOBODY, NOOP, AnyMessage, Configuration, Entry, SnapshotMeta
 from vard_http.raft.progress import Progress
 from vard_http.raft.read_queue import ReadQueue
@@ -76,7 +76,13 @@ class State:
     """Holds Raft.v's `raft_data`, plus the fields needed by the departures in docs/raft.md."""
 
     def __init__(
-        self, me: int, recovered: Recovered, settings: Settings, rng: RandomSource, now: int
+        self,
+        me: int,
+        recovered: Recovered,
+        settings: Settings,
+        rng: RandomSource,
+        now: int,
+        archive: Archive | None = None,
     ) -> None:
         self.me = me
         self.settings = settings
@@ -86,6 +92,7 @@ class State:
         self.current_term = recovered.hard_state.term
         self.voted_for = recovered.hard_state.vote
         self.log = Log(recovered.snapshot, recovered.entries)
+        self.archive = archive
         self.snapshot = recovered.snapshot
         self.last_applied = recovered.snapshot.index
         self.commit_index = max(recovered.hard_state.commit, recovered.snapshot.index)

@@ -4,11 +4,11 @@ A purge (statemachine/purges.py) only hides old values. Their bytes can remain i
 
 | place | how it is erased |
 | --- | --- |
-| v3 rows that a compaction has freed | by the background sweep, which this module waits for |
+| compacted v3 rows | by the background sweep, which this module waits for |
 | the stored snapshot, with v2's recent events | by taking a new one and releasing older ones |
 | the Raft log | by compacting it past the purge and the entries that share a row with it |
 | the key history tables | by `scrub`, one span at a time |
-| free pages, unused parts of pages, the write-ahead log | by a final defragmentation |
+| free pages, unused parts of pages, the write-ahead log | by copying the database file |
 
 Erasure is due as long as ERASED_FILE does not contain the index of the last purge. So it is
 repeated after a crash, and it also runs on a member that received the purge in a snapshot.
@@ -34,8 +34,8 @@ ERASED_FILE: Final = "history-erased"
 POLL_SECONDS: Final = 0.2
 RETRY_SECONDS: Final = 5.0
 
-DEFRAGMENT_BYTES_PER_SECOND: Final = 25 << 20
-"""Members use this conservative estimate of the speed to stagger their defragmentations."""
+REWRITE_BYTES_PER_SECOND: Final = 25 << 20
+"""Members use this conservative estimate of the speed to stagger the copying of their files."""
 
 
 class HistoryEraser:
@@ -54,7 +54,7 @@ class HistoryEraser:
         self.erased = 0
         self.error = ""
         self._rows_deleted_index = 0
-        """The rows of the purge with this index are deleted, so a retry only has to defragment."""
+        """The rows of the purge with this index are deleted, so a retry only has to copy."""
         with contextlib.suppress(OSError, ValueError):  # Without the file, the work is repeated.
             self.erased = int(self._path.read_bytes())
 
@@ -84,8 +84,8 @@ class HistoryEraser:
             self._rows_deleted_index = index
         # Check the space first: this is retried forever, and each attempt would cost an election.
         await replica.run_storage_job(storage.require_space_for_copy)
-        await self._stagger_defragmentation()
-        await replica.run_storage_job(storage.defragment)
+        await self._stagger_rewrite()
+        await replica.run_storage_job(storage.rewrite)
         await asyncio.to_thread(self._record, index)
 
     async def _delete_rows(self) -> None:
@@ -104,12 +104,11 @@ class HistoryEraser:
             await replica.run_storage_job(partial(storage.history.scrub, span))
 
     async def _wait_for_sweep(self) -> None:
-        """Waits until the rows that earlier compactions have freed are deleted."""
+        """Waits until the compacted rows that the purge covers are deleted."""
         applier = self._replica.v3
         compacted = applier.store.revisions.compacted
         while True:
-            revisions = applier.store.revisions  # Installing a snapshot may replace this object.
-            if revisions.swept_to >= compacted and not revisions.rows.pending_drops:
+            if applier.has_swept(compacted):
                 return
             await asyncio.sleep(POLL_SECONDS)
 
@@ -127,13 +126,13 @@ class HistoryEraser:
                 return index
             await asyncio.sleep(POLL_SECONDS)
 
-    async def _stagger_defragmentation(self) -> None:
-        """Waits so that members defragment one at a time, since each leaves Raft meanwhile.
+    async def _stagger_rewrite(self) -> None:
+        """Waits so that members copy their files one at a time, since each leaves Raft meanwhile.
 
         A leader also transfers its leadership if the pause could cause an election.
         """
         replica = self._replica
-        seconds = replica.storage.file_bytes / DEFRAGMENT_BYTES_PER_SECOND
+        seconds = replica.storage.file_bytes / REWRITE_BYTES_PER_SECOND
         members_before = sum(other < replica.me for other in replica.cluster.members)
         await asyncio.sleep(seconds * members_before)
         if seconds > replica.settings.election_timeout / 2:

@@ -16,8 +16,9 @@ RESERVE_BYTES: Final = 32 << 20
 WAL_RESERVE_BYTES: Final = RESERVE_BYTES // 2
 """This part of the reserve must be outside the database, whose free pages SQLite's WAL cannot use.
 
-It must be smaller than the whole reserve, because the database never returns space to the file
-system. Otherwise, data written while the reserve is in use could block writes permanently.
+It must be smaller than the whole reserve, because the database returns only large amounts of space
+to the file system. Otherwise, data written while the reserve is in use could block writes
+permanently.
 """
 
 CREDIT_DIVISOR: Final = 16
@@ -54,6 +55,8 @@ class Quota:
         self.disk_full = False
         """This is true from a write that failed on a full disk until the next successful write."""
         self.free_bytes = free
+        self.free_page_bytes = 0
+        """The database had this much unused space at the last `refresh`."""
         self._machine = machine
         self._space = space
         self.snapshot_written = 0
@@ -68,6 +71,7 @@ class Quota:
     def refresh(self) -> None:
         """Measures the free space again. Nothing else may use the storage during the call."""
         pages, log_bytes = self._space()
+        self.free_page_bytes = pages
         self._wal_space_bytes = self.free_bytes() + log_bytes
         self._total_space_bytes = self._wal_space_bytes + pages
         self.low_on_space = (

@@ -6,9 +6,10 @@ has its own module, and `loop` decides when they run.
 """
 
 import asyncio
+import contextlib
 import functools
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final, Generic, TypeVar
 
 from vard_http.logger import Logger
@@ -260,26 +261,44 @@ class Replica(Generic[M]):
         """Waits until every write acknowledged by any member is applied. Raises ReplicaError."""
         await await_callback(self.read)
 
+    @property
+    def is_writing(self) -> bool:
+        """Returns whether the storage thread has a job, during which only it may change data."""
+        return self._writer.busy
+
     def when_free(self, callback: Callable[[None], None]) -> None:
-        """Calls `callback` as soon as the storage thread is idle, so that a read can be retried."""
+        """Calls `callback` when the storage thread's current job has ended, or soon if it is
+        idle."""
         self._writer.when_free(callback)
 
-    async def defragment(self) -> None:
-        """Returns the database's free pages to the file system. Raises StorageError.
+    def read_rows(self, numbers: Sequence[int], done: Callable[[list[bytes] | None], None]) -> None:
+        """Reads the KeyValues of v3 rows in the reader thread. `done` gets None after an error."""
+        loop = asyncio.get_running_loop()
+        kvs: list[bytes] = []
 
-        Reads continue meanwhile, but the member takes no part in Raft.
+        def on_read(error: BaseException | None) -> None:
+            with contextlib.suppress(RuntimeError):  # The event loop may have been closed.
+                loop.call_soon_threadsafe(done, kvs if error is None else None)
+
+        self.storage.reader.run(lambda: kvs.extend(self.storage.revisions.kvs(numbers)), on_read)
+
+    def submit_storage_job(self, job: Callable[[], object], done: Callback) -> None:
+        """Runs `job` in the storage thread between two cycles.
+
+        `done` receives its result or its StorageError, in the event loop.
         """
-        await self.run_storage_job(self.storage.defragment)
-
-    async def run_storage_job(self, job: Callable[[], T]) -> T:
-        """Runs `job` in the storage thread between two cycles. Raises StorageError."""
         loop = asyncio.get_running_loop()
 
-        def submit(done: Callback) -> None:
-            self._snapshotter.submit(job, lambda outcome: loop.call_soon_threadsafe(done, outcome))
-            self.schedule()
+        def on_done(outcome: object) -> None:
+            with contextlib.suppress(RuntimeError):  # The event loop may have been closed.
+                loop.call_soon_threadsafe(done, outcome)
 
-        result: T = await await_callback(submit)
+        self._snapshotter.submit(job, on_done)
+        self.schedule()
+
+    async def run_storage_job(self, job: Callable[[], T]) -> T:
+        """Works like `submit_storage_job`, and returns the result. Raises StorageError."""
+        result: T = await await_callback(functools.partial(self.submit_storage_job, job))
         return result
 
     def request_snapshot(self, index: int) -> None:

@@ -29,6 +29,7 @@ class ReplicaSettings(msgspec.Struct, frozen=True):
     catch_up_entries: int = CATCH_UP_ENTRIES
     slow_apply: float = 0.1
     """An entry counts as slow in the metrics if applying it takes longer than this."""
+    auto_disarm_nospace: bool = False
 
     @property
     def claim(self) -> Claim:

@@ -16,6 +16,9 @@ follower uses to keep their chunks apart.
 Rows cannot be deleted while a transfer reads them. So a transfer is dropped if the follower
 requests no new chunk for TRANSFER_IDLE_TIMEOUT_SECONDS.
 
+The follower then needs the log from the snapshot on, however much has been written meanwhile. The
+leader retains that log on disk for as long as the follower makes progress; see `entries_needed`.
+
 A row is the stored form of one change of one v3 key (v3/mvcc/rows.py).
 """
 
@@ -31,6 +34,9 @@ from vard_http.statemachine import Machine
 from vard_http.storage import Storage
 
 TRANSFER_IDLE_TIMEOUT_SECONDS: Final = 60.0
+
+SLOWEST_INSTALL_BYTES_PER_SECOND: Final = 4 << 20
+"""A follower is silent while it installs a snapshot, so the timeout grows with the size."""
 
 RESEND_BUFFER_BYTES: Final = 16 << 20
 """This many sent bytes stay in memory. It must exceed `raft.Settings.max_inflight_bytes`."""
@@ -51,11 +57,15 @@ class _Transfer(msgspec.Struct):
     recent: deque[bytes] = msgspec.field(default_factory=deque)
     """These are the most recently sent chunks of the state machine, oldest first."""
     recent_bytes: int = 0
+    total_bytes: int = 0
+    match_index: int = 0
+    """The follower had acknowledged this entry at the last check."""
 
     def advance(self, chunk: bytes) -> None:
         """Moves `chunk` into the resend buffer, and reads the following chunk ahead."""
         self.recent.append(chunk)
         self.recent_bytes += len(chunk)
+        self.total_bytes += len(chunk)
         while self.recent_bytes > RESEND_BUFFER_BYTES and len(self.recent) > 1:
             self.recent_bytes -= len(self.recent.popleft())
         self.next = next(self.remaining, None)
@@ -93,6 +103,7 @@ class SnapshotSender:
         if number < stored_count:
             data = self._storage.snapshot_chunk(meta.index, number)
             assert data is not None
+            transfer.total_bytes += len(data)
             return data, number == stored_count - 1 and self._ends_snapshot(data)
         if is_new:
             if number == stored_count:
@@ -130,10 +141,22 @@ class SnapshotSender:
             max(snapshot_indexes[to], progress[to].match_index)
             for to in snapshot_indexes.keys() & progress
         )
-        return index - min([index, *reached])
+        lowest = min(reached, default=index)
+        # The next message also names the term of the last entry that the follower has.
+        return index - lowest + 1 if lowest < index else 0
 
-    def expire_idle(self, now: float) -> None:
-        """Drops the transfers that have made no progress for TRANSFER_IDLE_TIMEOUT_SECONDS."""
+    def expire_idle(self, raft: Raft, now: float) -> None:
+        """Drops the transfers whose followers have stopped making progress or have caught up."""
+        state = raft.state
         for to, transfer in list(self._transfers.items()):
-            if now - transfer.progressed_at > TRANSFER_IDLE_TIMEOUT_SECONDS:
+            progress = state.progress.get(to)
+            timeout = TRANSFER_IDLE_TIMEOUT_SECONDS
+            if progress is not None and progress.snapshot is not None:
+                if transfer.next is None:
+                    timeout += transfer.total_bytes / SLOWEST_INSTALL_BYTES_PER_SECOND
+            elif progress is not None and transfer.match_index < progress.match_index:
+                transfer.match_index = progress.match_index
+                if progress.match_index < state.snapshot.index:
+                    transfer.progressed_at = now
+            if now - transfer.progressed_at > timeout:
                 del self._transfers[to]

@@ -8,6 +8,7 @@ done after a restart and on an idle member.
 import time
 from collections import deque
 from collections.abc import Callable, Iterator
+from itertools import count
 from typing import Final
 
 from vard_http.logger import Logger
@@ -24,14 +25,13 @@ log = Logger("snapshot")
 RETAINED_LOG_BYTES: Final = 32 << 20
 """At most this much of the log before a snapshot is retained, for followers that lag.
 
+That is the part in memory. The disk retains all that the receiver of a snapshot still needs.
+
 The next snapshot is due when the log since the last one exceeds a snapshot's size by half of this.
 """
 
-TRANSFER_LOG_BYTES: Final = 256 << 20
-"""This limit applies during a snapshot transfer, so that the receiver needs no second snapshot."""
-
 LOW_SPACE_LOG_BYTES: Final = 8 << 20
-"""This replaces both limits and the snapshot threshold while the disk is low on space."""
+"""This replaces that limit and the snapshot threshold while the disk is low on space."""
 
 DISK_CHECK_INTERVAL_BYTES: Final = 1 << 20
 """The free disk space is measured again whenever this much has been appended to the log."""
@@ -41,6 +41,9 @@ POSTPONE_SECONDS: Final = 5.0
 
 _MAX_FLUSH_SLICES: Final = 64
 """A snapshot waits for at most this many slices of unwritten rows: under load they never end."""
+
+_MIN_DROP_SLICES: Final = 8
+"""This many slices of the log are deleted after a snapshot, even if the next one is due."""
 
 Job = Callable[[], object]
 JobCallback = Callable[[object], object]
@@ -77,6 +80,8 @@ class Snapshotter:
         """This is the value that `Storage.appended_bytes` had at the last snapshot."""
         self._retained_bytes = RETAINED_LOG_BYTES
         """This is the limit that applied to the log before the last snapshot."""
+        self._holds_extra_log = False
+        """This is true while the disk has more of the log than the memory, for a follower."""
         self._is_from_leader = self._has_persistent_chunks()
         """A leader's snapshot duplicates the persistent state, so a smaller local one replaces it.
         """
@@ -96,8 +101,8 @@ class Snapshotter:
     def _has_persistent_chunks(self) -> bool:
         """Returns whether the stored snapshot contains persistent state, as a leader's does."""
         index = self._raft.state.snapshot.index
-        count = self._storage.snapshot_chunk_count(index)
-        last = self._storage.snapshot_chunk(index, count - 1) if count else None
+        chunks = self._storage.snapshot_chunk_count(index)
+        last = self._storage.snapshot_chunk(index, chunks - 1) if chunks else None
         return last is not None and self._machine.is_persistent_chunk(last)
 
     def submit(self, job: Job, done: JobCallback) -> None:
@@ -113,7 +118,9 @@ class Snapshotter:
     def tick(self, now: float) -> None:
         """Finds the work that no write triggers. Call it about once a second."""
         self._now = now
-        self.sender.expire_idle(now)
+        self.sender.expire_idle(self._raft, now)
+        if self._holds_extra_log and self._work is None and not self._entries_needed():
+            self._cleaned_for = None
         self._storage.history.check_idle()
         if self._postponed_until is not None and now >= self._postponed_until:
             self._postponed_until = None
@@ -246,21 +253,16 @@ class Snapshotter:
         self._writer = None
         self._is_from_leader = False
         self._covered_bytes = appended
-        needed = self.sender.entries_needed(self._raft, meta.index)
-        if self._quota.low_on_space:
-            self._retained_bytes = LOW_SPACE_LOG_BYTES
-        elif needed:
-            self._retained_bytes = TRANSFER_LOG_BYTES
-        else:
-            self._retained_bytes = RETAINED_LOG_BYTES
+        is_low = self._quota.low_on_space
+        self._retained_bytes = LOW_SPACE_LOG_BYTES if is_low else RETAINED_LOG_BYTES
         keep = self._storage.entries_within(
-            self._retained_bytes, meta.index, max(needed, self._catch_up_entries)
+            self._retained_bytes, meta.index, self._catch_up_entries
         )
         self._raft.snapshot_taken(meta, keep)
         self._metrics.snapshot_save.observe(time.perf_counter() - started)
         log.info("snapshot taken", index=meta.index)
         yield
-        yield from self._drop_log(meta.index - keep)
+        yield from self._drop_log(keep)
         yield from self._release()
         self._quota.refresh()
         self._quota.snapshot_written = 0
@@ -270,13 +272,28 @@ class Snapshotter:
         if self._cleaned_for is None:
             index = self._raft.state.snapshot.index
             keep = self._storage.entries_within(self._retained_bytes, index, self._catch_up_entries)
-            yield from self._drop_log(index - keep)
+            yield from self._drop_log(keep)
         yield from self._release()
 
-    def _drop_log(self, up_to_index: int) -> Iterator[None]:
-        # Stop when the next snapshot is due, which also deletes the rest. Trimming the log in
-        # memory must not wait for deletions on disk.
-        while self._storage.compact(up_to_index) and not self._snapshot_due():
+    def _entries_needed(self) -> int:
+        """Returns how many entries before the snapshot the disk has to retain for a follower."""
+        if self._quota.low_on_space:
+            return 0
+        return self.sender.entries_needed(self._raft, self._raft.state.snapshot.index)
+
+    def _drop_log(self, keep: int) -> Iterator[None]:
+        """Deletes the log before the snapshot, except for at least `keep` entries."""
+        index = self._raft.state.snapshot.index
+        for slices in count(1):
+            # A transfer may start between two slices.
+            needed = self._entries_needed()
+            self._holds_extra_log = needed > keep
+            if not self._storage.compact(index - max(keep, needed)):
+                return
+            # The next snapshot also deletes the rest. Trimming the log in memory must not wait
+            # for deletions on disk.
+            if slices >= _MIN_DROP_SLICES and self._snapshot_due():
+                return
             yield
 
     def _release(self) -> Iterator[None]:

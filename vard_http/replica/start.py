@@ -91,6 +91,7 @@ def start_replica(
             data_dir=config.data_dir,
             max_learners=config.max_learners,
             slow_apply=config.warning_apply_duration / 1e9,  # The setting is in nanoseconds.
+            auto_disarm_nospace=config.auto_disarm_nospace,
             claimed_version=config.claim_version,
         ),
         raft.Settings(
@@ -120,7 +121,7 @@ def resume(
 
     Raises StorageError if the snapshot cannot be read.
     """
-    v3 = V3Applier(storage.revisions)
+    v3 = V3Applier(storage.revisions, storage.history)
     machine = ServerMachine((v3, HistoryApplier(storage.history)))
     snapshot = recovered.snapshot or EMPTY_SNAPSHOT
     if recovered.snapshot is not None:
@@ -128,7 +129,8 @@ def resume(
     recovered = _extend_log(storage, recovered, v3.store.applied)
     identity = storage.identity
     state = raft.Recovered(recovered.hard_state, snapshot, recovered.entries)
-    core = raft.Raft(identity.node_id, state, raft_settings, rng, int(clock.monotonic() * 1000))
+    now_ms = int(clock.monotonic() * 1000)
+    core = raft.Raft(identity.node_id, state, raft_settings, rng, now_ms, storage)
     log.info(
         "member",
         id=format_id(identity.node_id),

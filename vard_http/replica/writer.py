@@ -23,9 +23,9 @@ JobDoneCallback = Callable[[BaseException | None], None]
 class StorageWriter:
     """A StorageWriter runs jobs on the storage, one at a time, in the storage thread.
 
-    While it is `busy`, only the job may use the storage and no Ready cycle may run. The event loop
-    still queues input, serves reads from memory and times out requests. A read that needs the
-    storage registers with `when_free`. It runs before the next write, so writes cannot starve it.
+    While it is `busy`, only the job may change the storage and no Ready cycle may run. The event
+    loop still queues input, serves reads and times out requests. Work that needs the storage for
+    itself registers with `when_free`. It runs before the next write, so writes cannot starve it.
     """
 
     def __init__(self, storage: Storage, metrics: Metrics) -> None:

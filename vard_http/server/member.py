@@ -27,6 +27,7 @@ from vard_http.net.tls import TlsContexts, TlsSettings, client_settings, peer_se
 from vard_http.net.tls.server import MAX_HANDSHAKES
 from vard_http.peer import HandshakeGuard, PeerListener
 from vard_http.replica import ServerReplica, StartError, start_replica
+from vard_http.replica.free_space import keep_file_small
 from vard_http.replica.history_erasure import HistoryEraser
 from vard_http.replica.join import SslContextFactory
 from vard_http.replica.log_gap import close_log_gap
@@ -302,6 +303,7 @@ class Member:
         self._jobs.append(stalls.watch)
 
         self._jobs.append(partial(close_log_gap, self.replica))
+        self._jobs.append(partial(keep_file_small, self.replica))
 
         if self.config.backup_dir:
             backups = ScheduledBackups(self.replica, self.config)

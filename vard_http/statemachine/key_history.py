@@ -2,8 +2,7 @@
 
 Once all members support it, every v2 write carries its author in the log. That is the only kind of
 command of this applier (a component of the state machine, see appliers.py). The history is stored
-outside snapshots, and members may retain different amounts of it. Changes of v3 keys are added to
-the same history when they are compacted.
+outside snapshots, and members may retain different amounts of it.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -1,7 +1,8 @@
-"""This module owns the SQLite connection: its settings, transactions and checkpoints.
+"""This module owns the SQLite database: its settings, transactions, checkpoints and free space.
 
-There is only ever one connection, because SQLite before 3.51.3 can corrupt a file when two
-connections write or checkpoint it in WAL mode. Any thread may use it, but never two at a time.
+Only one connection ever writes or checkpoints, because SQLite before 3.51.3 can corrupt a file when
+two do so in WAL mode. Any thread may use that connection, but never two at a time. `Database.read`
+goes through other connections, which only read (read_pool.py).
 
 The main file carries a mark, IN_USE or AT_REST, which records whether it is complete without its
 write-ahead log (WAL). files.py uses the mark to detect a lost WAL.
@@ -13,13 +14,14 @@ import shutil
 import sqlite3
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
+from functools import partial
 from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from vard_http.files import fsync_directory
 from vard_http.randomness import rng
-from vard_http.storage import files, schema_script
+from vard_http.storage import auto_vacuum, files, schema_script
 from vard_http.storage.errors import (
     StorageError,
     StorageFailed,
@@ -28,6 +30,7 @@ from vard_http.storage.errors import (
     explain,
     is_full,
 )
+from vard_http.storage.read_pool import ReadPool
 
 if TYPE_CHECKING:
     from sqlite_utils import Migrations
@@ -44,7 +47,16 @@ random each time, because the members' logs grow alike and they should not all s
 WAL_LIMIT_BYTES = 16 << 20
 """A WAL that a large transaction has grown is truncated to this size when it restarts."""
 
-_ROWS_PER_INSERT = 64
+_ROWS_PER_STATEMENT = 64
+
+_BUSY_TIMEOUT_MS = 60_000
+"""A connection waits this long for a lock. Only the pool's connections take one, for an instant."""
+
+_MAX_MERGE_ATTEMPTS = 1000
+"""A checkpoint is repeated if a read has got in its way, which one read can do only once."""
+
+_PAGES_CHANGED_PER_MOVE = 2
+"""Moving a page to shrink the file writes the page itself and the one that points to it."""
 
 # These three numbers estimate how many WAL pages a write takes; see `count_written`.
 _SMALL_WRITE_BYTES = 700
@@ -53,8 +65,6 @@ _PAGE_PAYLOAD_BYTES = PAGE_SIZE - 64
 
 # Each row has a PRAGMA, the value to set, and the value that SQLite then has to report.
 _SETTINGS: Sequence[tuple[str, str, object]] = (
-    # This must precede WAL mode: the WAL's index is then in memory, and there is no -shm file.
-    ("locking_mode", "EXCLUSIVE", "exclusive"),
     ("journal_mode", "WAL", "wal"),
     ("synchronous", "FULL", 2),
     # An automatic checkpoint would run inside whichever commit reaches the limit, and delay it.
@@ -68,6 +78,9 @@ _SETTINGS: Sequence[tuple[str, str, object]] = (
     ("temp_store", "MEMORY", 2),
 )
 
+Query = Callable[[str, Sequence[object]], list[tuple[Any, ...]]]
+"""A Query runs SQL with parameters: it is `Database.query` or `Database.read`."""
+
 
 class FreeSpace(NamedTuple):
     """Reports how many bytes can be written without using more disk space.
@@ -79,18 +92,24 @@ class FreeSpace(NamedTuple):
     pages: int
     log: int
 
+    @property
+    def page_count(self) -> int:
+        """Returns the number of free pages."""
+        return self.pages // PAGE_SIZE
+
 
 def _file_size(path: Path) -> int:
     try:
         return path.stat().st_size
     except FileNotFoundError:
-        # `defragment`, running in another thread, removes the WAL for a moment.
+        # `rewrite`, running in another thread, removes the WAL for a moment.
         return 0
 
 
 def _connect(path: Path) -> sqlite3.Connection:
-    # With mode=rw, SQLite fails instead of creating a missing file.
-    uri = f"{path.absolute().as_uri()}?mode=rw"
+    # With mode=rw, SQLite fails instead of creating a missing file. The VFS unix-excl locks out
+    # other processes and keeps the WAL's index in memory, so there is no -shm file.
+    uri = f"{path.absolute().as_uri()}?mode=rw&vfs=unix-excl"
     return sqlite3.connect(uri, uri=True, isolation_level=None, check_same_thread=False, timeout=0)
 
 
@@ -115,6 +134,16 @@ def _update_tables(
     if schema.check_version(connection, path, migrations):
         schema.migrate(connection, migrations)
     schema.check_tables(connection, path, migrations)
+
+
+def _connect_for_reading(path: Path) -> sqlite3.Connection:
+    # unix-excl does not work with mode=ro, so a PRAGMA has to prevent writes.
+    connection = _connect(path)
+    connection.executescript(
+        f"PRAGMA busy_timeout={_BUSY_TIMEOUT_MS}; PRAGMA query_only=ON;"
+        " PRAGMA cell_size_check=ON; PRAGMA temp_store=MEMORY"
+    )
+    return connection
 
 
 def _draft_path(path: Path) -> Path:
@@ -145,6 +174,7 @@ def create(
             connection.execute("PRAGMA synchronous=OFF")
             connection.execute(f"PRAGMA page_size={PAGE_SIZE}")
             connection.execute("PRAGMA journal_mode=MEMORY")
+            connection.execute("PRAGMA auto_vacuum=INCREMENTAL")
             connection.execute(f"PRAGMA application_id={files.APPLICATION_ID}")
             _create_tables(connection, migrations)
             for sql, parameters in rows:
@@ -165,12 +195,22 @@ def insert_rows(
     After every statement this thread has to win the GIL back from the event loop, so fewer
     statements are faster.
     """
-    for start in range(0, len(rows), _ROWS_PER_INSERT):
-        batch = rows[start : start + _ROWS_PER_INSERT]
+    for start in range(0, len(rows), _ROWS_PER_STATEMENT):
+        batch = rows[start : start + _ROWS_PER_STATEMENT]
         row_placeholders = f"({', '.join('?' * len(batch[0]))})"
         placeholders = ", ".join([row_placeholders] * len(batch))
         parameters = [*chain.from_iterable(batch)]
         connection.execute(f"INSERT INTO {table} VALUES {placeholders}", parameters)
+
+
+def delete_rows(
+    connection: sqlite3.Connection, table: str, column: str, keys: Sequence[object]
+) -> None:
+    """Deletes the rows whose `column` is one of `keys`, many per statement like `insert_rows`."""
+    for start in range(0, len(keys), _ROWS_PER_STATEMENT):
+        batch = keys[start : start + _ROWS_PER_STATEMENT]
+        placeholders = ", ".join("?" * len(batch))
+        connection.execute(f"DELETE FROM {table} WHERE {column} IN ({placeholders})", batch)
 
 
 class Database:
@@ -189,13 +229,17 @@ class Database:
         self._may_be_full = True
         """This is True from startup, and after a write hit a full disk, until a checkpoint."""
         self._checkpoint_pages = rng.choice(CHECKPOINT_PAGES)
+        self._readers = ReadPool(partial(_connect_for_reading, path))
         files.check_files(path)
         self._connection = _connect(path)
         try:
             self._configure()
             self._check(migrations)
-            # A crash during `defragment` leaves a draft behind.
+            self._wait_for_locks()
+            # A crash during `rewrite` leaves a draft behind.
             _remove_draft(path)
+            if not self.setting("auto_vacuum"):
+                self._enable_auto_vacuum()
             # On a full disk the database is still readable, and the checkpoint stays due.
             with suppress(StorageFull):
                 self.checkpoint()
@@ -220,6 +264,15 @@ class Database:
                     f"{name}={value} here (it stays {actual}); use a local file system"
                 )
 
+    def _wait_for_locks(self) -> None:
+        """Sets the busy timeout. Until the file has been checked, a lock means another program."""
+        self._connection.execute(f"PRAGMA busy_timeout={_BUSY_TIMEOUT_MS}").fetchall()
+
+    def _reconnect(self) -> None:
+        self._connection = _connect(self.path)
+        self._configure()
+        self._wait_for_locks()
+
     def _check(self, migrations: "Migrations | None") -> None:
         """Checks the file's integrity and schema, and applies pending migrations."""
         # This takes milliseconds for a log of 100,000 entries, and is the only check of the list of
@@ -233,6 +286,22 @@ class Database:
             self._set_mark(files.AT_REST)
         _update_tables(self._connection, self.path, migrations)
 
+    def _enable_auto_vacuum(self) -> None:
+        """Converts a file of version 0.6 or older, so that `vacuum` can shrink it.
+
+        On a full disk the file stays as it is, and the next start tries again.
+        """
+        try:
+            # Closing removes the WAL, so the main file must not demand it.
+            self._set_mark(files.AT_REST)
+            self._merge_wal("TRUNCATE")
+        except StorageFull:
+            return
+        self._connection.close()
+        with suppress(StorageFull):
+            auto_vacuum.enable(self.path, files.wal_path(_draft_path(self.path)))
+        self._reconnect()
+
     def setting(self, name: str) -> object:
         """Returns the value of a PRAGMA."""
         return self.query(f"PRAGMA {name}")[0][0]
@@ -245,6 +314,13 @@ class Database:
             # Within a transaction, a read may have to write modified pages out of the cache.
             error_type = StorageFull if is_full(error) else StorageError
             raise error_type(explain(error, self.path)) from error
+
+    def read(self, sql: str, parameters: Sequence[object] = ()) -> list[tuple[Any, ...]]:
+        """Works like `query` on what is committed. Any thread may call it, even during a write."""
+        try:
+            return self._readers.query(sql, parameters)
+        except sqlite3.Error as error:
+            raise StorageError(explain(error, self.path)) from error
 
     @contextmanager
     def transaction(self, size: int = 0) -> Iterator[sqlite3.Connection]:
@@ -299,6 +375,15 @@ class Database:
         else:
             # A larger row allocates pages, which also changes their parent and the first page.
             self._wal_pages += _LARGE_WRITE_EXTRA_PAGES + size // _PAGE_PAYLOAD_BYTES
+
+    def count_rows_written(self, sizes: Sequence[int]) -> None:
+        """Works like `count_written` for table rows of these sizes, inserted side by side."""
+        if sizes:
+            self.count_written(sum(sizes))
+
+    def count_pages(self, count: int) -> None:
+        """Works like `count_written` for a change of about `count` pages."""
+        self._wal_pages += count
 
     def _write_error(self, error: sqlite3.Error) -> StorageError:
         """Returns the exception for a failed write. Any cause but a full disk is permanent."""
@@ -363,17 +448,39 @@ class Database:
         return frames
 
     def _merge_wal(self, mode: str) -> int:
+        for _ in range(_MAX_MERGE_ATTEMPTS):
+            try:
+                rows = self._connection.execute(f"PRAGMA wal_checkpoint({mode})").fetchall()
+            except sqlite3.Error as error:
+                raise self._write_error(error) from error
+            # A read that began before the last commit stops the merge. One that began before the
+            # end of the merge keeps the next transaction from reusing the WAL from its start.
+            self._readers.drain()
+            busy, frames, merged = rows[0]
+            if not busy and frames == merged:
+                return int(frames)
+        raise self._fail(f"{self.path}: only {merged} of {frames} pages were checkpointed")
+
+    def vacuum(self, pages: int) -> bool:
+        """Removes up to `pages` free pages from the database, and returns whether more remain.
+
+        SQLite moves pages from the end of the file into free ones. The file shrinks with the next
+        checkpoint.
+        """
+        if self._failure is not None:
+            raise StorageFailed(self._failure)
+        if not (self.space().pages and self.setting("auto_vacuum")):
+            return False
         try:
-            rows = self._connection.execute(f"PRAGMA wal_checkpoint({mode})").fetchall()
+            # The PRAGMA returns a row for each page. A script runs it to its end without the GIL.
+            self._connection.executescript(f"PRAGMA incremental_vacuum({pages})")
         except sqlite3.Error as error:
             raise self._write_error(error) from error
-        busy, frames, merged = rows[0]
-        if busy or frames != merged:
-            raise self._fail(f"{self.path}: only {merged} of {frames} pages were checkpointed")
-        return int(frames)
+        self.count_pages(pages * _PAGES_CHANGED_PER_MOVE)
+        return self.space().pages > 0
 
-    def defragment(self) -> None:
-        """Replaces the file with a copy of its rows, which has no free pages and no deleted data.
+    def rewrite(self) -> None:
+        """Replaces the file with a copy of its rows, which has no trace of deleted data.
 
         The copy is made in the data directory and needs space for the rows in use. If it cannot be
         made, this raises StorageFull or StorageError, and the database is unchanged. A crash leaves
@@ -388,20 +495,20 @@ class Database:
                 _remove_draft(self.path)
             raise
         try:
-            self._connection.close()
-            # The old WAL must be durably gone, or SQLite could apply it to the new file.
-            fsync_directory(self.path.parent)
-            os.rename(draft, self.path)
-            fsync_directory(self.path.parent)
-            self._connection = _connect(self.path)
-            self._configure()
+            with self._readers.disconnected():
+                self._connection.close()
+                # The old WAL must be durably gone, or SQLite could apply it to the new file.
+                fsync_directory(self.path.parent)
+                os.rename(draft, self.path)
+                fsync_directory(self.path.parent)
+                self._reconnect()
         except (OSError, sqlite3.Error, StorageError) as error:
             raise self._fail(f"{self.path} was not replaced by its copy: {error}") from error
         with suppress(StorageFull):
             self.checkpoint()
 
     def require_space_for_copy(self) -> None:
-        """Raises StorageFull if the disk has no space for the copy that `defragment` makes."""
+        """Raises StorageFull if the disk has no space for the copy that `rewrite` makes."""
         needed = _file_size(self.path) - self.space().pages
         free = shutil.disk_usage(self.path.parent).free
         if free < needed:
@@ -409,7 +516,7 @@ class Database:
             raise StorageFull(self._copy_failure_message(cause))
 
     def _copy_failure_message(self, cause: object) -> str:
-        return f"no defragmented copy of {self.path} can be made: {cause}"
+        return f"no clean copy of {self.path} can be made: {cause}"
 
     def _copy(self) -> Path:
         """Writes a durable copy of the database that can be opened without a further write."""
@@ -422,7 +529,6 @@ class Database:
             # A plain VACUUM would build its copy in a temporary directory, or in memory.
             self._connection.execute("VACUUM INTO ?", (draft.absolute().as_uri(),))
             with closing(_connect(draft)) as copy:
-                copy.execute("PRAGMA locking_mode=EXCLUSIVE").fetchall()
                 copy.execute("PRAGMA journal_mode=WAL").fetchall()
             with draft.open("rb") as file:
                 os.fsync(file.fileno())
@@ -442,6 +548,8 @@ class Database:
         It leaves a single file without a WAL, unless a write has failed or the disk is full.
         """
         full = False
+        # The last connection to close merges the WAL, and that must be the one that writes.
+        self._readers.close()
         try:
             if self._failure is None:
                 self._set_mark(files.AT_REST)

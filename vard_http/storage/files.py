@@ -20,7 +20,7 @@ file merely by opening it in WAL mode.
 
 import os
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
@@ -100,7 +100,7 @@ def check_files(path: Path) -> None:
     wal = wal_path(path)
     journal = path.with_name(path.name + "-journal")
     has_wal = wal.exists() and wal.stat().st_size > 0
-    expected = int.from_bytes(header[_PAGE_COUNT], "big") * _page_size(header)
+    expected = int.from_bytes(header[_PAGE_COUNT], "big") * page_size_of(header)
     # A WAL or a rollback journal may hold the pages that the main file lacks.
     if size < expected and not has_wal and not journal.exists():
         raise damaged(path, f"it is truncated, {size} of {expected} bytes are left")
@@ -111,7 +111,7 @@ def check_files(path: Path) -> None:
         raise damaged(path, f"{wal.name}, which holds its latest writes, is missing or empty")
 
 
-def _page_size(header: bytes) -> int:
+def page_size_of(header: bytes) -> int:
     """Returns the main file's page size. 65536 does not fit the field, and is stored as 1."""
     stored = int.from_bytes(header[_PAGE_SIZE], "big")
     return _MAX_PAGE_BYTES if stored == 1 else stored
@@ -128,6 +128,26 @@ def mark_merged(path: Path) -> None:
     with path.open("r+b") as file:
         file.seek(_USER_VERSION.start)
         file.write(AT_REST.to_bytes(_WORD_BYTES, "big"))
+        file.flush()
+        os.fsync(file.fileno())
+
+
+def write_wal(path: Path, pages: Mapping[int, bytes], page_count: int) -> None:
+    """Durably writes a WAL with one transaction, which leaves `page_count` pages in the
+    database."""
+    page_size = len(next(iter(pages.values())))
+    salts = os.urandom(_WAL_SALTS.stop - _WAL_SALTS.start)
+    # The last of these words counts the checkpoints.
+    header = struct.pack(">4I", _WAL_MAGIC, _WAL_VERSION, page_size, 0) + salts
+    order = _byte_order(header)
+    running = _checksum(header, (0, 0), order)
+    path.touch(mode=0o600)
+    with path.open("wb") as file:
+        file.write(header + struct.pack(">II", *running))
+        for position, number in enumerate(sorted(pages), start=1):
+            frame = struct.pack(">II", number, page_count if position == len(pages) else 0)
+            running = _checksum(frame + pages[number], running, order)
+            file.write(frame + salts + struct.pack(">II", *running) + pages[number])
         file.flush()
         os.fsync(file.fileno())
 

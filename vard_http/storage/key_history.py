@@ -1,6 +1,7 @@
-"""This module stores the key history in SQLite: which key changed, when, and by which client.
+"""This module stores v2's key history in SQLite: which key changed, when, and by which client.
 
-v3/mvcc/key_history.py defines the records and the interface.
+v3/mvcc/key_history.py defines the records and the interface. The tables also hold the changes of v3
+keys that version 0.6 or older has compacted, until they expire.
 
 Changes are encoded and buffered in memory. A few hundred are written together with a log append,
 which saves an fsync, or on their own when the member is idle. Changes that a crash loses are still
@@ -35,9 +36,14 @@ import msgspec
 
 from vard_http.storage.database import Database, insert_rows
 from vard_http.storage.errors import StorageFull, damaged
-from vard_http.storage.worker import Worker
-from vard_http.v3.mvcc.key_history import DEFAULT_EXCLUDED_PREFIXES, V2, Change, Purge, Span
-from vard_http.v3.mvcc.rows import Busy
+from vard_http.v3.mvcc.key_history import (
+    DEFAULT_EXCLUDED_PREFIXES,
+    V2,
+    Change,
+    HistoryRules,
+    Purge,
+    Span,
+)
 
 # These are the default retention limits: 64 MiB and 30 days.
 HISTORY_BYTES: Final = 64 << 20
@@ -48,6 +54,9 @@ _BATCH_CHANGES: Final = 512
 _BATCH_BYTES: Final = 1 << 20
 
 _BATCHES_PER_WRITE: Final = 4
+
+_SPANS_PER_EXPIRY: Final = 4
+"""At most this many spans are deleted at a time, which is more than one write adds."""
 
 _ROW_OVERHEAD_BYTES: Final = 60
 """A change takes this much on disk in addition to its key, value and client."""
@@ -112,10 +121,11 @@ def _encode_batches(changes: Iterable[Change]) -> Iterator[_Batch]:
 class SqliteKeyHistory:
     """Implements the KeyHistory protocol on the tables `history` and `history_packed`."""
 
-    def __init__(self, database: Database, worker: Worker) -> None:
-        """Loads the spans. `worker` is the storage thread, which shares the database."""
+    def __init__(self, database: Database) -> None:
         self._database = database
-        self._worker = worker
+        self._row_bytes = 0
+        """The history in the v3 rows has this size; see `share_limits`."""
+        self._last_v3_write_at = 0
         self.excluded: tuple[bytes, ...] = DEFAULT_EXCLUDED_PREFIXES
         """Changes of keys with these prefixes are not recorded."""
         self.purges: Sequence[Purge] = ()
@@ -128,6 +138,8 @@ class SqliteKeyHistory:
         self._last_idle_check: tuple[int, int] | None = None
         """This records how far writing and adding had come at the last `check_idle`."""
         self._idle = False
+        self._expiry_due = False
+        """This is True if writes of v3 keys have pushed the oldest span beyond a limit."""
         self._max_bytes = HISTORY_BYTES
         self._max_age_ns = HISTORY_AGE_NANOSECONDS
         self.is_enabled = True
@@ -189,6 +201,26 @@ class SqliteKeyHistory:
 
     def set_purges(self, purges: Sequence[Purge]) -> None:
         self.purges = purges
+
+    @property
+    def rules(self) -> HistoryRules:
+        row_bytes = self._max_bytes - min(self.size, self._max_bytes // 2)
+        return HistoryRules(row_bytes, self._max_age_ns, self.excluded, self.purges)
+
+    def share_limits(self, row_bytes: int, last_write_at: int) -> None:
+        self._row_bytes = row_bytes
+        self._last_v3_write_at = last_write_at
+
+    @property
+    def _table_limit_bytes(self) -> int:
+        """Returns the tables' share of the limit: half of it, plus what the v3 rows leave."""
+        return self._max_bytes - min(self._row_bytes, self._max_bytes // 2)
+
+    def _is_expired(self, now: int) -> bool:
+        """Returns whether the oldest span is beyond a limit. `now` is the time of a change."""
+        if not self._spans:
+            return False
+        return self.size > self._table_limit_bytes or self._spans[0].at < now - self._max_age_ns
 
     def _is_hidden(self, change: Change) -> bool:
         """Returns whether a change is of an excluded key or has been purged."""
@@ -308,9 +340,7 @@ class SqliteKeyHistory:
         return changes
 
     def _select(self, where: str, values: Sequence[object]) -> list[Change]:
-        """Returns the matching changes of the table `history`. Raises Busy."""
-        if self._worker.is_busy_in_other_thread:
-            raise Busy
+        """Returns the matching changes of the table `history`."""
         rows = self._database.query(f"SELECT * FROM history WHERE {where}", values)
         changes = []
         for number, api, revision, at, by, action, key, since, before, crc in rows:
@@ -357,8 +387,10 @@ class SqliteKeyHistory:
 
     @property
     def needs_own_write(self) -> bool:
-        """Returns whether more is pending than one append writes, or no append is coming."""
-        return self._has_leftover or len(self._pending) > _BATCHES_PER_WRITE or self._idle
+        """Returns whether `write` has work that should not wait for a log append."""
+        if self._has_leftover or len(self._pending) > _BATCHES_PER_WRITE or self._idle:
+            return True
+        return self._expiry_due
 
     def check_idle(self) -> None:
         """Requests a write of the pending changes if none was added or written since last time."""
@@ -367,6 +399,7 @@ class SqliteKeyHistory:
             progress = (self._next, self._open_batch.count)
         self._idle = progress is not None and progress == self._last_idle_check
         self._last_idle_check = progress
+        self._expiry_due = self._is_expired(self._last_v3_write_at)
 
     def write(self, connection: sqlite3.Connection) -> None:
         """Writes up to _BATCHES_PER_WRITE pending batches in the caller's transaction."""
@@ -383,11 +416,9 @@ class SqliteKeyHistory:
                 self._insert(connection, batch)
                 remaining -= 1
         self._has_leftover = bool(self._pending)
-
-    def insert(self, connection: sqlite3.Connection, changes: Iterable[Change]) -> None:
-        """Writes `changes` in the caller's transaction, and expires old ones beyond the limits."""
-        for batch in _encode_batches(self._visible(changes)):
-            self._insert(connection, batch)
+        if self._expiry_due:
+            self._expire(connection, self._last_v3_write_at)
+            self._expiry_due = self._is_expired(self._last_v3_write_at)
 
     def _insert(self, connection: sqlite3.Connection, batch: _Batch) -> None:
         if not batch.count:
@@ -405,17 +436,21 @@ class SqliteKeyHistory:
         self.size += len(data)
         self._spans.append(_StoredSpan(last, len(data), batch.at))
         self._database.on_rollback(self._spans.pop)
-        self._expire(connection, batch.at - self._max_age_ns)
+        self._expire(connection, batch.at)
 
-    def _expire(self, connection: sqlite3.Connection, oldest: int) -> None:
-        """Deletes the spans that end before the time `oldest`, and those beyond the size limit."""
+    def _expire(self, connection: sqlite3.Connection, now: int) -> None:
+        """Deletes some of the spans that are beyond the limits. `now` is the time of a change."""
+        self._restore_counters_on_rollback()
         last = 0
-        while self._spans and (self.size > self._max_bytes or self._spans[0].at < oldest):
+        for _ in range(_SPANS_PER_EXPIRY):
+            if not self._is_expired(now):
+                break
             span = self._spans.popleft()
             self._database.on_rollback(partial(self._spans.appendleft, span))
             self.size -= span.size
             last = span.last
         if last:
+            self._expiry_due = self._is_expired(now)
             self._delete(connection, (self._first, last))
             self._first = last + 1
 

@@ -1,20 +1,28 @@
 """This module stores the Raft log in the table `log`: it appends, truncates, compacts and reads.
 
 Each row is a batch: the entries `first` to `last` of one append, or of a part of a large one.
+Large values are cut out of the entries and stored separately (values.py).
 """
 
 import sqlite3
 from collections.abc import Sequence
+from itertools import groupby
+from operator import attrgetter
+from typing import Final, NamedTuple
+from zlib import crc32
 
 import msgspec
+from google_crc32c import value as crc32c
 
-from vard_http.raft.log import batches
+from vard_http.raft.log import batches, find_batch_end
 from vard_http.raft.messages import Entry, HardState, SnapshotMeta
-from vard_http.storage import codec
-from vard_http.storage.database import Database
+from vard_http.storage import codec, values
+from vard_http.storage.database import Database, insert_rows
 from vard_http.storage.durable import INSERT_HARD_STATE, hard_state_row, read_hard_state
 from vard_http.storage.errors import damaged
 from vard_http.storage.revisions import SqliteRevisions
+from vard_http.storage.values import LargeValues, NewValue, find_large_values
+from vard_http.v3.mvcc.stamps import count_fitting
 
 BATCH_BYTES = 1 << 20
 """A larger append is split into rows of this size. A single larger entry gets its own row.
@@ -22,31 +30,124 @@ BATCH_BYTES = 1 << 20
 SQLite limits a row to 1e9 bytes. Compaction drops whole rows, so this is also its slice size.
 """
 
-_SELECT = "SELECT last, first, entries, crc FROM log"
-_INSERT_BATCH = "INSERT INTO log VALUES (?, ?, ?, ?)"
+# At startup, at most this much of the log before the snapshot is loaded into memory.
+STARTUP_BYTES = 32 << 20
+_MAX_STARTUP_ENTRIES = 5000
+
+_MAX_BATCHES_PER_READ = 512
+
+_SELECT = "SELECT last, first, entries, crc, value_bytes, value_references FROM log"
+_INSERT_BATCH = "INSERT INTO log VALUES (?, ?, ?, ?, ?, ?)"
+_SIZE = "length(entries) + value_bytes"
+
+_DELETION_COST = "length(entries) + value_bytes / 8"
+"""Most large values belong to a row as well, so deleting their entry leaves them alone."""
 
 
-def _batch_row(entries: Sequence[Entry]) -> tuple[int, int, bytes, int]:
-    """Returns the parameters of `_INSERT_BATCH`."""
-    first = entries[0].index
-    last = entries[-1].index
-    data = codec.encode(entries)
-    return last, first, data, codec.blob_checksum(first, last, data)
+class _Reference(msgspec.Struct, array_like=True, gc=False):
+    """Records that the value `id` was cut out of entry `index`, where it began at `offset`."""
+
+    index: int
+    offset: int
+    id: int
+
+
+_decode_references: Final = msgspec.msgpack.Decoder(list[_Reference]).decode
+
+
+class _Batch(NamedTuple):
+    """Holds the columns of a row of the table."""
+
+    last: int
+    first: int
+    entries: bytes
+    crc: int
+    value_bytes: int
+    references: bytes
+
+
+def _checksum(first: int, last: int, entries: bytes, value_bytes: int, references: bytes) -> int:
+    """Returns a batch's checksum. Without large values it is that of version 0.6 and older."""
+    return crc32(references, codec.blob_checksum(first, last, entries)) ^ value_bytes
+
+
+class _Append:
+    """Encodes entries as rows of the table, and collects the large values that it cuts out."""
+
+    def __init__(self, entries: Sequence[Entry], large_values: LargeValues) -> None:
+        self._large_values = large_values
+        self.values: list[NewValue] = []
+        self._offers: list[tuple[int, int, int, memoryview]] = []
+        self.batches = [self._encode(batch) for batch in batches(entries, BATCH_BYTES)]
+
+    def _encode(self, entries: Sequence[Entry]) -> _Batch:
+        references: list[_Reference] = []
+        earlier_values = len(self.values)
+        large_bytes = values.LARGE_VALUE_BYTES
+        data = codec.encode(
+            [
+                entry if len(entry.data) < large_bytes else self._cut(entry, references)
+                for entry in entries
+            ]
+        )
+        value_bytes = sum([len(value) for _, _, value in self.values[earlier_values:]])
+        encoded = codec.encode(references) if references else b""
+        first = entries[0].index
+        last = entries[-1].index
+        crc = _checksum(first, last, data, value_bytes, encoded)
+        return _Batch(last, first, data, crc, value_bytes, encoded)
+
+    def _cut(self, entry: Entry, references: list[_Reference]) -> Entry:
+        """Returns `entry` without its large values, and appends their references."""
+        data = entry.data
+        view = memoryview(data)
+        rest = []
+        position = 0
+        for start, end in find_large_values(data):
+            value = self._large_values.create(data[start:end])
+            id, crc, _ = value
+            self.values.append(value)
+            self._offers.append((entry.index, id, crc, view[start:end]))
+            references.append(_Reference(entry.index, start, id))
+            rest.append(view[position:start])
+            position = end
+        if not rest:
+            return entry
+        return Entry(entry.index, entry.term, entry.kind, b"".join((*rest, view[position:])))
+
+    def write(self, connection: sqlite3.Connection) -> None:
+        """Inserts the batches and their values."""
+        self._large_values.insert(connection, self.values)
+        insert_rows(connection, "log", self.batches)
+
+    def offer_values(self) -> None:
+        """Lets v3 rows refer to the values, once they are committed."""
+        for offer in self._offers:
+            self._large_values.offer(*offer)
 
 
 class LogTable:
     """Reads and writes the log and the hard state, and tracks the last and the commit index."""
 
-    def __init__(self, database: Database, revisions: SqliteRevisions, base: int) -> None:
+    def __init__(
+        self, database: Database, revisions: SqliteRevisions, large_values: LargeValues, base: int
+    ) -> None:
         """Opens the log. If it is empty, it continues after `base`, the snapshot's last index.
 
         The pending rows of `revisions` are written in the transactions of the log's appends.
         """
         self._database = database
         self._revisions = revisions
+        self._values = large_values
         last: int | None = database.query("SELECT max(last) FROM log")[0][0]
         self.last_index = max(base, last or 0)
         self.commit_index = read_hard_state(database).commit
+        self.find_first_index()
+
+    def find_first_index(self) -> None:
+        """Updates `first_index` after entries have been deleted from the start of the log."""
+        rows = self._database.query("SELECT first FROM log ORDER BY last LIMIT 1")
+        self.first_index: int = rows[0][0] if rows else self.last_index + 1
 
     def append(self, entries: Sequence[Entry], hard_state: HardState | None) -> int:
         """Persists entries and hard state atomically, and returns the entries' size in bytes.
@@ -67,29 +168,26 @@ class LogTable:
                 raise ValueError(f"{len(entries)} entries from {first} to {last}")
         if hard_state is not None and hard_state.commit > last:
             raise ValueError(f"commit index {hard_state.commit} is beyond the log's end, {last}")
-        rows = []
-        size = 0
-        for batch in batches(entries, BATCH_BYTES):
-            row = _batch_row(batch)
-            rows.append(row)
-            _, _, data, _ = row
-            size += len(data)
+        append = _Append(entries, self._values)
+        size = sum([len(batch.entries) for batch in append.batches])
         revisions_due = self._revisions.due
-        if len(rows) == 1 and first > self.last_index and hard_state is None and not revisions_due:
+        is_plain = len(append.batches) == 1 and first > self.last_index and hard_state is None
+        if is_plain and not (append.values or revisions_due):
             # This is the fast path: a single INSERT needs no explicit transaction.
-            self._database.write(_INSERT_BATCH, rows[0], size)
+            self._database.write(_INSERT_BATCH, append.batches[0], size)
         else:
-            revisions_size = self._revisions.slice_bytes if revisions_due else 0
-            with self._database.transaction(size + revisions_size) as connection:
+            with self._database.transaction(size) as connection:
                 if entries and first <= self.last_index:
                     self._truncate(connection, first)
-                connection.executemany(_INSERT_BATCH, rows)
+                append.write(connection)
                 if hard_state is not None:
                     connection.execute(INSERT_HARD_STATE, hard_state_row(hard_state))
                 if revisions_due:
                     self._revisions.write(connection)
             if revisions_due:
                 self._revisions.written()
+            append.offer_values()
+            size += sum([batch.value_bytes for batch in append.batches])
         self.last_index = last
         if hard_state is not None:
             self.commit_index = hard_state.commit
@@ -98,15 +196,25 @@ class LogTable:
     def _truncate(self, connection: sqlite3.Connection, index: int) -> None:
         """Deletes the entries from `index` on. A batch that straddles `index` keeps its head."""
         rows = self._database.query(f"{_SELECT} WHERE last >= ? AND first < ?", (index, index))
-        connection.execute("DELETE FROM log WHERE last >= ?", (index,))
-        for last, first, data, crc in rows:
-            head = self._decode(last, first, data, crc)[: index - first]
-            connection.execute(_INSERT_BATCH, _batch_row(head))
+        head = self._whole_entries([*map(_Batch._make, rows)])
+        self._delete(connection, index, self.last_index)
+        _Append([entry for entry in head if entry.index < index], self._values).write(connection)
+
+    def _delete(self, connection: sqlite3.Connection, low: int, high: int) -> None:
+        """Deletes the batches that end between these indexes, and releases their values."""
+        where = "WHERE last BETWEEN ? AND ?"
+        rows = self._database.query(f"{_SELECT} {where} AND value_bytes", (low, high))
+        references = self._references([*map(_Batch._make, rows)])
+        if references:
+            indexes = {reference.index for reference in references}
+            self._values.withdraw(indexes.__contains__)
+            self._values.release(connection, [reference.id for reference in references])
+        connection.execute(f"DELETE FROM log {where}", (low, high))
 
     def entries_within(self, size: int, up_to_index: int, limit: int) -> int:
         """Returns how many entries ending at `up_to_index` fit into `size` bytes, up to `limit`."""
         rows = self._database.query(
-            "SELECT first, length(entries) FROM log WHERE first <= ? ORDER BY last DESC LIMIT ?",
+            f"SELECT first, {_SIZE} FROM log WHERE first <= ? ORDER BY last DESC LIMIT ?",
             (up_to_index, limit),
         )
         count = 0
@@ -124,7 +232,7 @@ class LogTable:
         straddles `up_to_index` stays.
         """
         rows = self._database.query(
-            "SELECT last, first, length(entries) FROM log WHERE last <= ? ORDER BY last LIMIT ?",
+            f"SELECT last, first, {_DELETION_COST} FROM log WHERE last <= ? ORDER BY last LIMIT ?",
             (up_to_index, limit + 1),
         )
         count = 0
@@ -139,7 +247,8 @@ class LogTable:
         if end is None:
             return False
         with self._database.transaction() as connection:
-            connection.execute("DELETE FROM log WHERE last <= ?", (end,))
+            self._delete(connection, 0, end)
+        self.find_first_index()
         return bool(end != rows[-1][0])
 
     def replace_by(
@@ -150,11 +259,11 @@ class LogTable:
         It runs in the caller's transaction. Entries after the snapshot stay if the log contains the
         snapshot's last entry, and are deleted otherwise (Raft thesis, section 5.3).
         """
-        if self._term_at(meta.index) == meta.term:
-            connection.execute("DELETE FROM log WHERE last <= ?", (meta.index,))
+        if self.term_at(meta.index) == meta.term:
+            self._delete(connection, 0, meta.index)
             end = max(self.last_index, meta.index)
         else:
-            connection.execute("DELETE FROM log")
+            self._delete(connection, 0, self.last_index)
             end = meta.index
         if hard_state is not None:
             if hard_state.commit > end:
@@ -164,35 +273,110 @@ class LogTable:
             raise ValueError(f"the snapshot at {end} would drop committed entries")
         return end
 
-    def _term_at(self, index: int) -> int | None:
+    def term_at(self, index: int) -> int | None:
         """Returns the term of the entry at `index`, or None if the log does not contain it."""
         rows = self._database.query(f"{_SELECT} WHERE last >= ? AND first <= ?", (index, index))
-        for last, first, data, crc in rows:
-            entry: Entry = self._decode(last, first, data, crc)[index - first]
-            return entry.term
+        for batch in map(_Batch._make, rows):
+            return self._decode(batch)[index - batch.first].term
         return None
 
-    def read(self) -> list[Entry]:
-        """Returns all entries. Raises StorageError if one is missing or damaged."""
+    def read(self, snapshot_index: int) -> list[Entry]:
+        """Returns the entries. Raises StorageError if one is missing or damaged.
+
+        Those after `snapshot_index` may be applied again, so their values are offered to the rows.
+        A log that was retained for a follower is returned only from STARTUP_BYTES before that
+        index.
+        """
+        before = self.entries_within(STARTUP_BYTES, snapshot_index, _MAX_STARTUP_ENTRIES)
+        start = snapshot_index - before + 1 if snapshot_index else 0
+        self._values.withdraw(lambda _: True)
         entries: list[Entry] = []
-        rows = self._database.query(f"{_SELECT} ORDER BY last")
-        for last, first, data, crc in rows:
-            if entries and first != entries[-1].index + 1:
+        sql = f"{_SELECT} WHERE last >= ? ORDER BY last"
+        for batch in map(_Batch._make, self._database.query(sql, (start,))):
+            if entries and batch.first != entries[-1].index + 1:
                 raise self._damaged(f"entry {entries[-1].index + 1} is missing")
-            entries += self._decode(last, first, data, crc)
+            entries += self._whole_entries([batch], offer_after=snapshot_index)
         return entries
 
-    def _decode(self, last: int, first: int, data: bytes, crc: int) -> list[Entry]:
-        """Verifies a row and returns its entries. Raises StorageError."""
-        if codec.blob_checksum(first, last, data) != crc:
+    def entries(self, first: int, max_bytes: int) -> list[Entry]:
+        """Returns about `max_bytes` of entries from `first` on. Raises StorageError."""
+        source = "WHERE last >= ? ORDER BY last LIMIT ?"
+        query = self._database.query
+        sizes = query(f"SELECT {_SIZE} FROM log {source}", (first, _MAX_BATCHES_PER_READ))
+        count = count_fitting([size for (size,) in sizes], max_bytes)
+        rows = query(f"{_SELECT} {source}", (first, count))
+        stored = self._whole_entries([*map(_Batch._make, rows)])
+        entries = [entry for entry in stored if entry.index >= first]
+        if not entries or entries[-1].index != first + len(entries) - 1:
+            raise self._damaged(f"entries from {first} on are missing")
+        return entries[: find_batch_end(entries, 0, max_bytes)]
+
+    def _whole_entries(self, rows: Sequence[_Batch], offer_after: int | None = None) -> list[Entry]:
+        """Returns the entries of batches with their large values. Raises StorageError.
+
+        It offers the values of the entries after the index `offer_after`, unless a row has them.
+        """
+        entries = [entry for batch in rows for entry in self._decode(batch)]
+        references = self._references(rows)
+        if not references:
+            return entries
+        ids = [reference.id for reference in references]
+        stored = self._values.get(self._database.query, ids)
+        positions = {entry.index: position for position, entry in enumerate(entries)}
+        for index, group in groupby(references, attrgetter("index")):
+            entry = entries[positions[index]]
+            data = _put_back(entry.data, [(each.offset, stored[each.id]) for each in group])
+            entries[positions[index]] = Entry(index, entry.term, entry.kind, data)
+        if offer_after is not None:
+            shared = self._values.shared_among(ids)
+            for reference in references:
+                if reference.index > offer_after and reference.id not in shared:
+                    value = stored[reference.id]
+                    view = memoryview(entries[positions[reference.index]].data)[reference.offset :]
+                    self._values.offer(
+                        reference.index, reference.id, crc32c(value), view[: len(value)]
+                    )
+        return entries
+
+    def _references(self, rows: Sequence[_Batch]) -> list[_Reference]:
+        """Returns the references of batches, in order. Raises StorageError."""
+        references = []
+        for batch in rows:
+            if batch.references:
+                self._verify(batch)
+                references += _decode_references(batch.references)
+        return references
+
+    def _verify(self, batch: _Batch) -> None:
+        last, first, entries, crc, value_bytes, references = batch
+        is_typed = isinstance(value_bytes, int) and isinstance(references, bytes)
+        if not is_typed or _checksum(first, last, entries, value_bytes, references) != crc:
             raise self._damaged(f"entries {first} to {last} fail their checksum")
+
+    def _decode(self, batch: _Batch) -> list[Entry]:
+        """Verifies a batch and returns its entries, without large values. Raises StorageError."""
+        self._verify(batch)
+        name = f"entries {batch.first} to {batch.last}"
         try:
-            entries = codec.decode_entries(data)
+            entries = codec.decode_entries(batch.entries)
         except (msgspec.DecodeError, RecursionError) as error:
-            raise self._damaged(f"entries {first} to {last} are unreadable ({error})") from error
-        if [entry.index for entry in entries] != list(range(first, last + 1)):
-            raise self._damaged(f"entries {first} to {last} have the wrong indexes")
+            raise self._damaged(f"{name} are unreadable ({error})") from error
+        if [entry.index for entry in entries] != list(range(batch.first, batch.last + 1)):
+            raise self._damaged(f"{name} have the wrong indexes")
         return entries
 
     def _damaged(self, what: str) -> Exception:
         return damaged(self._database.path, what)
+
+
+def _put_back(rest: bytes, cut_values: Sequence[tuple[int, bytes]]) -> bytes:
+    """Returns an entry's data, given what remained of it and its values with their offsets."""
+    parts: list[bytes] = []
+    position = 0
+    size = 0
+    for offset, value in cut_values:
+        end = position + offset - size
+        parts += (rest[position:end], value)
+        position = end
+        size = offset + len(value)
+    return b"".join((*parts, rest[position:]))

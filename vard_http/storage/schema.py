@@ -4,8 +4,8 @@ The schema version is the number of migrations applied. The migrations' function
 in the database, so they must never be renamed.
 
 All tables are STRICT and keyed by rowid, so there is no secondary index that could disagree with
-its table. Unsigned 64-bit integers are stored as signed ones with the same bits. Every row has a
-CRC-32 of its other columns.
+its table. Unsigned 64-bit integers are stored as signed ones with the same bits. Every row with
+data has a checksum.
 """
 
 import sqlite3
@@ -43,7 +43,7 @@ def create_tables(db: Database) -> None:
 
 @MIGRATIONS()
 def create_tables_of_v3(db: Database) -> None:
-    """Creates the tables of the v3 store: `change` for its rows and `fact` for its metadata."""
+    """Creates the tables of the v3 store: `fact` for its metadata, and `change` (old_rows.py)."""
     numbers = dict.fromkeys(("number", "revision", "position", "deleted"), int)
     _create(db, "change", {**numbers, "kv": bytes, "at": int, "by": str, "crc": int}, "number")
     _create(db, "fact", {"name": str, "value": bytes, "crc": int}, "name")
@@ -68,9 +68,25 @@ def create_history_packed(db: Database) -> None:
 
 @MIGRATIONS()
 def pack_changes(db: Database) -> None:
-    """Adds the columns that let one table row hold several changes; see row_batches.py."""
+    """Adds the columns that let one table row hold several changes; see old_rows.py."""
     db.execute("ALTER TABLE change ADD earlier_bytes INTEGER NOT NULL DEFAULT 0")
     db.execute("ALTER TABLE change ADD earlier BLOB NOT NULL DEFAULT x''")
+
+
+@MIGRATIONS()
+def separate_large_values(db: Database) -> None:
+    """Creates the tables that store each large value once; see values.py and row_table.py.
+
+    It rewrites no data. The rows in `change` are moved later, in the background.
+    """
+    # The checksum precedes the data, so that SQLite reaches it without reading overflow pages.
+    _create(db, "value", {"id": int, "crc": int, "data": bytes}, "id")
+    _create(db, "shared_value", {"id": int}, "id")
+    _create(db, "row_batch", {"id": int, "crc": int, "data": bytes}, "id")
+    db.execute("ALTER TABLE log ADD value_bytes INTEGER NOT NULL DEFAULT 0")
+    db.execute("ALTER TABLE log ADD value_references BLOB NOT NULL DEFAULT x''")
+    # An older follower stores this entry of a newer leader's snapshot, but never updates it.
+    db.execute("DELETE FROM fact WHERE name = 'history'")
 
 
 def wrap(connection: sqlite3.Connection) -> Database:

@@ -1,4 +1,4 @@
--- Generated from schema.py, whose CRC-32 was 9035f32d.
+-- Generated from schema.py, whose CRC-32 was e0ff2731.
 BEGIN;
 CREATE TABLE "_sqlite_migrations" (
    "id" INTEGER PRIMARY KEY,
@@ -27,7 +27,7 @@ CREATE TABLE "log" (
    "first" INTEGER NOT NULL,
    "entries" BLOB NOT NULL,
    "crc" INTEGER NOT NULL
-) STRICT;
+, value_bytes INTEGER NOT NULL DEFAULT 0, value_references BLOB NOT NULL DEFAULT x'') STRICT;
 CREATE TABLE "snapshot" (
    "id" INTEGER PRIMARY KEY,
    "position" INTEGER NOT NULL,
@@ -63,10 +63,24 @@ CREATE TABLE "history_packed" (
    "changes" BLOB NOT NULL,
    "crc" INTEGER NOT NULL
 ) STRICT;
+CREATE TABLE "value" (
+   "id" INTEGER PRIMARY KEY,
+   "crc" INTEGER NOT NULL,
+   "data" BLOB NOT NULL
+) STRICT;
+CREATE TABLE "shared_value" (
+   "id" INTEGER PRIMARY KEY
+) STRICT;
+CREATE TABLE "row_batch" (
+   "id" INTEGER PRIMARY KEY,
+   "crc" INTEGER NOT NULL,
+   "data" BLOB NOT NULL
+) STRICT;
 INSERT INTO _sqlite_migrations (migration_set, name, applied_at) VALUES
    ('vard_http', 'create_tables', datetime() || '+00:00'),
    ('vard_http', 'create_tables_of_v3', datetime() || '+00:00'),
    ('vard_http', 'create_history', datetime() || '+00:00'),
    ('vard_http', 'create_history_packed', datetime() || '+00:00'),
-   ('vard_http', 'pack_changes', datetime() || '+00:00');
+   ('vard_http', 'pack_changes', datetime() || '+00:00'),
+   ('vard_http', 'separate_large_values', datetime() || '+00:00');
 COMMIT;

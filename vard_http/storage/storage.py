@@ -1,8 +1,9 @@
 """This module defines Storage, the interface to all of a member's durable state.
 
 `open_storage` (opening.py) creates it. Storage delegates to one object per group of tables: the log
-(log.py), the snapshots (snapshots.py), the v3 rows (revisions.py) and the key history
-(key_history.py). It runs the transactions that span several of them.
+(log.py), the snapshots (snapshots.py), the v3 rows (revisions.py), the large values that log and
+rows share (values.py) and v2's key history (key_history.py). It runs the transactions that span
+several of them.
 
 A row is the stored form of one change of one v3 key (v3/mvcc/rows.py).
 """
@@ -20,6 +21,7 @@ from vard_http.storage.lock import DirectoryLock
 from vard_http.storage.log import LogTable
 from vard_http.storage.revisions import SqliteRevisions
 from vard_http.storage.snapshots import CHUNKS_PER_RELEASE, Snapshot, Snapshots
+from vard_http.storage.values import LargeValues
 from vard_http.storage.worker import Worker
 from vard_http.v3.mvcc.rows import Rows
 
@@ -38,8 +40,10 @@ class SnapshotWriter:
         database: Database,
         snapshots: Snapshots,
         revisions: SqliteRevisions,
+        values: LargeValues,
         meta: SnapshotMeta,
     ) -> None:
+        self._values = values
         self._database = database
         self._revisions = revisions
         self._snapshots = snapshots
@@ -59,6 +63,8 @@ class SnapshotWriter:
             self._revisions.write(connection)
         self._revisions.written()
         self._snapshots.make_current(self._snapshot)
+        # These entries have been applied, and all of their rows are written.
+        self._values.withdraw(lambda index: index <= self._snapshot.meta.index)
 
     def abort(self) -> None:
         """Abandons the snapshot. `Storage.release_snapshots` deletes what was written."""
@@ -67,6 +73,8 @@ class SnapshotWriter:
 
 class Storage:
     """Gives access to an open data directory. Any thread may use it, but never two at a time.
+
+    The exception is reading v3 rows, which any thread may do at any time (revisions.py).
 
     A method that writes raises StorageFull if the disk is full, and may then be retried. It raises
     StorageFailed for any other failure, after which the process must stop. A method that reads
@@ -80,15 +88,19 @@ class Storage:
         """This is the duration of the last `append`, including its fsync."""
         self.appended_bytes = 0
         """This counts the entry bytes that `recover` found after the snapshot, plus later ones."""
-        self.worker = Worker()
+        self.worker = Worker("storage")
+        """This thread does all the writing."""
+        self.reader = Worker("storage reader")
+        """This thread reads v3 rows for responses, so that a slow disk delays only those."""
         self._database = database
         self._lock: DirectoryLock | None = lock
         self._snapshots = Snapshots(database)
-        self.history = SqliteKeyHistory(database, self.worker)
-        self._revisions = SqliteRevisions(database, CACHE_BYTES, self.worker, self.history)
+        self._values = LargeValues(database)
+        self.history = SqliteKeyHistory(database)
+        self._revisions = SqliteRevisions(database, CACHE_BYTES, self._values, self.history)
         self.revisions: Rows = self._revisions
         """The v3 store keeps its rows here."""
-        self._log = LogTable(database, self._revisions, self._snapshot_index)
+        self._log = LogTable(database, self._revisions, self._values, self._snapshot_index)
         self._received: Snapshot | None = None
         """This is the snapshot that is being received from the leader, if any."""
 
@@ -102,13 +114,14 @@ class Storage:
     def recover(self) -> Durable:
         """Reads back the durable Raft state. It must be called before anything is written.
 
-        Raises StorageError if the log has a gap, an entry or the hard state is damaged, or the
-        snapshot lacks a chunk. The content of the chunks is checked when they are read.
+        Raises StorageError if the log has a gap, an entry, a value or the hard state is damaged, or
+        the snapshot lacks a chunk. The content of the chunks is checked when they are read.
         """
         self._snapshots.check()
         hard_state = read_hard_state(self._database)
-        entries = self._log.read()
+        self._values.verify()
         snapshot_index = self._snapshot_index
+        entries = self._log.read(snapshot_index)
         if entries and not entries[0].index - 1 <= snapshot_index <= entries[-1].index:
             raise self._damaged(
                 f"entries {entries[0].index} to {entries[-1].index} do not join the snapshot, "
@@ -139,10 +152,23 @@ class Storage:
         """Returns how many entries ending at `up_to_index` fit into `size` bytes, up to `limit`."""
         return self._log.entries_within(size, up_to_index, limit)
 
+    @property
+    def first_index(self) -> int:
+        """Returns the index of the first stored entry, or the next index if there is none."""
+        return self._log.first_index
+
+    def term_at(self, index: int) -> int | None:
+        """Returns the term of a stored entry, or None if there is no such entry."""
+        return self._log.term_at(index)
+
+    def entries(self, first: int, max_bytes: int) -> list[Entry]:
+        """Returns the stored entries from `first` on: about `max_bytes`, and at least one."""
+        return self._log.entries(first, max_bytes)
+
     def compact(self, up_to_index: int, limit: int = 500) -> bool:
         """Deletes a slice of the log up to `up_to_index`, and returns whether more remains.
 
-        A slice is at most `limit` entries and 1 MiB, or one append if that was larger. An append
+        A slice is at most `limit` entries and a few MiB, or one larger append. An append
         that extends beyond `up_to_index` is not split. Raises ValueError if the entries are not
         covered by a snapshot.
         """
@@ -159,7 +185,7 @@ class Storage:
                 f"no snapshot at {meta.index}: the last is at {self._snapshot_index}, the log ends "
                 f"at {self._log.last_index}"
             )
-        return SnapshotWriter(self._database, self._snapshots, self._revisions, meta)
+        return SnapshotWriter(self._database, self._snapshots, self._revisions, self._values, meta)
 
     def receive_chunk(self, meta: SnapshotMeta, number: int, data: bytes) -> None:
         """Durably stores a chunk of the leader's snapshot. Chunk 0 restarts the transfer.
@@ -197,6 +223,7 @@ class Storage:
         self._snapshots.make_current(received)
         self._received = None
         self._log.last_index = last_index
+        self._log.find_first_index()
         if hard_state is not None:
             self._log.commit_index = hard_state.commit
 
@@ -223,11 +250,20 @@ class Storage:
     @property
     def has_backlog(self) -> bool:
         """Returns whether `write_slice` has work that should not wait for a log append."""
-        return self._revisions.needs_own_write or self._revisions.pending_drops > 0
+        return self._revisions.needs_own_write
 
     def write_slice(self) -> None:
         """Writes a slice of the pending v3 rows and key history in a transaction of its own."""
         self._revisions.write_slice()
+
+    @property
+    def has_cleanup(self) -> bool:
+        """Returns whether `clean_up` has anything to do."""
+        return self._revisions.has_cleanup
+
+    def clean_up(self) -> None:
+        """Deletes a slice of the dropped v3 rows, after migrating those of an earlier version."""
+        self._revisions.clean_up()
 
     def request_history_flush(self) -> bool:
         """Requests that the key history is written soon. Returns whether all of it is on disk."""
@@ -249,17 +285,21 @@ class Storage:
         """Returns how much can be written without growing the files."""
         return self._database.space()
 
-    def checkpoint(self) -> None:
-        """Merges the write-ahead log into the database file."""
-        self._database.checkpoint()
+    def checkpoint(self, *, truncate: bool = False) -> None:
+        """Merges the write-ahead log into the database file. `truncate` also frees its space."""
+        self._database.checkpoint("TRUNCATE" if truncate else "PASSIVE")
+
+    def vacuum(self, pages: int) -> bool:
+        """Removes up to `pages` free pages, and returns whether more remain."""
+        return self._database.vacuum(pages)
 
     def require_space_for_copy(self) -> None:
-        """Raises StorageFull if the disk has no space for the copy that `defragment` makes."""
+        """Raises StorageFull if the disk has no space for the copy that `rewrite` makes."""
         self._database.require_space_for_copy()
 
-    def defragment(self) -> None:
-        """Rewrites the database file without its free pages; see Database.defragment."""
-        self._database.defragment()
+    def rewrite(self) -> None:
+        """Replaces the database file with a copy that has no deleted data; see Database.rewrite."""
+        self._database.rewrite()
 
     def close(self) -> bool:
         """Checkpoints, closes and unlocks the database. Calling it again does nothing.
@@ -276,6 +316,7 @@ class Storage:
         except Empty:
             return False
         self.worker.join()
+        self.reader.join()
         if error is not None:
             raise error
         return True
@@ -288,6 +329,7 @@ class Storage:
         finally:
             if lock is not None:
                 lock.release()
+            self.reader.end()
             self.worker.end()
 
     def _damaged(self, what: str) -> StorageError:

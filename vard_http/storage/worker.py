@@ -9,13 +9,14 @@ JobCallback = Callable[[BaseException | None], None]
 
 
 class Worker:
-    """Runs jobs on the storage thread, one at a time and in the order of submission.
+    """Runs jobs on one thread, one at a time and in the order of submission.
 
     The thread is a daemon and holds a reference to everything its job uses, so the process can exit
     even if a job never finishes.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, name: str = "storage") -> None:
+        self._name = name
         self._jobs: SimpleQueue[tuple[Job, JobCallback] | None] = SimpleQueue()
         self._thread: threading.Thread | None = None
         # Each counter is written by only one thread, so no lock is needed.
@@ -24,13 +25,13 @@ class Worker:
 
     @property
     def is_busy_in_other_thread(self) -> bool:
-        """Returns whether a job is queued or running, and the caller is not the storage thread."""
+        """Returns whether a job is queued or running, and the caller is not its thread."""
         return self._submitted != self._completed and threading.current_thread() is not self._thread
 
     def run(self, job: Job, callback: JobCallback) -> None:
-        """Queues `job`. The storage thread then calls `callback` with its exception, or None."""
+        """Queues `job`. The thread then calls `callback` with its exception, or None."""
         if self._thread is None:
-            self._thread = threading.Thread(target=self._work, name="storage", daemon=True)
+            self._thread = threading.Thread(target=self._work, name=self._name, daemon=True)
             self._thread.start()
         self._submitted += 1
         self._jobs.put((job, callback))

@@ -27,7 +27,6 @@ from vard_http.replica.settings import ReplicaSettings
 from vard_http.replica.start import bootstrap_entries, resume
 from vard_http.storage import Identity, StorageFailed
 from vard_http.storage.revisions import SqliteRevisions
-from vard_http.storage.worker import Worker
 from vard_http.v3.mvcc.apply import V3Applier
 from vard_http.v3.services.lease_forwarding import LeaseForwarder
 from vard_http.v3.services.lessor import LeaseQuery, Lessor
@@ -285,7 +284,7 @@ class Process:
         ):
             self._checked_database = stored
             self.observe()
-            applier = V3Applier(SqliteRevisions(MemoryDatabase(stored), 0, Worker()))
+            applier = V3Applier(SqliteRevisions(MemoryDatabase(stored), 0))
             expected = self.world.reference.v3.digests[applier.store.applied]
             require("".join(applier.digest()) == expected, "v3_crash_consistency", self.host.name)
 

@@ -15,11 +15,12 @@ from typing import Protocol
 from tests.simulation.nodes.disk import Change, Disk, Image
 from tests.unit.storage.in_memory import MemoryDatabase
 from vard_http.raft import Entry, HardState, SnapshotMeta
+from vard_http.raft.log import find_batch_end
 from vard_http.storage import Durable, FreeSpace, Identity, SnapshotWriter, Storage, StorageFailed
 from vard_http.storage.key_history import SqliteKeyHistory
 from vard_http.storage.revisions import SqliteRevisions
 from vard_http.storage.worker import Job, JobCallback, Worker
-from vard_http.v3.mvcc.key_history import Span
+from vard_http.v3.mvcc.key_history import HistoryRules, Span
 
 CHECKPOINT_WRITES = 40
 CACHE_BYTES = 2000
@@ -85,10 +86,11 @@ class RowsDatabase(MemoryDatabase):
 
 
 class NoHistory(SqliteKeyHistory):
-    """NoHistory is a key history that stores nothing."""
+    """NoHistory stores no v2 changes, and lets a few compacted v3 rows stay."""
 
     is_enabled = due = needs_own_write = has_pending = should_unpack = False
     size = latest = 0
+    rules = HistoryRules(max_row_bytes=1500, max_age_ns=10**15)
 
     def __init__(self) -> None:
         """Skips the real constructor, because there is no database."""
@@ -99,8 +101,8 @@ class NoHistory(SqliteKeyHistory):
     def write(self, connection: Connection) -> None:
         """Does nothing, because no changes are buffered."""
 
-    def insert(self, connection: Connection, changes: object) -> None:
-        """Discards the changes."""
+    def check_idle(self) -> None:
+        """Does nothing, because no changes are buffered."""
 
 
 class SimulatedWriter(SnapshotWriter):
@@ -136,6 +138,7 @@ class SimulatedStorage(Storage):
         self.commit_seconds = 0.0
         self.appended_bytes = 0
         self.worker = SimulatedWorker()
+        self.reader = SimulatedWorker()
         self.history = NoHistory()
         self._disk = disk
         self._hardware = hardware
@@ -149,9 +152,7 @@ class SimulatedStorage(Storage):
         image = disk.image
         self._complete = {} if image.current is None else {image.snapshot_index: image.current}
         self._rows_database = RowsDatabase(image, self._transact)
-        self._revisions = SqliteRevisions(
-            self._rows_database, CACHE_BYTES, self.worker, self.history
-        )
+        self._revisions = SqliteRevisions(self._rows_database, CACHE_BYTES, history=self.history)
         self.revisions = self._revisions
 
     @property
@@ -209,6 +210,18 @@ class SimulatedStorage(Storage):
         self._transact(lambda image: image.drop(image.base + dropped))
         self._hardware.count_event("log compacted")
         return up_to_index > self._image.base and bool(self._image.entries)
+
+    @property
+    def first_index(self) -> int:
+        return self._image.base + 1
+
+    def term_at(self, index: int) -> int | None:
+        return self._image.term_at(index) if index >= self.first_index else None
+
+    def entries(self, first: int, max_bytes: int) -> list[Entry]:
+        self._hardware.count_event("entries sent from disk")
+        entries = self._image.entries[first - self.first_index :]
+        return entries[: find_batch_end(entries, 0, max_bytes)]
 
     def entries_within(self, size: int, up_to_index: int, limit: int) -> int:
         return max(0, min(limit, up_to_index - self._image.base))
@@ -330,6 +343,8 @@ class SimulatedStorage(Storage):
         self._image.received_chunks = 0
 
     has_backlog = Storage.has_backlog
+    has_cleanup = Storage.has_cleanup
+    clean_up = Storage.clean_up
 
     def write_slice(self) -> None:
         self._revisions.write_slice()
@@ -339,16 +354,20 @@ class SimulatedStorage(Storage):
         return True
 
     def require_space_for_copy(self) -> None:
-        """Does nothing, because `defragment` makes no copy."""
+        """Does nothing, because `rewrite` makes no copy."""
 
-    def defragment(self) -> None:
-        """Does nothing, because there is no file to shrink."""
+    def rewrite(self) -> None:
+        """Does nothing, because there is no file to copy."""
+
+    def vacuum(self, pages: int) -> bool:
+        """Returns False, because there is no file to shrink."""
+        return False
 
     @property
     def checkpoint_due(self) -> bool:
         return self._writes >= CHECKPOINT_WRITES
 
-    def checkpoint(self) -> None:
+    def checkpoint(self, *, truncate: bool = False) -> None:
         self._transact(lambda image: None)
         self._writes = 0
 

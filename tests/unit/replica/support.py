@@ -161,6 +161,7 @@ def make_replica(
             settings,
             random.Random(me),
             int(clock.monotonic() * 1000),
+            storage,
         ),
         storage,
         machine,

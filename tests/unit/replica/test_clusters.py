@@ -253,15 +253,8 @@ class ChunkLimitedNetwork(Network):
             super()._arrive(source, target, message)
 
 
-@pytest.mark.parametrize(
-    ("chunks", "size", "retained"),
-    [(1, 10, True), (1, 10_000, False), (0, 10, False)],
-    ids=["retained", "compacted beyond the limit", "compacted if the follower is silent"],
-)
-async def test_the_log_is_retained_during_a_snapshot_transfer(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, chunks: int, size: int, retained: bool
-) -> None:
-    monkeypatch.setattr(snapshotter, "TRANSFER_LOG_BYTES", 100_000)
+@pytest.mark.parametrize("chunks", [1, 0], ids=["retained", "compacted if the follower is silent"])
+async def test_the_log_is_retained_on_disk_during_a_snapshot_transfer(tmp_path, chunks):
     network = ChunkLimitedNetwork()
     network.chunks = chunks
     replicas = await start_with_short_logs(tmp_path, network)
@@ -275,10 +268,19 @@ async def test_the_log_is_retained_during_a_snapshot_transfer(
     await until(lambda: progress.mode == "snapshot" and progress.chunk_end > chunks)
     sent = min(leader.raft.snapshots_in_use())
     while state.snapshot.index < sent + 40:
-        await propose(leader, put(b"v" * size))
-    assert (state.log.offset <= sent) == retained
+        await propose(leader, put(b"v" * 10_000))
+    assert state.log.offset > sent + 20, "the log in memory stays short"
+    assert (leader.storage.first_index <= sent) == bool(chunks)
+    installed = []
+    install = isolated.storage.install_snapshot
+    isolated.storage.install_snapshot = lambda meta, hard_state: (
+        installed.append(meta.index),
+        install(meta, hard_state),
+    )
     network.chunks = 1000
     await until(lambda: have_converged(replicas))
+    assert (installed == [sent]) == bool(chunks)
+    await until(lambda: leader.storage.first_index > sent + 20)
     for replica in replicas:
         await replica.stop()
 
@@ -337,7 +339,7 @@ async def test_the_log_is_bounded_in_bytes_whatever_the_number_of_entries(
         )
     assert replica.raft.state.snapshot.index > 50
     assert 1_000_000 < max(log_sizes) < 3_000_000
-    assert storage._database.query("SELECT sum(length(entries)) FROM log")[0][0] < 3_000_000
+    assert storage._database.read("SELECT sum(length(entries)) FROM log")[0][0] < 3_000_000
     await replica.stop()
 
 
@@ -349,7 +351,9 @@ async def test_a_large_snapshot_is_checkpointed_in_small_steps(
     replica = make_replica(storage, snapshot_count=20, catch_up_entries=5)
     frames: list[int] = []
     checkpoint = storage._database.checkpoint
-    monkeypatch.setattr(storage._database, "checkpoint", lambda: frames.append(checkpoint()))
+    monkeypatch.setattr(
+        storage._database, "checkpoint", lambda mode: frames.append(checkpoint(mode))
+    )
     replica.start()
     await wait_until_ready(replica)
     for number in range(20):

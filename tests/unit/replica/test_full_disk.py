@@ -25,6 +25,7 @@ from tests.unit.replica.support import (
 from tests.unit.storage.full_disk import FillableDisk
 from vard_http.raft import NOBODY, InstallSnapshot
 from vard_http.replica import DiskFull, full_disk, loop, snapshotter
+from vard_http.replica.free_space import shrink_file
 from vard_http.replica.start import resume
 from vard_http.statemachine import ApplierCommand, replay
 from vard_http.storage import StorageFull, key_history, open_storage, revisions
@@ -90,7 +91,7 @@ async def test_a_single_member_serves_reads_and_resumes_when_space_is_freed(stor
             True,
         )
         with pytest.raises(StorageFull):
-            await replica.defragment()
+            await shrink_file(replica)
         disk.is_full = lambda: False
         await until(lambda: not replica.quota.alarm)
         assert isinstance(await propose(replica, put(b"after")), Event)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -107,9 +108,10 @@ def test_an_idle_transfer_expires_and_releases_its_reader(tmp_path: Path) -> Non
     for number in (0, 1):
         sender.chunk(2, META, number, 0.0)
     sender.chunk(2, META, 1, TRANSFER_IDLE_TIMEOUT_SECONDS)
-    sender.expire_idle(TRANSFER_IDLE_TIMEOUT_SECONDS)
+    raft = SimpleNamespace(state=SimpleNamespace(progress={}))
+    sender.expire_idle(raft, TRANSFER_IDLE_TIMEOUT_SECONDS)
     assert library.readers == 1
-    sender.expire_idle(TRANSFER_IDLE_TIMEOUT_SECONDS + 1)
+    sender.expire_idle(raft, TRANSFER_IDLE_TIMEOUT_SECONDS + 1)
     assert library.readers == 0
     assert sender.chunk(2, META, 1, TRANSFER_IDLE_TIMEOUT_SECONDS + 1) is None
 

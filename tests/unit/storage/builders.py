@@ -86,7 +86,9 @@ def build_migrations(count: int, *, fail: bool = False) -> Migrations:
     migrations(name="create_history_packed")(schema.create_history_packed)
     if count >= 5:
         migrations(name="pack_changes")(schema.pack_changes)
-    for number in range(6, count + 1):
+    if count >= 6:
+        migrations(name="separate_large_values")(schema.separate_large_values)
+    for number in range(7, count + 1):
 
         def migrate(db, number: int = number) -> None:
             db.table(f"version_{number}").create({"id": int}, pk="id", strict=True)

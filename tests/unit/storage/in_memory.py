@@ -9,7 +9,7 @@ import sqlite3
 from contextlib import contextmanager
 from pathlib import Path
 
-from vard_http.storage import revisions, schema
+from vard_http.storage import revisions, row_table, schema, values
 from vard_http.v3.mvcc import apply, store, watch_hub
 
 
@@ -39,11 +39,17 @@ class MemoryDatabase:
     def query(self, sql, parameters=()):
         return self._connection.execute(sql, parameters).fetchall()
 
+    read = query
+
     @contextmanager
     def transaction(self, size=0):
         with self._connection as connection:
             connection.execute("BEGIN")
             yield connection
+
+    def write(self, sql, parameters, size):
+        with self.transaction() as connection:
+            connection.execute(sql, parameters)
 
     def on_rollback(self, undo):
         """Does nothing, because no transaction is retried here."""
@@ -51,13 +57,19 @@ class MemoryDatabase:
     def count_written(self, size):
         """Does nothing, because there are no checkpoints."""
 
+    count_pages = count_rows_written = count_written
+
 
 def use_tiny_slices(monkeypatch, rng):
     """Makes all sliced work take many slices, so that crashes fall between them."""
-    monkeypatch.setattr(revisions, "FLUSH_THRESHOLD_ROWS", rng.choice((2, 6, 20)))
+    monkeypatch.setattr(revisions, "FLUSH_THRESHOLD_ROWS", rng.choice((2, 6, 20, 40)))
     monkeypatch.setattr(revisions, "SLICE_ROWS", rng.choice((1, 2, 5)))
     monkeypatch.setattr(revisions, "SLICE_BYTES", rng.choice((60, 1000)))
-    monkeypatch.setattr(revisions, "DELETE_SLICE_BYTES", rng.choice((60, 1000)))
+    monkeypatch.setattr(revisions, "DELETE_STEP_ROWS", rng.choice((1, 3)))
+    monkeypatch.setattr(revisions, "DELETE_SLICE_STEPS", rng.choice((1, 3)))
+    monkeypatch.setattr(row_table, "STEP_BATCHES", rng.choice((1, 3)))
+    monkeypatch.setattr(row_table, "MAX_BATCH_BYTES", rng.choice((150, 4000)))
+    monkeypatch.setattr(values, "LARGE_VALUE_BYTES", rng.choice((2, 30, 1000)))
     monkeypatch.setattr(revisions, "DELETE_SLICE_SECONDS", math.inf)  # a seed must repeat exactly
     monkeypatch.setattr(apply, "SWEEP_SLICE_ROWS", rng.choice((1, 3, 50)))
     monkeypatch.setattr(watch_hub, "MAX_BUFFERED_ROWS", rng.choice((1, 3, 1000)))
@@ -68,14 +80,10 @@ def discard_unwritten_rows_immediately(monkeypatch):
     """Reintroduces a bug of 0.5: a deletion row that is dropped while pending is never written."""
     original = revisions.SqliteRevisions.drop
 
-    def drop(stored, freed):
-        for number in freed.keys() & stored._rows.keys():
-            size = len(stored._rows[number].kv)
-            stored._pending_bytes -= size
-            stored.size -= size
-        written = {
-            number: row for number, row in freed.items() if not stored._rows.pop(number, None)
-        }
-        original(stored, written)
+    def drop(stored, sizes):
+        unwritten = {row.number for row in stored._pending} & sizes.keys()
+        stored._pending = [row for row in stored._pending if row.number not in unwritten]
+        stored._pending_bytes -= sum(sizes[number] for number in unwritten)
+        original(stored, {number: sizes[number] for number in sizes if number not in unwritten})
 
     monkeypatch.setattr(revisions.SqliteRevisions, "drop", drop)

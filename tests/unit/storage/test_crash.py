@@ -232,7 +232,7 @@ def test_a_defragmentation_without_enough_space_changes_nothing(
     populate(storage)
     monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=100))
     with pytest.raises(StorageFull, match=r"it needs \d+ bytes, and 100 are free"):
-        storage.defragment()
+        storage.rewrite()
     storage.append([entry(61, 3)], None)
     assert not (tmp_path / "data" / "vard.db.new").exists()
 
@@ -252,7 +252,7 @@ def test_a_crash_during_a_defragmentation_leaves_the_old_file_or_the_new(
 
     monkeypatch.setattr(os, "rename", crash)
     with pytest.raises(StorageFailed):
-        storage.defragment()
+        storage.rewrite()
     storage.close()
     assert read_all(tmp_path / "data")[1] == before
     assert {path.name for path in (tmp_path / "data").iterdir()} == {"LOCK", "vard.db"}

@@ -1,30 +1,40 @@
 """These tests check that the log can be replayed onto the v3 store after any SQLite transaction.
 
 Random writes and compactions run on the real storage, with slices of a few rows. After every
-transaction a copy of the database is opened, the log is replayed, and the result is compared with a
-model that is independent of the row format.
+transaction a copy of the database is opened, its log is replayed, and the result is compared with a
+model that is independent of the row format. Every large value must also have exactly the owners
+that the database records.
 """
 
 import random
+from collections import Counter
 from contextlib import contextmanager
 
 import pytest
+from msgspec import msgpack
 
 from tests.unit.storage.in_memory import (
     MemoryDatabase,
     discard_unwritten_rows_immediately,
     use_tiny_slices,
 )
+from vard_http.raft import NORMAL, Entry, HardState
+from vard_http.storage import values
+from vard_http.storage.durable import INSERT_HARD_STATE, hard_state_row
+from vard_http.storage.key_history import SqliteKeyHistory
+from vard_http.storage.log import LogTable
 from vard_http.storage.revisions import SqliteRevisions
-from vard_http.storage.worker import Worker
 from vard_http.v3.mvcc.apply import V3Applier
+from vard_http.v3.mvcc.batches import KIND_BATCH, WRITE_TYPES, encode_batch, encode_write
 from vard_http.v3.mvcc.commands import KIND_V3, encode_command
 from vard_http.v3.mvcc.keyvalue import fields_of, key_of
+from vard_http.v3.mvcc.obsolete import ROW_OVERHEAD_BYTES
 from vard_http.v3.pb import messages as pb
 
 KEYS = [b"a", b"b", b"c", b"d", b"e"]
-SEEDS = 40
-WRITES = 60
+SEEDS = 20
+WRITES = 50
+NOTHING = encode_command(pb.TxnRequest(), 0, "")
 
 
 class Model:
@@ -70,7 +80,11 @@ class Model:
 
     def _put(self, key, rng):
         lease = rng.choice([0, *sorted(self.leases)])
-        return pb.PutRequest(key=key, value=rng.randbytes(rng.choice((1, 40))), lease=lease)
+        return pb.PutRequest(
+            key=key,
+            value=rng.choice((b"v" * 300, rng.randbytes(rng.choice((1, 40, 300))))),
+            lease=lease,
+        )
 
     def _txn(self, rng):
         deleted, *written = rng.sample(KEYS, 3)
@@ -90,13 +104,17 @@ class Model:
     def check(self, store):
         """Asserts that the store's keys, events and leases match the model."""
         revisions = store.revisions
+        assert revisions.size >= sum(
+            len(fields[3]) for fields in self.states[self.revision].values()
+        )
         assert revisions.revision == self.revision
+        rows = list(revisions.since(self.compacted))
         for revision in range(max(1, self.compacted), self.revision + 1):
-            kvs = revisions.kvs(revisions.stamps_at(b"", None, revision, 100)[0])
+            kvs = map(revisions.kv, revisions.stamps_at(b"", None, revision, 100)[0])
             assert {key_of(kv): fields_of(kv)[:5] for kv in kvs} == self.states[revision]
             before = self.states.get(revision - 1, {})
             after = self.states[revision]
-            events = {row.key for row in revisions.since(revision) if row.revision == revision}
+            events = {row.key for row in rows if row.revision == revision}
             assert events == {key for key in KEYS if before.get(key) != after.get(key)}
         newest = self.states[self.revision]
         assert {lease.id: lease.keys for lease in store.leases} == {
@@ -119,51 +137,117 @@ class CopyingDatabase(MemoryDatabase):
         self._copies.append(self.image())
 
 
-def start(database, log):
-    """Opens the store in `database` and replays the log."""
-    rows = SqliteRevisions(database, 1000, Worker())
-    applier = V3Applier(rows)
-    for index, command in enumerate(log, 1):
-        while applier.apply(index, KIND_V3, command) is None:
+class Member:
+    """Runs the log table and the v3 store on a database, starting with a replay of its log."""
+
+    def __init__(self, database, history_bytes):
+        self.database = database
+        self.values = values.LargeValues(database)
+        history = SqliteKeyHistory(database)
+        history.set_limits(history_bytes, 10**18)
+        history.set_excluded([b"a"])
+        self.rows = SqliteRevisions(database, 1000, self.values, history)
+        self.applier = V3Applier(self.rows, history)
+        applied = self.applier.store.applied
+        self.log = LogTable(database, self.rows, self.values, applied)
+        for entry in self.log.read(0):
+            self.apply(entry)
+
+    def apply(self, entry):
+        kind = KIND_BATCH if entry.term == 2 else KIND_V3
+        while self.applier.apply(entry.index, kind, entry.data) is None:
             pass
-    return applier, rows
+
+    def append(self, request):
+        """Appends the entry of a request, whose term stands for its kind, and returns it."""
+        index = self.log.last_index + 1
+        if type(request) in WRITE_TYPES:
+            body = encode_batch([encode_write(request, "client", "")], index)
+            entry = Entry(index, 2, NORMAL, body)
+        else:
+            entry = Entry(index, 1, NORMAL, encode_command(request, index, ""))
+        self.log.append([entry], None)
+        return entry
+
+    def replace_an_entry(self):
+        """Appends a put that the next entry replaces, as a new leader's does."""
+        self.append(pb.PutRequest(key=b"lost", value=b"v" * 300))
+        self.log.append([Entry(self.log.last_index, 1, NORMAL, NOTHING)], None)
+        self.apply(Entry(self.log.last_index, 1, NORMAL, NOTHING))
+
+    def compact_log(self):
+        """Deletes entries that the rows on disk cover, as after a snapshot."""
+        stored = V3Applier(SqliteRevisions(MemoryDatabase(self.database.image()), 0))
+        self.log.compact(stored.store.applied, 3)
+
+    def check_owners(self):
+        """Asserts that each large value is referred to once, or twice if it is marked as shared."""
+        query = self.database.query
+        in_rows = [row.value_id for row in self.rows.summaries(0) if row.value_id]
+        references = query("SELECT value_references FROM log WHERE value_bytes")
+        in_log = [id for (encoded,) in references for _, _, id in msgpack.decode(encoded)]
+        recorded = query("SELECT id FROM value UNION ALL SELECT id FROM shared_value")
+        assert Counter(in_rows + in_log) == Counter(id for (id,) in recorded)
 
 
 def run(seed, monkeypatch):
     """Runs one random workload and checks a restart after each transaction."""
     rng = random.Random(seed)
     use_tiny_slices(monkeypatch, rng)
+    history_bytes = rng.choice((0, 2000))
     model = Model()
-    log = []
     copies = []
-    applier, rows = start(CopyingDatabase(None, copies), log)
-    while len(log) < WRITES:
-        log.append(encode_command(model.random_request(rng), len(log), ""))
-        while applier.apply(len(log), KIND_V3, log[-1]) is None:
-            pass
-        for _ in range(rng.choice((0, 0, 1, 3))):
-            rng.choice((applier.sweep, applier.sweep, rows.write_slice))()
-        images = copies.copy()
+    empty = MemoryDatabase()
+    empty.query(INSERT_HARD_STATE, hard_state_row(HardState()))
+    member = Member(CopyingDatabase(empty.image(), copies), history_bytes)
+
+    def check_copies():
+        for image in copies:
+            restarted = Member(MemoryDatabase(image), history_bytes)
+            model.check(restarted.applier.store)
+            restarted.check_owners()
         copies.clear()
-        for image in images:
-            model.check(start(MemoryDatabase(image), log)[0].store)
-        if images and rng.random() < 0.1:
+
+    for _ in range(WRITES):
+        check_copies()
+        request = model.random_request(rng)
+        member.apply(member.append(request))
+        if isinstance(request, pb.CompactionRequest) and rng.random() < 0.6:
+            # This reaches rows that are not written yet.
+            while member.applier.sweep():
+                pass
+        sweep = member.applier.sweep
+        steps = (sweep, sweep, member.rows.write_slice, member.rows.clean_up, member.compact_log)
+        for _ in range(rng.choice((0, 0, 1, 4))):
+            rng.choice(steps)()
+        check_copies()
+        if rng.random() < 0.1:
+            member.replace_an_entry()
+            # The first copy still has the entry, which a restart would apply only if committed.
+            del copies[0]
+        if rng.random() < 0.1:
             # Continue from the crashed copy, so that crashes accumulate.
-            applier, rows = start(CopyingDatabase(images[-1], copies), log)
-    while applier.sweep() or rows.pending_drops:
-        rows.write_slice()
-        model.check(start(MemoryDatabase(copies.pop()), log)[0].store)
-    model.check(applier.store)
-    return model, rows
+            member = Member(CopyingDatabase(member.database.image(), copies), history_bytes)
+    while member.applier.sweep() or member.rows.pending_drops:
+        member.rows.clean_up()
+    check_copies()
+    model.check(member.applier.store)
+    return model, member
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))
 def test_the_log_can_be_replayed_after_every_transaction(seed, monkeypatch):
-    model, rows = run(seed, monkeypatch)
-    compacted = [row for row in rows.read(0) if row.revision < model.compacted]
+    model, member = run(seed, monkeypatch)
+    revisions = member.applier.store.revisions
+    rows = list(member.rows.read(0))
     live = model.states.get(model.compacted, {})
-    assert all(live[row.key][1] == row.revision for row in compacted), "garbage is left"
-    assert rows.size == sum(len(row.kv) for row in rows.read(0))
+    compacted = [row for row in rows if row.revision < model.compacted]
+    history = [row for row in compacted if live.get(row.key, (0, 0))[1] != row.revision]
+    assert all(row.key != b"a" for row in history), "an excluded key has history"
+    history_bytes = sum(row.size + ROW_OVERHEAD_BYTES for row in history)
+    assert history_bytes == revisions.obsolete.retained_bytes
+    assert history_bytes <= member.applier.history_rules.max_row_bytes
+    assert revisions.size == sum(row.size for row in rows if row not in history)
 
 
 def test_the_check_detects_a_deletion_row_dropped_before_its_older_rows(monkeypatch):

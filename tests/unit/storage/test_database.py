@@ -1,4 +1,4 @@
-"""These tests check the SQLite connection's settings, checkpoints and defragmentation."""
+"""These tests check the SQLite connection's settings, checkpoints and shrinking."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from vard_http.storage.database import CHECKPOINT_PAGES
     [
         ("synchronous", 2),
         ("journal_mode", "wal"),
-        ("locking_mode", "exclusive"),
+        ("auto_vacuum", 2),
         ("wal_autocheckpoint", 0),
         ("application_id", int.from_bytes(b"vard", "big")),
     ],
@@ -45,14 +45,21 @@ def test_there_is_no_shared_memory_and_after_close_no_wal(storage: Storage, tmp_
     assert {path.name for path in (tmp_path / "data").iterdir()} == {"LOCK", "vard.db"}
 
 
-def test_defragmentation_shrinks_the_file(storage: Storage, tmp_path: Path) -> None:
+def vacuum(storage):
+    while storage.vacuum(100):
+        pass
+    storage.checkpoint(truncate=True)
+
+
+@pytest.mark.parametrize("shrink", [vacuum, Storage.rewrite])
+def test_the_file_shrinks(storage, tmp_path, shrink):
     for index in range(1, 101):
         storage.append([Entry(index, 1, 0, bytes(10**5))], None)
     snapshot(storage, 99, [b"all"])
     while storage.compact(99):
         pass
     before = storage.file_bytes
-    storage.defragment()
+    shrink(storage)
     assert storage.file_bytes < before / 20
     storage.append([entry(101)], None)
     storage.close()

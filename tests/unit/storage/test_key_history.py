@@ -12,7 +12,6 @@ from vard_http.storage import StorageFull, database, key_history
 from vard_http.storage.database import Database
 from vard_http.storage.key_history import SqliteKeyHistory
 from vard_http.storage.schema import MIGRATIONS
-from vard_http.storage.worker import Worker
 from vard_http.v3.mvcc.key_history import V2, V3, Change, Purge
 
 HOUR = 3600 * 10**9
@@ -53,18 +52,18 @@ def revisions(history: SqliteKeyHistory) -> list[int]:
 def test_changes_are_read_back_packed_unpacked_and_after_a_restart(
     opened: Database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    history = SqliteKeyHistory(opened, Worker())
+    history = SqliteKeyHistory(opened)
     changes = [change(index, key=b"/%d\xff" % index) for index in range(1, 1001)]
     write(history, opened, *changes[:700])
     unpack(history, opened, monkeypatch)
     write(history, opened, *changes[700:])
-    for reader in (history, SqliteKeyHistory(opened, Worker())):
+    for reader in (history, SqliteKeyHistory(opened)):
         actual = [record for span in reader.spans() for record in reversed(reader.read(span))]
         assert actual == changes
 
 
 def test_a_large_delete_is_written_in_slices_and_in_order(opened: Database) -> None:
-    history = SqliteKeyHistory(opened, Worker())
+    history = SqliteKeyHistory(opened)
     history.add(change(1))
     history.add_all(change(2, key=b"/d/%d" % number) for number in range(5000))
     history.add(change(3))
@@ -77,7 +76,7 @@ def test_a_large_delete_is_written_in_slices_and_in_order(opened: Database) -> N
 
 
 def test_a_read_is_filtered_by_api_and_key_range(opened: Database) -> None:
-    history = SqliteKeyHistory(opened, Worker())
+    history = SqliteKeyHistory(opened)
     keys = (b"/a", b"/b", b"/b/c", b"/b\xff", b"/c")
     write(history, opened, *(change(9, key=key) for key in keys), change(9, key=b"/b", api=V3))
     (span,) = history.spans()
@@ -86,7 +85,7 @@ def test_a_read_is_filtered_by_api_and_key_range(opened: Database) -> None:
 
 
 def test_the_oldest_changes_expire_beyond_the_size_limit(opened: Database) -> None:
-    history = SqliteKeyHistory(opened, Worker())
+    history = SqliteKeyHistory(opened)
     history.set_limits(10_000, HOUR)
     for index in range(100):
         write(history, opened, change(index, size=1000))
@@ -95,7 +94,7 @@ def test_the_oldest_changes_expire_beyond_the_size_limit(opened: Database) -> No
 
 
 def test_changes_beyond_the_age_limit_expire_at_the_next_write(opened: Database) -> None:
-    history = SqliteKeyHistory(opened, Worker())
+    history = SqliteKeyHistory(opened)
     history.set_limits(10_000, HOUR)
     for hours in (0, 1, 3):
         write(history, opened, change(hours, at=hours * HOUR))
@@ -103,7 +102,7 @@ def test_changes_beyond_the_age_limit_expire_at_the_next_write(opened: Database)
 
 
 def test_a_size_limit_of_zero_disables_and_deletes_the_history(opened: Database) -> None:
-    history = SqliteKeyHistory(opened, Worker())
+    history = SqliteKeyHistory(opened)
     write(history, opened, change(1))
     history.set_limits(0, HOUR)
     assert not history.is_enabled
@@ -111,7 +110,7 @@ def test_a_size_limit_of_zero_disables_and_deletes_the_history(opened: Database)
 
 
 def test_resume_deletes_the_last_index_if_it_will_be_replayed(opened: Database) -> None:
-    history = SqliteKeyHistory(opened, Worker())
+    history = SqliteKeyHistory(opened)
     write(
         history,
         opened,
@@ -131,7 +130,7 @@ def test_unpacking_pauses_between_batches(
 ) -> None:
     now = 0.0
     monkeypatch.setattr(key_history, "monotonic", lambda: now)
-    history = SqliteKeyHistory(opened, Worker())
+    history = SqliteKeyHistory(opened)
     write(history, opened, change(2))
     write(history, opened, change(3))
     now += 2
@@ -145,7 +144,7 @@ def test_unpacking_pauses_between_batches(
 def test_sqlite_utils_shows_keys_and_values_as_text(
     opened: Database, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    history = SqliteKeyHistory(opened, Worker())
+    history = SqliteKeyHistory(opened)
     write(history, opened, change(2, key="/é".encode()))
     unpack(history, opened, monkeypatch)
     opened.close()
@@ -165,7 +164,7 @@ def test_a_rolled_back_history_write_can_be_retried(
     opened: Database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(key_history, "IDLE_SECONDS", 0)
-    history = SqliteKeyHistory(opened, Worker())
+    history = SqliteKeyHistory(opened)
     history.set_limits(3500, HOUR)
     for index in range(1, 9):
         history.add(change(index, size=1000))
@@ -174,25 +173,24 @@ def test_a_rolled_back_history_write_can_be_retried(
             if history.should_unpack:
                 history.unpack(connection)
             history.write(connection)
-            history.insert(connection, [change(99, size=1000)])
             raise StorageFull
         assert (history.size, revisions(history)) == before
         write(history, opened)
-    assert revisions(history) == revisions(SqliteKeyHistory(opened, Worker())) == [6, 7, 8]
+    assert revisions(history) == revisions(SqliteKeyHistory(opened)) == [6, 7, 8]
 
 
 def test_spans_are_bounded_in_bytes_after_a_restart(
     opened: Database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    history = SqliteKeyHistory(opened, Worker())
+    history = SqliteKeyHistory(opened)
     write(history, opened, *(change(index, size=600_000) for index in range(1, 10)))
     unpack(history, opened, monkeypatch)
-    history = SqliteKeyHistory(opened, Worker())
+    history = SqliteKeyHistory(opened)
     assert [len(history.read(span)) for span in history.spans()] == [2, 2, 2, 2, 1]
 
 
 def test_pending_changes_are_written_once_the_history_is_idle(opened: Database) -> None:
-    history = SqliteKeyHistory(opened, Worker())
+    history = SqliteKeyHistory(opened)
     for index in (1, 2):
         history.add(change(index))
         history.check_idle()
@@ -207,7 +205,7 @@ def test_pending_changes_are_written_once_the_history_is_idle(opened: Database) 
 def test_excluded_and_purged_changes_are_hidden_immediately_and_then_scrubbed(
     opened: Database, monkeypatch: pytest.MonkeyPatch, as_rows: bool
 ) -> None:
-    history = SqliteKeyHistory(opened, Worker())
+    history = SqliteKeyHistory(opened)
     keys = (b"/secret", b"/purged", b"/other", b"/purged")
     changes = [change(index, key=key) for index, key in enumerate(keys, 1)]
     write(history, opened, *changes)
@@ -217,14 +215,14 @@ def test_excluded_and_purged_changes_are_hidden_immediately_and_then_scrubbed(
     history.set_purges([Purge(b"/p", 3, 0, 0)])
     assert revisions(history) == [3, 4]
     history.scrub(history.spans()[0])
-    assert revisions(SqliteKeyHistory(opened, Worker())) == [3, 4]
+    assert revisions(SqliteKeyHistory(opened)) == [3, 4]
     history.replace([changes])  # as from a snapshot
-    assert revisions(SqliteKeyHistory(opened, Worker())) == [3, 4]
+    assert revisions(SqliteKeyHistory(opened)) == [3, 4]
 
 
 def test_a_span_from_before_a_snapshot_is_not_scrubbed(opened: Database) -> None:
     """A leader's snapshot and another purge may arrive between two steps of an erasure."""
-    history = SqliteKeyHistory(opened, Worker())
+    history = SqliteKeyHistory(opened)
     write(history, opened, *(change(index) for index in range(1, 6)))
     (stale,) = history.spans()
     history.replace([[change(6, key=b"/purged"), change(7, key=b"/other")]])
@@ -232,4 +230,4 @@ def test_a_span_from_before_a_snapshot_is_not_scrubbed(opened: Database) -> None
     history.scrub(stale)
     assert revisions(history) == [7]
     history.scrub(history.spans()[0])
-    assert revisions(SqliteKeyHistory(opened, Worker())) == [7]
+    assert revisions(SqliteKeyHistory(opened)) == [7]

@@ -14,7 +14,7 @@ from vard_http.net.limits import ConnectionLimiter
 from vard_http.net.memory import MemoryBudget
 from vard_http.v3.mvcc.apply import V3Applier
 from vard_http.v3.mvcc.commands import KIND_V3, encode_command
-from vard_http.v3.mvcc.rows import Busy
+from vard_http.v3.mvcc.revisions import WriteInProgress
 from vard_http.v3.pb.protobuf import encode
 from vard_http.v3.rpc.grpc import GrpcLimits, GrpcServer
 from vard_http.v3.rpc.grpc_connection import GrpcConnection
@@ -42,7 +42,7 @@ class FakeMember(MemberHost):
         self.applier = V3Applier(MemoryRows())
         self.applier.set_work_listener(self.catch_up)
         self._loop = asyncio.get_running_loop()
-        self.slices = SliceScheduler(self.when_free, time.monotonic)
+        self.slices = SliceScheduler(self.read_rows, time.monotonic)
         self._index = 0
 
     def identify(self, header):
@@ -64,6 +64,9 @@ class FakeMember(MemberHost):
     def read(self, done):
         self._loop.call_soon(done, None)
 
+    def read_rows(self, numbers, done):
+        self._loop.call_soon(done, self.store.revisions.rows.kvs(numbers))
+
     def when_free(self, callback):
         self._loop.call_soon(callback, None)
 
@@ -73,7 +76,7 @@ class FakeMember(MemberHost):
     def _run_background_work(self):
         try:
             has_more = self.applier.catch_up() or self.applier.sweep()
-        except Busy:
+        except WriteInProgress:
             has_more = True
         if has_more:
             self.catch_up()

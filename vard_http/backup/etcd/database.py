@@ -70,6 +70,7 @@ def _fill(applier: V3Applier, database: DatabaseReader) -> list[str]:
         if name in meta:
             revisions.compacted = max(revisions.compacted, read_revision_key(meta[name])[0])
     revisions.revision = max(revisions.revision, revisions.compacted)
+    revisions.obsolete.history_start = max(0, revisions.compacted)
     revisions.next_number = last.number + 1 if last else 1
     store.applied = int.from_bytes(meta.get(b"consistent_index", b""), "big")
     for _, value in database.bucket(b"lease"):

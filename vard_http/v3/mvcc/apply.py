@@ -29,16 +29,21 @@ from vard_http.v3.mvcc.commands import (
     check_command,
 )
 from vard_http.v3.mvcc.errors import TIMED_OUT
+from vard_http.v3.mvcc.key_history import HistoryRules, KeyHistory
 from vard_http.v3.mvcc.old_batches import KIND_PUTS, KIND_SWAPS, decode_old_batch
-from vard_http.v3.mvcc.rows import Busy, Row, Rows
+from vard_http.v3.mvcc.revisions import NO_HISTORY, WriteInProgress
+from vard_http.v3.mvcc.rows import Row, Rows
 from vard_http.v3.mvcc.store import MvccStore, compacted_at, empty_metadata, stored_revision
 from vard_http.v3.mvcc.watch_hub import WatchHub
 from vard_http.v3.pb.messages import CompactionResponse
 
 SNAPSHOT_CHUNK_BYTES: Final = 256 << 10
 
-SWEEP_SLICE_ROWS: Final = 500
+SWEEP_SLICE_ROWS: Final = 1000
 """One slice of a compaction examines at most this many rows."""
+
+MAX_PENDING_DROPS: Final = 4096
+"""No further rows are dropped while the storage has this many left to delete."""
 
 
 class _SnapshotHeader(msgspec.Struct, array_like=True):
@@ -92,7 +97,9 @@ class V3Applier:
         KIND_CHECKPOINTS,
     )
 
-    def __init__(self, rows: Rows) -> None:
+    def __init__(self, rows: Rows, history: KeyHistory | None = None) -> None:
+        """Without a `history`, compacted rows are dropped as soon as possible."""
+        self._history = history
         self.store = MvccStore(rows)
         self.hub = WatchHub(self.store.revisions)
         self._on_work: Callable[[], None] = lambda: None
@@ -114,7 +121,11 @@ class V3Applier:
 
     @property
     def size(self) -> int:
-        return self.store.size
+        return self.store.size + self.store.revisions.obsolete.retained_bytes
+
+    @property
+    def history_rules(self) -> HistoryRules:
+        return NO_HISTORY if self._history is None else self._history.rules
 
     def check(self, kind: str, body: bytes) -> None:
         """Raises ValueError if the command could not be applied."""
@@ -164,22 +175,36 @@ class V3Applier:
             self._on_work()
 
     def sweep(self) -> bool:
-        """Drops a slice of compacted rows and returns whether more can be dropped now.
+        """Does a slice of the work that follows a compaction, and returns whether more remains.
 
-        Raises Busy.
+        It changes what the storage will write, so it must not run during a write.
         """
         revisions = self.store.revisions
-        if self._sweep_holds or revisions.is_writing:
+        is_ahead = revisions.rows.pending_drops >= MAX_PENDING_DROPS
+        if self._sweep_holds or revisions.is_writing or is_ahead:
+            return revisions.release_compacted(SWEEP_SLICE_ROWS)
+        more = revisions.sweep(SWEEP_SLICE_ROWS, self.history_rules)
+        if revisions.rows.pending_drops:
+            self.store.persist_history()
+        if self._history is not None and not more:
+            self._history.share_limits(revisions.obsolete.retained_bytes, revisions.at)
+        return more
+
+    def has_swept(self, compacted: int) -> bool:
+        """Returns whether all rows that a compaction, or a purge since, has freed are deleted."""
+        revisions = self.store.revisions
+        obsolete = revisions.obsolete
+        if obsolete.retained_bytes and not obsolete.has_checked(self.history_rules):
             return False
-        return revisions.sweep(SWEEP_SLICE_ROWS)
+        return revisions.swept_to >= compacted and not revisions.rows.pending_drops
 
     def catch_up(self) -> bool:
         """Sends a slice of events to unsynced watchers and returns whether more remain.
 
-        Raises Busy.
+        Raises WriteInProgress.
         """
         if self.store.revisions.is_writing:
-            raise Busy
+            raise WriteInProgress
         return self.hub.catch_up()
 
     def freeze(self) -> Iterator[bytes]:
@@ -205,11 +230,16 @@ class V3Applier:
     def _chunks(self, end: int) -> Iterator[bytes]:
         """Yields an empty chunk for `freeze` to consume, then the rows numbered below `end`."""
         with self.pause_sweeping() as store:
+            revisions = store.revisions
+            compacted = revisions.compacted
+            rules = self.history_rules
             yield b""
             chunk: list[Row] = []
             size = 0
-            for row in takewhile(lambda row: row.number < end, store.revisions.rows.read(0)):
-                chunk.append(row)
+            for row in takewhile(lambda row: row.number < end, revisions.rows.read(0)):
+                # The sweep may not have reached a row that must not leave this member.
+                if not revisions.is_hidden(row, compacted, rules):
+                    chunk.append(row)
                 size += len(row.kv)
                 if size >= SNAPSHOT_CHUNK_BYTES:
                     yield _encode(chunk)

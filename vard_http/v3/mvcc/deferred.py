@@ -8,14 +8,15 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from vard_http.v3.mvcc.readers import Pause, Reader
+from vard_http.v3.mvcc.readers import Fetch, Pause, Reader
 from vard_http.v3.mvcc.revisions import Revisions
-from vard_http.v3.mvcc.stamps import count_fitting, size_of
+from vard_http.v3.mvcc.rows import Rows
+from vard_http.v3.mvcc.stamps import count_fitting, number_of, size_of
 from vard_http.v3.pb.protobuf import varint
 
 # One batch reads at most this many rows and bytes. A larger row is read alone.
-BATCH_ROWS: Final = 128
-BATCH_BYTES: Final = 256 << 10
+BATCH_ROWS: Final = 256
+BATCH_BYTES: Final = 512 << 10
 
 Selected = int | bytes
 """A selected KeyValue is the stamp of its row, or its encoding if that differs from the row."""
@@ -65,16 +66,33 @@ def read_batches(
         if start:
             yield Pause.SLICE
         batch = selected[start : start + BATCH_ROWS]
-        batch = batch[: count_fitting([*map(_size, batch)], BATCH_BYTES)]
-        stamps = [entry for entry in batch if isinstance(entry, int)]
-        reader.check()
-        while (stored := revisions.kvs(stamps)) is None:
-            yield Pause.BUSY
-            reader.check()
-        # After reversing, pop() returns the values in the order of their stamps.
-        stored.reverse()
+        sizes = [*map(_size, batch)]
+        batch = batch[: count_fitting(sizes, BATCH_BYTES)]
         start += len(batch)
-        yield [stored.pop() if isinstance(entry, int) else entry for entry in batch]
+        numbers = [number_of(entry) for entry in batch if isinstance(entry, int)]
+        reader.check()
+        stored = _all_cached(revisions.rows, numbers)
+        if stored is None:
+            fetch = Fetch(numbers, sum(sizes[: len(batch)]))
+            yield fetch
+            reader.check()
+            stored = fetch.kvs or revisions.rows.kvs(numbers)
+        if len(stored) < len(batch):
+            # After reversing, pop() returns the values in the order of their stamps.
+            stored.reverse()
+            stored = [stored.pop() if isinstance(entry, int) else entry for entry in batch]
+        yield stored
+
+
+def _all_cached(rows: Rows, numbers: Sequence[int]) -> list[bytes] | None:
+    """Returns the KeyValues of rows, or None if one of them has to be read from the disk."""
+    kvs = []
+    for number in numbers:
+        kv = rows.cached(number)
+        if kv is None:
+            return None
+        kvs.append(kv)
+    return kvs
 
 
 def _size(selected: Selected) -> int:

@@ -56,8 +56,7 @@ def stored_pairs(
     They come in order, as pairs of bucket key and KeyValue. With `surviving`, a change at or before
     `compacted` is omitted unless its key still has that value at `revision`.
 
-    Each step reads rows, so the storage must not be busy. Between steps there may be writes, and
-    rows may be swept up to `compacted`, but not beyond.
+    Between steps there may be writes, and rows may be swept up to `compacted`, but not beyond.
     """
     is_current = revisions.exists
     current_at = revision if surviving else compacted

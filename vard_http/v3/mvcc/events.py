@@ -13,7 +13,7 @@ from typing import Final, Generic, Protocol, TypeVar
 from vard_http.v3.mvcc.deferred import BATCH_BYTES, BATCH_ROWS, Deferred, prefixed_size
 from vard_http.v3.mvcc.readers import Pause, Reader
 from vard_http.v3.mvcc.revisions import Revisions
-from vard_http.v3.mvcc.rows import Busy, Row
+from vard_http.v3.mvcc.rows import Row
 from vard_http.v3.mvcc.stamps import ABSENT, is_deletion, size_of
 from vard_http.v3.mvcc.watcher_index import WatcherIndex
 from vard_http.v3.pb.messages import EventType
@@ -55,7 +55,7 @@ def event_size(row: Row, previous: int) -> int:
 
 
 def read_slice(revisions: Revisions, number: int, revision: int) -> list[Row]:
-    """Reads the next rows of `revision`, starting at row `number`. Raises Busy.
+    """Reads the next rows of `revision`, starting at row `number`.
 
     Returns an empty list after the revision's last row.
     """
@@ -107,13 +107,9 @@ class DeferredEvents(Deferred):
         remaining = self.count
         while remaining:
             reader.check()
-            try:
-                rows = read_slice(revisions, number, self._revision)
-                matching = [row for row in rows if self._filter.matches(row)][:remaining]
-                events = [self._encode(revisions, row) for row in matching]
-            except Busy:
-                yield Pause.BUSY
-                continue
+            rows = read_slice(revisions, number, self._revision)
+            matching = [row for row in rows if self._filter.matches(row)][:remaining]
+            events = [self._encode(revisions, row) for row in matching]
             number = rows[-1].number + 1
             remaining -= len(events)
             if events:
@@ -141,7 +137,7 @@ class LargeRevision(Generic[W]):
         self._has_previous = first.revision > revisions.compacted
 
     def measure(self) -> bool:
-        """Measures the next rows and returns whether there were any. Raises Busy."""
+        """Measures the next rows and returns whether there were any."""
         rows = read_slice(self._revisions, self._number, self.revision)
         events = 0
         for row in rows:

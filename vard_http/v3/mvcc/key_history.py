@@ -1,8 +1,9 @@
 """This module defines the key history: a record of which key changed, when, and by which client.
 
-Each record also holds the previous value, so every change can be undone. The v2 store adds a record
-for each change as it is applied. The v3 rows hold the same information until they are compacted, so
-v3 records are added when a compaction drops the rows. storage/key_history.py persists the records.
+The v2 store adds a record for each change as it is applied, with the previous value, so that every
+change can be undone. storage/key_history.py persists the records. The v3 store needs no records:
+its rows hold the same information, and stay after a compaction (obsolete.py). Versions up to 0.6
+turned compacted rows into records, which are still read.
 
 A row is the stored form of one change of one v3 key (rows.py).
 """
@@ -11,9 +12,6 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, Protocol
 
 import msgspec
-
-from vard_http.v3.mvcc.keyvalue import fields_of
-from vard_http.v3.mvcc.rows import Row
 
 # These are the values of `Change.api`.
 V2: Final = 2
@@ -67,6 +65,23 @@ class Purge(msgspec.Struct, array_like=True, frozen=True):
         return later and other.prefix.startswith(self.prefix)
 
 
+class HistoryRules(msgspec.Struct, frozen=True):
+    """Says which compacted v3 rows stay as key history. By default none does."""
+
+    max_row_bytes: int = 0
+    max_age_ns: int = 0
+    excluded: tuple[bytes, ...] = ()
+    purges: Sequence[Purge] = ()
+
+    def hides(self, key: bytes, revision: int) -> bool:
+        """Returns whether the change of a v3 key at `revision` is excluded or purged."""
+        if key.startswith(self.excluded):
+            return True
+        return bool(self.purges) and any(
+            revision <= purge.v3_revision and key.startswith(purge.prefix) for purge in self.purges
+        )
+
+
 Span = tuple[int, int]
 """A span is the first and the last number of a few hundred changes that are read together."""
 
@@ -80,6 +95,16 @@ class KeyHistory(Protocol):
 
     def set_purges(self, purges: Sequence[Purge]) -> None:
         """Replaces the active purges."""
+
+    @property
+    def rules(self) -> HistoryRules:
+        """Returns the rules for the v3 rows. Their share of the size limit is at least half."""
+
+    def share_limits(self, row_bytes: int, last_write_at: int) -> None:
+        """Reports the size of the v3 rows' history and the time of the last v3 write.
+
+        The limits apply to both APIs together, so either can make records expire.
+        """
 
     @property
     def is_enabled(self) -> bool:
@@ -117,14 +142,3 @@ class KeyHistory(Protocol):
 
     def replace(self, changes: Iterable[Sequence[Change]]) -> None:
         """Replaces the whole history with these changes."""
-
-
-def changes_for_dropped_row(row: Row, old: Row) -> Iterator[Change]:
-    """Yields the records to keep when a compaction drops `old`, which `row` had superseded."""
-    fields = fields_of(old.kv)
-    key = old.key
-    if fields.created == old.revision:
-        # `old` created the key, so no earlier row has produced a record for it.
-        yield Change(V3, old.revision, old.at, old.by, "put", key)
-    action = "delete" if row.deleted else "put"
-    yield Change(V3, row.revision, row.at, row.by, action, key, old.revision, fields.value)

@@ -23,6 +23,11 @@ MAX_CHUNK_KEYS: Final = 1024
 
 _key_of: Final = attrgetter("key")
 _created_of: Final = attrgetter("created")
+_live_count_of: Final = attrgetter("live_count")
+_counted_at_of: Final = attrgetter("counted_at")
+
+KeyRange = tuple[bytes, bytes | None]
+"""A KeyRange is a half-open interval. Its end is None if it has no upper bound."""
 
 
 class Item(msgspec.Struct, gc=False):
@@ -58,6 +63,13 @@ class Item(msgspec.Struct, gc=False):
         index = bisect_left(self.older, end)
         return self.older[index - 1] if index else ABSENT
 
+    def after(self, stamp: int) -> int | None:
+        """Returns the first stamp above `stamp`, or None if there is none."""
+        if self.last <= stamp:
+            return None
+        index = bisect_right(self.older, stamp)
+        return self.older[index] if index < len(self.older) else self.last
+
     @property
     def oldest(self) -> int:
         """Returns the first stamp that has not been forgotten."""
@@ -90,13 +102,12 @@ class _Chunk(msgspec.Struct, gc=False):
     keys: list[bytes]
     items: list[Item]
     live_count: int
+    counted_at: int
+    """No key of the chunk has been created or deleted after this revision."""
 
 
-def bounds(key: bytes, range_end: bytes) -> tuple[bytes, bytes | None]:
-    """Converts a request's range to a half-open interval (v3 contract 3.2).
-
-    The end is None if the range has no upper bound.
-    """
+def bounds(key: bytes, range_end: bytes) -> KeyRange:
+    """Converts a request's range to a half-open interval (v3 contract 3.2)."""
     if not range_end:
         # Appending a zero byte gives the next key in byte order.
         return key, key + b"\0"
@@ -106,19 +117,22 @@ def bounds(key: bytes, range_end: bytes) -> tuple[bytes, bytes | None]:
     return key, range_end
 
 
+def _count_live(items: Sequence[Item]) -> int:
+    return len(items) - list(map(_created_of, items)).count(0)
+
+
 class KeyIndex:
     """Maps keys to their items and iterates over key ranges in order."""
 
-    def __init__(self, items: Sequence[Item] = ()) -> None:
-        """Builds the index from `items`, which must be sorted by key."""
+    def __init__(self, items: Sequence[Item] = (), revision: int = 0) -> None:
+        """Builds the index from `items`, which must be sorted by key and as of `revision`."""
         self._chunks: list[_Chunk] = []
         # Chunks start half full, so that the first insertions do not split them.
         size = MAX_CHUNK_KEYS // 2
         for start in range(0, len(items), size):
             chunk_items = list(items[start : start + size])
-            deleted_count = list(map(_created_of, chunk_items)).count(0)
             keys = list(map(_key_of, chunk_items))
-            self._chunks.append(_Chunk(keys, chunk_items, len(chunk_items) - deleted_count))
+            self._chunks.append(_Chunk(keys, chunk_items, _count_live(chunk_items), revision))
         self._firsts = [chunk.keys[0] for chunk in self._chunks]
         """This holds the first key of each chunk. Chunks are never empty."""
 
@@ -138,10 +152,10 @@ class KeyIndex:
         return None
 
     def add(self, item: Item) -> None:
-        """Inserts the item of a new key. It counts as deleted until `adjust_live_count`."""
+        """Inserts the item of a new key. It counts as deleted until `mark_created`."""
         if not self._chunks:
             self._firsts.append(item.key)
-            self._chunks.append(_Chunk([item.key], [item], 0))
+            self._chunks.append(_Chunk([item.key], [item], 0, 0))
             return
         number = max(0, bisect_right(self._firsts, item.key) - 1)
         chunk = self._chunks[number]
@@ -165,11 +179,13 @@ class KeyIndex:
             del self._chunks[number]
             del self._firsts[number]
 
-    def adjust_live_count(self, key: bytes, delta: int) -> None:
-        """Records that `key` became live (1) or was deleted (-1)."""
-        self._chunks[bisect_right(self._firsts, key) - 1].live_count += delta
+    def mark_created(self, key: bytes, revision: int) -> None:
+        """Adds a key that has become live to the live counts."""
+        chunk = self._chunks[bisect_right(self._firsts, key) - 1]
+        chunk.live_count += 1
+        chunk.counted_at = revision
 
-    def mark_deleted(self, items: Sequence[Item]) -> None:
+    def mark_deleted(self, items: Sequence[Item], revision: int) -> None:
         """Subtracts deleted `items`, which must be sorted by key, from the live counts."""
         start = 0
         # Each iteration handles all the items that are in one chunk.
@@ -178,7 +194,9 @@ class KeyIndex:
             stop = len(items)
             if next_chunk < len(self._firsts):
                 stop = bisect_left(items, self._firsts[next_chunk], start, key=_key_of)
-            self._chunks[next_chunk - 1].live_count -= stop - start
+            chunk = self._chunks[next_chunk - 1]
+            chunk.live_count -= stop - start
+            chunk.counted_at = revision
             start = stop
 
     def between(self, first: bytes, end: bytes | None) -> Iterator[Item]:
@@ -190,34 +208,58 @@ class KeyIndex:
         """Yields the items of `between` that are live."""
         for chunk, start, stop in self._chunk_slices(first, end):
             if chunk.live_count:
-                yield from (item for item in chunk.items[start:stop] if item.created)
+                yield from filter(_created_of, chunk.items[start:stop])
 
     def count_live(self, first: bytes, end: bytes | None) -> int:
         """Returns the number of live keys with first <= key < end."""
-        count = 0
-        for chunk, start, stop in self._chunk_slices(first, end):
-            if stop - start == len(chunk.keys):
-                count += chunk.live_count
-            else:
-                count += sum(1 for item in chunk.items[start:stop] if item.created)
+        numbers = self._chunk_numbers(first, end)
+        inner = self._chunks[numbers.start + 1 : numbers.stop - 1] if numbers else []
+        count: int = sum(map(_live_count_of, inner))
+        # Only the first and the last chunk can be partly outside the range.
+        for number in {*numbers[:1], *numbers[-1:]}:
+            chunk, start, stop = self._overlap(number, first, end)
+            is_whole = stop - start == len(chunk.keys)
+            count += chunk.live_count if is_whole else _count_live(chunk.items[start:stop])
         return count
 
+    def changed_ranges(self, first: bytes, end: bytes | None, revision: int) -> list[KeyRange]:
+        """Returns the parts of a range in which a key may have been created or deleted lately.
+
+        Outside them, the keys that are live now are those that were live before `revision`.
+        """
+        numbers = self._chunk_numbers(first, end)
+        chunks = self._chunks[numbers.start : numbers.stop]
+        ranges: list[KeyRange] = []
+        if max(map(_counted_at_of, chunks), default=0) >= revision:
+            for number, chunk in zip(numbers, chunks, strict=True):
+                if chunk.counted_at >= revision:
+                    stop = end if number == numbers[-1] else self._firsts[number + 1]
+                    ranges.append((max(first, chunk.keys[0]), stop))
+        return ranges
+
+    def _chunk_numbers(self, first: bytes, end: bytes | None) -> range:
+        """Returns the positions of the chunks that overlap a range."""
+        start = max(0, bisect_right(self._firsts, first) - 1)
+        return range(start, len(self._chunks) if end is None else bisect_left(self._firsts, end))
+
+    def _overlap(self, number: int, first: bytes, end: bytes | None) -> tuple[_Chunk, int, int]:
+        """Returns a chunk, with the start and the stop of its overlap with a range."""
+        chunk = self._chunks[number]
+        start = bisect_left(chunk.keys, first)
+        return chunk, start, len(chunk.keys) if end is None else bisect_left(chunk.keys, end)
+
     def _chunk_slices(self, first: bytes, end: bytes | None) -> Iterator[tuple[_Chunk, int, int]]:
-        """Yields each chunk that overlaps a range, with the start and stop of the overlap."""
-        first_chunk = max(0, bisect_right(self._firsts, first) - 1)
-        end_chunk = len(self._chunks) if end is None else bisect_left(self._firsts, end)
-        for chunk in self._chunks[first_chunk:end_chunk]:
-            start = bisect_left(chunk.keys, first)
-            stop = len(chunk.keys) if end is None else bisect_left(chunk.keys, end)
-            yield chunk, start, stop
+        """Yields the `_overlap` of each chunk that overlaps a range."""
+        for number in self._chunk_numbers(first, end):
+            yield self._overlap(number, first, end)
 
     def _split(self, number: int) -> None:
         """Moves the upper half of a chunk into a new chunk."""
         chunk = self._chunks[number]
         half = len(chunk.keys) // 2
         items = chunk.items[half:]
-        live_count = sum(1 for item in items if item.created)
-        upper = _Chunk(chunk.keys[half:], items, live_count)
+        live_count = _count_live(items)
+        upper = _Chunk(chunk.keys[half:], items, live_count, chunk.counted_at)
         del chunk.keys[half:]
         del chunk.items[half:]
         chunk.live_count -= live_count

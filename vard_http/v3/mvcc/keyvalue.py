@@ -140,6 +140,11 @@ def parse_index_fields(kv: bytes, modified: int) -> tuple[bytes, int, int, int]:
     return key, created, version, lease
 
 
+def with_value(kv: bytes, offset: int, value: bytes) -> bytes:
+    """Reverses `without_value`. `offset` is the `before_value` of the original's fields."""
+    return b"".join((kv[:offset], KV_VALUE, varint(len(value)), value, kv[offset:]))
+
+
 def without_value(kv: bytes, fields: Fields) -> bytes:
     """Returns `kv` without its value. `fields` must be `fields_of(kv)`."""
     return kv[: fields.before_value] + kv[fields.after_value :]

@@ -1,7 +1,8 @@
 """This module selects the keys of a Range request: it filters, sorts and limits (v3 contract 3.3).
 
-Most selections need only the key index. Rows are read only to filter by revision, to sort by
-something other than the key, or to strip the values for `keys_only`.
+The key index has all fields of a key's current KeyValue except the value, so it can serve counts,
+filters, sorting and `keys_only` by itself. Rows are read only to sort by value, or for a key that
+has changed since the revision that is read.
 
 A row is the stored form of one change of one v3 key (rows.py).
 """
@@ -9,30 +10,39 @@ A row is the stored form of one change of one v3 key (rows.py).
 from collections.abc import Callable, Generator, Iterator
 from heapq import merge
 from itertools import chain, islice
-from operator import attrgetter, itemgetter
+from operator import itemgetter
 from typing import Any, Final
 
 from vard_http.v3.mvcc.deferred import DeferredValues, Selected, read_batches
-from vard_http.v3.mvcc.key_index import bounds
-from vard_http.v3.mvcc.keyvalue import Fields, fields_of, without_value
+from vard_http.v3.mvcc.key_index import Item, bounds
+from vard_http.v3.mvcc.keyvalue import encode_kv, encode_kv_suffix, fields_of
 from vard_http.v3.mvcc.readers import Pause, Reader
 from vard_http.v3.mvcc.revisions import Revisions
+from vard_http.v3.mvcc.stamps import DELETION, REVISION_SHIFT
 from vard_http.v3.pb import messages as pb
 
 KEYS_PER_SLICE: Final = 512
 """A selection pauses after this many keys to let other work run."""
 
+_COUNTS_PER_SLICE: Final = 8192
+"""Counting a key is much cheaper than selecting it."""
+
 _STAMP_BYTES: Final = 16
 """A selected stamp costs a slot in two lists. The integer itself is shared with the index."""
 
 _EXAMINED_KEY_BYTES: Final = 128
-"""A key whose row was examined costs this much memory, plus any bytes kept from the row."""
+"""A key that was filtered, sorted or stripped costs this much memory, plus its encoding."""
 
-_SORT_KEYS: Final[dict[int, Callable[[Fields], int | bytes]]] = {
-    pb.SortTarget.VERSION: attrgetter("version"),
-    pb.SortTarget.CREATE: attrgetter("created"),
-    pb.SortTarget.MOD: attrgetter("modified"),
-    pb.SortTarget.VALUE: attrgetter("value"),
+_Described = tuple[int, int, int, bytes, int]
+"""This holds a key's create revision, mod revision, version, value and lease."""
+
+_SortKey = Callable[[_Described], Any]
+
+_SORT_KEYS: Final[dict[int, _SortKey]] = {
+    pb.SortTarget.CREATE: itemgetter(0),
+    pb.SortTarget.MOD: itemgetter(1),
+    pb.SortTarget.VERSION: itemgetter(2),
+    pb.SortTarget.VALUE: itemgetter(3),
 }
 
 _Run = list[Any]
@@ -69,6 +79,8 @@ class Selection:
 
     def run(self) -> Iterator[Pause]:
         """Computes `count`, `more` and `values`. Raises StatusError."""
+        self._reader.check()
+        yield from self._count()
         runs = yield from self._scan()
         self.more = 0 < self._limit < sum(map(len, runs))
         ordered = islice(self._merged(runs), self._limit or None)
@@ -77,90 +89,118 @@ class Selection:
             if len(selected) == KEYS_PER_SLICE:
                 yield Pause.SLICE
 
-    def _scan(self) -> Generator[Pause, None, list[_Run]]:
-        """Walks the range in the index, counts its keys, and returns one run per slice."""
+    def _count(self) -> Iterator[Pause]:
+        """Counts the keys. It visits only those near a key that was created or deleted since."""
         revisions = self._revisions
-        request = self._request
-        self._reader.check()
-        # The index can count the current keys per chunk. For a past state it has to visit them all.
-        is_counted = self._bound >= revisions.end
-        if is_counted:
-            self.count = revisions.count(request.key, request.range_end)
+        first, end = bounds(self._request.key, self._request.range_end)
+        self.count, changed = revisions.count_unchanged(first, end, self._bound)
+        visited = 0
+        for start, stop in changed:
+            next_key: bytes | None = start
+            while next_key is not None:
+                if visited >= _COUNTS_PER_SLICE:
+                    visited = 0
+                    yield Pause.SLICE
+                    self._reader.check()
+                stamps, next_key = revisions.stamps_below(
+                    next_key, stop, self._bound, KEYS_PER_SLICE
+                )
+                self.count += len(stamps)
+                visited += KEYS_PER_SLICE
+
+    def _scan(self) -> Generator[Pause, None, list[_Run]]:
+        """Walks the range in the index, and returns one run per slice."""
         needed = self._keys_needed()
         runs: list[_Run] = []
         next_key: bytes | None
-        next_key, end = bounds(request.key, request.range_end)
-        while not (is_counted and needed == 0):
-            limit = min(KEYS_PER_SLICE, needed) if is_counted and needed else KEYS_PER_SLICE
-            stamps, next_key = revisions.stamps_below(next_key, end, self._bound, limit)
-            if not is_counted:
-                self.count += len(stamps)
-            if needed is not None:
-                del stamps[needed:]
-                needed -= len(stamps)
-            run = yield from self._run_of(stamps)
-            runs.append(run)
-            if next_key is None:
-                break
-            # A short slice that has found all needed keys ends the loop without a pause.
-            if limit == KEYS_PER_SLICE or needed:
+        next_key, end = bounds(self._request.key, self._request.range_end)
+        while next_key is not None and needed:
+            if runs:
                 yield Pause.SLICE
                 self._reader.check()
+            # After a slice with deleted keys, small slices could take very many pauses.
+            limit = KEYS_PER_SLICE if runs else min(KEYS_PER_SLICE, needed)
+            items, next_key = self._revisions.visit(next_key, end, self._bound, limit)
+            found = self._existing(items)[:needed]
+            needed -= len(found)
+            run = yield from self._run_of(found)
+            runs.append(run)
         return runs
 
-    def _keys_needed(self) -> int | None:
-        """Returns how many keys determine the response, or None if all have to be examined."""
+    def _existing(self, items: list[Item]) -> list[tuple[Item, int]]:
+        """Returns the keys that exist below the bound, each with the stamp of its row there."""
+        bound = self._bound
+        stamps = [item.last if item.last < bound else item.before(bound) for item in items]
+        return [pair for pair in zip(items, stamps, strict=True) if not pair[1] & DELETION]
+
+    def _keys_needed(self) -> int:
+        """Returns how many of the range's first keys determine the response."""
         if self._request.count_only:
             return 0
         if self._limit and not self._filtered and self._request.sort_order == pb.SortOrder.NONE:
             # One key beyond the limit determines `more`. As in etcd, a sort target without a sort
             # order then sorts only these keys.
-            return self._limit + 1
-        return None
+            return min(self.count, self._limit + 1)
+        return self.count
 
-    def _run_of(self, stamps: list[int]) -> Generator[Pause, None, _Run]:
+    def _run_of(self, found: list[tuple[Item, int]]) -> Generator[Pause, None, _Run]:
         """Filters and sorts the keys of one slice."""
-        run: _Run = []
+        run: _Run
         if self._filtered or self._sort_key or self._request.keys_only:
-            unread = iter(stamps)
-            for batch in read_batches(self._revisions, self._reader, stamps):
-                if isinstance(batch, Pause):
-                    yield batch
-                else:
-                    run += self._examine(batch, unread)
+            described = yield from self._describe(found)
+            run = self._examine(found, described)
         else:
-            run += stamps
-            self._reserve(_STAMP_BYTES * len(stamps))
+            run = [stamp for _, stamp in found]
+            self._reserve(_STAMP_BYTES * len(run))
         if self._sort_key is not None:
             run.sort(key=itemgetter(0), reverse=self._descending)
         elif self._descending:
             run.reverse()
         return run
 
-    def _examine(self, kvs: list[bytes], stamps: Iterator[int]) -> _Run:
-        """Returns run entries for the KeyValues that pass the filters. Values are reread later."""
+    def _describe(self, found: list[tuple[Item, int]]) -> Generator[Pause, None, list[_Described]]:
+        """Returns the fields of the keys. The value is included only if it is the sort key."""
+        # The index is read before the first pause, after which it may show later writes.
+        described = [
+            (item.created, stamp >> REVISION_SHIFT, item.version, b"", item.lease)
+            for item, stamp in found
+        ]
+        needs_value = self._sort_key is _SORT_KEYS[pb.SortTarget.VALUE]
+        unknown = [n for n, (item, stamp) in enumerate(found) if needs_value or stamp != item.last]
+        positions = iter(unknown)
+        for batch in read_batches(self._revisions, self._reader, [found[n][1] for n in unknown]):
+            if isinstance(batch, Pause):
+                yield batch
+                continue
+            for kv, position in zip(batch, positions, strict=False):
+                created, modified, version, value, lease, _, _ = fields_of(kv)
+                value = value if needs_value else b""
+                described[position] = (created, modified, version, value, lease)
+            if needs_value:
+                self._reserve(sum(map(len, batch)))
+        return described
+
+    def _examine(self, found: list[tuple[Item, int]], described: list[_Described]) -> _Run:
+        """Returns the run entries of the keys that pass the filters. Values are read later."""
+        request = self._request
+        sort_key = self._sort_key
         run: _Run = []
         memory = 0
-        for kv, stamp in zip(kvs, stamps, strict=False):
-            fields = fields_of(kv)
-            if self._filtered and not _passes_filters(fields, self._request):
+        for (item, stamp), fields in zip(found, described, strict=True):
+            created, modified, version, _, lease = fields
+            if self._filtered and not _passes_filters(created, modified, request):
                 continue
             selected: Selected = stamp
-            if self._request.keys_only:
-                selected = without_value(kv, fields)
+            if request.keys_only:
+                suffix = encode_kv_suffix(b"", lease) if lease else b""
+                selected = encode_kv(item.key, created, modified, version, suffix)
                 memory += len(selected)
-            if self._sort_key is None:
-                run.append(selected)
-                continue
-            sort_key = self._sort_key(fields)
-            run.append((sort_key, selected))
-            if isinstance(sort_key, bytes):
-                memory += len(sort_key)
+            run.append(selected if sort_key is None else (sort_key(fields), selected))
         self._reserve(memory + _EXAMINED_KEY_BYTES * len(run))
         return run
 
     def _reserve(self, size: int) -> None:
-        self._reader.reserve(size, self._revisions.rows.size)
+        self._reader.reserve(size, self._revisions.size)
 
     def _merged(self, runs: list[_Run]) -> Iterator[Selected]:
         """Merges the runs into the order of the response."""
@@ -178,16 +218,16 @@ def _is_filtered(request: pb.RangeRequest) -> bool:
     )
 
 
-def _passes_filters(fields: Fields, request: pb.RangeRequest) -> bool:
+def _passes_filters(created: int, modified: int, request: pb.RangeRequest) -> bool:
     return (
-        (not request.max_mod_revision or fields.modified <= request.max_mod_revision)
-        and (not request.min_mod_revision or fields.modified >= request.min_mod_revision)
-        and (not request.max_create_revision or fields.created <= request.max_create_revision)
-        and (not request.min_create_revision or fields.created >= request.min_create_revision)
+        (not request.max_mod_revision or modified <= request.max_mod_revision)
+        and (not request.min_mod_revision or modified >= request.min_mod_revision)
+        and (not request.max_create_revision or created <= request.max_create_revision)
+        and (not request.min_create_revision or created >= request.min_create_revision)
     )
 
 
-def _sort_key_of(request: pb.RangeRequest) -> Callable[[Fields], int | bytes] | None:
+def _sort_key_of(request: pb.RangeRequest) -> _SortKey | None:
     """Returns the sort key function, or None for key order. An unknown sort order is ignored."""
     known = request.sort_order in (pb.SortOrder.NONE, pb.SortOrder.ASCEND, pb.SortOrder.DESCEND)
     return _SORT_KEYS.get(request.sort_target) if known else None

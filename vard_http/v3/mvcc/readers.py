@@ -4,8 +4,8 @@ Such a read runs in slices: short steps, between which the event loop runs and w
 The module also limits the total memory that these reads hold.
 """
 
-import enum
-from typing import Final
+from collections.abc import Sequence
+from typing import ClassVar, Final
 from weakref import WeakSet
 
 from vard_http.v3.mvcc.errors import REVISION_GONE, TOO_MANY_REQUESTS
@@ -17,11 +17,30 @@ GUARANTEED_MEMORY_BYTES: Final = 1 << 20
 """A reader may always hold this much."""
 
 
-class Pause(enum.Enum):
-    """A read pauses after a SLICE to let other work run, or while the storage is BUSY."""
+class Pause:
+    """A long read yields a Pause to let other work run. The plain one is `Pause.SLICE`."""
 
-    SLICE = enum.auto()
-    BUSY = enum.auto()
+    __slots__ = ()
+
+    SLICE: ClassVar["Pause"]
+
+
+Pause.SLICE = Pause()
+
+
+class Fetch(Pause):
+    """A read yields this pause if it needs rows from the disk: `size` bytes, by their `numbers`.
+
+    Its scheduler reads them in another thread and sets `kvs`. If that is still None afterwards,
+    the read fetches the rows itself, and so gets the error if there is one.
+    """
+
+    __slots__ = ("kvs", "numbers", "size")
+
+    def __init__(self, numbers: Sequence[int], size: int) -> None:
+        self.numbers = numbers
+        self.size = size
+        self.kvs: list[bytes] | None = None
 
 
 class Reader:

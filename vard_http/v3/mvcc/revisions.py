@@ -6,41 +6,37 @@ numbered in the order of their creation and stored by a `Rows`, on disk or in me
 holds only the stamps of each key's rows; a stamp is a row's reference, packed into an integer (see
 stamps.py).
 
-A compaction takes effect immediately for new reads (v3 contract 3.7). `sweep` later walks the
-compacted rows in slices and drops those that were superseded. It stops at the revision of the
-oldest open reader.
-
-| a row that is | is read | is dropped |
-| --- | --- | --- |
-| the newest of its key, and not a deletion | yes | never |
-| of revision `compacted` or later | by past reads and watches | after a later compaction |
-| older, and superseded at or before `compacted` | never | by `sweep` |
-| older, and a deletion | never | by `sweep` |
+A compaction takes effect immediately for new reads (v3 contract 3.7). The rows that it makes
+unreadable stay for a while as key history. `sweep` drops them later, in slices (obsolete.py). It
+never drops a row that an open reader may need.
 """
 
 import hashlib
 from bisect import bisect_left
-from collections.abc import Iterator, Sequence
-from itertools import islice
+from collections.abc import Callable, Iterator, Sequence
+from itertools import islice, starmap
 from operator import attrgetter
 from typing import Final
 
 from vard_http.v3.mvcc.errors import COMPACTED, FUTURE_REVISION
-from vard_http.v3.mvcc.key_index import Item, KeyIndex, bounds
+from vard_http.v3.mvcc.key_history import HistoryRules
+from vard_http.v3.mvcc.key_index import Item, KeyIndex, KeyRange, bounds
 from vard_http.v3.mvcc.keyvalue import (
     encode_deletion,
     encode_kv,
     encode_kv_suffix,
     parse_index_fields,
 )
+from vard_http.v3.mvcc.obsolete import ObsoleteRows
 from vard_http.v3.mvcc.readers import Readers
-from vard_http.v3.mvcc.rows import Busy, Row, Rows
+from vard_http.v3.mvcc.rows import Row, Rows, RowSummary
 from vard_http.v3.mvcc.stamps import (
     ABSENT,
     DELETION,
     is_deletion,
     number_of,
     revision_of,
+    size_of,
     stamp_of,
     start_of,
 )
@@ -50,8 +46,7 @@ FIRST_REVISION: Final = 1
 
 NEVER_COMPACTED: Final = -1
 
-SWEEP_SLICE_BYTES: Final = 1 << 20
-"""One call of `sweep` stops after reading about this many bytes."""
+NO_HISTORY: Final = HistoryRules()
 
 # One slice of a fingerprint covers at most this many keys and bytes.
 _HASH_SLICE_KEYS: Final = 500
@@ -59,6 +54,10 @@ _HASH_SLICE_BYTES: Final = 1 << 20
 
 _ROW_COST_BYTES: Final = 2 << 10
 """Reading a row takes as long as hashing this many bytes, so it is added to each row's size."""
+
+
+class WriteInProgress(Exception):
+    """A long write is half applied. The read can be retried after the next Ready cycle."""
 
 
 def mod_revision_of(item: Item) -> int:
@@ -93,12 +92,13 @@ class Revisions:
         """New rows record this as the time of their request, in nanoseconds since 1970."""
         self.by = ""
         """New rows record this as their client."""
-        self._sweep_cursor = 1
-        """`sweep` continues at this row number."""
-        self._revisit: Row | None = None
-        """This is the first row that `sweep` kept for watchers. The next sweep starts there."""
+        self.size = 0
+        """This is the total size of the KeyValues that no compaction has freed."""
+        self.obsolete = ObsoleteRows()
         self.swept_to = NEVER_COMPACTED
-        """Every row that a compaction at this revision frees has been dropped."""
+        """Every row that a compaction at this revision frees is dropped or part of the history."""
+        self._expiry = (NEVER_COMPACTED, 0)
+        """This is a compaction revision, and the revision that was too old for the history then."""
 
     @property
     def is_writing(self) -> bool:
@@ -124,30 +124,40 @@ class Revisions:
         self.revision = revision
         self.compacted = compacted
         self.next_number = next_number
-        self._sweep_cursor = next_number
-        self.swept_to = NEVER_COMPACTED
         self.rows.truncate(next_number)
+        obsolete = self.obsolete
         items: dict[bytes, Item] = {}
         leased: dict[bytes, Item] = {}
         created = 0
-        for row in self.rows.read(0):
-            key, row_created, version, lease = parse_index_fields(row.kv, row.revision)
+        row_revision = 0
+        total_size = 0
+        for row in self.rows.summaries(0):
+            if row.revision != row_revision:
+                row_revision = row.revision
+                obsolete.end_write()
+            key, row_created, version, lease = parse_index_fields(row.kv, row_revision)
             # To save memory, the keys that one transaction created share one int object.
             if row_created != created:
                 created = row_created
-            new = Item(key, row.stamp, (), created, version, lease)
+            size = row.size
+            total_size += size
+            stamp = stamp_of(row_revision, row.number, size, row.deleted)
+            new = Item(key, stamp, (), created, version, lease)
             item = items.setdefault(key, new)
             if item is not new:
-                item.add_stamp(new.last)
+                if item.created:
+                    obsolete.supersede(item, row_revision)
+                item.add_stamp(stamp)
                 item.created = created
                 item.version = version
                 item.lease = lease
-            if (item is not new or row.deleted) and row.number < self._sweep_cursor:
-                # Earlier rows free nothing, so they need not be swept again after every start.
-                self._sweep_cursor = row.number
-            if lease:
+            if row.deleted:
+                obsolete.add_deletion(item, row_revision + 1)
+            elif lease:
                 leased[key] = item
-        self._index = KeyIndex(sorted(items.values(), key=attrgetter("key")))
+        obsolete.end_write()
+        self.size = total_size - obsolete.retain(compacted, next_number)
+        self._index = KeyIndex(sorted(items.values(), key=attrgetter("key")), revision)
         return [item for item in leased.values() if item.lease]
 
     @property
@@ -177,12 +187,9 @@ class Revisions:
         """Returns the encoded KeyValue of a change."""
         return self.rows.kv(number_of(stamp))
 
-    def kvs(self, stamps: Sequence[int]) -> list[bytes] | None:
-        """Returns the encoded KeyValues of several changes, or None if the storage is busy."""
-        try:
-            return [*map(self.kv, stamps)]
-        except Busy:
-            return None
+    def cached(self, stamp: int) -> bytes | None:
+        """Works like `kv`, but returns None instead of reading from the disk."""
+        return self.rows.cached(number_of(stamp))
 
     def newest(self, item: Item) -> bytes:
         """Returns the current encoded KeyValue of a live key."""
@@ -208,10 +215,7 @@ class Revisions:
         self, first: bytes, end: bytes | None, bound: int, limit: int
     ) -> tuple[list[int], bytes | None]:
         """Works like `stamps_at`, but sees exactly the rows whose stamps are below `bound`."""
-        index = self._index
-        # A read of the current state can skip deleted keys. A read of the past cannot.
-        between = index.live_between if bound >= self.end else index.between
-        items = list(islice(between(first, end), limit))
+        items, next_key = self.visit(first, end, bound, limit)
         stamps = []
         for item in items:
             stamp = item.last
@@ -219,14 +223,33 @@ class Revisions:
                 stamp = item.before(bound)
             if not stamp & DELETION:
                 stamps.append(stamp)
-        if len(items) < limit:
-            return stamps, None
+        return stamps, next_key
+
+    def visit(
+        self, first: bytes, end: bytes | None, bound: int, limit: int
+    ) -> tuple[list[Item], bytes | None]:
+        """Returns up to `limit` keys that may exist as of the stamp `bound`, and the next key."""
+        index = self._index
+        # A read of the current state can skip deleted keys. A read of the past cannot.
+        between = index.live_between if bound >= self.end else index.between
+        items = list(islice(between(first, end), limit))
         # Appending a zero byte gives the next key in byte order.
-        return stamps, items[-1].key + b"\0"
+        return items, items[-1].key + b"\0" if len(items) == limit else None
 
     def count(self, key: bytes, range_end: bytes) -> int:
         """Returns the number of keys in a range that currently exist."""
         return self._index.count_live(*bounds(key, range_end))
+
+    def count_unchanged(
+        self, first: bytes, end: bytes | None, bound: int
+    ) -> tuple[int, list[KeyRange]]:
+        """Counts the keys of a range as of the stamp `bound`, as far as the live counts show them.
+
+        It also returns the parts of the range that the count omits, whose keys must be visited.
+        """
+        index = self._index
+        changed = index.changed_ranges(first, end, revision_of(bound)) if bound < self.end else []
+        return index.count_live(first, end) - sum(starmap(index.count_live, changed)), changed
 
     def exists(self, row: Row, revision: int) -> bool:
         """Returns whether `row` is its key's value at `revision`, which must not precede it."""
@@ -247,11 +270,9 @@ class Revisions:
         while items := list(islice(self._index.between(next_key, None), _HASH_SLICE_KEYS)):
             for item in items:
                 for stamp in _readable_stamps(item, compacted, end):
-                    # Pause for as long as the storage is busy.
-                    while (kvs := self.kvs((stamp,))) is None:
-                        yield
-                    into.update(b"%d " % revision_of(stamp) + kvs[0])
-                    cost += len(kvs[0]) + _ROW_COST_BYTES
+                    kv = self.kv(stamp)
+                    into.update(b"%d " % revision_of(stamp) + kv)
+                    cost += len(kv) + _ROW_COST_BYTES
                     if cost >= _HASH_SLICE_BYTES:
                         cost = 0
                         yield
@@ -263,39 +284,45 @@ class Revisions:
     def put(self, key: bytes, value: bytes, lease: int, item: Item | None = None) -> None:
         """Sets a key. Lease 0 means no lease. Passing the result of `get_live` saves a lookup."""
         item = item or self._get_or_add_item(key)
-        item.lease = lease
-        suffix = encode_kv_suffix(value, lease)
-        position = len(self._uncommitted)
+        uncommitted = self._uncommitted
         # To save memory, all rows of a write share one int object for their revision.
-        revision = self._uncommitted[0].revision if position else self.revision + 1
-        row = self._put(item, revision, self.next_number, position, suffix)
-        self._record((row,))
-
-    def _put(self, item: Item, revision: int, number: int, position: int, suffix: bytes) -> Row:
-        """Updates the index for a put and returns its row."""
-        if not item.created:
+        revision = uncommitted[0].revision if uncommitted else self.revision + 1
+        if item.created:
+            self.obsolete.supersede(item, revision)
+        else:
             item.created = revision
-            self._index.adjust_live_count(item.key, 1)
-        version = item.version + 1
-        item.version = version
-        kv = encode_kv(item.key, item.created, revision, version, suffix)
+            self._index.mark_created(key, revision)
+        item.version += 1
+        item.lease = lease
+        kv = encode_kv(key, item.created, revision, item.version, encode_kv_suffix(value, lease))
+        number = self.next_number
         item.add_stamp(stamp_of(revision, number, len(kv)))
-        return Row(number, revision, position, False, kv, self.at, self.by)
+        row = Row(number, revision, len(uncommitted), False, kv, self.at, self.by)
+        self.next_number = number + 1
+        self.size += len(kv)
+        uncommitted.append(row)
+        self.rows.add((row,))
 
     def delete(self, items: Sequence[Item]) -> None:
         """Deletes live keys, which must be sorted."""
-        self._index.mark_deleted(items)
         revision = self.revision + 1
+        next_revision = revision + 1
+        self._index.mark_deleted(items, revision)
         first_number = self.next_number - len(self._uncommitted)
         rows = []
         for number, item in enumerate(items, self.next_number):
+            self.obsolete.supersede(item, revision)
             item.created = 0
             item.version = 0
             item.lease = 0
             kv = encode_deletion(item.key)
             item.add_stamp(stamp_of(revision, number, len(kv), deleted=True))
+            self.obsolete.add_deletion(item, next_revision)
+            self.size += len(kv)
             rows.append(Row(number, revision, number - first_number, True, kv, self.at, self.by))
-        self._record(rows)
+        self.next_number += len(rows)
+        self._uncommitted += rows
+        self.rows.add(rows)
 
     def _get_or_add_item(self, key: bytes) -> Item:
         item = self._index.get(key)
@@ -303,11 +330,6 @@ class Revisions:
             item = Item(key)
             self._index.add(item)
         return item
-
-    def _record(self, rows: Sequence[Row]) -> None:
-        self.next_number += len(rows)
-        self._uncommitted += rows
-        self.rows.add(rows)
 
     @property
     def changed(self) -> int:
@@ -320,6 +342,7 @@ class Revisions:
         if changes:
             self.revision += 1
             self._uncommitted = []
+            self.obsolete.end_write()
         return changes
 
     # Compaction.
@@ -332,55 +355,57 @@ class Revisions:
             raise FUTURE_REVISION.error()
         self.compacted = revision
 
-    def sweep(self, limit: int) -> bool:
-        """Reads at most `limit` compacted rows and drops the rows that they have superseded.
+    def release_compacted(self, limit: int) -> bool:
+        """Subtracts up to `limit` compacted rows from `size`, and returns whether more remain."""
+        self.size -= self.obsolete.retain(self.compacted, limit)
+        return self.obsolete.has_readable(self.compacted)
 
-        Returns whether more may remain. Raises Busy before anything has been dropped.
+    def sweep(self, limit: int, rules: HistoryRules = NO_HISTORY) -> bool:
+        """Examines up to `limit` compacted rows, and drops those that are not to stay as history.
+
+        Returns whether more may remain.
         """
+        if not self.obsolete.has_checked(rules):
+            self.swept_to = NEVER_COMPACTED
+        has_readable = self.release_compacted(limit)
         boundary = self.readers.oldest(self.compacted)
-        if boundary <= self.swept_to:
-            return False
-        if self._revisit is not None and boundary > self._revisit.revision:
-            self._sweep_cursor = self._revisit.number
-            self._revisit = None
-        rows, more = self._next_to_sweep(boundary, limit)
-        freed: dict[int, Row] = {}
+        rows, more = self.obsolete.take_droppable(rules, boundary, self._expired(rules), limit)
+        sizes = {}
         for row in rows:
-            if row.revision < boundary:
-                # A put frees the older rows of its key. A deletion also frees itself.
-                drop_below = row.stamp + 1 if row.deleted else row.stamp
-            else:
-                # A watch may start at the boundary, and then needs all rows of that revision.
-                drop_below = start_of(boundary)
-                self._revisit = self._revisit or row
-            freed.update(dict.fromkeys(self._forget(row.key, drop_below), row))
-            self._sweep_cursor = row.number + 1
-        self.rows.drop(freed)
-        if not more:
-            self.swept_to = boundary
-        return more
+            item = row.item
+            # A later row of the key may have been dropped first, and taken this one with it.
+            if item.last:
+                sizes.update({number_of(old): size_of(old) for old in item.forget(row.stamp + 1)})
+                if not item.last:
+                    self._index.remove(item.key)
+        self.rows.drop(sizes)
+        if has_readable or more:
+            return True
+        self.swept_to = max(self.swept_to, boundary)
+        return False
 
-    def _next_to_sweep(self, boundary: int, limit: int) -> tuple[list[Row], bool]:
-        """Returns a slice of the rows up to revision `boundary`, and whether more may follow."""
-        rows: list[Row] = []
-        size = 0
-        for row in self.rows.read(self._sweep_cursor):
-            if row.revision > boundary:
-                break
-            rows.append(row)
-            size += len(row.kv)
-            if len(rows) >= limit or size >= SWEEP_SLICE_BYTES:
-                return rows, True
-        return rows, False
+    def _expired(self, rules: HistoryRules) -> int:
+        """Returns the last revision that is too old for the history, as of the last compaction."""
+        if not rules.max_row_bytes:
+            return self.compacted
+        compacted, expired = self._expiry
+        if compacted != self.compacted and self.at:
+            expired = self.revision_at(self.at - rules.max_age_ns)
+            self._expiry = (self.compacted, expired)
+        return expired
 
-    def _forget(self, key: bytes, end: int) -> list[int]:
-        """Removes a key's stamps below `end` from the index, and returns their row numbers."""
+    def is_hidden(self, row: Row, compacted: int, rules: HistoryRules) -> bool:
+        """Returns whether a row is freed by a compaction and has excluded or purged history."""
+        key = row.key
+        if row.revision >= compacted or not rules.hides(key, row.revision):
+            return False
         item = self._index.get(key)
-        assert item is not None
-        numbers = [*map(number_of, item.forget(end))]
-        if not item.last:
-            self._index.remove(key)
-        return numbers
+        successor = None if item is None else item.after(row.stamp)
+        if row.deleted or item is None:
+            return True
+        if successor is None:
+            return False
+        return revision_of(successor) <= compacted and rules.hides(key, revision_of(successor))
 
     # Past changes, for watches and the key history.
 
@@ -407,7 +432,7 @@ class Revisions:
 
     def since(self, revision: int) -> Iterator[Row]:
         """Returns the rows of `revision` and later, in order."""
-        return self.rows.read(self.rows.first_of(revision))
+        return self.rows.read(self._first_row(lambda row: row.revision >= revision))
 
     def changes(self, key: bytes, before: int) -> Iterator[Row]:
         """Yields a key's stored rows that precede revision `before`, newest first."""
@@ -433,15 +458,18 @@ class Revisions:
 
     def revision_at(self, at: int) -> int:
         """Returns the latest revision at a time in nanoseconds since 1970, judging by the rows."""
-        # This is a binary search for the first row that is later than `at`.
+        row = next(self.rows.summaries(self._first_row(lambda row: row.at > at)), None)
+        return self.revision if row is None else row.revision - 1
+
+    def _first_row(self, is_late: Callable[[RowSummary], bool]) -> int:
+        """Returns the number from which all rows are late. No earlier row may be late."""
         low = 0
         high = self.next_number
         while low < high:
             middle = (low + high) // 2
-            row = next(self.rows.read(middle), None)
-            if row is not None and row.at <= at:
-                low = row.number + 1
-            else:
+            row = next(self.rows.summaries(middle), None)
+            if row is None or is_late(row):
                 high = middle
-        row = next(self.rows.read(low), None)
-        return self.revision if row is None else row.revision - 1
+            else:
+                low = row.number + 1
+        return low

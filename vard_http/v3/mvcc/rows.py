@@ -34,13 +34,31 @@ class Row(msgspec.Struct, frozen=True, gc=False):
         return key_of(self.kv)
 
     @property
+    def size(self) -> int:
+        """Returns the size of the KeyValue."""
+        return len(self.kv)
+
+    @property
     def stamp(self) -> int:
         """Returns the integer by which the key index refers to this row."""
         return stamp_of(self.revision, self.number, len(self.kv), self.deleted)
 
 
-class Busy(Exception):
-    """The storage thread is using the database. The read can be retried after the Ready cycle."""
+class RowSummary(Protocol):
+    """Describes a row without its value, which `kv` may lack. `size` is that of the whole `kv`."""
+
+    @property
+    def number(self) -> int: ...
+    @property
+    def revision(self) -> int: ...
+    @property
+    def deleted(self) -> bool: ...
+    @property
+    def kv(self) -> bytes: ...
+    @property
+    def at(self) -> int: ...
+    @property
+    def size(self) -> int: ...
 
 
 MetadataValue = bytes | Callable[[], bytes] | None
@@ -50,35 +68,41 @@ MetadataValue = bytes | Callable[[], bytes] | None
 class Rows(Protocol):
     """Stores rows, and metadata: small named values such as leases, users and the applied index.
 
-    Row numbers increase, with gaps where rows were dropped. Any method that reads a row may raise
-    Busy, but never while a command is being applied.
+    Row numbers increase, with gaps where rows were dropped. A method that reads rows may wait for
+    the disk, except `cached`, but never for a write. Any thread may call it.
     """
-
-    @property
-    def size(self) -> int:
-        """Returns the total size of all rows in bytes."""
 
     @property
     def pending_drops(self) -> int:
         """Returns the number of dropped rows that have not been deleted from storage yet."""
 
+    @property
+    def dropped_bytes(self) -> int:
+        """Returns the total size of those rows."""
+
     def add(self, rows: Sequence[Row]) -> None:
         """Stores rows, whose numbers must be higher than all earlier ones."""
+
+    def cached(self, number: int) -> bytes | None:
+        """Returns the encoded KeyValue of a row if it is in memory, or else None."""
 
     def kv(self, number: int) -> bytes:
         """Returns the encoded KeyValue of a row."""
 
+    def kvs(self, numbers: Sequence[int]) -> list[bytes]:
+        """Works like `kv` for many rows, at a fraction of the cost for each."""
+
     def row(self, number: int) -> Row:
         """Returns a whole row."""
-
-    def first_of(self, revision: int) -> int:
-        """Returns the number from which all rows are of `revision` or later."""
 
     def read(self, number: int) -> Iterator[Row]:
         """Yields the rows from `number` on, in order, excluding those that are added meanwhile."""
 
-    def drop(self, freed: Mapping[int, Row]) -> None:
-        """Drops rows. `freed` maps each row's number to the row that superseded it.
+    def summaries(self, number: int) -> Iterator[RowSummary]:
+        """Works like `read`, but does not read large values."""
+
+    def drop(self, sizes: dict[int, int]) -> None:
+        """Drops rows. `sizes` maps the number of each to the size of its KeyValue.
 
         The rows are deleted in the given order. A deletion must outlast the older rows of its key,
         or the key would reappear after a restart.
@@ -94,7 +118,7 @@ class Rows(Protocol):
         """Deletes the rows from `number` on, which are left over from an interrupted write."""
 
     def clear(self) -> None:
-        """Deletes all rows and metadata atomically."""
+        """Deletes all metadata, and then all rows."""
 
     def flush_excess(self) -> None:
         """Writes buffered rows to disk after a bulk load, to limit the memory they take."""

@@ -25,9 +25,9 @@ from vard_http.v3.mvcc.keyvalue import fields_of
 from vard_http.v3.mvcc.leases import Lease, Leases
 from vard_http.v3.mvcc.pending import PendingResponse
 from vard_http.v3.mvcc.ranges import is_single_key_read
-from vard_http.v3.mvcc.revisions import FIRST_REVISION, NEVER_COMPACTED, Revisions
-from vard_http.v3.mvcc.rows import Busy, Row, Rows
-from vard_http.v3.mvcc.stamps import count_fitting, size_of, start_of
+from vard_http.v3.mvcc.revisions import FIRST_REVISION, NEVER_COMPACTED, Revisions, WriteInProgress
+from vard_http.v3.mvcc.rows import Row, Rows
+from vard_http.v3.mvcc.stamps import count_fitting, start_of
 from vard_http.v3.mvcc.transactions import (
     MAX_KEYS,
     ChosenBranch,
@@ -54,6 +54,14 @@ _TTL_BYTES: Final = 8
 
 _STATE_FORMAT: Final = struct.Struct(">QqqQ")
 """It holds the applied index, followed by the three numbers of `Revisions.state`."""
+
+
+_HISTORY_NAME: Final = "history"
+_HISTORY_FORMAT: Final = struct.Struct(">q?")
+"""The entry "history" exists after a compaction. It holds two attributes of ObsoleteRows."""
+
+_PAGE_BYTES: Final = 4096
+_FIXED_PAGES: Final = 4
 
 
 class StoreCounters(msgspec.Struct):
@@ -102,6 +110,14 @@ class MvccStore:
                 lease_id = int(name.removeprefix(_LEASE_PREFIX))
                 lease = self.leases.grant(lease_id, int.from_bytes(value, "big"))
                 lease.checkpoint = int.from_bytes(metadata.get(_checkpoint_name(lease), b""), "big")
+        obsolete = self.revisions.obsolete
+        if _HISTORY_NAME in metadata:
+            history = _HISTORY_FORMAT.unpack(metadata[_HISTORY_NAME])
+            obsolete.history_start, obsolete.has_expired = history
+        elif compacted > 0:
+            # An earlier version, or etcd, has dropped all compacted rows.
+            obsolete.history_start = compacted
+            self.persist_history()
         for item in self.revisions.load(revision, compacted, next_number):
             # Versions 0.4 and 0.5 could bring back a key whose lease was revoked.
             if self.leases.get(item.lease) is not None:
@@ -111,6 +127,8 @@ class MvccStore:
         """Returns the whole state except the rows, as metadata entries."""
         state = {_STATE_NAME: self._encode_state()}
         leases = {_lease_name(lease): _encode_ttl(lease) for lease in self.leases}
+        if self.revisions.compacted > 0:
+            state[_HISTORY_NAME] = self._encode_history()
         return state | leases | self._optional_metadata()
 
     def _optional_metadata(self) -> dict[str, bytes]:
@@ -142,13 +160,34 @@ class MvccStore:
         """Schedules the applied index and the revision to be written together with the rows."""
         self.revisions.rows.set_metadata(_STATE_NAME, self._encode_state)
 
+    def persist_history(self) -> None:
+        """Schedules the start of the key history to be written together with the rows."""
+        self.revisions.rows.set_metadata(_HISTORY_NAME, self._encode_history)
+
+    def _encode_history(self) -> bytes:
+        obsolete = self.revisions.obsolete
+        return _HISTORY_FORMAT.pack(obsolete.history_start, obsolete.has_expired)
+
     def _encode_state(self) -> bytes:
         return _STATE_FORMAT.pack(self.applied, *self.revisions.state())
 
     @property
     def size(self) -> int:
-        """Returns the size in bytes of all keys and values, including past revisions."""
-        return self.revisions.rows.size
+        """Returns the size in bytes of all keys and values, as the quota counts it.
+
+        It includes past revisions until they are compacted.
+        """
+        return self.revisions.size
+
+    @property
+    def size_in_use(self) -> int:
+        """Returns etcd's dbSizeInUse: `size` in whole pages, of which etcd always has a few."""
+        return (self.size // _PAGE_BYTES + _FIXED_PAGES) * _PAGE_BYTES
+
+    @property
+    def allocated_size(self) -> int:
+        """Returns etcd's dbSize, which adds the dropped rows that are still on disk."""
+        return self.size_in_use + self.revisions.rows.dropped_bytes // _PAGE_BYTES * _PAGE_BYTES
 
     def range(self, request: pb.RangeRequest) -> pb.RangeResponse | PendingResponse:
         """Executes a Range. Between the slices of a write it reads the last committed revision.
@@ -165,7 +204,7 @@ class MvccStore:
     def try_read_key(self, request: pb.RangeRequest, max_bytes: int) -> pb.RangeResponse | None:
         """Executes a Range of one key's current value at once, if that has at most `max_bytes`.
 
-        Returns None for any other Range, or if the value cannot be read right now. `range` then
+        Returns None for any other Range, or if the value has to be read from the disk. `range` then
         has to handle it.
         """
         revisions = self.revisions
@@ -174,12 +213,10 @@ class MvccStore:
         response = pb.RangeResponse(pb.ResponseHeader(revision=revisions.revision))
         item = revisions.get_live(request.key)
         if item is not None:
-            if size_of(item.last) > max_bytes:
+            kv = revisions.cached(item.last)
+            if kv is None or len(kv) > max_bytes:
                 return None
-            try:
-                response.kvs = (revisions.newest(item),)
-            except Busy:
-                return None
+            response.kvs = (kv,)
             response.count = 1
         self.counters.ranges += 1
         return response
@@ -248,15 +285,16 @@ class MvccStore:
             check_values(self.revisions, request)
 
     def read_only_txn(self, request: pb.TxnRequest) -> pb.TxnResponse | PendingResponse:
-        """Executes a Txn without writes, outside the log. Raises StatusError or Busy."""
+        """Executes a Txn without writes, outside the log. Raises StatusError or WriteInProgress."""
         if self.revisions.is_writing:
-            raise Busy
+            raise WriteInProgress
         self.check_txn(request)
         return self.txn(request)
 
     def compact(self, request: pb.CompactionRequest) -> pb.CompactionResponse:
         """Executes a Compact. Raises StatusError for a compacted or a future revision."""
         self.revisions.compact(request.revision)
+        self.persist_history()
         return pb.CompactionResponse(header=self._header())
 
     def grant(self, request: pb.LeaseGrantRequest) -> pb.LeaseGrantResponse:

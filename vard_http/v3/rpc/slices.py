@@ -2,21 +2,30 @@
 
 A long read is a generator that yields a `Pause` after each slice of work. All such reads share one
 queue and one time budget, so together they delay other requests no more than a single one does.
+
+A read that needs rows from the disk yields a `Fetch`. The scheduler passes the rows of all waiting
+reads to another thread together, and resumes the reads when it has them.
 """
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Final, TypeVar
 
 from vard_http.logger import Logger
-from vard_http.v3.mvcc.readers import Pause
+from vard_http.v3.mvcc.readers import Fetch, Pause
 
 log = Logger("v3")
 
 MAX_RUN_SECONDS: Final = 0.005
 """After running slices for this long, the scheduler yields to the event loop."""
+
+MAX_FETCH_BYTES: Final = 1 << 20
+"""Further reads join a fetch only while it is smaller than this."""
+
+ReadRows = Callable[[Sequence[int], Callable[[list[bytes] | None], None]], None]
+"""ReadRows reads the KeyValues of rows in the background. It calls back with None if that fails."""
 
 Step = Callable[[], object]
 T = TypeVar("T")
@@ -25,24 +34,25 @@ T = TypeVar("T")
 class SliceScheduler:
     """Runs slices in the order in which they were scheduled."""
 
-    def __init__(
-        self, when_free: Callable[[Callable[[None], None]], None], clock: Callable[[], float]
-    ) -> None:
-        """`when_free` calls back once the storage may be read. `clock` returns seconds."""
-        self._when_free = when_free
+    def __init__(self, read_rows: ReadRows, clock: Callable[[], float]) -> None:
+        """`clock` returns seconds."""
+        self._read_rows = read_rows
         self._clock = clock
         self._loop = asyncio.get_running_loop()
         self._ready: deque[Step] = deque()
-        self._blocked: list[Step] = []
-        """These steps found the storage busy."""
+        self._fetches: deque[tuple[Fetch, Step]] = deque()
+        """These steps wait for rows that have not been requested yet."""
         self._scheduled = False
+        self._fetching = False
 
     def schedule(self, step: Step, pause: Pause = Pause.SLICE) -> None:
-        """Runs `step` after the queued steps or, for Pause.BUSY, once the storage is free."""
-        if pause is Pause.BUSY:
-            self._blocked.append(step)
-            if len(self._blocked) == 1:  # One callback unblocks all of them.
-                self._when_free(self._unblock)
+        """Runs `step` after the queued steps or, for a Fetch, once its rows have been read."""
+        if isinstance(pause, Fetch):
+            self._fetches.append((pause, step))
+            if not self._fetching:
+                self._fetching = True
+                # Requests that have arrived together can still join.
+                self._loop.call_soon(self._fetch)
         else:
             self._ready.append(step)
             self._run_soon()
@@ -78,12 +88,32 @@ class SliceScheduler:
         self._scheduled = False
         self._run()
 
-    def _unblock(self, _: None) -> None:
-        """Runs the blocked steps now, because the next write may begin as soon as this returns."""
-        blocked = self._blocked
-        self._blocked = []
-        self._ready.extendleft(reversed(blocked))
+    def _fetch(self) -> None:
+        """Requests the rows of the first waiting steps."""
+        taken = []
+        size = 0
+        while self._fetches and size < MAX_FETCH_BYTES:
+            fetch, step = self._fetches.popleft()
+            taken.append((fetch, step))
+            size += fetch.size
+        self._fetching = bool(taken)
+        if taken:
+            numbers = [number for fetch, _ in taken for number in fetch.numbers]
+            self._read_rows(numbers, partial(self._on_fetched, taken))
+
+    def _on_fetched(self, taken: list[tuple[Fetch, Step]], kvs: list[bytes] | None) -> None:
+        start = 0
+        for fetch, step in taken:
+            if kvs is not None:
+                fetch.kvs = kvs[start : start + len(fetch.numbers)]
+                start += len(fetch.numbers)
+            self._ready.append(step)
         self._run()
+        # Fetching only after the steps have used their rows bounds the memory that rows take.
+        if self._ready:
+            self.schedule(self._fetch)
+        else:
+            self._fetch()
 
     def _run(self) -> None:
         deadline = self._clock() + MAX_RUN_SECONDS

@@ -1,8 +1,11 @@
-"""This module deletes compacted rows from this member's storage in the background.
+"""This module drives the work that follows a compaction, in the background.
 
 Applying a Compact request only records the revision. The compactor derives its work from the
 store's state, so it also finishes what a restart, a snapshot or a long read has interrupted,
 without waiting for another write.
+
+It alternates between sweeping the index, which finds the rows to drop (v3/mvcc/obsolete.py), and
+deleting these in the storage thread. Both are done in slices of a few milliseconds.
 
 A row is the stored form of one change of one v3 key (v3/mvcc/rows.py).
 """
@@ -11,15 +14,16 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
+from vard_http.logger import Logger
 from vard_http.replica import ServerReplica
+from vard_http.replica.free_space import run_paced
+from vard_http.storage import StorageError
 from vard_http.v3.mvcc.apply import V3Applier
-from vard_http.v3.mvcc.rows import Busy
 
-MAX_PENDING_DROPS: Final = 4096
-"""Sweeping pauses while the storage has this many rows left to delete."""
+log = Logger("compaction")
 
-POLL_INTERVAL_SECONDS: Final = 0.01
-"""The compactor checks at this interval whether the storage has caught up."""
+RETRY_SECONDS: Final = 5.0
+"""A deletion that has failed, as on a full disk, is retried after this long."""
 
 MAX_HELD_BACK_SECONDS: Final = 120.0
 """A read that blocks a compaction for longer than this is aborted."""
@@ -46,7 +50,7 @@ class Compactor:
             self._loop.call_soon(self._work)
 
     def when_done(self, done: Callable[[], None]) -> None:
-        """Calls `done` once the rows freed by all compactions so far are deleted."""
+        """Calls `done` once the rows freed by all compactions so far have been swept."""
         self._waiting.append((self._applier.store.revisions.compacted, done))
         self.wake()
 
@@ -57,28 +61,34 @@ class Compactor:
         """Sweeps one slice, then schedules the next step or notifies the waiting callbacks."""
         if self._closed:
             return
-        revisions = self._applier.store.revisions
-        self._end_slow_readers()
-        try:
-            has_more = revisions.rows.pending_drops < MAX_PENDING_DROPS and self._applier.sweep()
-        except Busy:
-            self._replica.when_free(self._work)
+        replica = self._replica
+        if replica.is_writing:
+            replica.when_free(self._work)
             return
-        if revisions.rows.pending_drops:
-            self._replica.schedule()  # The storage deletes rows during Ready cycles.
-        if has_more:
+        self._end_slow_readers()
+        if self._applier.sweep():
             self._loop.call_soon(self._work)
-        elif revisions.rows.pending_drops:
-            self._loop.call_later(POLL_INTERVAL_SECONDS, self._work)
+            return
+        self._notify()
+        if replica.storage.has_cleanup:
+            run_paced(replica, replica.storage.clean_up, self._on_cleaned_up)
         else:
             self._scheduled = False
-            self._notify(revisions.swept_to)
 
-    def _notify(self, swept_to: int) -> None:
+    def _on_cleaned_up(self, outcome: object) -> None:
+        if isinstance(outcome, StorageError):
+            log.warning("compacted rows are not deleted yet", cause=str(outcome))
+            self._loop.call_later(RETRY_SECONDS, self._work)
+        else:
+            self._work()
+
+    def _notify(self) -> None:
+        """Runs the callbacks whose compaction has been swept."""
+        applier = self._applier
         waiting = self._waiting
         self._waiting = []
         for revision, done in waiting:
-            if revision <= swept_to:
+            if applier.has_swept(revision):
                 done()
             else:
                 self._waiting.append((revision, done))

@@ -25,8 +25,8 @@ _CONSISTENT_INDEX: Final = b"consistent_index"
 class EtcdDatabase:
     """Represents the state at the time of construction, however long reading it takes.
 
-    Everything except the keys is copied immediately. Keys are read by revision, in slices that each
-    need the storage to be free, while the caller pins the store (`scans.pinned`). A write that is
+    Everything except the keys is copied immediately. Keys are read by revision, in slices,
+    while the caller pins the store (`scans.pinned`). A write that is
     only partly applied is left out entirely: its revision has not been reached yet, and a lease
     that it revokes still exists.
     """

@@ -12,8 +12,7 @@ from typing import Any
 from vard_http.replica import await_callback
 from vard_http.v3.mvcc.commands import Response
 from vard_http.v3.mvcc.errors import StatusError
-from vard_http.v3.mvcc.readers import Pause
-from vard_http.v3.mvcc.rows import Busy
+from vard_http.v3.mvcc.revisions import WriteInProgress
 from vard_http.v3.mvcc.store import MvccStore
 from vard_http.v3.pb.protobuf import Message
 from vard_http.v3.rpc.calls import Call
@@ -21,7 +20,7 @@ from vard_http.v3.services.authorizer import Authorizer
 from vard_http.v3.services.member import MemberHost
 
 Query = Callable[[MvccStore], Response]
-"""A Query computes a response from the store. It may raise Busy or StatusError."""
+"""A Query computes a response from the store. It may raise WriteInProgress or StatusError."""
 
 
 class RequestExecutor:
@@ -55,10 +54,9 @@ class RequestExecutor:
             return
         try:
             response = query(self._member.store)
-        except Busy:
+        except WriteInProgress:
             # The retry authorizes again, because permissions must hold in the state that is read.
-            retry = partial(self.finish_read, call, request, query, None)
-            self._member.slices.schedule(retry, Pause.BUSY)
+            self._member.when_free(partial(self.finish_read, call, request, query))
         else:
             self._member.respond(call, response)
 

@@ -13,6 +13,7 @@ from typing import Final
 
 from vard_http.httpapi.scans import download_timeout_seconds, pinned, scan
 from vard_http.replica import ServerReplica, await_callback
+from vard_http.replica.free_space import shrink_file
 from vard_http.storage import StorageError
 from vard_http.v3.mvcc import errors
 from vard_http.v3.mvcc.errors import UNAVAILABLE, Status, StatusError
@@ -133,13 +134,13 @@ class MaintenanceService:
         status = StatusResponse(
             header=self._member.header(),
             version=self._claim.version,
-            dbSize=replica.storage.file_bytes,
+            dbSize=self._member.store.allocated_size,
             leader=replica.leader,
             raftIndex=replica.raft.commit_index,
             raftTerm=replica.term,
             raftAppliedIndex=replica.applied,
             errors=problems,
-            dbSizeInUse=min(replica.storage.file_bytes, replica.machine.snapshot_bytes),
+            dbSizeInUse=self._member.store.size_in_use,
             isLearner=self._member.is_learner(),
             storageVersion=self._claim.storage_version,
         )
@@ -171,13 +172,14 @@ class MaintenanceService:
         return pb.Headed()
 
     async def defragment(self, call: Call, request: pb.DefragmentRequest) -> pb.Headed:
-        """Rewrites this member's database file without its free space."""
+        """Returns this member's free space to the file system now, while the member keeps
+        serving."""
         self._authorizer.authorize_locally(call, request)
         # Compacted rows must be deleted first, so that their space is reclaimed too.
         await await_callback(lambda done: self._member.when_compacted(lambda: done(None)))
         self._replica.metrics.defragmentations += 1
         try:
-            await self._replica.defragment()
+            await shrink_file(self._replica)
         except StorageError as error:
             raise StatusError(errors.UNKNOWN, str(error)) from None
         finally:

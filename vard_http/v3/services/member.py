@@ -60,7 +60,7 @@ class MemberHost:
         self._read_group: _ReadGroup | None = None
         self.applier = replica.v3
         self.claim = replica.settings.claim
-        self.slices = SliceScheduler(replica.when_free, replica.clock.monotonic)
+        self.slices = SliceScheduler(replica.read_rows, replica.clock.monotonic)
 
         request_limit = max_request_bytes - ETCD_PROPOSAL_OVERHEAD_BYTES
         proposer = Proposer(replica, request_limit, memory)
@@ -71,7 +71,7 @@ class MemberHost:
         # These are bound methods rather than wrappers, which saves a call for each request.
         self.propose = proposer.propose
         self.check_space = self._quota.check_request
-        self.catch_up = WatcherSyncer(self.applier, self.slices).wake
+        self.catch_up = WatcherSyncer(self.applier, self.slices, replica.when_free).wake
 
         self.applier.set_work_listener(self._wake_background_work)
         self._tick()
@@ -136,7 +136,7 @@ class MemberHost:
             run_callback(done, None if status is None else status.error())
 
     def when_free(self, callback: Callable[[None], None]) -> None:
-        """Calls `callback` when a read that raised Busy may be retried."""
+        """Calls `callback` when a read that raised WriteInProgress may be retried."""
         self._replica.when_free(callback)
 
     # Responses.
@@ -173,7 +173,7 @@ class MemberHost:
     # Background work.
 
     def when_compacted(self, done: Callable[[], None]) -> None:
-        """Calls `done` once the rows freed by all compactions so far are deleted."""
+        """Calls `done` once the rows freed by all compactions so far have been swept."""
         self._compactor.when_done(done)
 
     def _wake_background_work(self) -> None:
@@ -185,3 +185,4 @@ class MemberHost:
         self._timer = self._loop.call_later(TICK_INTERVAL_SECONDS, self._tick)
         self._compactor.wake()  # A read that was blocking compaction may have finished.
         self._quota.check_growth()
+        self._quota.disarm_if_possible()

@@ -1,10 +1,11 @@
 """This module enforces --quota-backend-bytes on the v3 store.
 
 A member that exceeds its quota raises the NOSPACE alarm. The alarm goes through the Raft log, so it
-stops writes on all members.
+stops writes on all members. With --auto-disarm-nospace, it also disarms the alarm again.
 """
 
 import contextlib
+from typing import Final
 
 from vard_http.replica import ServerReplica
 from vard_http.v3.mvcc import errors
@@ -13,6 +14,9 @@ from vard_http.v3.mvcc.validation import added_bytes
 from vard_http.v3.pb.messages import AlarmAction, AlarmRequest, AlarmType
 from vard_http.v3.pb.protobuf import Message
 from vard_http.v3.services.proposals import Proposer
+
+DISARM_BELOW_FRACTION: Final = 0.9
+"""The alarm is disarmed only below this share of the quota, so that it does not flap."""
 
 
 class SpaceQuota:
@@ -48,16 +52,34 @@ class SpaceQuota:
         if has_grown and size > self._quota_bytes:
             self._raise_alarm()
 
+    def disarm_if_possible(self) -> None:
+        """With --auto-disarm-nospace, disarms this member's alarm once it has space again.
+
+        The leader also disarms alarms that name no member, as after a removal or a restore.
+        """
+        replica = self._replica
+        store = replica.v3.store
+        if not (store.alarms.raised and replica.settings.auto_disarm_nospace):
+            return
+        if store.size > self._quota_bytes * DISARM_BELOW_FRACTION:
+            return
+        for member in sorted(store.alarms.members(AlarmType.NOSPACE)):
+            if member == replica.me or (
+                replica.is_leader and member not in replica.cluster.members
+            ):
+                self._propose_alarm(AlarmAction.DEACTIVATE, member)
+
     def _raise_alarm(self) -> None:
+        self._propose_alarm(AlarmAction.ACTIVATE, self._replica.me)
+
+    def _propose_alarm(self, action: AlarmAction, member: int) -> None:
         if self._alarm_in_flight:
             return
 
         def done(_: object) -> None:
             self._alarm_in_flight = False
 
-        request = AlarmRequest(
-            action=AlarmAction.ACTIVATE, memberID=self._replica.me, alarm=AlarmType.NOSPACE
-        )
+        request = AlarmRequest(action=action, memberID=member, alarm=AlarmType.NOSPACE)
         with contextlib.suppress(StatusError):  # An older member may not support alarms.
             self._proposer.propose(request, "", done)
             self._alarm_in_flight = True

@@ -4,16 +4,24 @@ A watcher is unsynced if it starts at an old revision or has fallen behind. Its 
 from storage, which happens in short slices so that other requests are not delayed.
 """
 
+from collections.abc import Callable
+
 from vard_http.v3.mvcc.apply import V3Applier
-from vard_http.v3.mvcc.readers import Pause
-from vard_http.v3.mvcc.rows import Busy
+from vard_http.v3.mvcc.revisions import WriteInProgress
 from vard_http.v3.rpc.slices import SliceScheduler
 
 
 class WatcherSyncer:
     """Schedules slices of catch-up work until no watcher can make progress."""
 
-    def __init__(self, applier: V3Applier, slices: SliceScheduler) -> None:
+    def __init__(
+        self,
+        applier: V3Applier,
+        slices: SliceScheduler,
+        when_free: Callable[[Callable[[None], None]], None],
+    ) -> None:
+        """`when_free` calls back when a write in progress has had time to advance."""
+        self._when_free = when_free
         self._applier = applier
         self._slices = slices
         self._scheduled = False
@@ -28,9 +36,9 @@ class WatcherSyncer:
         self._scheduled = False
         try:
             has_more = self._applier.catch_up()
-        except Busy:
+        except WriteInProgress:
             self._scheduled = True
-            self._slices.schedule(self._run_slice, Pause.BUSY)
+            self._when_free(lambda _: self._slices.schedule(self._run_slice))
             return
         if has_more:
             self.wake()

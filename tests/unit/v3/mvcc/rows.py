@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from vard_http.v3.mvcc.rows import MetadataValue, Row
 
 
 class MemoryRows:
-    """Keeps rows and metadata in dicts. It is never busy, and it drops rows immediately."""
+    """Keeps rows and metadata in dicts. It has all rows cached, and drops them immediately."""
 
     pending_drops = 0
+    dropped_bytes = 0
 
     def __init__(self) -> None:
         self._rows: dict[int, Row] = {}
@@ -32,16 +32,20 @@ class MemoryRows:
     def kv(self, number: int) -> bytes:
         return self._rows[number].kv
 
+    def cached(self, number: int) -> bytes | None:
+        return self.kv(number)
+
+    def kvs(self, numbers: Sequence[int]) -> list[bytes]:
+        return [self.kv(number) for number in numbers]
+
     def row(self, number: int) -> Row:
         return self._rows[number]
 
-    def first_of(self, revision: int) -> int:
-        rows = list(self._rows.values())
-        at = bisect_left(rows, revision, key=lambda row: row.revision)
-        return rows[at].number if at < len(rows) else max(self._rows, default=0) + 1
-
     def read(self, number: int) -> Iterator[Row]:
         yield from [row for row in self._rows.values() if row.number >= number]
+
+    def summaries(self, number: int) -> Iterator[Row]:
+        return (row for row in list(self._rows.values()) if row.number >= number)
 
     def drop(self, numbers: Iterable[int]) -> None:
         for number in numbers:

@@ -17,7 +17,7 @@ from vard_http.v3.mvcc.errors import (
     TOO_MANY_VALUES,
     StatusError,
 )
-from vard_http.v3.mvcc.rows import Busy
+from vard_http.v3.mvcc.revisions import WriteInProgress
 from vard_http.v3.mvcc.store import MvccStore
 from vard_http.v3.pb.messages import (
     CompactionRequest,
@@ -116,6 +116,7 @@ def test_writes_between_the_slices_of_a_range_do_not_change_its_result(
     store.delete_range(DeleteRangeRequest(key=b"0010", range_end=b"0015"))
     expected = finished(store.range(request_))
     monkeypatch.setattr(ranges, "KEYS_PER_SLICE", 10)
+    monkeypatch.setattr(ranges, "_COUNTS_PER_SLICE", 10)
     pending = store.range(request_)
     pauses = 0
     for pauses, _ in enumerate(steps_of(pending), 1):
@@ -260,7 +261,7 @@ def test_a_sliced_delete_is_invisible_until_its_last_slice(
         assert "".join(applier.digest()) == before
         seen = finished(store.range(RangeRequest(key=ALL, range_end=ALL, limit=30)))
         assert (seen.header.revision, seen.count, len(seen.kvs)) == (revision, 35, 30)
-        with pytest.raises(Busy):
+        with pytest.raises(WriteInProgress):
             store.read_only_txn(TxnRequest(success=[READ]))
     assert slices == 3
     assert store.revisions.revision == revision + 1

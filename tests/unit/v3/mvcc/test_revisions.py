@@ -11,10 +11,11 @@ import pytest
 from tests.unit.v3.mvcc.outcomes import finished
 from tests.unit.v3.mvcc.rows import MemoryRows
 from vard_http.v3.mvcc.errors import COMPACTED, FUTURE_REVISION, StatusError
+from vard_http.v3.mvcc.key_history import HistoryRules, Purge
 from vard_http.v3.mvcc.key_index import Item
 from vard_http.v3.mvcc.keyvalue import encode_kv, encode_kv_suffix, fields_of, key_of
 from vard_http.v3.mvcc.pending import PendingResponse
-from vard_http.v3.mvcc.revisions import SWEEP_SLICE_BYTES, Revisions
+from vard_http.v3.mvcc.revisions import Revisions
 from vard_http.v3.mvcc.stamps import ABSENT, stamp_of
 from vard_http.v3.pb.messages import KeyValue, RangeRequest
 from vard_http.v3.pb.protobuf import encode
@@ -112,15 +113,58 @@ def test_forgetting_the_revisions_of_one_key_moves_each_a_bounded_number_of_time
     assert Counting.moved <= 2 * len(stamps)
 
 
-def test_a_sweep_reads_a_bounded_number_of_bytes():
-    rows = MemoryRows()
+def overwritten(rows, keys, times):
+    """Returns a store in which each key was put `times` times, a second apart, and compacted."""
     revisions = Revisions(rows)
-    for _ in range(20):
-        revisions.put(b"k", bytes(SWEEP_SLICE_BYTES // 2), 0)
-        revisions.commit()
+    for _ in range(times):
+        for key in keys:
+            revisions.at += 10**9
+            revisions.put(key, bytes(780), 0)
+            revisions.commit()
     revisions.compact(revisions.revision)
-    assert revisions.sweep(500)
-    assert len(rows) == 19
+    return revisions
+
+
+def sweep_all(revisions, rules):
+    while revisions.sweep(3, rules):
+        pass
+    return [row.revision for row in revisions.rows.read(0)]
+
+
+def test_a_sweep_reads_no_row_and_stays_within_its_limit(monkeypatch):
+    rows = MemoryRows()
+    revisions = overwritten(rows, [b"k"], 20)
+    for method in ("kv", "row", "read", "summaries"):
+        monkeypatch.delattr(MemoryRows, method)
+    assert revisions.sweep(4)
+    assert 16 <= len(rows) < 20
+
+
+@pytest.mark.parametrize(
+    ("rules", "remaining", "start"),
+    [
+        (HistoryRules(10**6, 10**12), [2, 3, 4, 5, 6, 7], 0),
+        (HistoryRules(2000, 10**12), [4, 5, 6, 7], 5),
+        (HistoryRules(10**6, 25 * 10**8), [3, 4, 5, 6, 7], 4),
+        (HistoryRules(10**6, 10**12, excluded=(b"a",)), [3, 5, 6, 7], 0),
+        (HistoryRules(10**6, 10**12, purges=[Purge(b"b", 0, 5, 0)]), [2, 4, 5, 6, 7], 0),
+        (HistoryRules(), [6, 7], 7),
+    ],
+)
+def test_compacted_rows_stay_as_history_but_leave_the_quota(rules, remaining, start):
+    revisions = overwritten(MemoryRows(), [b"a", b"b"], 3)
+    assert sweep_all(revisions, rules) == remaining
+    assert revisions.obsolete.history_start == start
+    assert revisions.size == sum(row.size for row in revisions.since(6))
+
+
+def test_a_purge_drops_rows_that_were_history_already():
+    revisions = overwritten(MemoryRows(), [b"a", b"b"], 3)
+    assert sweep_all(revisions, HistoryRules(10**6, 10**12)) == [2, 3, 4, 5, 6, 7]
+    purged = HistoryRules(10**6, 10**12, purges=[Purge(b"a", 0, 7, 0)])
+    hidden = [row.revision for row in revisions.since(0) if revisions.is_hidden(row, 7, purged)]
+    assert hidden == [2, 4]
+    assert sweep_all(revisions, purged) == [3, 5, 6, 7]
 
 
 def test_a_sweep_keeps_the_rows_that_an_open_reader_needs():

@@ -21,6 +21,18 @@ def compacted_applier(rows):
     return applier
 
 
+def idle_replica(rows, clock=None):
+    """Returns a fake replica, which collects its storage jobs in `jobs` without running them."""
+    jobs = []
+    return SimpleNamespace(
+        clock=clock or AdjustableClock(),
+        is_writing=False,
+        storage=SimpleNamespace(has_cleanup=rows.pending_drops > 0, clean_up=None),
+        submit_storage_job=lambda _, done: jobs.append(done),
+        jobs=jobs,
+    )
+
+
 async def run_once(compactor):
     compactor.wake()
     await asyncio.sleep(0)
@@ -30,21 +42,23 @@ async def test_a_compaction_from_before_a_restart_is_finished():
     rows = MemoryRows()
     compacted_applier(rows)
     restarted = V3Applier(rows)
-    await run_once(Compactor(SimpleNamespace(clock=AdjustableClock()), restarted))
+    await run_once(Compactor(idle_replica(rows), restarted))
     assert len(rows) == 1
 
 
 async def test_the_callback_waits_until_the_storage_has_deleted_the_rows():
     rows = MemoryRows()
     applier = compacted_applier(rows)
-    cycles = []
     done = []
-    replica = SimpleNamespace(clock=AdjustableClock(), schedule=lambda: cycles.append(None))
     rows.pending_drops = 2
+    replica = idle_replica(rows)
     Compactor(replica, applier).when_done(lambda: done.append(None))
-    await until(lambda: len(cycles) > 1)
+    await until(lambda: replica.jobs)
+    replica.jobs.pop()(None)
+    await until(lambda: replica.jobs)
     assert not done
     rows.pending_drops = 0
+    replica.jobs.pop()(None)
     await until(lambda: done)
 
 
@@ -52,7 +66,7 @@ async def test_a_read_blocks_a_compaction_only_for_a_limited_time():
     rows = MemoryRows()
     applier = compacted_applier(rows)
     clock = AdjustableClock()
-    compactor = Compactor(SimpleNamespace(clock=clock), applier)
+    compactor = Compactor(idle_replica(rows, clock), applier)
     old_reader = applier.store.revisions.readers.open(2)
     current_reader = applier.store.revisions.readers.open(4)
     await run_once(compactor)

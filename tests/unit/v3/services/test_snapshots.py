@@ -26,7 +26,7 @@ from tests.unit.replica.support import (
 from tests.unit.replica.support import put as v2_put
 from tests.unit.v3.mvcc.rows import MemoryRows
 from tests.unit.v3.replicas import command_of, put, stored_replica, write
-from tests.unit.v3.support import FakeMember, run_loop
+from tests.unit.v3.support import FakeMember
 from vard_http.backup.archive import ArchiveReader
 from vard_http.backup.etcd.bbolt import DatabaseReader
 from vard_http.httpapi import backup as backup_route
@@ -34,10 +34,12 @@ from vard_http.httpapi.peers import PeerHandler
 from vard_http.httpapi.scans import flush_history, read_when_storage_idle
 from vard_http.replica import ServerReplica
 from vard_http.statemachine.appliers import chunk_kind
+from vard_http.storage.value_cache import ValueCache
 from vard_http.v3.mvcc.apply import V3Applier
 from vard_http.v3.mvcc.commands import KIND_V3
 from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.mvcc.etcd_rows import read_revision_key
+from vard_http.v3.mvcc.store import MvccStore
 from vard_http.v3.pb import administration as admin
 from vard_http.v3.pb import messages as pb
 from vard_http.v3.pb.protobuf import decode
@@ -211,10 +213,8 @@ async def test_a_client_that_stops_reading_blocks_no_other_and_is_dropped(
     assert "too slowly" in (await stalled.ended).text
     while await read_when_storage_idle(replica, replica.v3.sweep):
         pass
-    remaining = await read_when_storage_idle(
-        replica, lambda: list(replica.v3.store.revisions.rows.read(0))
-    )
-    assert [row.key for row in remaining] == [b"later"]
+    revisions = replica.v3.store.revisions
+    assert revisions.swept_to == revisions.compacted
 
 
 async def test_a_download_holds_back_only_later_compactions(replica: ServerReplica) -> None:
@@ -243,13 +243,11 @@ async def test_a_client_that_never_stalls_but_never_ends_is_dropped(
 
 @pytest.mark.parametrize("method", ["hash", "hash_kv"])
 async def test_a_hash_fails_if_the_store_is_replaced(replica: ServerReplica, method: str) -> None:
-    replace = replace_store(replica)
-    await flush_history(replica)
     hashing = asyncio.create_task(
         getattr(service_of(replica), method)(LocalCall({}, ""), admin.HashKVRequest())
     )
     await asyncio.sleep(0)
-    await read_when_storage_idle(replica, replace)
+    replica.v3.store = MvccStore(MemoryRows())
     with pytest.raises(StatusError, match="replaced"):
         await hashing
 
@@ -304,7 +302,7 @@ async def test_the_history_in_a_backup_ends_where_its_keys_end(
     assert b"/meanwhile" not in history
 
 
-async def test_the_digest_waits_for_a_busy_disk_without_blocking_the_event_loop(
+async def test_the_digest_can_be_read_while_a_write_hangs(
     tmp_path: Path,
 ) -> None:
     replica = stored_replica(new_storage(tmp_path / "first"))
@@ -317,17 +315,11 @@ async def test_the_digest_waits_for_a_busy_disk_without_blocking_the_event_loop(
     expected = orjson.loads((await handler._state()).body)["digest"]
     rows = replica.v3.store.revisions.rows
     # Emptying the cache forces the digest to read from disk.
-    rows._young = {}
-    rows._old = {}
+    rows._cache = ValueCache(0)
     disk_works = threading.Event()
-    released = []
-    replica.storage.defragment = lambda: released.append(disk_works.wait(TIMEOUT_SECONDS))
-    hanging = asyncio.create_task(replica.defragment())
+    hanging = asyncio.create_task(replica.run_storage_job(lambda: disk_works.wait(TIMEOUT_SECONDS)))
     await until(lambda: replica.storage.worker.is_busy_in_other_thread)
-    state = asyncio.create_task(handler._state())
-    await run_loop()
+    assert orjson.loads((await handler._state()).body)["digest"] == expected
     disk_works.set()
-    await hanging
-    assert released == [True]
-    assert orjson.loads((await state).body)["digest"] == expected
+    assert await hanging
     await replica.stop()

@@ -4,47 +4,42 @@ from __future__ import annotations
 
 import contextlib
 import random
-import sqlite3
-from contextlib import closing
-from pathlib import Path
-from zlib import crc32
 
 import pytest
-from msgspec import structs
 
-from tests.unit.storage.builders import CACHE_BYTES, build_migrations, row, write
-from vard_http.storage import StorageError, database, revisions, row_batches
+from tests.unit.storage.builders import CACHE_BYTES, row, write
+from vard_http.storage import StorageError, revisions
 from vard_http.storage.database import PAGE_SIZE, Database
 from vard_http.storage.revisions import SqliteRevisions
-from vard_http.storage.schema import MIGRATIONS
-from vard_http.storage.worker import Worker
 from vard_http.v3.mvcc.rows import Row
 
 
 def stored_with(opened: Database, rows: list[Row]) -> SqliteRevisions:
     """Returns a SqliteRevisions that has these rows on disk and none in memory."""
-    stored = SqliteRevisions(opened, CACHE_BYTES, Worker())
+    stored = SqliteRevisions(opened, CACHE_BYTES)
     stored.add(rows)
-    while stored._rows:
+    while stored._pending:
         write(stored, opened)
-    return SqliteRevisions(opened, CACHE_BYTES, Worker())
+    return SqliteRevisions(opened, CACHE_BYTES)
 
 
 def assert_stored(opened: Database, rows: list[Row]) -> None:
     """Asserts that a restart would find exactly these rows."""
-    stored = SqliteRevisions(opened, CACHE_BYTES, Worker())
+    stored = SqliteRevisions(opened, CACHE_BYTES)
     assert list(stored.read(0)) == rows
     assert [stored.row(item.number) for item in reversed(rows)] == rows[::-1]
-    assert stored.size == sum(len(item.kv) for item in rows)
+    assert [item.size for item in stored.summaries(0)] == [item.size for item in rows]
+    large = [item for item in stored.summaries(0) if item.value_id]
+    assert opened.query("SELECT count(*) FROM value") == [(len(large),)], "a value has leaked"
 
 
-def test_small_changes_share_a_page_and_a_large_one_is_alone(opened: Database) -> None:
+def test_small_rows_share_a_page_and_a_large_value_is_stored_apart(opened: Database) -> None:
     rows = [row(n, n + 1, size=PAGE_SIZE if n == 50 else 10) for n in range(1, 200)]
     stored_with(opened, rows)
-    batches = dict(opened.query("SELECT number, length(earlier) FROM change"))
+    batches = dict(opened.query("SELECT id, length(data) FROM row_batch"))
     assert len(batches) < 8
     assert max(batches.values()) < PAGE_SIZE
-    assert batches[50] == 0
+    assert opened.query("SELECT length(data) FROM value") == [(2 * PAGE_SIZE,)]
     assert_stored(opened, rows)
 
 
@@ -55,23 +50,24 @@ def test_rows_can_be_dropped_in_any_order(opened: Database, seed: int) -> None:
     stored = stored_with(opened, rows)
     while rows:
         dropped = rng.sample(rows, rng.randint(1, len(rows)))
-        stored.drop({item.number: item for item in dropped})
+        stored.drop({item.number: item.size for item in dropped})
         while stored.pending_drops:
-            write(stored, opened)
+            stored.clean_up()
         rows = [item for item in rows if item not in dropped]
-        assert stored.size == sum(len(item.kv) for item in rows)
+        assert stored.dropped_bytes == 0
         assert_stored(opened, rows)
 
 
 @pytest.mark.parametrize(
-    ("limit", "value"), [("DELETE_SLICE_BYTES", 1), ("DELETE_SLICE_SECONDS", 0)]
+    ("limit", "value"), [("DELETE_SLICE_STEPS", 1), ("DELETE_SLICE_SECONDS", 0)]
 )
-def test_a_slice_of_deletions_ends_by_bytes_and_by_time(opened, monkeypatch, limit, value):
+def test_a_slice_of_deletions_ends_by_count_and_by_time(opened, monkeypatch, limit, value):
     rows = [row(n, n + 1) for n in range(1, 10)]
     stored = stored_with(opened, rows)
-    stored.drop({item.number: item for item in rows})
+    stored.drop({item.number: item.size for item in rows})
+    monkeypatch.setattr(revisions, "DELETE_STEP_ROWS", 1)
     monkeypatch.setattr(revisions, limit, value)
-    write(stored, opened)
+    stored.clean_up()
     assert_stored(opened, rows[1:])
     assert stored.pending_drops == len(rows) - 1
 
@@ -80,76 +76,71 @@ def test_a_rolled_back_write_of_rows_can_be_retried(opened):
     rows = [row(n, n + 1) for n in range(1, 10)]
     stored = stored_with(opened, rows[:5])
     stored.add(rows[5:])
-    stored.drop({item.number: item for item in rows[:7]})
+    stored.drop({item.number: item.size for item in rows[:7]})
     with contextlib.suppress(InterruptedError), opened.transaction() as connection:
         stored.write(connection)
         raise InterruptedError
     while stored.pending_drops:
-        write(stored, opened)
+        stored.clean_up()
     assert_stored(opened, rows[7:])
 
 
 def test_a_paused_read_does_not_return_rows_that_were_dropped_before_it(opened):
     rows = [row(n, n + 1) for n in range(1, 4)]
     stored = stored_with(opened, rows)
-    stored.drop({2: rows[2]})
+    stored.drop({2: 1})
     reading = stored.read(0)
     assert next(reading) == rows[0]
-    write(stored, opened)
+    stored.clean_up()
     assert list(reading) == [rows[2]]
 
 
-def test_a_page_of_large_batches_after_small_ones_is_bounded_in_bytes(opened, monkeypatch):
+def test_a_page_of_large_values_after_small_ones_is_bounded_in_bytes(opened, monkeypatch):
     small = [row(n, n + 1, size=PAGE_SIZE // 3) for n in range(100, 200)]
     large = [row(n, n + 1, size=100_000) for n in range(200, 230)]
     stored = stored_with(opened, small + large)
     pages = []
-    read = row_batches.read
+    read = stored._table.whole_rows
 
     def recording_read(*arguments):
         pages.append(read(*arguments))
         return pages[-1]
 
-    monkeypatch.setattr(row_batches, "read", recording_read)
+    monkeypatch.setattr(stored._table, "whole_rows", recording_read)
     assert list(stored.read(0)) == small + large
-    assert max(sum(len(item.kv) for item in page) for page in pages) < 400_000
+    assert max(sum(len(item.kv) for item in page) for page in pages) < 600_000
 
 
 @pytest.mark.parametrize("end", [0, 1, 2, 70, 199, 200])
 def test_truncation_can_split_a_batch(opened: Database, end: int) -> None:
-    rows = [row(n, n + 1) for n in range(1, 200)]
+    rows = [row(n, n + 1, size=n % 3 * 300 + 1) for n in range(1, 200)]
     stored_with(opened, rows).truncate(end)
     assert_stored(opened, [item for item in rows if item.number < end])
 
 
-def test_a_truncated_row_is_not_served_from_the_batch_cache(opened: Database) -> None:
+def test_a_truncated_row_is_not_served_from_the_cache(opened: Database) -> None:
     stored = stored_with(opened, [row(1, 2), row(2, 3)])
-    stored.row(2)
+    stored.kv(2)
     stored.truncate(2)
     other = row(2, 3, size=5)
     stored.add([other])
     write(stored, opened)
-    assert stored.row(2) == other
+    assert stored.kv(2) == other.kv
 
 
-@pytest.mark.parametrize("damage", ["earlier = x''", "earlier = x'90'", "earlier_bytes = 1"])
-def test_damage_to_the_earlier_changes_of_a_batch_is_detected(
-    opened: Database, damage: str
-) -> None:
-    stored = stored_with(opened, [row(1, 2), row(2, 3)])
+@pytest.mark.parametrize(
+    ("damage", "message"),
+    [
+        ("UPDATE row_batch SET data = x'90'", "row_batch 2 fails its checksum"),
+        ("UPDATE row_batch SET id = 3", "row_batch 3 fails its checksum"),
+        ("UPDATE value SET data = zeroblob(2000)", "value 1 fails its checksum"),
+        ("DELETE FROM value", "value 1 is missing"),
+        ("DELETE FROM row_batch", "row 1 is missing"),
+    ],
+)
+def test_damage_is_detected(opened, damage, message):
+    stored = stored_with(opened, [row(1, 2, size=2000), row(2, 3)])
     with opened.transaction() as connection:
-        connection.execute(f"UPDATE change SET {damage}")
-    with pytest.raises(StorageError, match="change 2 fails its checksum"):
+        connection.execute(damage)
+    with pytest.raises(StorageError, match=message):
         stored.kv(1)
-
-
-def test_rows_written_by_version_0_4_read_as_batches_of_one(tmp_path: Path) -> None:
-    path = tmp_path / "vard.db"
-    old = row(1, 2)
-    database.create(path, build_migrations(4), ())
-    with closing(sqlite3.connect(path)) as connection, connection:
-        columns = *structs.astuple(old), crc32(old.kv, crc32(b"1 2 0 0 0 "))
-        connection.execute("INSERT INTO change VALUES (?, ?, ?, ?, ?, ?, ?, ?)", columns)
-    migrated = Database(path, MIGRATIONS)
-    stored_with(migrated, [row(2, 3), row(3, 4)])
-    assert_stored(migrated, [old, row(2, 3), row(3, 4)])

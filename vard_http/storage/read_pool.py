@@ -1,0 +1,72 @@
+"""This module lends read-only SQLite connections, through which any thread reads beside the writer.
+
+In WAL mode a statement sees the last commit before its start, and neither waits for the writer nor
+delays it. Only a checkpoint has to wait for statements in progress, so each one must be short.
+"""
+
+import sqlite3
+import threading
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any
+
+
+class ReadPool:
+    """Holds one connection for each thread that has read at the same time as another."""
+
+    def __init__(self, connect: Callable[[], sqlite3.Connection]) -> None:
+        self._connect = connect
+        self._changed = threading.Condition()
+        self._idle: list[sqlite3.Connection] = []
+        self._started = 0
+        self._running: set[int] = set()
+        """These are the numbers of the statements in progress, as `_started` has counted them."""
+        self._paused = False
+        self._closed = False
+
+    def query(self, sql: str, parameters: Sequence[object]) -> list[tuple[Any, ...]]:
+        """Returns all rows of a query. Raises sqlite3.Error."""
+        with self._changed:
+            while self._paused:
+                self._changed.wait()
+            if self._closed:
+                raise sqlite3.ProgrammingError("the database is closed")
+            connection = self._idle.pop() if self._idle else None
+            self._started += 1
+            number = self._started
+            self._running.add(number)
+        try:
+            connection = connection or self._connect()
+            return connection.execute(sql, parameters).fetchall()
+        finally:
+            with self._changed:
+                if connection is not None:
+                    self._idle.append(connection)
+                self._running.remove(number)
+                self._changed.notify_all()
+
+    def drain(self) -> None:
+        """Waits for the statements that are in progress now. New ones may start meanwhile."""
+        with self._changed:
+            running = self._running.copy()
+            self._changed.wait_for(lambda: running.isdisjoint(self._running))
+
+    @contextmanager
+    def disconnected(self) -> Iterator[None]:
+        """Closes all connections, and makes new statements wait until the block ends."""
+        with self._changed:
+            self._paused = True
+            self._changed.wait_for(lambda: not self._running)
+            while self._idle:
+                self._idle.pop().close()
+        try:
+            yield
+        finally:
+            with self._changed:
+                self._paused = False
+                self._changed.notify_all()
+
+    def close(self) -> None:
+        """Closes all connections for good."""
+        with self.disconnected():
+            self._closed = True

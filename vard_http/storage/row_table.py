@@ -1,0 +1,282 @@
+"""This module stores the v3 rows in the table `row_batch`, about a page of them per table row.
+
+SQLite's cost is per table row, so batching writes and reads small rows at a quarter of the cost. A
+batch is a MessagePack array of StoredRow. A row is in the first batch whose ID is not below the
+row's number. A large value is not part of its batch (values.py), so batches can be scanned and
+rewritten without touching it.
+
+Rows that an earlier version wrote are in the table `change` (old_rows.py). `migrate` moves them
+here, highest numbers first, so the old table always holds the lowest ones. A reader looks there
+first: a row that it does not find has been moved already.
+
+A row is the stored form of one change of one v3 key (v3/mvcc/rows.py).
+"""
+
+import sqlite3
+from bisect import bisect_left
+from collections.abc import Iterator, Sequence
+from operator import attrgetter
+from typing import Final
+
+import msgspec
+from google_crc32c import value as crc32c
+from msgspec.structs import astuple
+
+from vard_http.storage import codec, old_rows, values
+from vard_http.storage.blobs import BlobTable, id_list
+from vard_http.storage.database import PAGE_SIZE, Database, Query
+from vard_http.storage.errors import damaged
+from vard_http.storage.values import LargeValues, NewValue
+from vard_http.v3.mvcc.keyvalue import fields_of, with_value, without_value
+from vard_http.v3.mvcc.rows import Row
+
+MAX_BATCH_BYTES: Final = PAGE_SIZE - 100
+"""A batch fits into one page with SQLite's headers, unless it is a single row with a huge key."""
+
+_ROW_OVERHEAD_BYTES: Final = 27
+"""A row takes this much in a batch in addition to its KeyValue and its client."""
+
+_REFERENCE_BYTES: Final = 12
+"""A reference to a large value takes this much."""
+
+# One step of `migrate` or `truncate` handles at most this many batches and bytes, in about 10 ms.
+STEP_BATCHES = 64
+_STEP_BYTES: Final = 512 << 10
+
+_BATCHES_OF_ROWS: Final = (
+    "id IN (SELECT (SELECT min(id) FROM row_batch WHERE id >= wanted.value)"
+    " FROM json_each(?) AS wanted)"
+)
+_FIRST_BATCHES: Final = "id IN (SELECT id FROM row_batch WHERE id >= ? ORDER BY id LIMIT ?)"
+_LAST_BATCHES: Final = "id IN (SELECT id FROM row_batch WHERE id >= ? ORDER BY id DESC LIMIT ?)"
+
+
+class StoredRow(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
+    """Holds the fields of a Row, and the reference to its value if that is stored separately.
+
+    In that case `kv` lacks the value field, which belongs at `value_offset` and has
+    `omitted_bytes`.
+    """
+
+    number: int
+    revision: int
+    position: int
+    deleted: bool
+    kv: bytes
+    at: int
+    by: str
+    value_id: int = 0
+    value_offset: int = 0
+    omitted_bytes: int = 0
+
+    @property
+    def size(self) -> int:
+        """Returns the size of the whole KeyValue."""
+        return len(self.kv) + self.omitted_bytes
+
+
+_decode: Final = msgspec.msgpack.Decoder(list[StoredRow]).decode
+_number_of: Final = attrgetter("number")
+
+
+class RowTable:
+    """Reads and writes the rows on disk. Reads see what is committed, and work in any thread."""
+
+    def __init__(self, database: Database, large_values: LargeValues) -> None:
+        self._database = database
+        self._values = large_values
+        self._batches = BlobTable("row_batch", database.path)
+        self.has_old_rows = old_rows.exist(database.query)
+        """This is true until `migrate` has nothing left to do."""
+
+    # Reading. Each method raises StorageError for damaged or missing data.
+
+    def page(self, number: int, batch_count: int) -> list[StoredRow]:
+        """Returns rows from `number` on, from about `batch_count` batches, or none at the end."""
+        read = self._database.read
+        if self.has_old_rows:
+            old = old_rows.read(read, self._database.path, number, batch_count, _STEP_BYTES)
+            if old:
+                return [StoredRow(*astuple(row)) for row in old if row.number >= number]
+        # A batch keeps its ID when rows are deleted, so the first one may end before `number`.
+        while batches := self._select(read, _FIRST_BATCHES, (number, batch_count)):
+            rows = [row for _, batch in batches for row in batch if row.number >= number]
+            if rows:
+                return rows
+            last_id, _ = batches[-1]
+            number = last_id + 1
+        return []
+
+    def end(self) -> int:
+        """Returns a number above all stored rows, and not above any that will be stored."""
+        sql = (
+            "SELECT max(ifnull((SELECT max(id) FROM row_batch), 0),"
+            " ifnull((SELECT max(number) FROM change), 0))"
+        )
+        highest: int = self._database.read(sql)[0][0]
+        return highest + 1
+
+    def get(self, numbers: Sequence[int]) -> list[StoredRow]:
+        """Returns the rows with these numbers, in the same order."""
+        found = self._get_old(numbers) if self.has_old_rows else {}
+        wanted = [number for number in numbers if number not in found]
+        batches = self._select(self._database.read, _BATCHES_OF_ROWS, (id_list(wanted),))
+        ids = [id for id, _ in batches]
+        for number in wanted:
+            position = bisect_left(ids, number)
+            batch = batches[position][1] if position < len(ids) else []
+            index = bisect_left(batch, number, key=_number_of)
+            if index == len(batch) or batch[index].number != number:
+                raise damaged(self._database.path, f"the v3 row {number} is missing")
+            found[number] = batch[index]
+        return [found[number] for number in numbers]
+
+    def _get_old(self, numbers: Sequence[int]) -> dict[int, StoredRow]:
+        """Returns those of the rows that are still in the old table, and their neighbors."""
+        database = self._database
+        found: dict[int, StoredRow] = {}
+        for number in sorted(numbers):
+            if number not in found:
+                batch = old_rows.read(database.read, database.path, number, 1, 0)
+                if not batch:
+                    break
+                found.update((row.number, StoredRow(*astuple(row))) for row in batch)
+        return found
+
+    def whole_kvs(self, rows: Sequence[StoredRow]) -> list[bytes]:
+        """Returns the KeyValues of rows, with their large values."""
+        large = self._values.get(self._database.read, _value_ids(rows))
+        return [
+            with_value(row.kv, row.value_offset, large[row.value_id]) if row.value_id else row.kv
+            for row in rows
+        ]
+
+    def whole_rows(self, rows: Sequence[StoredRow]) -> list[Row]:
+        """Returns rows with their large values."""
+        return [
+            Row(row.number, row.revision, row.position, row.deleted, kv, row.at, row.by)
+            for row, kv in zip(rows, self.whole_kvs(rows), strict=True)
+        ]
+
+    def _select(
+        self, query: Query, where: str, parameters: Sequence[object]
+    ) -> list[tuple[int, list[StoredRow]]]:
+        """Returns the IDs and the rows of the matching batches, in order."""
+        blobs = self._batches.select(query, where, parameters)
+        return [(id, _decode(blobs[id])) for id in sorted(blobs)]
+
+    # Writing.
+
+    def insert(self, connection: sqlite3.Connection, rows: Sequence[Row]) -> None:
+        """Writes rows that are in order, and between which no stored row belongs."""
+        new_values: list[NewValue] = []
+        claimed: list[int] = []
+        batches: list[tuple[int, int, bytes]] = []
+        batch: list[tuple[object, ...]] = []
+        batch_bytes = 0
+        previous = 0
+        large_bytes = values.LARGE_VALUE_BYTES
+        for row in rows:
+            fields = astuple(row)
+            size = len(row.kv)
+            if size >= large_bytes and not row.deleted:
+                stored = self._separate_value(row, new_values, claimed)
+                fields = astuple(stored)
+                size = len(stored.kv) + _REFERENCE_BYTES
+            size += len(row.by) + _ROW_OVERHEAD_BYTES
+            if batch and batch_bytes + size > MAX_BATCH_BYTES:
+                batches.append(_blob_of(previous, batch))
+                batch = []
+                batch_bytes = 0
+            batch.append(fields)
+            batch_bytes += size
+            previous = row.number
+        if batch:
+            batches.append(_blob_of(previous, batch))
+        self._values.insert(connection, new_values)
+        self._values.share(connection, claimed)
+        self._insert_batches(connection, batches)
+
+    def _separate_value(
+        self, row: Row, new_values: list[NewValue], claimed: list[int]
+    ) -> StoredRow:
+        """Replaces a large value with a reference, which it adds to one of the two lists."""
+        stored = StoredRow(*astuple(row))
+        fields = fields_of(row.kv)
+        if len(fields.value) < values.LARGE_VALUE_BYTES:
+            return stored  # It is the key that is large.
+        value_id = self._values.claim(fields.value)
+        if value_id is None:
+            new_values.append(self._values.create(fields.value))
+            value_id, _, _ = new_values[-1]
+        else:
+            claimed.append(value_id)
+        stored.kv = without_value(row.kv, fields)
+        stored.value_id = value_id
+        stored.value_offset = fields.before_value
+        stored.omitted_bytes = fields.after_value - fields.before_value
+        return stored
+
+    def _insert_batches(
+        self, connection: sqlite3.Connection, batches: Sequence[tuple[int, int, bytes]]
+    ) -> None:
+        self._batches.insert(connection, batches)
+        self._database.count_rows_written([len(data) for _, _, data in batches])
+
+    def delete(self, connection: sqlite3.Connection, numbers: Sequence[int]) -> None:
+        """Deletes rows. There must be no old rows left."""
+        batches = self._select(self._database.query, _BATCHES_OF_ROWS, (id_list(numbers),))
+        doomed = set(numbers)
+        survivors = {
+            id: [row for row in batch if row.number not in doomed] for id, batch in batches
+        }
+        deleted = [row for _, batch in batches for row in batch if row.number in doomed]
+        self._batches.delete(connection, list(survivors))
+        self._insert_batches(
+            connection, [_blob_of(id, batch) for id, batch in survivors.items() if batch]
+        )
+        self._database.count_pages(len(batches))
+        self._values.release(connection, _value_ids(deleted))
+
+    def truncate(self, number: int) -> Iterator[None]:
+        """Deletes the rows from `number` on, highest first. It yields after each transaction."""
+        database = self._database
+        if self.has_old_rows and not number:
+            with database.transaction() as connection:
+                connection.execute("DELETE FROM change")
+            self.has_old_rows = False
+        while self.has_old_rows and old_rows.read(database.query, database.path, number, 1, 0):
+            self.migrate()
+            yield
+        while batches := self._select(database.query, _LAST_BATCHES, (number, STEP_BATCHES)):
+            rows = [row for _, batch in batches for row in batch]
+            # The lowest batch may also hold earlier rows, which stay.
+            cut = bisect_left(rows, number, key=_number_of)
+            with database.transaction() as connection:
+                self._batches.delete(connection, [id for id, _ in batches])
+                if cut:
+                    self._insert_batches(connection, [_blob_of(rows[cut - 1].number, rows[:cut])])
+                database.count_pages(len(batches))
+                self._values.release(connection, _value_ids(rows[cut:]))
+            yield
+
+    def migrate(self) -> None:
+        """Moves the last few old rows to the current tables, in one transaction."""
+        database = self._database
+        rows = old_rows.read_last(database.query, database.path, STEP_BATCHES, _STEP_BYTES)
+        if rows:
+            with database.transaction() as connection:
+                # Deleting first lets the new rows reuse the pages, so the file does not grow.
+                connection.execute("DELETE FROM change WHERE number >= ?", (rows[0].number,))
+                self.insert(connection, rows)
+        self.has_old_rows = old_rows.exist(database.query)
+
+
+def _value_ids(rows: Sequence[StoredRow]) -> list[int]:
+    return [row.value_id for row in rows if row.value_id]
+
+
+def _blob_of(id: int, batch: Sequence[object]) -> tuple[int, int, bytes]:
+    """Returns a batch in the form that `BlobTable.insert` takes."""
+    data = codec.encode(batch)
+    return id, crc32c(data), data

@@ -1,0 +1,44 @@
+"""This module caches the KeyValues of the v3 rows that were written or read most recently.
+
+The cache has two generations. When the young one has filled half of the capacity, it replaces the
+old one. A hit in the old generation moves the entry to the young one.
+
+Several threads use the cache without a lock. Each operation on a dict is atomic, and a row never
+changes, so a race can only lose an entry or make the size slightly inexact.
+"""
+
+from collections.abc import Iterable
+from typing import Final
+
+_ENTRY_OVERHEAD_BYTES: Final = 150
+"""Python needs this much memory for an entry, in addition to the KeyValue's bytes."""
+
+
+class ValueCache:
+    """Maps row numbers to KeyValues, within a limit on memory."""
+
+    def __init__(self, max_bytes: int) -> None:
+        self._generation_bytes = max_bytes // 2
+        self._young: dict[int, bytes] = {}
+        self._young_bytes = 0
+        self._old: dict[int, bytes] = {}
+
+    def get(self, number: int) -> bytes | None:
+        """Returns the KeyValue of a row, or None if it is not cached."""
+        kv = self._young.get(number)
+        if kv is None:
+            kv = self._old.get(number)
+            if kv is not None:
+                self.add(((number, kv),))
+        return kv
+
+    def add(self, entries: Iterable[tuple[int, bytes]]) -> None:
+        """Caches pairs of a row's number and its KeyValue."""
+        for number, kv in entries:
+            size = len(kv) + _ENTRY_OVERHEAD_BYTES
+            if self._young_bytes + size > self._generation_bytes:
+                self._old = self._young
+                self._young = {}
+                self._young_bytes = 0
+            self._young_bytes += size
+            self._young[number] = kv
