@@ -1,7 +1,8 @@
 """This module defines PendingResponse, a response whose values have not been read yet.
 
-Applying a log entry reads no values for its response. It only records what to read, and as of which
-point in the store's history. The member that serves the client then finishes the response in
+Applying a log entry reads nothing from the disk for its response. It records what to read, and as
+of which point in the store's history. The member that serves the client then finishes the
+response in
 slices, after the entry has been applied:
 
 1. `open` keeps that point readable. It must be called before compacted rows are next deleted.
@@ -26,6 +27,9 @@ from vard_http.v3.pb.protobuf import Message
 
 _RANGES_PER_SLICE: Final = 2
 """One slice starts this many ranges of a transaction. The Txn that acquires a lock has two."""
+
+MAX_IMMEDIATE_BYTES: Final = 4 << 10
+"""A response takes this many bytes of single keys straight from memory. Deferring costs more."""
 
 M = TypeVar("M", bound=Message)
 
@@ -59,6 +63,7 @@ class PendingResponse:
         """Creates a response that needs no revision before `revision`, unless a range says so."""
         self._revisions = revisions
         self._revision = revision
+        self._spare_bytes = MAX_IMMEDIATE_BYTES
         self._ranges: list[_Range] = []
         self._fields: list[_Field] = []
 
@@ -78,7 +83,12 @@ class PendingResponse:
         elif (item := self._revisions.get_live(request.key)) is not None:
             # The current value of a single key needs no selection: the index has its stamp.
             response.count = 1
-            self.defer(response, "kvs", DeferredValues((item.last,)))
+            kv = self._revisions.cached(item.last)
+            if kv is not None and len(kv) <= self._spare_bytes:
+                self._spare_bytes -= len(kv)
+                response.kvs = [kv]
+            else:
+                self.defer(response, "kvs", DeferredValues((item.last,)))
         return response
 
     def defer(self, message: Message, name: str, deferred: Deferred) -> None:

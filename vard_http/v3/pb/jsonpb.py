@@ -14,8 +14,7 @@ import enum
 import functools
 import json
 import re
-from base64 import b64encode
-from binascii import a2b_base64
+from binascii import a2b_base64, b2a_base64
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NoReturn, TypeVar
 
@@ -100,7 +99,7 @@ def parse(message: type[M], text: str, start: int = 0) -> tuple[M, int]:
 def from_json(message: type[M], value: object, depth: int = MAX_DEPTH) -> M:
     """Converts a parsed JSON value to a message. null is the default message. Raises GoJsonError.
 
-    Other members decode the request from its protobuf form in the log, and must get the same
+    The log may hold the request in its protobuf form, which must decode to the same
     message. So `depth` has the protobuf decoder's limit, and a oneof keeps only its last member.
     """
     if not depth:
@@ -150,7 +149,7 @@ def field_ranks(message: type[Message]) -> tuple[Sequence[Field], dict[str, int]
 
 def _read(kind: Any, message: type[Message], value: object, depth: int) -> Any:
     """Converts one JSON value for a field of `message` that has this kind."""
-    if is_message(kind):
+    if kind is not bytes and is_message(kind):
         return from_json(kind, value, depth - 1)
     if value is None:
         # null in an array is the zero value of the element type.
@@ -229,49 +228,53 @@ def _mismatch(value: object, kind: str) -> GoJsonError:
 def to_json(message: Message) -> bytes:
     """Encodes a message as compact JSON. Fields with default values are omitted."""
     parts = []
-    for name, prefix, optional, write in _writers(type(message)):
+    for name, template, optional, convert in _writers(type(message)):
         value = getattr(message, name)
         if value or (optional and value is not None):
-            parts.append(prefix + write(value))
+            parts.append(template % (value if convert is None else convert(value)))
     return b"{%b}" % b",".join(parts)
 
 
-_Write = Callable[[Any], bytes]
+_Convert = Callable[[Any], bytes] | None
+"""This function prepares a value for its template. None means that the value fits as it is."""
 
 
 @functools.cache
-def _writers(message: type[Message]) -> Sequence[tuple[str, bytes, bool, _Write]]:
-    """Returns each field's name, its JSON prefix, whether it is optional, and its value encoder."""
-    return [
-        (field.name, b'"%b":' % field.name.encode(), field.optional, _writer(field))
-        for field in fields(message)
-    ]
+def _writers(message: type[Message]) -> Sequence[tuple[str, bytes, bool, _Convert]]:
+    """Returns each field's name, its template, whether it is optional, and its conversion."""
+    writers = []
+    for field in fields(message):
+        template, convert = _value_writer(field.kind)
+        if field.repeated:
+            convert = functools.partial(_join_values, template, convert)
+            template = b"[%b]"
+        named = b'"%b":%b' % (field.name.encode(), template)
+        writers.append((field.name, named, field.optional, convert))
+    return writers
 
 
-def _writer(field: Field) -> _Write:
-    write = _value_writer(field.kind)
-    if field.repeated:
-        return lambda values: b"[%b]" % b",".join(map(write, values))
-    return write
+def _join_values(template: bytes, convert: _Convert, values: Sequence[Any]) -> bytes:
+    converted = values if convert is None else map(convert, values)
+    return b",".join([template % value for value in converted])
 
 
-def _value_writer(kind: Any) -> _Write:
-    """Returns the function that encodes one value of this kind."""
+def _value_writer(kind: Any) -> tuple[bytes, _Convert]:
+    """Returns the template for the % operator and the conversion of one value of this kind."""
     if isinstance(kind, Encoded):
         inner = kind.kind
-        return lambda data: to_json(decode(inner, data))
+        return b"%b", lambda data: to_json(decode(inner, data))
     if is_message(kind):
-        return to_json
+        return b"%b", to_json
     if kind is bytes:
-        return lambda data: b'"%b"' % b64encode(data)
+        return b'"%b"', functools.partial(b2a_base64, newline=False)
     if kind is str:
-        return lambda text: json_string(text.encode("utf-8", "surrogateescape"))
+        return b"%b", lambda text: json_string(text.encode("utf-8", "surrogateescape"))
     if kind is bool:
-        return lambda value: b"true" if value else b"false"
+        return b"%b", lambda value: b"true" if value else b"false"
     if isinstance(kind, enum.EnumType):
         names = {int(member): b'"%b"' % member.name.encode() for member in kind}  # type: ignore[var-annotated]
-        return lambda number: names.get(number) or b"%d" % number
+        return b"%b", lambda number: names.get(number) or b"%d" % number
     if kind == UINT32:
-        return lambda number: b"%d" % number
+        return b"%d", None
     # 64-bit integers are quoted, because JavaScript numbers cannot hold them.
-    return lambda number: b'"%d"' % number
+    return b'"%d"', None

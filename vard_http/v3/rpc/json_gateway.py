@@ -16,7 +16,7 @@ from vard_http.claim import DEFAULT_CLAIM, Claim
 from vard_http.gocompat.gojson import GoJsonError
 from vard_http.net.http1_writer import MAX_UNCHECKED_CHUNK_BYTES
 from vard_http.net.memory import MemoryBudget
-from vard_http.net.responses import Response, header_block
+from vard_http.net.responses import Response, SuccessResponse, header_block
 from vard_http.v3.mvcc import errors
 from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.mvcc.readers import Pause
@@ -121,7 +121,7 @@ async def handle_request(
         counters.record_end(call, code)
         if call.on_close is not None:
             call.on_close()
-    return Response(200, SUCCESS_HEADERS, response_body)
+    return SuccessResponse(200, SUCCESS_HEADERS, response_body)
 
 
 async def _large_response(response: LargeResponse, memory: MemoryBudget | None) -> Response:
