@@ -26,10 +26,13 @@ class FrameError(Exception):
     """The received bytes are not a frame that a correct peer could have sent."""
 
 
-def encode_frame(messages: Sequence[AnyMessage]) -> bytes:
+def encode_frame(messages: Sequence[AnyMessage]) -> bytearray:
     """Returns one frame that holds `messages` in order."""
-    body = _encoder.encode(messages)
-    return len(body).to_bytes(_LENGTH_BYTES, "big") + body
+    # Encoding behind the length saves a copy of entries that may have megabytes.
+    frame = bytearray(_LENGTH_BYTES)
+    _encoder.encode_into(messages, frame, _LENGTH_BYTES)
+    frame[:_LENGTH_BYTES] = (len(frame) - _LENGTH_BYTES).to_bytes(_LENGTH_BYTES, "big")
+    return frame
 
 
 class FrameDecoder:

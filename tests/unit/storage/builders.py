@@ -11,7 +11,7 @@ from vard_http.raft.messages import NORMAL, Configuration, Entry, HardState, Sna
 from vard_http.storage import Durable, Identity, Storage, open_storage, schema
 from vard_http.storage.database import Database
 from vard_http.storage.revisions import SqliteRevisions
-from vard_http.v3.mvcc.keyvalue import encode_kv, encode_kv_suffix
+from vard_http.v3.mvcc.keyvalue import encode_kv
 from vard_http.v3.mvcc.rows import Row
 
 CACHE_BYTES = 10_000
@@ -66,7 +66,7 @@ def read_all(data_dir: Path) -> Content:
 
 def row(number: int, revision: int, *, position: int = 0, size: int = 20) -> Row:
     """Returns a v3 row whose value repeats its number `size` times. Every seventh is a deletion."""
-    kv = encode_kv(b"key", 1, revision, 1, encode_kv_suffix(b"%d" % number * size, 0))
+    kv = encode_kv(b"key", 1, revision, 1, b"%d" % number * size, 0)
     return Row(number, revision, position, number % 7 == 0, kv)
 
 

@@ -151,20 +151,24 @@ class KeyIndex:
                 return chunk.items[index]
         return None
 
-    def add(self, item: Item) -> None:
-        """Inserts the item of a new key. It counts as deleted until `mark_created`."""
+    def get_or_add(self, key: bytes) -> Item:
+        """Returns the item of a key. A new one counts as deleted until `mark_created`."""
         if not self._chunks:
-            self._firsts.append(item.key)
-            self._chunks.append(_Chunk([item.key], [item], 0, 0))
-            return
-        number = max(0, bisect_right(self._firsts, item.key) - 1)
+            self._firsts.append(key)
+            self._chunks.append(_Chunk([], [], 0, 0))
+        number = (bisect_right(self._firsts, key) or 1) - 1
         chunk = self._chunks[number]
-        index = bisect_left(chunk.keys, item.key)
-        chunk.keys.insert(index, item.key)
+        keys = chunk.keys
+        index = bisect_left(keys, key)
+        if index < len(keys) and keys[index] == key:
+            return chunk.items[index]
+        item = Item(key)
+        keys.insert(index, key)
         chunk.items.insert(index, item)
-        self._firsts[number] = chunk.keys[0]
-        if len(chunk.keys) > MAX_CHUNK_KEYS:
+        self._firsts[number] = keys[0]
+        if len(keys) > MAX_CHUNK_KEYS:
             self._split(number)
+        return item
 
     def remove(self, key: bytes) -> None:
         """Removes a deleted key from the index."""

@@ -26,24 +26,22 @@ _INT64_MAX: Final = (1 << 63) - 1
 _VALUE_TAG: Final = ord(KV_VALUE)
 
 
-def encode_kv_suffix(value: bytes, lease: int) -> bytes:
-    """Encodes the value and lease fields, which are known before a revision is assigned."""
-    suffix = b"%b%b%b" % (KV_VALUE, varint(len(value)), value) if value else b""
-    if not lease:
-        return suffix
-    # A negative lease ID is encoded as its 64-bit two's complement.
-    return b"%b%b%b" % (suffix, KV_LEASE, varint(lease & _MASK64))
-
-
-def encode_kv(key: bytes, created: int, modified: int, version: int, suffix: bytes) -> bytes:
-    """Encodes the KeyValue of a put. `suffix` comes from `encode_kv_suffix`."""
-    return b"".join((
+def encode_kv(
+    key: bytes, created: int, modified: int, version: int, value: bytes, lease: int
+) -> bytes:
+    """Encodes the KeyValue of a put. It copies the value only once."""
+    parts = [
         KV_KEY, varint(len(key)), key,
         KV_CREATE_REVISION, varint(created),
         KV_MOD_REVISION, varint(modified),
         KV_VERSION, varint(version),
-        suffix,
-    ))  # fmt: skip
+    ]  # fmt: skip
+    if value:
+        parts += (KV_VALUE, varint(len(value)), value)
+    if lease:
+        # A negative lease ID is encoded as its 64-bit two's complement.
+        parts += (KV_LEASE, varint(lease & _MASK64))
+    return b"".join(parts)
 
 
 def encode_deletion(key: bytes) -> bytes:
@@ -53,7 +51,9 @@ def encode_deletion(key: bytes) -> bytes:
 
 def key_of(kv: bytes) -> bytes:
     """Returns the key of an encoded KeyValue."""
-    # Byte 0 is the key's tag.
+    # Byte 0 is the key's tag. A length of up to 0x7F takes one byte.
+    if kv[1] <= 0x7F:
+        return kv[2 : 2 + kv[1]]
     size, start = read_varint(kv, 1)
     return kv[start : start + size]
 

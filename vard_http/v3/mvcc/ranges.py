@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from vard_http.v3.mvcc.deferred import DeferredValues, Selected, read_batches
 from vard_http.v3.mvcc.key_index import Item, bounds
-from vard_http.v3.mvcc.keyvalue import encode_kv, encode_kv_suffix, fields_of
+from vard_http.v3.mvcc.keyvalue import encode_kv, fields_of
 from vard_http.v3.mvcc.readers import Pause, Reader
 from vard_http.v3.mvcc.revisions import Revisions
 from vard_http.v3.mvcc.stamps import DELETION, REVISION_SHIFT
@@ -192,8 +192,7 @@ class Selection:
                 continue
             selected: Selected = stamp
             if request.keys_only:
-                suffix = encode_kv_suffix(b"", lease) if lease else b""
-                selected = encode_kv(item.key, created, modified, version, suffix)
+                selected = encode_kv(item.key, created, modified, version, b"", lease)
                 memory += len(selected)
             run.append(selected if sort_key is None else (sort_key(fields), selected))
         self._reserve(memory + _EXAMINED_KEY_BYTES * len(run))

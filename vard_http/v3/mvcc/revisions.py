@@ -24,7 +24,6 @@ from vard_http.v3.mvcc.key_index import Item, KeyIndex, KeyRange, bounds
 from vard_http.v3.mvcc.keyvalue import (
     encode_deletion,
     encode_kv,
-    encode_kv_suffix,
     parse_index_fields,
 )
 from vard_http.v3.mvcc.obsolete import ObsoleteRows
@@ -283,7 +282,7 @@ class Revisions:
 
     def put(self, key: bytes, value: bytes, lease: int, item: Item | None = None) -> None:
         """Sets a key. Lease 0 means no lease. Passing the result of `get_live` saves a lookup."""
-        item = item or self._get_or_add_item(key)
+        item = item or self._index.get_or_add(key)
         uncommitted = self._uncommitted
         # To save memory, all rows of a write share one int object for their revision.
         revision = uncommitted[0].revision if uncommitted else self.revision + 1
@@ -294,7 +293,7 @@ class Revisions:
             self._index.mark_created(key, revision)
         item.version += 1
         item.lease = lease
-        kv = encode_kv(key, item.created, revision, item.version, encode_kv_suffix(value, lease))
+        kv = encode_kv(key, item.created, revision, item.version, value, lease)
         number = self.next_number
         item.add_stamp(stamp_of(revision, number, len(kv)))
         row = Row(number, revision, len(uncommitted), False, kv, self.at, self.by)
@@ -323,13 +322,6 @@ class Revisions:
         self.next_number += len(rows)
         self._uncommitted += rows
         self.rows.add(rows)
-
-    def _get_or_add_item(self, key: bytes) -> Item:
-        item = self._index.get(key)
-        if item is None:
-            item = Item(key)
-            self._index.add(item)
-        return item
 
     @property
     def changed(self) -> int:
@@ -415,13 +407,16 @@ class Revisions:
         The stamp reads as a deletion if the key did not exist, or if `row` is a put that created
         the key, even after a deletion in the same write. It is ABSENT if that row has been swept.
         """
-        if not row.deleted:
-            _, created, _, _ = parse_index_fields(row.kv, row.revision)
-            if created == row.revision:
-                return ABSENT
         item = self._index.get(row.key)
         assert item is not None
-        return item.before(start_of(row.revision))
+        stamp = item.before(start_of(row.revision))
+        if row.deleted:
+            return stamp
+        if row.position:
+            # An earlier row of the same write may have deleted the key.
+            _, created, _, _ = parse_index_fields(row.kv, row.revision)
+            return ABSENT if created == row.revision else stamp
+        return ABSENT if stamp & DELETION else stamp
 
     def before(self, row: Row) -> bytes | None:
         """Returns the KeyValue of `previous`, or None if there is none or it is compacted."""

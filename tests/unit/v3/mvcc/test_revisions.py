@@ -13,7 +13,7 @@ from tests.unit.v3.mvcc.rows import MemoryRows
 from vard_http.v3.mvcc.errors import COMPACTED, FUTURE_REVISION, StatusError
 from vard_http.v3.mvcc.key_history import HistoryRules, Purge
 from vard_http.v3.mvcc.key_index import Item
-from vard_http.v3.mvcc.keyvalue import encode_kv, encode_kv_suffix, fields_of, key_of
+from vard_http.v3.mvcc.keyvalue import encode_kv, fields_of, key_of
 from vard_http.v3.mvcc.pending import PendingResponse
 from vard_http.v3.mvcc.revisions import Revisions
 from vard_http.v3.mvcc.stamps import ABSENT, stamp_of
@@ -206,7 +206,7 @@ def test_a_write_that_changes_nothing_makes_no_revision() -> None:
     ("value", "lease"), [(b"", 0), (b"v", 0), (b"", -5), (b"v" * 300, 1 << 40)]
 )
 def test_the_hand_written_keyvalue_encoding_matches_the_codec(value: bytes, lease: int) -> None:
-    kv = encode_kv(b"k" * 200, 3, 1 << 33, 1, encode_kv_suffix(value, lease))
+    kv = encode_kv(b"k" * 200, 3, 1 << 33, 1, value, lease)
     message = KeyValue(
         key=b"k" * 200, create_revision=3, mod_revision=1 << 33, version=1, value=value, lease=lease
     )
