@@ -36,8 +36,11 @@ MAX_BATCH_BYTES: Final = PAGE_SIZE - 100
 _ROW_OVERHEAD_BYTES: Final = 27
 """A row takes this much in a batch in addition to its KeyValue and its client."""
 
-_REFERENCE_BYTES: Final = 12
-"""A reference to a large value takes this much."""
+_LARGE_VALUE_WEIGHT_BYTES: Final = 500
+"""A large value counts as this much in its batch.
+
+Reading one row decodes its whole batch, so the rows of large values must not be packed too densely.
+"""
 
 # One step of `migrate` or `truncate` handles at most this many batches and bytes, in about 10 ms.
 STEP_BATCHES = 64
@@ -182,7 +185,7 @@ class RowTable:
             if size >= large_bytes and not row.deleted:
                 stored = self._separate_value(row, new_values, claimed)
                 fields = astuple(stored)
-                size = len(stored.kv) + _REFERENCE_BYTES
+                size = len(stored.kv) + _LARGE_VALUE_WEIGHT_BYTES
             size += len(row.by) + _ROW_OVERHEAD_BYTES
             if batch and batch_bytes + size > MAX_BATCH_BYTES:
                 batches.append(_blob_of(previous, batch))
