@@ -44,6 +44,13 @@ Writes wait for a checkpoint, so more pages mean a higher tail latency. The numb
 random each time, because the members' logs grow alike and they should not all stall together.
 """
 
+MIN_COMMITS_PER_CHECKPOINT = 16
+MAX_CHECKPOINT_PAGES = 2400
+"""Until the WAL has this many pages, a checkpoint also waits for MIN_COMMITS_PER_CHECKPOINT.
+
+Otherwise every commit of large values would pay for the five fsyncs of a checkpoint.
+"""
+
 WAL_LIMIT_BYTES = 16 << 20
 """A WAL that a large transaction has grown is truncated to this size when it restarts."""
 
@@ -226,6 +233,8 @@ class Database:
         self._failure: str | None = None
         self._undo: list[Callable[[], object]] = []
         self._wal_pages = 0
+        self._commits = 0
+        """This counts the commits since the last checkpoint."""
         self._may_be_full = True
         """This is True from startup, and after a write hit a full disk, until a checkpoint."""
         self._checkpoint_pages = rng.choice(CHECKPOINT_PAGES)
@@ -348,6 +357,7 @@ class Database:
         except sqlite3.Error as error:
             raise self._write_error(error) from error
         self._undo = []
+        self._commits += 1
         self.count_written(size)
 
     def on_rollback(self, undo: Callable[[], object]) -> None:
@@ -365,6 +375,7 @@ class Database:
             self._connection.execute(sql, parameters)
         except sqlite3.Error as error:
             raise self._write_error(error) from error
+        self._commits += 1
         self.count_written(size)
 
     def count_written(self, size: int) -> None:
@@ -415,6 +426,8 @@ class Database:
 
     @property
     def checkpoint_due(self) -> bool:
+        if self._commits < MIN_COMMITS_PER_CHECKPOINT:
+            return self._wal_pages >= MAX_CHECKPOINT_PAGES
         return self._wal_pages >= self._checkpoint_pages
 
     def checkpoint(self, mode: str = "PASSIVE") -> int:
@@ -424,7 +437,7 @@ class Database:
         clears it. Raises StorageFull if the main file cannot grow; the WAL then keeps its pages.
         """
         # The checkpoint stays due if it fails.
-        self._wal_pages = self._checkpoint_pages
+        self._wal_pages = MAX_CHECKPOINT_PAGES
         if self._may_be_full:
             # The WAL might have space for setting the mark but not for clearing it. Merging it then
             # would leave a file that is rejected at startup. A merged WAL is reused from its start,
@@ -444,6 +457,7 @@ class Database:
         self._may_be_full = False
         # The WAL now holds only the page with the mark.
         self._wal_pages = 1
+        self._commits = 0
         self._checkpoint_pages = rng.choice(CHECKPOINT_PAGES)
         return frames
 
@@ -477,6 +491,8 @@ class Database:
         except sqlite3.Error as error:
             raise self._write_error(error) from error
         self.count_pages(pages * _PAGES_CHANGED_PER_MOVE)
+        # Background work should rather pay for more checkpoints than delay clients with a long one.
+        self._commits += MIN_COMMITS_PER_CHECKPOINT
         return self.space().pages > 0
 
     def rewrite(self) -> None:

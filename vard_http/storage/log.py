@@ -12,7 +12,6 @@ from typing import Final, NamedTuple
 from zlib import crc32
 
 import msgspec
-from google_crc32c import value as crc32c
 
 from vard_http.raft.log import batches, find_batch_end
 from vard_http.raft.messages import Entry, HardState, SnapshotMeta
@@ -77,7 +76,7 @@ class _Append:
     def __init__(self, entries: Sequence[Entry], large_values: LargeValues) -> None:
         self._large_values = large_values
         self.values: list[NewValue] = []
-        self._offers: list[tuple[int, int, int, memoryview]] = []
+        self._offers: list[tuple[int, int, memoryview]] = []
         self.batches = [self._encode(batch) for batch in batches(entries, BATCH_BYTES)]
 
     def _encode(self, entries: Sequence[Entry]) -> _Batch:
@@ -105,9 +104,9 @@ class _Append:
         position = 0
         for start, end in find_large_values(data):
             value = self._large_values.create(data[start:end])
-            id, crc, _ = value
+            id, _, _ = value
             self.values.append(value)
-            self._offers.append((entry.index, id, crc, view[start:end]))
+            self._offers.append((entry.index, id, view[start:end]))
             references.append(_Reference(entry.index, start, id))
             rest.append(view[position:start])
             position = end
@@ -331,11 +330,9 @@ class LogTable:
             shared = self._values.shared_among(ids)
             for reference in references:
                 if reference.index > offer_after and reference.id not in shared:
-                    value = stored[reference.id]
-                    view = memoryview(entries[positions[reference.index]].data)[reference.offset :]
-                    self._values.offer(
-                        reference.index, reference.id, crc32c(value), view[: len(value)]
-                    )
+                    view = memoryview(entries[positions[reference.index]].data)
+                    end = reference.offset + len(stored[reference.id])
+                    self._values.offer(reference.index, reference.id, view[reference.offset : end])
         return entries
 
     def _references(self, rows: Sequence[_Batch]) -> list[_Reference]:

@@ -16,7 +16,7 @@ import sqlite3
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from operator import attrgetter
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 from google_crc32c import value as crc32c
@@ -27,7 +27,7 @@ from vard_http.storage.blobs import BlobTable, id_list
 from vard_http.storage.database import PAGE_SIZE, Database, Query
 from vard_http.storage.errors import damaged
 from vard_http.storage.values import LargeValues, NewValue
-from vard_http.v3.mvcc.keyvalue import fields_of, with_value, without_value
+from vard_http.v3.mvcc.keyvalue import locate_value, with_value
 from vard_http.v3.mvcc.rows import Row
 
 MAX_BATCH_BYTES: Final = PAGE_SIZE - 100
@@ -77,6 +77,8 @@ class StoredRow(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
         """Returns the size of the whole KeyValue."""
         return len(self.kv) + self.omitted_bytes
 
+
+_KV_FIELD: Final = StoredRow.__struct_fields__.index("kv")
 
 _decode: Final = msgspec.msgpack.Decoder(list[StoredRow]).decode
 _number_of: Final = attrgetter("number")
@@ -183,9 +185,8 @@ class RowTable:
             fields = astuple(row)
             size = len(row.kv)
             if size >= large_bytes and not row.deleted:
-                stored = self._separate_value(row, new_values, claimed)
-                fields = astuple(stored)
-                size = len(stored.kv) + _LARGE_VALUE_WEIGHT_BYTES
+                fields = self._separate_value(row, new_values, claimed)
+                size = len(fields[_KV_FIELD]) + _LARGE_VALUE_WEIGHT_BYTES
             size += len(row.by) + _ROW_OVERHEAD_BYTES
             if batch and batch_bytes + size > MAX_BATCH_BYTES:
                 batches.append(_blob_of(previous, batch))
@@ -202,23 +203,22 @@ class RowTable:
 
     def _separate_value(
         self, row: Row, new_values: list[NewValue], claimed: list[int]
-    ) -> StoredRow:
-        """Replaces a large value with a reference, which it adds to one of the two lists."""
-        stored = StoredRow(*astuple(row))
-        fields = fields_of(row.kv)
-        if len(fields.value) < values.LARGE_VALUE_BYTES:
-            return stored  # It is the key that is large.
-        value_id = self._values.claim(fields.value)
+    ) -> tuple[Any, ...]:
+        """Returns the fields of a row's StoredRow. It adds a large value to one of the two
+        lists."""
+        kv = row.kv
+        field_start, start, end = locate_value(kv)
+        if end - start < values.LARGE_VALUE_BYTES:
+            return astuple(row)  # It is the key that is large.
+        value_id = self._values.claim(kv, start, end)
         if value_id is None:
-            new_values.append(self._values.create(fields.value))
+            new_values.append(self._values.create(kv[start:end]))
             value_id, _, _ = new_values[-1]
         else:
             claimed.append(value_id)
-        stored.kv = without_value(row.kv, fields)
-        stored.value_id = value_id
-        stored.value_offset = fields.before_value
-        stored.omitted_bytes = fields.after_value - fields.before_value
-        return stored
+        rest = kv[:field_start] + kv[end:]
+        reference = (value_id, field_start, end - field_start)
+        return row.number, row.revision, row.position, False, rest, row.at, row.by, *reference
 
     def _insert_batches(
         self, connection: sqlite3.Connection, batches: Sequence[tuple[int, int, bytes]]

@@ -14,6 +14,7 @@ import re
 import sqlite3
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
+from itertools import islice
 from typing import Final, NamedTuple
 
 from google_crc32c import value as crc32c
@@ -38,6 +39,14 @@ NewValue = tuple[int, int, bytes]
 """A value that is to be inserted consists of its ID, its CRC-32C and its bytes."""
 
 
+_SAMPLE_BYTES: Final = 32
+
+_Sample = tuple[int, bytes]
+
+_MAX_COMPARED_OFFERS: Final = 64
+"""A row is compared with at most this many offered values that have the same sample."""
+
+
 class _Offer(NamedTuple):
     """Describes a value of a log entry that no row refers to yet."""
 
@@ -45,6 +54,11 @@ class _Offer(NamedTuple):
     id: int
     data: memoryview
     """This is a view of the entry, which the Raft core holds in memory anyway."""
+
+
+def _sample(value: memoryview) -> _Sample:
+    """Returns a value's size and a few evenly spaced bytes, which is cheaper than a hash."""
+    return len(value), value[:: 1 + len(value) // _SAMPLE_BYTES].tobytes()
 
 
 def find_large_values(data: bytes) -> Iterator[tuple[int, int]]:
@@ -69,8 +83,8 @@ class LargeValues:
         self._database = database
         self._table = BlobTable("value", database.path)
         self._last_id: int = database.query("SELECT ifnull(max(id), 0) FROM value")[0][0]
-        self._offers: dict[int, deque[_Offer]] = {}
-        """This maps a CRC-32C to the offered values that have it, oldest first."""
+        self._offers: dict[_Sample, deque[_Offer]] = {}
+        """This holds the offered values by their `_sample`, oldest first."""
 
     def get(self, query: Query, ids: Sequence[int]) -> dict[int, bytes]:
         """Returns the values with these IDs. Raises StorageError."""
@@ -96,9 +110,9 @@ class LargeValues:
         self._table.insert(connection, values)
         self._database.count_rows_written([len(data) for _, _, data in values])
 
-    def offer(self, index: int, id: int, crc: int, data: memoryview) -> None:
+    def offer(self, index: int, id: int, data: memoryview) -> None:
         """Lets a row claim a value of log entry `index`, whose append must be committed."""
-        self._offers.setdefault(crc, deque()).append(_Offer(index, id, data))
+        self._offers.setdefault(_sample(data), deque()).append(_Offer(index, id, data))
 
     def withdraw(self, applies_to: Callable[[int], bool]) -> None:
         """Ends the offers of the entries whose index satisfies `applies_to`.
@@ -106,25 +120,27 @@ class LargeValues:
         It must be called before entries are deleted. A value that is not on offer is merely written
         a second time, so neither this nor `claim` has to be undone after a rollback.
         """
-        for crc, offers in list(self._offers.items()):
+        for sample, offers in list(self._offers.items()):
             remaining = deque(offer for offer in offers if not applies_to(offer.entry_index))
             if remaining:
-                self._offers[crc] = remaining
+                self._offers[sample] = remaining
             else:
-                del self._offers[crc]
+                del self._offers[sample]
 
-    def claim(self, data: bytes) -> int | None:
-        """Returns the ID of an offered value that equals `data`. `share` must follow."""
-        crc = crc32c(data)
-        offers = self._offers.get(crc)
-        if offers is None:
-            return None
-        offer = offers.popleft()
-        if not offers:
-            del self._offers[crc]
-        # `startswith` compares with memcmp, whereas `==` on a memoryview goes byte by byte.
-        is_equal = len(data) == len(offer.data) and data.startswith(offer.data)
-        return offer.id if is_equal else None
+    def claim(self, kv: bytes, start: int, end: int) -> int | None:
+        """Returns the ID of an offered value that equals `kv[start:end]`. `share` must follow."""
+        sample = _sample(memoryview(kv)[start:end])
+        offers = self._offers.get(sample, deque())
+        for position, offer in enumerate(islice(offers, _MAX_COMPARED_OFFERS)):
+            # `startswith` compares with memcmp and copies nothing.
+            if kv.startswith(offer.data, start):
+                # Rows come in the order of the log, so the earlier offers were never put.
+                for _ in range(position + 1):
+                    offers.popleft()
+                if not offers:
+                    del self._offers[sample]
+                return offer.id
+        return None
 
     def share(self, connection: sqlite3.Connection, ids: Sequence[int]) -> None:
         """Records that claimed values now have a second owner."""

@@ -347,6 +347,7 @@ async def test_a_large_snapshot_is_checkpointed_in_small_steps(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(database, "CHECKPOINT_PAGES", range(50, 51))
+    monkeypatch.setattr(database, "MAX_CHECKPOINT_PAGES", 100)
     storage = new_storage(tmp_path / "data")
     replica = make_replica(storage, snapshot_count=20, catch_up_entries=5)
     frames: list[int] = []

@@ -78,7 +78,8 @@ def test_a_checkpoint_is_due_before_the_wal_is_long(
         storage.append(batch, None)
     frames = storage._database.checkpoint()
     largest = count * (size + 20) // 4096
-    assert CHECKPOINT_PAGES.start * 2 // 3 < frames < CHECKPOINT_PAGES.stop * 4 // 3 + largest
+    limit = module.MAX_CHECKPOINT_PAGES if size >= 10**6 else CHECKPOINT_PAGES.stop * 4 // 3
+    assert CHECKPOINT_PAGES.start * 2 // 3 < frames < limit + 2 * largest
     assert not storage.checkpoint_due
 
 

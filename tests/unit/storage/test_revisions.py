@@ -46,10 +46,10 @@ def test_rows_of_a_whole_snapshot_do_not_pile_up_in_the_wal(
     opened: Database, tmp_path: Path
 ) -> None:
     stored = SqliteRevisions(opened, CACHE_BYTES)
-    for number in range(1, 10):
-        stored.add([row(number, number, size=1 << 20)])
+    for number in range(1, 20):
+        stored.add([row(number, number, size=(1 << 20) // len(str(number)))])
         stored.flush_excess()
-    assert (tmp_path / "vard.db-wal").stat().st_size < 5 << 20
+    assert (tmp_path / "vard.db-wal").stat().st_size < 12 << 20
 
 
 def test_dropped_rows_are_deleted_and_the_others_remain(opened: Database) -> None:

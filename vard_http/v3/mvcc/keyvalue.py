@@ -59,15 +59,13 @@ def key_of(kv: bytes) -> bytes:
 
 
 class Fields(NamedTuple):
-    """Holds a KeyValue's fields except the key. kv[before_value:after_value] is the value field."""
+    """Holds a KeyValue's fields except the key."""
 
     created: int
     modified: int
     version: int
     value: bytes
     lease: int
-    before_value: int
-    after_value: int
 
 
 def fields_of(kv: bytes) -> Fields:
@@ -77,7 +75,6 @@ def fields_of(kv: bytes) -> Fields:
     created, position = read_varint(kv, position + key_size + 1)
     modified, position = read_varint(kv, position + 1)
     version, position = read_varint(kv, position + 1)
-    before_value = position
     value = b""
     if kv[position : position + 1] == KV_VALUE:
         value_size, start = read_varint(kv, position + 1)
@@ -88,7 +85,7 @@ def fields_of(kv: bytes) -> Fields:
         lease, _ = read_varint(kv, position + 1)
         if lease > _INT64_MAX:
             lease -= 1 << 64
-    return Fields(created, modified, version, value, lease, before_value, position)
+    return Fields(created, modified, version, value, lease)
 
 
 def parse_index_fields(kv: bytes, modified: int) -> tuple[bytes, int, int, int]:
@@ -140,11 +137,22 @@ def parse_index_fields(kv: bytes, modified: int) -> tuple[bytes, int, int, int]:
     return key, created, version, lease
 
 
+def locate_value(kv: bytes) -> tuple[int, int, int]:
+    """Returns where a put's value field starts, and where the value in it starts and ends."""
+    key_size, position = read_varint(kv, 1)
+    position += key_size
+    for _ in (KV_CREATE_REVISION, KV_MOD_REVISION, KV_VERSION):
+        # Skip the tag and the varint, whose last byte is 0x7F or less.
+        position += 1
+        while kv[position] > 0x7F:
+            position += 1
+        position += 1
+    if position == len(kv) or kv[position] != _VALUE_TAG:
+        return position, position, position
+    size, start = read_varint(kv, position + 1)
+    return position, start, start + size
+
+
 def with_value(kv: bytes, offset: int, value: bytes) -> bytes:
-    """Reverses `without_value`. `offset` is the `before_value` of the original's fields."""
+    """Inserts the value field, which `kv` lacks, at `offset`."""
     return b"".join((kv[:offset], KV_VALUE, varint(len(value)), value, kv[offset:]))
-
-
-def without_value(kv: bytes, fields: Fields) -> bytes:
-    """Returns `kv` without its value. `fields` must be `fields_of(kv)`."""
-    return kv[: fields.before_value] + kv[fields.after_value :]

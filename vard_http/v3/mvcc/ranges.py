@@ -173,7 +173,7 @@ class Selection:
                 yield batch
                 continue
             for kv, position in zip(batch, positions, strict=False):
-                created, modified, version, value, lease, _, _ = fields_of(kv)
+                created, modified, version, value, lease = fields_of(kv)
                 value = value if needs_value else b""
                 described[position] = (created, modified, version, value, lease)
             if needs_value:
