@@ -10,7 +10,12 @@ from tests.faults.shim import Shim
 from tests.harness.ports import PortLease, lease_port
 from tests.harness.processes import Endpoint, Server
 
-FLAGS = ("--election-timeout=500", "--heartbeat-interval=50", "--snapshot-count=500")
+FLAGS = (
+    "--election-timeout=500",
+    "--heartbeat-interval=50",
+    "--snapshot-count=500",
+    "--history-bytes=200000",
+)
 
 
 class ProxiedEndpoint(Endpoint):

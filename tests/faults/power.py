@@ -1,8 +1,8 @@
 """This command checks that acknowledged writes survive simulated power cuts.
 
 It writes to one member and cuts the power at a random file operation, sometimes during startup.
-Unsynced data is lost completely or partly. After each successful restart, every acknowledged write
-must be present.
+Meanwhile the member compacts, expires its key history and shrinks its file. Unsynced data is lost
+completely or partly. After each successful restart, every acknowledged write must be present.
 
 python -m tests.faults.power --cuts 100 --seed 1
 """
@@ -17,6 +17,7 @@ import signal
 import sys
 import time
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -31,6 +32,11 @@ from tests.harness.v3 import to_base64
 
 CLIENTS: Final = 4
 KEYS: Final = 30
+FLAGS: Final = ("--snapshot-count=100", "--history-bytes=100000")
+"""The limits are so low that the log and the key history are trimmed all the time."""
+VALUE_BYTES: Final = (10, 500, 2000, 9000)
+"""The larger two are shared by the log and the v3 rows, and the largest spans several pages."""
+DELETE_PROBABILITY: Final = 0.2
 OPERATIONS: Final = (1, 10, 100, 1000, 4000)
 """The cut comes after at most this many file operations; one limit is chosen at random."""
 FRESH_START_PROBABILITY: Final = 0.1
@@ -48,6 +54,7 @@ class PowerCuts(Struct):
     fresh: int = 0
     verified: int = 0
     acknowledged: int = 0
+    compactions: int = 0
     dropped: int = 0
     torn: int = 0
     kept: int = 0
@@ -58,7 +65,7 @@ class PowerCuts(Struct):
 class Writer:
     """Overwrites its keys in rotation, and tracks each key's acknowledged and possible values.
 
-    Writers with an odd number use the v3 API.
+    Writers with an odd number use the v3 API, and also delete keys. None stands for an absent key.
     """
 
     def __init__(self, number: int, member: Member, rng: random.Random) -> None:
@@ -68,8 +75,8 @@ class Writer:
         self._rng = rng
         self._count = 0
         self.acknowledged = 0
-        self.confirmed: dict[str, tuple[str, int]] = {}
-        self.doubtful: dict[str, set[str]] = {}
+        self.confirmed: dict[str, tuple[str, int] | None] = {}
+        self.doubtful: dict[str, set[str | None]] = {}
 
     async def run(self) -> None:
         """Writes until the member dies."""
@@ -87,7 +94,20 @@ class Writer:
     async def _write(self) -> None:
         self._count += 1
         key = f"/{'v3' if self._v3 else 'power'}/{self._name}-{self._count % KEYS}"
-        value = f"{self._count} " + "x" * self._rng.choice((10, 500, 9000))
+        if self._v3 and self._rng.random() < DELETE_PROBABILITY:
+            await self._delete(key)
+        else:
+            await self._put(key)
+        self.doubtful[key].clear()
+        self.acknowledged += 1
+
+    async def _delete(self, key: str) -> None:
+        self.doubtful.setdefault(key, set()).add(None)
+        await _call_v3(self._connection, "kv/deleterange", key=to_base64(key))
+        self.confirmed[key] = None
+
+    async def _put(self, key: str) -> None:
+        value = f"{self._count} " + "x" * self._rng.choice(VALUE_BYTES)
         self.doubtful.setdefault(key, set()).add(value)
         if self._v3:
             fields = {"key": to_base64(key), "value": to_base64(value)}
@@ -99,8 +119,6 @@ class Writer:
         body = parsed(response)
         index = body["header"]["revision"] if self._v3 else body["node"]["modifiedIndex"]
         self.confirmed[key] = (value, int(index))
-        self.doubtful[key].clear()
-        self.acknowledged += 1
 
     def losses(self, leaves: Mapping[str, tuple[str, int]]) -> list[str]:
         """Returns the keys that have neither their acknowledged value nor one sent after it.
@@ -111,16 +129,40 @@ class Writer:
         for key in self.confirmed.keys() | self.doubtful.keys():
             confirmed = self.confirmed.get(key)
             actual = leaves.get(key)
-            later = actual is not None and actual[0] in self.doubtful.get(key, ())
-            rising = confirmed is None or (actual is not None and actual[1] > confirmed[1])
+            later = (None if actual is None else actual[0]) in self.doubtful.get(key, ())
+            rising = confirmed is None or actual is None or actual[1] > confirmed[1]
             if actual != confirmed and not (later and rising):
                 violations.append(
                     f"{key} is {_short(actual)}, acknowledged was {_short(confirmed)}"
                 )
-            if actual is not None:
-                self.confirmed[key] = actual
+            self.confirmed[key] = actual
             self.doubtful.get(key, set()).clear()
         return violations
+
+
+async def _call_v3(connection: Connection, path: str, **fields: object) -> Any:
+    """Returns the response to a v3 request. Raises NotSent or NoResponse unless it succeeds."""
+    response = await connection.request("POST", f"/v3/{path}", fields)
+    if response.status != 200:
+        raise NoResponse(f"{response}")
+    return parsed(response)
+
+
+async def _compact_repeatedly(member: Member, result: PowerCuts) -> None:
+    """Compacts up to the current revision and defragments, until the member dies."""
+    connection = Connection(member.port)
+    with suppress(NotSent, NoResponse):
+        while True:
+            # The put creates a revision that is not compacted yet.
+            written = await _call_v3(connection, "kv/put", key=to_base64("/compactor"))
+            await _call_v3(connection, "kv/compaction", revision=written["header"]["revision"])
+            await _call_v3(connection, "maintenance/defragment")
+            result.compactions += 1
+
+
+async def _run_clients(member: Member, writers: list[Writer], result: PowerCuts) -> None:
+    """Writes and compacts until the member dies."""
+    await asyncio.gather(_compact_repeatedly(member, result), *(writer.run() for writer in writers))
 
 
 def _short(content: tuple[str, int] | None) -> str:
@@ -128,18 +170,18 @@ def _short(content: tuple[str, int] | None) -> str:
 
 
 async def cut_power(cuts: int, seed: int, library: Path, *, lies: bool = False) -> PowerCuts:
-    """Cuts the power of one member `cuts` times.
+    """Cuts the power of one member `cuts` times, or more if it has not completed a compaction yet.
 
     With `lies`, fsync reports success without syncing, so acknowledged writes get lost.
     """
     rng = random.Random(seed)
-    [member] = create_members(1, library, ["--snapshot-count=100"])
+    [member] = create_members(1, library, FLAGS)
     result = PowerCuts()
     try:
         assert member.shim is not None
         member.shim.set(journal=1, sync_lies=int(lies))
         writers = [Writer(number, member, rng) for number in range(CLIENTS)]
-        while result.cuts < cuts and not result.violations:
+        while (result.cuts < cuts or not result.compactions) and not result.violations:
             await _run_one_cut(member, writers, rng, result)
         if not result.violations:
             await _start(member, writers, result)
@@ -172,7 +214,7 @@ async def _run_one_cut(
             result.at_stop += await _stop(member, writers, rng.randint(1, 12), policy, seed)
         elif not early:
             member.shim.arm(after, policy, seed)
-        await asyncio.gather(*(writer.run() for writer in writers))
+        await _run_clients(member, writers, result)
     elif not result.violations:
         result.at_start += 1
     if not result.violations:
@@ -230,7 +272,8 @@ def describe(result: PowerCuts, seed: int) -> str:
     lines = [
         f"power cuts: {result.cuts} (seed {seed}), {result.at_start} of them before it served"
         f", {result.at_stop} while it stopped, {result.fresh} times a new member",
-        f"restarts verified: {result.verified}, acknowledged writes: {result.acknowledged}",
+        f"restarts verified: {result.verified}, acknowledged writes: {result.acknowledged}"
+        f", compactions with defragmentation: {result.compactions}",
         f"writes that were not synced: {result.dropped} dropped, {result.torn} torn,"
         f" {result.kept} kept; {result.names_dropped} names dropped",
         *(f"violated: {violation}" for violation in result.violations[:10]),

@@ -23,6 +23,7 @@ from tests.faults.watching import IDLE_TIMEOUT_SECONDS, Watcher
 from tests.faults.workload import Client, ClientContext, RegisterClient
 from tests.harness.http1 import Response
 from tests.harness.v3 import to_base64
+from vard_http.storage.values import LARGE_VALUE_BYTES
 from vard_http.v3.pb.administration import HashKVRequest, HashKVResponse
 from vard_http.v3.pb.protobuf import decode, encode
 
@@ -87,22 +88,23 @@ def _parse_result(kind: Kind, response_json: Json) -> Result:
 
 
 class UniqueWriter(Client):
-    """Writes two new keys in one transaction. They are never written again."""
+    """Writes a small and a large value in one transaction. Their keys are never written again."""
 
     _number = 0
 
     async def work(self) -> None:
         self._number += 1
-        keys = [f"/v3/kept/{self.name}/{self._number}{half}" for half in "ab"]
+        small, large = (f"/v3/kept/{self.name}/{self._number}{half}" for half in "ab")
+        values = {small: small, large: large.ljust(LARGE_VALUE_BYTES, ".")}
         invoked = self.context.now()
         returned = None
         revision = 0
-        response_json = await self.call("kv/txn", success=[_put(key, key) for key in keys])
+        response_json = await self.call("kv/txn", success=[_put(*pair) for pair in values.items()])
         if response_json is not None:
             returned = self.context.now()
             revision = int(response_json["header"]["revision"])
         self.context.history.unique_writes += [
-            UniqueWrite(key, key, invoked, returned, revision) for key in keys
+            UniqueWrite(key, value, invoked, returned, revision) for key, value in values.items()
         ]
 
 
