@@ -22,6 +22,7 @@ SMOKE_RUNS = 4
 
 NETWORK_EVENTS = {"lost", "late", "repeated", "overtaken"}
 MEMBER_EVENTS = {
+    "entries sent from disk",
     "key expired",
     "lock taken",
     "log compacted",

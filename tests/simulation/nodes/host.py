@@ -48,6 +48,8 @@ BOOT_DATE: Final = 1_700_000_000 * 10**9
 SLOW_WRITE_MICROSECONDS: Final = 3_000
 FORWARD_DELAY_MICROSECONDS: Final = 1_000
 """A forwarded lease request, or its response, takes this long between two members."""
+HISTORY_BYTES: Final = (0, 1500)
+"""A host keeps no key history, so that it drops rows before they are written, or a few rows."""
 
 
 class Crashed(BaseException):
@@ -73,6 +75,7 @@ class Host:
         """Sending one byte to another host takes this many microseconds."""
         self.disk_fails = False
         self.has_rtc = True
+        self.history_bytes = HISTORY_BYTES[bits(world.seed, member) % len(HISTORY_BYTES)]
         self._writes = 0
 
     @property
@@ -143,7 +146,9 @@ class Process:
         self.started_at = world.scheduler.now
         self.loop = VirtualLoop(world.scheduler, host.clock, self)  # type: ignore[abstract]
         self.transport = SimulatedTransport(self, CLUSTER, host.member)
-        self.storage = SimulatedStorage(host.disk, host.identity, self, self, world.row)
+        self.storage = SimulatedStorage(
+            host.disk, host.identity, self, self, world.row, host.history_bytes
+        )
         self.replica: ServerReplica | None = None
         self.crash_point = ""
         self.power_cut = False

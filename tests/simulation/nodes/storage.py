@@ -86,14 +86,15 @@ class RowsDatabase(MemoryDatabase):
 
 
 class NoHistory(SqliteKeyHistory):
-    """NoHistory stores no v2 changes, and lets a few compacted v3 rows stay."""
+    """NoHistory stores no v2 changes, and lets `row_bytes` of compacted v3 rows stay."""
 
     is_enabled = due = needs_own_write = has_pending = should_unpack = False
     size = latest = 0
-    rules = HistoryRules(max_row_bytes=1500, max_age_ns=10**15)
+    rules = HistoryRules()
 
-    def __init__(self) -> None:
+    def __init__(self, row_bytes: int) -> None:
         """Skips the real constructor, because there is no database."""
+        self.rules = HistoryRules(max_row_bytes=row_bytes, max_age_ns=10**15)
 
     def spans(self) -> Sequence[Span]:
         return ()
@@ -132,6 +133,7 @@ class SimulatedStorage(Storage):
         hardware: Hardware,
         observer: AppendObserver,
         row: int = 500,
+        history_bytes: int = 0,
     ) -> None:
         """Compaction deletes `row` entries at a time, as if they were stored in one row."""
         self.identity = identity
@@ -139,7 +141,7 @@ class SimulatedStorage(Storage):
         self.appended_bytes = 0
         self.worker = SimulatedWorker()
         self.reader = SimulatedWorker()
-        self.history = NoHistory()
+        self.history = NoHistory(history_bytes)
         self._disk = disk
         self._hardware = hardware
         self._row = row

@@ -63,7 +63,7 @@ class MemoryDatabase:
 def use_tiny_slices(monkeypatch, rng):
     """Makes all sliced work take many slices, so that crashes fall between them."""
     monkeypatch.setattr(revisions, "FLUSH_THRESHOLD_ROWS", rng.choice((2, 6, 20, 40)))
-    monkeypatch.setattr(revisions, "SLICE_ROWS", rng.choice((1, 2, 5)))
+    monkeypatch.setattr(revisions, "SLICE_ROWS", rng.choice((1, 2, 5, 50)))
     monkeypatch.setattr(revisions, "SLICE_BYTES", rng.choice((60, 1000)))
     monkeypatch.setattr(revisions, "DELETE_STEP_ROWS", rng.choice((1, 3)))
     monkeypatch.setattr(revisions, "DELETE_SLICE_STEPS", rng.choice((1, 3)))

@@ -49,7 +49,7 @@ CLOCK = {
 }
 """These attributes of `State` determine only when something happens."""
 
-CONSTANT = {"settings", "rng"}
+CONSTANT = {"settings", "rng", "archive"}
 TRANSIENT = {"flush_due"}
 """These attributes are set before each use."""
 

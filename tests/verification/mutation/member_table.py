@@ -11,6 +11,7 @@ from tests.verification.mutation.builders import campaign, caught, lease_faults,
 from tests.verification.mutation.faults import leases, node, storage, store
 
 LOG = "storage/test_log.py"
+REPLAY = "storage/test_crash_consistency.py::test_the_log_can_be_replayed_after_every_transaction"
 WAITING = "replica/test_waiting.py"
 
 STORAGE = (
@@ -76,6 +77,19 @@ STORAGE = (
     caught(
         storage.take_received_chunks_in_any_order,
         unit("storage/test_snapshots.py::test_chunks_out_of_order_are_rejected"),
+    ),
+    caught(
+        storage.delete_a_shared_value_with_its_first_owner,
+        unit(
+            "storage/test_values.py::test_a_value_is_written_once_and_deleted_with_its_last_owner"
+        ),
+        unit(REPLAY),
+    ),
+    caught(storage.offer_the_values_of_truncated_entries, unit(REPLAY)),
+    caught(
+        storage.delete_a_tombstone_first,
+        unit(REPLAY),
+        nodes("nodes-compaction-v3", "v3_crash_consistency"),
     ),
 )
 

@@ -13,11 +13,13 @@ from vard_http.storage import Storage, StorageFailed, database
 from vard_http.storage import log as storage_log
 from vard_http.storage import snapshots as storage_snapshots
 from vard_http.storage import storage as storage_module
-from vard_http.storage.codec import decode_entries, unsigned
+from vard_http.storage.codec import unsigned
 from vard_http.storage.database import Database
 from vard_http.storage.durable import INSERT_HARD_STATE, hard_state_row
 from vard_http.storage.log import LogTable
+from vard_http.storage.revisions import SqliteRevisions
 from vard_http.storage.snapshots import Snapshot, Snapshots
+from vard_http.storage.values import LargeValues
 
 
 def commit_without_sync(patch: pytest.MonkeyPatch) -> None:
@@ -52,9 +54,9 @@ def lose_the_last_row(patch: pytest.MonkeyPatch) -> None:
     """The last append is not read back at a restart."""
     original = LogTable.read
 
-    def read(log: LogTable) -> list[Entry]:
+    def read(log: LogTable, snapshot_index: int) -> list[Entry]:
         rows = log._database.query("SELECT max(first) FROM log")
-        return [entry for entry in original(log) if entry.index < (rows[0][0] or 0)]
+        return [entry for entry in original(log, snapshot_index) if entry.index < (rows[0][0] or 0)]
 
     patch.setattr(LogTable, "read", read)
 
@@ -103,7 +105,7 @@ def replace_what_is_committed(patch: pytest.MonkeyPatch) -> None:
 
 def trust_rows_unchecked(patch: pytest.MonkeyPatch) -> None:
     """The checksums of the log's rows are not compared."""
-    patch.setattr(LogTable, "_decode", lambda log, last, first, data, crc: decode_entries(data))
+    patch.setattr(LogTable, "_verify", lambda log, batch: None)
 
 
 def trust_the_hard_state_unchecked(patch: pytest.MonkeyPatch) -> None:
@@ -170,3 +172,38 @@ def take_received_chunks_in_any_order(patch: pytest.MonkeyPatch) -> None:
         storage._snapshots.write(storage._received, data)
 
     patch.setattr(Storage, "receive_chunk", receive_chunk)
+
+
+def delete_a_shared_value_with_its_first_owner(patch: pytest.MonkeyPatch) -> None:
+    """A value that both an entry and a row refer to is deleted with either of them."""
+    original = LargeValues.release
+
+    def release(values: LargeValues, connection: sqlite3.Connection, ids: Sequence[int]) -> None:
+        original(values, connection, ids)
+        original(values, connection, ids)
+
+    patch.setattr(LargeValues, "release", release)
+
+
+def offer_the_values_of_truncated_entries(patch: pytest.MonkeyPatch) -> None:
+    """A row can still claim a value that was deleted with a replaced entry."""
+    original = LogTable._truncate
+
+    def truncate(log: LogTable, connection: sqlite3.Connection, index: int) -> None:
+        offers = dict(log._values._offers)
+        original(log, connection, index)
+        log._values._offers = offers
+
+    patch.setattr(LogTable, "_truncate", truncate)
+
+
+def delete_a_tombstone_first(patch: pytest.MonkeyPatch) -> None:
+    """The row of a key's deletion is deleted before the older rows of that key."""
+    original = SqliteRevisions.drop
+
+    def drop(rows: SqliteRevisions, sizes: dict[int, int]) -> None:
+        original(rows, sizes)
+        tombstones = {number: size for number, size in sizes.items() if rows.row(number).deleted}
+        rows._dropped = tombstones | rows._dropped
+
+    patch.setattr(SqliteRevisions, "drop", drop)
