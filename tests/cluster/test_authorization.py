@@ -282,7 +282,7 @@ def server(setup: Setup) -> Iterator[Server]:
 
 
 def test_every_route_and_rpc_has_an_expectation() -> None:
-    routes, rpcs, json_paths = tables()
+    routes, rpcs, json_paths, _ = tables()
     assert set(routes) == set(ROUTES)
     for path, methods in routes.items():
         assert {probe.method for probe in ROUTES[path]} >= set(methods), path
@@ -368,7 +368,7 @@ def call(channel: grpc.Channel, rpc: str, request: Message, token: str) -> bytes
 
 
 def test_rpcs_reject_callers_without_permission(server: Server, setup: Setup) -> None:
-    _, rpcs, json_paths = tables()
+    _, rpcs, json_paths, _ = tables()
     callers = {"": ""}
     if setup.v3_auth:
         callers["v3"] = log_in(server, "norole")

@@ -21,6 +21,8 @@ class Tables(NamedTuple):
     """Such as "etcdserverpb.KV/Range"."""
     json_paths: dict[str, str]
     """By path below /v3/: the RPC that it calls."""
+    subtrees: set[str]
+    """These paths of `routes` also serve everything below them."""
 
 
 @functools.cache
@@ -32,9 +34,10 @@ async def _read_tables() -> Tables:
     async with Server(shared_loop=True, enable_v2=True) as server:
         member = server.member
         json_routes = {f"{top}/{path}" for top in ("/v3", "/v3beta") for path in PATHS}
-        routes = (route for route in member.service.routes if route.path not in json_routes)
+        routes = [route for route in member.service.routes if route.path not in json_routes]
         return Tables(
             {route.base: list(map(bytes.decode, route.method_names)) for route in routes},
             [path.decode().removeprefix("/") for path in member.v3._methods],
             dict(PATHS),
+            {route.base for route in routes if route.is_subtree},
         )

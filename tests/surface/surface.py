@@ -27,10 +27,11 @@ def current() -> set[str]:
 
 
 def routes_and_rpcs() -> Iterator[str]:
-    routes, rpcs, json_paths = tables()
-    for path, methods in routes.items():
-        yield f"route {path}"
-        yield from (f"route {path} {method}" for method in methods)
+    routes, rpcs, json_paths, subtrees = tables()
+    for base, methods in routes.items():
+        for path in (base, f"{base}/") if base in subtrees else (base,):
+            yield f"route {path}"
+            yield from (f"route {path} {method}" for method in methods)
     yield from (f"route /v3/{path}" for path in json_paths)
     yield from (f"rpc {name}" for name in rpcs)
 
