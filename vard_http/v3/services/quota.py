@@ -28,6 +28,8 @@ class SpaceQuota:
         self._quota_bytes = quota_bytes
         self._alarm_in_flight = False
         self._last_size = replica.v3.store.size
+        self._rejected_bytes = 0
+        """The alarm stays until a write of this size, like the one that raised it, would fit."""
 
     def check_request(self, request: Message) -> None:
         """Raises StatusError if there is no space for what `request` would add."""
@@ -38,6 +40,8 @@ class SpaceQuota:
             # The replica has its own limits, such as free disk space. They raise no alarm.
             raise errors.NO_SPACE.error()
         if self._replica.v3.store.size + size > self._quota_bytes:
+            # A write that can never fit must not keep the alarm raised forever.
+            self._rejected_bytes = min(size, self._quota_bytes // 2)
             self._raise_alarm()
             raise errors.NO_SPACE.error()
 
@@ -62,6 +66,8 @@ class SpaceQuota:
         if not (store.alarms.raised and replica.settings.auto_disarm_nospace):
             return
         if store.size > self._quota_bytes * DISARM_BELOW_FRACTION:
+            return
+        if store.size + self._rejected_bytes > self._quota_bytes:
             return
         for member in sorted(store.alarms.members(AlarmType.NOSPACE)):
             if member == replica.me or (
