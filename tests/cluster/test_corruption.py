@@ -25,10 +25,11 @@ def lose_deletions(server: Server) -> None:
     """Drops a stopped member's tombstones but keeps the older rows, as a bug in version 0.5 did."""
     with closing(open_storage(server.directory / "data", None)) as storage:
         rows = storage.revisions
-        deletions = {row.number: row for row in rows.read(0) if row.deleted}
+        deletions = {row.number: row.size for row in rows.read(0) if row.deleted}
         assert deletions
         rows.drop(deletions)
-        storage.write_slice()
+        while storage.has_cleanup:
+            storage.clean_up()
 
 
 def data_findings(server: Server) -> list[dict[str, str]]:
