@@ -37,6 +37,8 @@ class Access(enum.Enum):
     V2_RIGHTS = "with v2 auth on, needs a permission or role root of v2"
     V3_USER = "with v3 auth on, needs a login"
     V3_RIGHTS = "with v3 auth on, needs a permission or role root of v3"
+    V3_LOGIN = "with v3 auth on, needs a token or password, and shows what that user may read"
+    ANY_LOGIN = "needs a user of either API, unless an API that is served has auth off"
     ADMINISTRATOR = "needs role root in each API whose auth is on"
 
 
@@ -97,6 +99,18 @@ ROUTES = {
     "/vard/backup": probes("GET", "/vard/backup", Access.ADMINISTRATOR),
     "/vard/history": history_probes("/vard/history"),
     "/vard/history/purge": probes("GET POST", "/vard/history/purge", Access.ADMINISTRATOR),
+    **{
+        f"{top}/{name}": [Probe("POST", f"{top}/{name}", allowed, body)]
+        for top in ("/vard", "/ui/vard")
+        for name, allowed, body in (
+            ("traffic", Access.ANY_LOGIN, "{}"),
+            ("slow", Access.ANY_LOGIN, "{}"),
+            ("watchers", Access.ANY_LOGIN, "{}"),
+            ("usage", Access.V3_LOGIN, "{}"),
+            ("search", Access.V3_LOGIN, '{"text": "k"}'),
+            ("describe", Access.V3_LOGIN, '{"keys": ["aw=="]}'),
+        )
+    },
     "/": probes("GET", "/", Access.PUBLIC),
     "/ui": probes("GET", "/ui", Access.PUBLIC),
     "/ui/status": probes("GET", "/ui/status", Access.PUBLIC),
@@ -292,12 +306,15 @@ def test_every_route_and_rpc_has_an_expectation() -> None:
 
 def is_allowed(allowed: Access, setup: Setup, logged_in_to: str) -> bool:
     """Returns whether a user without roles is accepted. `logged_in_to` is "v2", "v3" or ""."""
+    has_open_v2 = setup.v2_served and not setup.v2_auth
     return {
         Access.PUBLIC: True,
         Access.V2_USER: logged_in_to == "v2" and setup.v2_auth,
         Access.V2_RIGHTS: not setup.v2_auth,
         Access.V3_USER: not setup.v3_auth or logged_in_to == "v3",
         Access.V3_RIGHTS: not setup.v3_auth,
+        Access.V3_LOGIN: not setup.v3_auth or logged_in_to != "",
+        Access.ANY_LOGIN: not setup.v3_auth or logged_in_to != "" or has_open_v2,
         Access.ADMINISTRATOR: not setup.v2_auth and not setup.v3_auth,
     }[allowed]
 

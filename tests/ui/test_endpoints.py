@@ -25,6 +25,7 @@ from tests.unit.replica.support import until
 from vard_http.health.poll import Observer
 from vard_http.health.snapshot import Observation
 from vard_http.httpapi.app import make_app
+from vard_http.insight.statistics import ApiStatistics
 from vard_http.replica import ServerReplica
 from vard_http.server.routes import ui_routes
 from vard_http.ui import WebUi
@@ -64,7 +65,7 @@ class Member:
 
 
 def mount_ui(service: Service) -> None:
-    ui = WebUi(service)
+    ui = WebUi(service, None, ApiStatistics(service, {}, 0))
     ui.sampler.start(service)
     service.mount(*ui_routes(ui))
 

@@ -81,13 +81,17 @@ class ClientHandler(RequestHandler):
     ) -> None:
         if isinstance(match, KeysRequest):
             service = self._service
-            credentials = Credentials(head.fields.authorization, writer.peer_names, writer.address)
+            fields = head.fields
+            agent = fields.headers.get(b"user-agent", b"")
+            credentials = Credentials(
+                fields.authorization, writer.peer_names, writer.address, agent
+            )
             service.handle_keys(
                 match,
                 body,
                 credentials,
                 writer.respond,
-                lambda watch: start_watch(service, watch, writer),
+                lambda watch: start_watch(service, watch, credentials, writer),
             )
         else:
             data = body if isinstance(body, bytes) else b""

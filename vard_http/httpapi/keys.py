@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import Final, Protocol
 
 from vard_http.net import MemoryBudget
+from vard_http.v2.api.authorizer import Credentials
 from vard_http.v2.api.keys import Watch
 from vard_http.v2.api.request import Request, Response
 from vard_http.v2.api.service import Service
@@ -55,14 +56,17 @@ async def keys(service: Service, request: Request) -> Response:
     if isinstance(result, Response):
         return result
     buffer = _EventBuffer(service.memory)
-    start_watch(service, result, buffer)
+    start_watch(service, result, request.credentials, buffer)
     assert buffer.response is not None
     return buffer.response
 
 
-def start_watch(service: Service, watch: Watch, writer: WatchWriter) -> None:
+def start_watch(
+    service: Service, watch: Watch, credentials: Credentials, writer: WatchWriter
+) -> None:
     """Registers a v2 watcher and starts the response that carries its events."""
-    stream = _EventStream(writer, watch.stream)
+    service.meter.count_watch(watch.path, credentials, recursive=watch.recursive)
+    stream = EventStream(writer, watch.stream, credentials)
     try:
         watcher = service.backend.watch(
             watch.path,
@@ -75,13 +79,15 @@ def start_watch(service: Service, watch: Watch, writer: WatchWriter) -> None:
     except StoreError as error:
         writer.respond(service.watch_error_response(error))
         return
+    if watcher.hub is not None:  # Otherwise an event from the history has ended the watch.
+        watcher.owner = stream
     writer.on_disconnect = watcher.cancel
     writer.begin(service.success_headers(service.backend.store.index))
     stream.begin()
 
 
 @dataclass(slots=True, eq=False)
-class _EventStream:
+class EventStream:
     """Writes the events of a v2 watch: only the first, or all of them with `stream=true`.
 
     A client that falls too far behind silently stops getting events (v2 contract 10.6).
@@ -89,7 +95,8 @@ class _EventStream:
 
     _writer: WatchWriter
     _stream: bool
-    _backlog: int = 0
+    credentials: Credentials
+    backlog: int = 0
     """Counts the events that were written since the client stopped keeping up."""
     _early: list[Event] | None = field(default_factory=list)
     """Holds the events that are delivered before `begin`. It is None afterwards."""
@@ -111,10 +118,10 @@ class _EventStream:
             # No limit is needed here: the connection reads no further request while it is paused.
             writer.end(event.to_json())
             return True
-        self._backlog = self._backlog + 1 if writer.write_paused else 0
-        if self._backlog > MAX_BACKLOG_EVENTS:
+        self.backlog = self.backlog + 1 if writer.write_paused else 0
+        if self.backlog > MAX_BACKLOG_EVENTS:
             return False
-        if self._backlog:
+        if self.backlog:
             pressure = writer.under_memory_pressure
             limit = MAX_UNSENT_BYTES_UNDER_PRESSURE if pressure else MAX_UNSENT_BYTES
             if writer.unsent_bytes > limit:

@@ -33,6 +33,8 @@ ROUND_TRIP_BUCKETS_SECONDS: Final = exponential_buckets(0.0001, 16)
 REQUEST_BUCKETS_SECONDS: Final = exponential_buckets(0.0005, 13)
 """These three sets of buckets are those of etcd's histograms."""
 
+MAX_BUSY_PERIODS: Final = 1000
+
 RATE_WINDOW_SAMPLES: Final = 200
 RATE_IDLE_SECONDS: Final = 1.0
 
@@ -59,6 +61,32 @@ class Histogram:
             for bound, count in zip((*histogram.bounds, inf), histogram.counts, strict=True):
                 result.counts[bisect_left(bounds, bound)] += count
         return result
+
+
+class BusyPeriods:
+    """Records when some activity last ran, in monotonic() seconds. Any one thread may write."""
+
+    def __init__(self) -> None:
+        self._periods: deque[tuple[float, float]] = deque(maxlen=MAX_BUSY_PERIODS)
+        self.busy_since: float | None = None
+        """The writer sets this during a period that may last long."""
+
+    def add(self, start: float, end: float) -> None:
+        """Records a period that has ended."""
+        self.busy_since = None
+        self._periods.append((start, end))
+
+    def seconds_between(self, start: float, end: float) -> float:
+        """Returns for how long the activity ran between two times."""
+        periods = list(self._periods)  # Unlike a loop, this copy is safe from the writing thread.
+        if (since := self.busy_since) is not None:
+            periods.append((since, inf))
+        seconds = 0.0
+        for began, ended in reversed(periods):
+            if ended <= start:
+                break
+            seconds += max(0.0, min(ended, end) - max(began, start))
+        return min(seconds, end - start)
 
 
 class Rate:
@@ -98,6 +126,10 @@ class Metrics:
         self.proposals_failed = 0
         self.reads_failed = 0
         self.slow_applies = 0
+        self.applying = BusyPeriods()
+        """This has the periods of those slow applies."""
+        self.writing = BusyPeriods()
+        """This has the periods in which the storage thread worked."""
         self.late_heartbeats = 0
         """This counts, for each follower, a leader's pauses of over two heartbeat intervals."""
         self.defragmentations = 0

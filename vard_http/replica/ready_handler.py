@@ -164,6 +164,8 @@ class ReplicaReadyHandler:
                     break
                 if self._apply_seconds > self._slow_apply_seconds:
                     self._metrics.slow_applies += 1
+                    now = monotonic()
+                    self._metrics.applying.add(now - self._apply_seconds, now)
                 self._apply_seconds = 0.0
                 self.applied = entry.index
                 if proposal is not None:

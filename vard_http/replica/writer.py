@@ -6,6 +6,7 @@ It persists each Ready (step 2 in ready.py), and also runs snapshots and other m
 import asyncio
 import functools
 from collections.abc import Callable
+from time import monotonic
 
 from vard_http.raft import Ready
 from vard_http.raft.messages import Chunk
@@ -51,7 +52,17 @@ class StorageWriter:
     def run(self, job: Callable[[], None], on_done: JobDoneCallback) -> None:
         """Runs `job` in the storage thread, then calls `on_done` in the event loop."""
         self.busy = True
-        self._storage.worker.run(job, functools.partial(self._notify_loop, on_done))
+        timed_job = functools.partial(self._run_timed, job)
+        self._storage.worker.run(timed_job, functools.partial(self._notify_loop, on_done))
+
+    def _run_timed(self, job: Callable[[], None]) -> None:
+        writing = self._metrics.writing
+        started_at = monotonic()
+        writing.busy_since = started_at
+        try:
+            job()
+        finally:
+            writing.add(started_at, monotonic())
 
     def _notify_loop(self, on_done: JobDoneCallback, error: BaseException | None) -> None:
         """Reports the end of a job from the storage thread to the event loop."""

@@ -14,11 +14,17 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Self
 
+from vard_http.accounting.recorder import Accounting
+from vard_http.accounting.slow import SlowLog, Thresholds
 from vard_http.config import Config
 from vard_http.config.model import MAX_REQUEST_BYTES
 from vard_http.config.urls import UNIX_SCHEMES, address_of, scheme_of
 from vard_http.httpapi.handler import serve_clients
 from vard_http.httpapi.peers import PeerHandler
+from vard_http.insight.endpoints import Insight
+from vard_http.insight.peers import PATH as INSIGHT_PATH
+from vard_http.insight.peers import PartCollector
+from vard_http.insight.statistics import ApiStatistics
 from vard_http.logger import Logger
 from vard_http.net import BoundSocket, ConnectionLimiter, Http1Connection, MemoryBudget, bind, serve
 from vard_http.net.limits import stream_limit
@@ -282,6 +288,7 @@ class Member:
             self.service.client_cert_auth,
             self.memory,
             self._tokens,
+            self.service.accounting,
         )
         self._cleanup.push_async_callback(self.v3.close)
         if self._v2_on_v3 is not None:
@@ -311,12 +318,21 @@ class Member:
             self._jobs.append(backups.run)
 
     def _mount_routes(self) -> None:
-        """Builds the web UI, if it is enabled, and mounts the whole HTTP API on the service."""
+        """Builds the reports and the web UI, and mounts the whole HTTP API on the service."""
+        statistics = ApiStatistics(self.service, self.v3.counters, self.v3.quota_bytes)
+        self.service.metric_sources.append(statistics.metrics)
+        self._jobs += (statistics.run, self.service.accounting.run)
+
+        collector = PartCollector(self.service, self.peer_tls.client_context)
+        self._cleanup.push_async_callback(collector.aclose)
+        self.peers.mount(INSIGHT_PATH, collector.handle)
+        insight = Insight(self.service, collector, self.v3.quota_bytes)
+
         ui = None
         if self.config.enable_ui:
-            ui = WebUi(self.service, self.client_tls)
+            ui = WebUi(self.service, self.client_tls, statistics)
             ui.sampler.start(self.service)
-        self.service.mount(*member_routes(self.service, self.v3, self.eraser, ui))
+        self.service.mount(*member_routes(self.service, self.v3, self.eraser, insight, ui))
 
     async def _serve_peers(self) -> None:
         """Serves the peer ports, which carry Raft traffic and plain HTTP."""
@@ -465,7 +481,18 @@ def _make_service(
             watchers=config.max_watchers,
         ),
         memory=memory,
+        accounting=_make_accounting(config, replica),
     )
+
+
+def _make_accounting(config: Config, replica: ServerReplica) -> Accounting:
+    thresholds = Thresholds(
+        apply=config.warning_apply_duration / NANOSECONDS_PER_SECOND,
+        request=config.warning_unary_request_duration / NANOSECONDS_PER_SECOND,
+    )
+    writing = replica.metrics.writing.seconds_between
+    applying = replica.metrics.applying.seconds_between
+    return Accounting(SlowLog(config.name, thresholds, writing, applying))
 
 
 async def _prepare_v2_keys(

@@ -12,6 +12,7 @@ from vard_http.httpapi import backup, diagnostics, probes, purge
 from vard_http.httpapi.key_history import history
 from vard_http.httpapi.keys import keys
 from vard_http.httpapi.metrics import metrics
+from vard_http.insight.endpoints import MAX_BODY_BYTES, Insight
 from vard_http.replica.history_erasure import HistoryEraser
 from vard_http.ui import WebUi
 from vard_http.ui.access import account
@@ -98,6 +99,19 @@ def ui_routes(ui: WebUi) -> list[Route]:
     ]
 
 
+def insight_routes(insight: Insight, ui: WebUi | None) -> list[Route]:
+    """Returns /vard/traffic, /slow, /watchers, /usage, /search and /describe, also below /ui.
+
+    They have no guard, because they show each caller what that caller's permissions allow.
+    """
+    routes = []
+    for name, handler in insight.handlers().items():
+        routes.append(Route("POST", f"/vard/{name}", handler, max_body=MAX_BODY_BYTES, cors=False))
+        if ui is not None:
+            routes.append(ui.route("POST", f"/ui/vard/{name}", handler))
+    return routes
+
+
 def purge_route(eraser: HistoryEraser) -> Route:
     """Returns the route that erases key history. No web page may call it."""
     handler = partial(purge.purge, eraser)
@@ -105,7 +119,7 @@ def purge_route(eraser: HistoryEraser) -> Route:
 
 
 def member_routes(
-    service: Service, v3: V3Api, eraser: HistoryEraser, ui: WebUi | None
+    service: Service, v3: V3Api, eraser: HistoryEraser, insight: Insight, ui: WebUi | None
 ) -> list[Route]:
     """Returns all routes of a member."""
     return [
@@ -116,5 +130,6 @@ def member_routes(
         *PROCESS_ROUTES,
         *REPLICA_ROUTES,
         purge_route(eraser),
+        *insight_routes(insight, ui),
         *(ui_routes(ui) if ui is not None else ()),
     ]

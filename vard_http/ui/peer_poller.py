@@ -20,6 +20,7 @@ from vard_http.client import Response as ClientResponse
 from vard_http.config.identity import format_id
 from vard_http.health.poll import CLUSTER_ID_HEADER, Observer, Prober
 from vard_http.health.rules import findings_to_json, run_checks
+from vard_http.insight.statistics import ApiStatistics
 from vard_http.net.tls import TlsContexts
 from vard_http.ui.access import uncached_json
 from vard_http.ui.status import status
@@ -62,7 +63,10 @@ class PeerPoller:
     `tls` provides the certificates for members whose client URLs use https.
     """
 
-    def __init__(self, service: Service, tls: TlsContexts | None) -> None:
+    def __init__(
+        self, service: Service, tls: TlsContexts | None, statistics: ApiStatistics
+    ) -> None:
+        self._statistics = statistics
         self._tls = tls
         self._statuses: defaultdict[int, CachedResponse] = defaultdict(CachedResponse)
         self._findings = CachedResponse()
@@ -82,7 +86,7 @@ class PeerPoller:
         """
         requested_id = request.path[len(_STATUS_PATH) + 1 :].decode("latin-1")
         if not requested_id:
-            return uncached_json(status(service))
+            return uncached_json(status(service, self._statistics))
         for id, member in service.backend.cluster.members.items():
             if format_id(id) == requested_id:
                 fetch = functools.partial(self._fetch_status, member.client_urls)

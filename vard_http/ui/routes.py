@@ -8,6 +8,7 @@ import msgspec
 
 from vard_http.config.identity import format_id
 from vard_http.httpapi.routing import check_body
+from vard_http.insight.statistics import ApiStatistics
 from vard_http.logger import Logger
 from vard_http.net.tls import TlsContexts
 from vard_http.net.urls import escape_path
@@ -51,18 +52,21 @@ class WebUi:
     `tls` provides the certificates for requests to members whose client URLs use https.
     """
 
-    def __init__(self, service: Service, tls: TlsContexts | None = None) -> None:
+    def __init__(
+        self, service: Service, tls: TlsContexts | None, statistics: ApiStatistics
+    ) -> None:
         self._hosts = frozenset(service.hosts)
         self._service = service
         self._tls = tls
-        self.sampler = MetricsSampler()
+        self._statistics = statistics
+        self.sampler = MetricsSampler(statistics)
 
     @cached_property
     def poller(self) -> "PeerPoller":
         """Returns the poller. It is imported on first use, because it loads the whole client."""
         from vard_http.ui.peer_poller import PeerPoller
 
-        return PeerPoller(self._service, self._tls)
+        return PeerPoller(self._service, self._tls, self._statistics)
 
     def route(self, methods: str, path: str, handler: Handler, *, v2: bool = False) -> Route:
         """Returns a route to `handler` that only the UI's own pages and non-browsers can use."""

@@ -12,11 +12,14 @@ import msgspec
 
 from vard_http import __version__
 from vard_http.config.identity import format_id
+from vard_http.insight.statistics import ApiStatistics
 from vard_http.raft import NOBODY
 from vard_http.replica import REQUEST_BUCKETS_SECONDS
 from vard_http.ui.access import uncached_json
 from vard_http.v2.api.request import Request, Response
 from vard_http.v2.api.service import Service
+from vard_http.v3.mvcc.apply import V3Applier
+from vard_http.v3.pb.messages import AlarmType
 
 SAMPLE_INTERVAL_SECONDS: Final = 10
 MAX_SAMPLES: Final = 3600 // SAMPLE_INTERVAL_SECONDS
@@ -25,17 +28,18 @@ _NANOSECONDS_PER_MILLISECOND: Final = 1_000_000
 
 
 class MetricsSampler:
-    """A MetricsSampler keeps an hour of counter samples, of about 300 bytes each, for the charts.
+    """A MetricsSampler keeps an hour of counter samples, of about 500 bytes each, for the charts.
 
     All members sample at multiples of ten seconds on their clocks, so the samples can be summed.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, statistics: ApiStatistics) -> None:
+        self._statistics = statistics
         self._samples: deque[msgspec.Raw] = deque(maxlen=MAX_SAMPLES)
 
     def start(self, service: Service) -> None:
         """Takes a sample now and schedules the next one."""
-        self._samples.append(msgspec.Raw(msgspec.json.encode(sample(service))))
+        self._samples.append(msgspec.Raw(msgspec.json.encode(sample(service, self._statistics))))
         now = time.time()
         due = (round(now / SAMPLE_INTERVAL_SECONDS) + 1) * SAMPLE_INTERVAL_SECONDS
         asyncio.get_running_loop().call_later(due - now, self.start, service)
@@ -45,24 +49,27 @@ class MetricsSampler:
         return uncached_json(list(self._samples))
 
 
-def sample(service: Service) -> dict[str, object]:
+def sample(service: Service, statistics: ApiStatistics) -> dict[str, object]:
     """Returns this member's counters.
 
     Times are milliseconds since 1970. `seconds` and `fsync` are the bucket counts of histograms.
+    `received` and `seconds` are v2's, and `v3` has the same two for v3.
     """
     replica = service.replica
     counts = (histogram.counts for histogram in service.durations.values())
+    v3 = statistics.v3()
     return {
         "now": replica.clock.time_ns() // _NANOSECONDS_PER_MILLISECOND,
         "started": replica.started // _NANOSECONDS_PER_MILLISECOND,
         "commit": replica.raft.state.commit_index,
         "received": {method.decode(): n for method, n in service.received.items()},
         "seconds": [sum(bucket) for bucket in zip(*counts, strict=True)],
+        "v3": {"received": dict(v3.received), "seconds": v3.seconds.counts},
         "fsync": replica.metrics.wal_fsync.counts,
     }
 
 
-def status(service: Service) -> dict[str, object]:
+def status(service: Service, statistics: ApiStatistics) -> dict[str, object]:
     """Returns this member's status.
 
     Times are milliseconds since 1970 and durations are milliseconds, but histograms use seconds.
@@ -77,7 +84,7 @@ def status(service: Service) -> dict[str, object]:
     now = replica.raft_time_ms()
     counts = {method.decode(): histogram.counts for method, histogram in service.durations.items()}
     return {
-        **sample(service),
+        **sample(service, statistics),
         "id": format_id(replica.me),
         "version": __version__,
         "role": state.role.value,
@@ -112,9 +119,25 @@ def status(service: Service) -> dict[str, object]:
             "quota": replica.quota.limit,
             "watchers": store.watchers,
         },
+        "store_v3": _v3_store_status(replica.v3, statistics.v3_quota_bytes),
         "auth": service.authorizer.accounts.enabled_uncounted,
         "auth_v3": replica.v3.store.auth.enabled,
         "v2": service.v2,
+    }
+
+
+def _v3_store_status(applier: V3Applier, quota_bytes: int) -> dict[str, object]:
+    store = applier.store
+    return {
+        "revision": store.revisions.revision,
+        "compacted": max(0, store.revisions.compacted),
+        "keys": store.revisions.count(b"\0", b"\0"),  # This range means all keys.
+        "bytes": store.size,
+        "quota": quota_bytes,
+        "watchers": len(applier.hub),
+        "lagging": applier.hub.unsynced_count,
+        "leases": len(store.leases),
+        "alarms": [kind.name for kind in AlarmType if store.alarms.has(kind)],
     }
 
 

@@ -15,7 +15,7 @@ from vard_http.v2.store import StoreError
 from vard_http.v3.mvcc.auth_store import ROOT, AuthStore
 from vard_http.v3.mvcc.errors import StatusError
 
-_TOKEN_HEADER: Final = b"grpc-metadata-token"
+TOKEN_HEADER: Final = b"grpc-metadata-token"
 """Carries a v3 token, as in the JSON gateway, when Authorization holds the v2 password."""
 
 
@@ -45,16 +45,16 @@ async def _check_root(
     try:
         allowed = not v2 or await service.authorizer.is_root(request.credentials)
         if allowed and v3 is not None:
-            user = v3.users.get(await _v3_caller(service, request, v3))
+            user = v3.users.get(await v3_caller(service, request, v3))
             allowed = user is not None and ROOT in user.roles
     except StoreError:  # Too many password checks are queued.
         return message_response(500, "Internal Server Error")
     return None if allowed else message_response(401, "Insufficient credentials")
 
 
-async def _v3_caller(service: Service, request: Request, v3_auth: AuthStore) -> str:
+async def v3_caller(service: Service, request: Request, v3_auth: AuthStore) -> str:
     """Returns the v3 user that a token, password or client certificate identifies, or ""."""
-    credential = request.headers.get(_TOKEN_HEADER) or request.credentials.authorization
+    credential = request.headers.get(TOKEN_HEADER) or request.credentials.authorization
     if not credential:
         return _text(request.peer_names[0]) if request.peer_names else ""
     if (basic := parse_basic_auth(credential)) is None:

@@ -18,12 +18,14 @@ class Credentials(msgspec.Struct, frozen=True):
     """Holds the parts of a request that identify its client. `repr` omits them.
 
     `authorization` is the Authorization header, or empty. `peer_names` are the common names in the
-    verified certificate chain, the client's first. `address` is the client's IP address.
+    verified certificate chain, the client's first. `address` is the client's IP address, and
+    `agent` its User-Agent header.
     """
 
     authorization: bytes
     peer_names: tuple[bytes, ...] = ()
     address: str = ""
+    agent: bytes = b""
 
     def __repr__(self) -> str:
         return "Credentials(...)"
@@ -70,16 +72,20 @@ class KeysAuthorizer:
 
     def author(self, credentials: Credentials) -> str:
         """Names the client of an authorized request for the history: USER@ADDRESS, or ADDRESS."""
-        name = b""
-        has_identity = credentials.authorization or credentials.peer_names
-        if has_identity and self.accounts.enabled_uncounted:
-            if credentials.authorization:
-                basic = parse_basic_auth(credentials.authorization)
-                name = basic[0] if basic else b""
-            elif (user := self._user_of_certificate(credentials)) is not None:
-                name = user.name
         address = credentials.address
+        name = self.user_name(credentials)
         return f"{name.decode('utf-8', 'replace')}@{address}" if name else address
+
+    def user_name(self, credentials: Credentials) -> bytes:
+        """Returns the user of an authorized request, or an empty name. It checks no password."""
+        has_identity = credentials.authorization or credentials.peer_names
+        if not (has_identity and self.accounts.enabled_uncounted):
+            return b""
+        if credentials.authorization:
+            basic = parse_basic_auth(credentials.authorization)
+            return basic[0] if basic else b""
+        user = self._user_of_certificate(credentials)
+        return b"" if user is None else user.name
 
     async def is_root(self, credentials: Credentials) -> bool:
         """Returns whether the client has the root role. Raises StoreError (300) when overloaded."""

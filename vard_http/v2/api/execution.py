@@ -8,10 +8,12 @@ import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from functools import partial
+from time import monotonic
 from typing import Final
 
 import msgspec
 
+from vard_http.accounting.recorder import Accounting
 from vard_http.config.identity import format_id
 from vard_http.net import BrokenBody
 from vard_http.net.responses import SuccessResponse, header_block
@@ -20,6 +22,7 @@ from vard_http.v2.api import keys as keyspace
 from vard_http.v2.api.authorizer import Credentials, KeysAuthorizer
 from vard_http.v2.api.backend import Backend, Outcome
 from vard_http.v2.api.keys import Get, KeysRequest, Operation, Watch, Write, parse_operation
+from vard_http.v2.api.metering import KeysMeter, MeteredRequest
 from vard_http.v2.api.request import JSON, Request, Response
 from vard_http.v2.store import Event, Listing, StoreError, errors
 
@@ -44,10 +47,12 @@ class ClientLimits(msgspec.Struct, frozen=True):
 class KeysService:
     """Serves /v2/keys on a `Backend`, and counts the requests for /metrics."""
 
-    def __init__(self, backend: Backend, limits: ClientLimits) -> None:
+    def __init__(self, backend: Backend, limits: ClientLimits, accounting: Accounting) -> None:
         self.backend = backend
         self.limits = limits
         self.authorizer = KeysAuthorizer(backend.accounts)
+        self.accounting = accounting
+        self.meter = KeysMeter(accounting, self.authorizer)
         self.received = defaultdict[bytes, int](int)
         """Counts requests other than watches by etcd's method name. QGET is a quorum GET."""
         self.failed = defaultdict[tuple[bytes, int], int](int)
@@ -72,6 +77,7 @@ class KeysService:
         Exactly one callback is called, immediately or later: `respond`, or `watch` for a watch,
         which the caller starts because it owns the connection.
         """
+        request = MeteredRequest(self.meter, keys_request, body, credentials, respond, monotonic())
         try:
             # As in etcd, the form is parsed before permissions are checked. The check depends on
             # `recursive`, and an invalid form gets a 400 even from an unauthorized client.
@@ -79,26 +85,29 @@ class KeysService:
                 keys_request, body, time.time_ns(), self.limits.form_bytes
             )
             if self.backend.accounts.enabled:
-                self._authorize_and_execute(keys_request, operation, credentials, respond, watch)
+                self._authorize_and_execute(keys_request, operation, credentials, request, watch)
             else:
-                self._execute(keys_request.method, operation, credentials.address, respond, watch)
+                self._execute(keys_request.method, operation, credentials.address, request, watch)
         except StoreError as error:
-            respond(self.error_response(error))
+            request.respond(self.error_response(error))
 
     def _authorize_and_execute(
         self,
         keys_request: KeysRequest,
         operation: Operation,
         credentials: Credentials,
-        respond: Respond,
+        request: MeteredRequest,
         watch: StartWatch,
     ) -> None:
         def on_decision(allowed: bool) -> None:
             if allowed:
+                request.authorized_at = monotonic()
                 author = self.authorizer.author(credentials) if type(operation) is Write else ""
-                self._execute(keys_request.method, operation, author, respond, watch)
+                self._execute(keys_request.method, operation, author, request, watch)
             else:
-                respond(self.error_response(StoreError(errors.UNAUTHORIZED, _UNAUTHORIZED, 0)))
+                request.respond(
+                    self.error_response(StoreError(errors.UNAUTHORIZED, _UNAUTHORIZED, 0))
+                )
 
         key = keys_request.path.removeprefix(keyspace.PREFIX)
         recursive = operation.recursive
@@ -124,7 +133,12 @@ class KeysService:
         return result
 
     def _execute(
-        self, method: bytes, operation: Operation, author: str, respond: Respond, watch: StartWatch
+        self,
+        method: bytes,
+        operation: Operation,
+        author: str,
+        request: MeteredRequest,
+        watch: StartWatch,
     ) -> None:
         """Executes an authorized operation. `author` identifies the client in the key history."""
         backend = self.backend
@@ -134,18 +148,18 @@ class KeysService:
                 # etcd does not count a request with wait=true, even if it is served as a read.
                 if not operation.waits:
                     self.received[b"QGET"] += 1
-                backend.read_index(partial(self._get, operation, b"QGET", started, respond))
+                backend.read_index(partial(self._get, operation, b"QGET", started, request))
             else:
                 self.received[method] += 1
-                self._get(operation, method, started, respond, None)
+                self._get(operation, method, started, request, None)
         elif type(operation) is Write:
             self.received[method] += 1
             callback = partial(
-                self._respond_with_outcome, method, started, respond, operation.brief
+                self._respond_with_outcome, method, started, request, operation.brief
             )
             backend.propose(operation.command, callback, author)
         elif 0 < self.limits.watchers <= backend.store.watchers:
-            respond(
+            request.respond(
                 self.watch_error_response(StoreError(errors.RAFT_INTERNAL, _TOO_MANY_WATCHERS, 0))
             )
         else:
@@ -156,7 +170,7 @@ class KeysService:
         get: Get,
         method_label: bytes,
         started: float,
-        respond: Respond,
+        request: MeteredRequest,
         error: ReplicaError | None,
     ) -> None:
         """Reads a node and responds. `error` is set if the ReadIndex of a quorum read failed."""
@@ -165,24 +179,25 @@ class KeysService:
                 get.path, get.recursive, get.sorted, now=time.time_ns()
             )
         except StoreError as store_error:
-            self._respond_with_outcome(method_label, started, respond, False, store_error)
+            self._respond_with_outcome(method_label, started, request, False, store_error)
             return
         if type(result) is Listing:
             # A large directory is rendered in slices, and must not change between them.
+            request.listed_at = monotonic()
             body = bytearray()
             end = partial(
-                self._respond_with_outcome, method_label, started, respond, False, result, body
+                self._respond_with_outcome, method_label, started, request, False, result, body
             )
             if not self._render(result.render_in_slices(body), end):
                 self.backend.pin_reads()
         else:
-            self._respond_with_outcome(method_label, started, respond, False, result)
+            self._respond_with_outcome(method_label, started, request, False, result)
 
     def _respond_with_outcome(
         self,
         method_label: bytes,
         started: float,
-        respond: Respond,
+        request: MeteredRequest,
         brief: bool,
         outcome: Outcome,
         listing: bytearray | None = None,
@@ -192,17 +207,17 @@ class KeysService:
             body = listing or (outcome.to_brief_json() if brief else outcome.to_json())
             self.durations[method_label].observe(time.perf_counter() - started)
             headers = self.success_headers(outcome.index)
-            respond(SuccessResponse(201 if outcome.is_new else 200, headers, body))
+            request.respond(SuccessResponse(201 if outcome.is_new else 200, headers, body))
         else:
             response = self.error_response(outcome)
             self.failed[method_label, response.status] += 1
-            respond(response)
+            request.respond(response)
 
     def _render(self, slices: Iterator[None], end: Callable[[], None]) -> bool:
         """Renders one time slice. Returns True after calling `end`, or reschedules itself."""
-        deadline = time.monotonic() + RENDER_SLICE_SECONDS
+        deadline = monotonic() + RENDER_SLICE_SECONDS
         for _ in slices:
-            if time.monotonic() > deadline:
+            if monotonic() > deadline:
                 asyncio.get_running_loop().call_soon(self._render, slices, end)
                 return False
         end()

@@ -59,7 +59,8 @@ class Request(msgspec.Struct, frozen=True):
     def credentials(self) -> Credentials:
         """Returns the parts of the request that identify the client."""
         authorization = self.headers.get(b"authorization", b"")
-        return Credentials(authorization, self.peer_names, self.address)
+        agent = self.headers.get(b"user-agent", b"")
+        return Credentials(authorization, self.peer_names, self.address, agent)
 
     def __repr__(self) -> str:
         return f"Request({self.method!r}, {self.path!r})"

@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Final
 
+from vard_http.accounting.recorder import Accounting
 from vard_http.net import Cors, DateClock, MemoryBudget
 from vard_http.net.urls import without_port
 from vard_http.replica import ServerReplica
@@ -37,6 +38,7 @@ class Service(KeysService):
         client_cert_auth: bool,
         limits: ClientLimits = NO_LIMITS,
         memory: MemoryBudget | None = None,
+        accounting: Accounting | None = None,
         user_of_token: Callable[[AuthStore, str], str] = lambda _auth_store, _token: "",
     ) -> None:
         """`replica` is this member, which metrics, statistics, backups and the web UI need.
@@ -44,7 +46,7 @@ class Service(KeysService):
         A gateway has no replica and none of those endpoints. `user_of_token` returns the user of a
         v3 token, or raises StatusError.
         """
-        super().__init__(backend, limits)
+        super().__init__(backend, limits, accounting or Accounting())
         self._replica = replica
         self.user_of_token = user_of_token
         self.store = backend.store

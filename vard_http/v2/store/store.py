@@ -57,6 +57,10 @@ class Store(Keyspace):
     def watchers(self) -> int:
         return self._hub.count
 
+    def list_watchers(self) -> list[Watcher]:
+        """Returns all registered watchers."""
+        return self._hub.list_watchers()
+
     def stats_json(self) -> bytes:
         """Returns the body of /v2/stats/store."""
         self.stats.watchers = self._hub.count

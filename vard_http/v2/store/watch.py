@@ -29,6 +29,8 @@ class Watcher(msgspec.Struct, eq=False):
     deliver: Deliver | None
     on_gap: GapCallback | None
     hub: "WatcherHub | None" = None
+    owner: object = None
+    """The API may keep here what it knows about the client."""
 
     def cancel(self) -> None:
         """Unregisters the watcher. It does nothing if the watcher is not registered."""
@@ -50,6 +52,10 @@ class WatcherHub:
         """Counts the watched paths of each length, so `notify` can skip most prefixes."""
         self.count = 0
         self.on_error: Callable[[Exception], None] = lambda _: None
+
+    def list_watchers(self) -> list[Watcher]:
+        """Returns all registered watchers."""
+        return [watcher for at_path in self._watchers.values() for watcher in at_path]
 
     def add(self, watcher: Watcher) -> None:
         """Registers a watcher."""
@@ -73,7 +79,7 @@ class WatcherHub:
             if not self._path_lengths[len(watcher.path)]:
                 del self._path_lengths[len(watcher.path)]
         watcher.hub = None
-        watcher.deliver = watcher.on_gap = None
+        watcher.deliver = watcher.on_gap = watcher.owner = None
         self.count -= 1
 
     def deliver_from_history(self, watcher: Watcher, event: Event) -> None:
@@ -130,8 +136,7 @@ class WatcherHub:
 
     def drop_watchers_with_gap(self, before: int) -> None:
         """Drops the watchers that may have missed an event before the index `before`."""
-        watchers = [watcher for at_path in self._watchers.values() for watcher in at_path]
-        for watcher in watchers:
+        for watcher in self.list_watchers():
             on_gap = watcher.on_gap
             if watcher.since < before and on_gap is not None:
                 self.remove(watcher)

@@ -120,13 +120,17 @@ class AuthStore:
             if isinstance(request, pb.AuthUserGetRequest) and request.name == user:
                 return
             raise errors.DENIED.error()
-        permissions = self._permission_cache.get(user)
-        if permissions is None:
-            roles = (self.roles[name] for name in account.roles if name in self.roles)
-            permissions = UserPermissions(grant for role in roles for grant in role.keyPermission)
-            self._permission_cache[user] = permissions
+        permissions = self._permission_cache.get(user) or self.permissions_of_user(user)
         if not all(map(permissions.allows, required)):
             raise errors.DENIED.error()
+
+    def permissions_of_user(self, user: str) -> UserPermissions:
+        """Returns what the roles of an existing user grant. The root role needs no grants."""
+        if user not in self._permission_cache:
+            roles = (self.roles[name] for name in self.users[user].roles if name in self.roles)
+            grants = (grant for role in roles for grant in role.keyPermission)
+            self._permission_cache[user] = UserPermissions(grants)
+        return self._permission_cache[user]
 
     def execute(self, request: Message) -> pb.Headed:
         """Executes an Auth request and returns its response without a header.

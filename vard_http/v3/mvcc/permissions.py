@@ -11,6 +11,7 @@ from typing import Final
 
 import msgspec
 
+from vard_http.v3.mvcc.key_index import KeyRange
 from vard_http.v3.mvcc.leases import Leases
 from vard_http.v3.pb import administration as pb
 from vard_http.v3.pb import messages
@@ -144,6 +145,17 @@ class RangeSet:
         index = bisect_right(self._begins, begin) - 1
         return index >= 0 and end <= self._ends[index]
 
+    def within(self, first: bytes, end: bytes | None) -> list[KeyRange]:
+        """Returns the parts of the set that lie in a half-open interval, in order."""
+        limit = _END_OF_KEYSPACE if end is None else (0, end)
+        parts: list[KeyRange] = []
+        for own_begin, own_end in zip(self._begins, self._ends, strict=True):
+            begin = max(own_begin, (0, first))
+            stop = min(own_end, limit)
+            if begin < stop:
+                parts.append((begin[1], None if stop == _END_OF_KEYSPACE else stop[1]))
+        return parts
+
 
 def _bounds(key: bytes, range_end: bytes) -> tuple[Bound, Bound]:
     """Works like key_index.bounds, but returns bounds that can always be compared."""
@@ -174,6 +186,10 @@ class UserPermissions:
             self._read.add(permission.key, permission.range_end)
         if permission.permType != pb.PermissionType.READ:
             self._write.add(permission.key, permission.range_end)
+
+    def readable_within(self, first: bytes, end: bytes | None) -> list[KeyRange]:
+        """Returns the parts of a half-open interval that the user may read, in order."""
+        return self._read.within(first, end)
 
     def allows(self, access: Access) -> bool:
         """Returns whether the user may read or write a range, or all keys of a lease."""

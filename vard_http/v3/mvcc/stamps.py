@@ -13,7 +13,7 @@ A row is the stored form of one change of one v3 key (rows.py).
 """
 
 from bisect import bisect_right
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from itertools import accumulate
 from typing import Final
 
@@ -22,6 +22,7 @@ NUMBER_SHIFT: Final = 33
 _SIZE_SHIFT: Final = 1
 _NUMBER_MASK: Final = (1 << 63) - 1
 _SIZE_MASK: Final = (1 << 32) - 1
+_SIZE_BITS: Final = _SIZE_MASK << _SIZE_SHIFT
 
 DELETION: Final = 1
 """This is the deletion bit. Hot loops test it directly instead of calling `is_deletion`."""
@@ -50,6 +51,19 @@ def number_of(stamp: int) -> int:
 
 def size_of(stamp: int) -> int:
     return stamp >> _SIZE_SHIFT & _SIZE_MASK
+
+
+def sizes_of(stamps: Iterable[int]) -> list[int]:
+    """Applies `size_of` to many stamps, without a call for each."""
+    return [(stamp & _SIZE_BITS) >> _SIZE_SHIFT for stamp in stamps]
+
+
+def total_size(stamps: Iterable[int]) -> int:
+    """Returns the sum of the stamps' sizes."""
+    total = 0
+    for stamp in stamps:
+        total += stamp & _SIZE_BITS
+    return total >> _SIZE_SHIFT
 
 
 def is_deletion(stamp: int) -> int:

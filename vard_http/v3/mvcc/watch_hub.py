@@ -63,6 +63,10 @@ class WatchHub:
     def __len__(self) -> int:
         return len(self._synced) + len(self._unsynced)
 
+    def list_watchers(self) -> list[RangeWatcher]:
+        """Returns all watchers, synced or not."""
+        return [*self._synced, *self._unsynced]
+
     def add(self, watcher: RangeWatcher) -> None:
         """Subscribes a watcher to all events from its next revision on."""
         if watcher.next_revision > self.revisions.revision:

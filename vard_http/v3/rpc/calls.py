@@ -50,10 +50,16 @@ class CallTrace(msgspec.Struct, gc=False):
     responded_at: float = 0.0
     request: Message | None = None
     """This is the request of a unary call, if it could be decoded."""
+    request_count: int = 0
+    """This counts the requests of a stream."""
     request_bytes: int = 0
     response_bytes: int = 0
     user: str = ""
     """The authorizer sets this to the user whom it has identified."""
+    certificate_names: tuple[bytes, ...] = ()
+    """These are the names in the certificate of a JSON client. They authenticate nobody."""
+    large_response: LargeResponse | None = None
+    """This is the response of a unary call, if it is read from the store while it is sent."""
 
 
 class Call(Protocol):
@@ -113,8 +119,8 @@ class Call(Protocol):
         """Ends the call with `error`, or with the status OK."""
 
 
-CallObserver = Callable[[bytes, Call, int], None]
-"""An observer receives the gRPC path, the call and the status code of each call that has ended."""
+CallObserver = Callable[[Call, int, float], None]
+"""An observer receives each call of one method that has ended, its status code and its seconds."""
 
 
 class StreamHandler(Protocol):

@@ -6,6 +6,7 @@ is served by a `grpc_connection.GrpcConnection`, and each of its RPCs by a `grpc
 
 import asyncio
 import functools
+from collections.abc import Callable
 from typing import Final, NamedTuple, Protocol
 
 from vard_http.net.hpack import Field
@@ -60,15 +61,15 @@ class GrpcServer:
         self,
         methods: Methods,
         limits: GrpcLimits,
-        observer: CallObserver | None = None,
+        observer_for: Callable[[bytes], CallObserver | None] = lambda _path: None,
     ) -> None:
-        """`observer` learns of every call that has ended, also of those of the JSON gateway."""
+        """`observer_for` returns a method's observer, which also sees the JSON gateway's calls."""
         self.methods = methods
         self.limits = limits
         self.read_head = functools.lru_cache(_HEAD_CACHE_ENTRIES)(read_head)
         self.connections: set[_Connection] = set()
         self._services = {path.rpartition(b"/")[0] for path in methods}
-        self.counters = {path: CallCounters(path, observer) for path in methods}
+        self.counters = {path: CallCounters(observer_for(path)) for path in methods}
         self.deadlines: dict[GrpcCall, float] = {}
         """Maps open calls to their deadlines on the event loop's clock."""
         self._awaiting_pong: set[_Connection] = set()

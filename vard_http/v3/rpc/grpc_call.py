@@ -201,7 +201,9 @@ class GrpcCall(msgspec.Struct, eq=False):
         self._route.counters.sent_bytes += response.size
         self.trace.response_bytes += response.size
         self.trace.responded_at = monotonic()
-        if not last:  # A unary response is counted by its status instead.
+        if last:  # A unary response is counted by its status.
+            self.trace.large_response = response
+        else:
             self._route.counters.sent += 1
         if self._queue is None:
             self._queue = ResponseQueue(self, response.slices)
@@ -364,6 +366,7 @@ class GrpcCall(msgspec.Struct, eq=False):
         """Passes a request to the stream's handler, or keeps it for a unary method."""
         self._route.counters.received += 1
         self._route.counters.received_bytes += len(message)
+        self.trace.request_count += 1
         self.trace.request_bytes += len(message)
         if self._handler is None:
             self._message = message

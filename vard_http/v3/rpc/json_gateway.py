@@ -7,7 +7,8 @@ URL paths.
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping, Sequence
+from contextlib import aclosing
 from itertools import islice
 from time import monotonic
 from typing import Final
@@ -64,12 +65,13 @@ async def handle_request(
     memory: MemoryBudget | None = None,
     claim: Claim = DEFAULT_CLAIM,
     counters: CallCounters = UNEXPORTED,
+    certificate_names: tuple[bytes, ...] = (),
 ) -> Response:
     """Calls `method` with the JSON in `body`, and returns the HTTP response.
 
     Header names must be in lower case. `names` authenticate the caller as a certificate's common
     names would. `memory` is the budget of all clients. A caller in this process omits it, and then
-    receives even a large response in one piece.
+    receives even a large response in one piece. `certificate_names` only describe the client.
     """
     try:
         text = request_text(body)
@@ -82,6 +84,7 @@ async def handle_request(
             stream = JsonStream(
                 method, metadata, peer, names, memory or MemoryBudget(), claim, counters
             )
+            stream.trace.certificate_names = certificate_names
             return await stream.begin(text)
         request, _ = parse_request(claim, method.request_type, text)
     except GoJsonError as error:
@@ -96,7 +99,9 @@ async def handle_request(
     trace.started_at = trace.received_at
     trace.request = request
     trace.request_bytes = len(body)
+    trace.certificate_names = certificate_names
     code = errors.CANCELED
+    is_streamed = False
     try:
         method.handle(call, request)
         if timeout is None:  # Skipping asyncio.timeout saves time in the common case.
@@ -108,8 +113,13 @@ async def handle_request(
         trace.responded_at = monotonic()
         if isinstance(message, LargeResponse):
             trace.response_bytes = message.size
-            return await _large_response(message, memory)
-        response_body = to_json(message)
+            if memory is not None:
+                is_streamed = True
+                lines = _stream_and_record(call, message, memory, counters)
+                return Response(200, SUCCESS_HEADERS, lines=lines, finite=True)
+            response_body = await asyncio.to_thread(to_json, await message.read_all())
+        else:
+            response_body = to_json(message)
         trace.response_bytes = len(response_body)
     except TimeoutError:
         code = errors.DEADLINE_EXCEEDED
@@ -118,23 +128,34 @@ async def handle_request(
         code = error.code
         return method_error(claim, error)
     finally:
-        counters.record_end(call, code)
+        if not is_streamed:
+            counters.record_end(call, code)
         if call.on_close is not None:
             call.on_close()
     return SuccessResponse(200, SUCCESS_HEADERS, response_body)
 
 
-async def _large_response(response: LargeResponse, memory: MemoryBudget | None) -> Response:
-    """Returns a streamed response for a client, or a complete one for a caller in this process."""
-    if memory is not None:
-        return Response(200, SUCCESS_HEADERS, lines=_stream_json(response, memory), finite=True)
-    message = await response.read_all()
-    return Response(200, SUCCESS_HEADERS, await asyncio.to_thread(to_json, message))
+async def _stream_and_record(
+    call: LocalCall, response: LargeResponse, memory: MemoryBudget, counters: CallCounters
+) -> AsyncIterator[bytes]:
+    """Yields the large response of a unary call, which ends only when that has been sent."""
+    call.trace.large_response = response
+    code = errors.CANCELED
+    try:
+        async with aclosing(_stream_json(response, memory)) as chunks:
+            async for chunk in chunks:
+                yield chunk
+        code = OK_CODE
+    except StatusError as error:
+        code = error.code
+        raise
+    finally:
+        counters.record_end(call, code)
 
 
 async def _stream_json(
     response: LargeResponse, memory: MemoryBudget, prefix: bytes = b"", suffix: bytes = b""
-) -> AsyncIterator[bytes]:
+) -> AsyncGenerator[bytes, None]:
     """Yields a large response in chunks, reading it as memory allows. Raises StatusError."""
     try:
         parts = _unless_congested(response.json(prefix, suffix), memory)
@@ -158,14 +179,15 @@ def _unless_congested(
 
 
 def metadata_of(headers: Mapping[bytes, bytes]) -> Mapping[bytes, bytes]:
-    """Returns the gRPC metadata in the Grpc-Metadata-* and Authorization headers."""
+    """Returns the gRPC metadata in the Grpc-Metadata-*, Authorization and User-Agent headers."""
     metadata = {
         name.removeprefix(_METADATA_PREFIX): value
         for name, value in headers.items()
         if name.startswith(_METADATA_PREFIX)
     }
-    if b"authorization" in headers:
-        metadata[b"authorization"] = headers[b"authorization"]
+    for name in (b"authorization", b"user-agent"):
+        if name in headers:
+            metadata[name] = headers[name]
     return metadata
 
 
@@ -310,6 +332,7 @@ class JsonStream:
             return
         requests = list(islice(self._requests, _MAX_REQUESTS_PER_BURST))
         self._counters.received += len(requests)
+        self.trace.request_count += len(requests)
         for request in requests:
             self._handler.receive(request)
         if len(requests) == _MAX_REQUESTS_PER_BURST:

@@ -12,7 +12,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, Final
 
 from vard_http.httpapi.metrics import family
-from vard_http.replica.metrics import Histogram, exponential_buckets
+from vard_http.replica.metrics import REQUEST_BUCKETS_SECONDS, Histogram, exponential_buckets
 from vard_http.v3.mvcc.apply import V3Applier
 from vard_http.v3.rpc.calls import Call, CallObserver, Method, Methods, Unary
 from vard_http.v3.rpc.grpc_wire import OK_CODE
@@ -53,9 +53,14 @@ _REQUEST_BUCKETS_SECONDS: Final = exponential_buckets(0.001, 14)
 _RANGE_BUCKETS_SECONDS: Final = exponential_buckets(0.0001, 20)
 
 _ALL_BUCKETS_SECONDS: Final = sorted(
-    {*_HANDLING_BUCKETS_SECONDS, *_REQUEST_BUCKETS_SECONDS, *_RANGE_BUCKETS_SECONDS}
+    {
+        *_HANDLING_BUCKETS_SECONDS,
+        *_REQUEST_BUCKETS_SECONDS,
+        *_RANGE_BUCKETS_SECONDS,
+        *REQUEST_BUCKETS_SECONDS,
+    }
 )
-"""A call is recorded once, in these buckets. The three histograms are derived for each scrape."""
+"""A call is recorded once, in these buckets. Those histograms and v2's are derived from it."""
 
 _RANGE_PATH: Final = b"/etcdserverpb.KV/Range"
 
@@ -76,7 +81,6 @@ def _new_histogram() -> Histogram:
 class CallCounters:
     """Counts the calls of one method. `received` and `sent` count the messages of streams."""
 
-    path: bytes = b""
     observer: CallObserver | None = None
     started: defaultdict[str, int] = field(default_factory=lambda: defaultdict(int))
     """This counts calls by the API version of their client."""
@@ -99,7 +103,7 @@ class CallCounters:
         self.handled[code] += 1
         (self.success_seconds if code == OK_CODE else self.failure_seconds).observe(seconds)
         if self.observer is not None:
-            self.observer(self.path, call, code)
+            self.observer(call, code, seconds)
 
 
 UNEXPORTED: Final = CallCounters()

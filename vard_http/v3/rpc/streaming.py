@@ -7,6 +7,7 @@ first. Only one batch of values is in memory at a time.
 
 from collections.abc import Callable, Iterator
 from functools import partial
+from time import monotonic
 from typing import Any, Final, NamedTuple
 
 from vard_http.v3.mvcc.deferred import Deferred
@@ -43,6 +44,8 @@ class LargeResponse:
         self.slices = slices
         self._pending = pending
         self._layout: _Layout = []
+        self.read_seconds = 0.0
+        """Reading and encoding the parts has taken this long so far."""
         self.size = _lay_out_protobuf(pending.message, self._layout)
         """The message has this many bytes as protobuf."""
         if self.size > MAX_MESSAGE_BYTES:
@@ -53,13 +56,13 @@ class LargeResponse:
 
     def protobuf(self, prefix: bytes) -> Iterator[bytes | Pause]:
         """Yields `prefix` and the encoded message in parts. Raises StatusError."""
-        return self._parts([prefix, *self._layout])
+        return self._timed(self._parts([prefix, *self._layout]))
 
     def json(self, prefix: bytes = b"", suffix: bytes = b"") -> Iterator[bytes | Pause]:
         """Yields the message as JSON, between `prefix` and `suffix`. Raises StatusError."""
         layout: _Layout = [prefix]
         _lay_out_json(self._pending.message, layout)
-        return self._parts([*layout, suffix])
+        return self._timed(self._parts([*layout, suffix]))
 
     async def read_all(self) -> Any:
         """Returns the complete message and closes the response. Raises StatusError."""
@@ -72,6 +75,14 @@ class LargeResponse:
     def close(self) -> None:
         """Releases the reader, which lets compaction continue."""
         self._pending.close()
+
+    def _timed(self, parts: Iterator[bytes | Pause]) -> Iterator[bytes | Pause]:
+        """Yields `parts`, and adds the time that they take to `read_seconds`."""
+        resumed_at = monotonic()
+        for part in parts:
+            self.read_seconds += monotonic() - resumed_at
+            yield part
+            resumed_at = monotonic()
 
     def _parts(self, layout: _Layout) -> Iterator[bytes | Pause]:
         """Yields the pieces of `layout`, joined into parts of about PART_BYTES."""

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from vard_http.accounting.recorder import Accounting
 from vard_http.config import Config
 from vard_http.config.setting import Nanoseconds
 from vard_http.httpapi.metrics import family, feature_metrics
@@ -39,6 +40,7 @@ from vard_http.v3.rpc.grpc import GrpcLimits, GrpcServer
 from vard_http.v3.rpc.grpc_connection import GrpcConnection
 from vard_http.v3.rpc.json_limit import GatewayLimit
 from vard_http.v3.rpc.json_paths import PATHS
+from vard_http.v3.rpc.metering import CallMeter
 from vard_http.v3.rpc.metrics import call_metrics, duration_metrics, store_metrics
 from vard_http.v3.services.auth import AuthService
 from vard_http.v3.services.authorizer import Authorizer
@@ -95,6 +97,7 @@ class V3Api:
         by_certificate: bool,
         memory: MemoryBudget,
         tokens: SimpleTokens | JwtTokens,
+        accounting: Accounting,
     ) -> None:
         """`make_context` returns the TLS context for requests to other members.
 
@@ -112,9 +115,11 @@ class V3Api:
         )
         self._peer_client = PeerClient(replica, make_context)
         self._forwarder = LeaseForwarder(replica, self._lessor, self._peer_client.send_queries)
-        self._methods = self._build_methods(replica, config, passwords, tokens)
+        meter = CallMeter(accounting)
+        self._methods = meter.track_streams(self._build_methods(replica, config, passwords, tokens))
         grpc_limits = _grpc_limits(config, by_certificate)
-        self._server = GrpcServer(self._methods, grpc_limits)
+        self._server = GrpcServer(self._methods, grpc_limits, meter.observer)
+        self.counters = self._server.counters
 
         self.gateway_enabled = config.enable_grpc_gateway
         self._gateway_limit = (
@@ -168,6 +173,11 @@ class V3Api:
             methods, lambda: member.has_leader, election_timeout, member.is_learner, member.claim
         )
 
+    @property
+    def quota_bytes(self) -> int:
+        """Returns the quota of the v3 store, or 0 if it has none."""
+        return max(0, self._quota_bytes)
+
     async def close(self) -> None:
         """Aborts all gRPC connections and stops the background work."""
         self._server.close()
@@ -180,9 +190,9 @@ class V3Api:
         """Yields the v3 metrics for /metrics."""
         yield family("etcd_server_quota_backend_bytes", self._quota_bytes)
         yield from store_metrics(self._member.applier)
-        yield from call_metrics(self._methods, self._server.counters)
+        yield from call_metrics(self._methods, self.counters)
         extensive = self._config.metrics == "extensive"
-        yield from duration_metrics(self._methods, self._server.counters, extensive=extensive)
+        yield from duration_metrics(self._methods, self.counters, extensive=extensive)
         yield from feature_metrics(self._config)
 
     def make_connection(
@@ -223,7 +233,8 @@ class V3Api:
             peer,
             memory=self._memory,
             claim=claim,
-            counters=self._server.counters[path],
+            counters=self.counters[path],
+            certificate_names=request.peer_names,
         )
 
     async def serve_websocket(self, request: Request, socket: WebSocket) -> None:
@@ -241,7 +252,7 @@ class V3Api:
             peer,
             self._memory,
             self._member.claim,
-            self._server.counters[path],
+            self.counters[path],
         )
 
     async def call_in_process(self, path: str, body: bytes, token: str) -> Response:

@@ -85,7 +85,7 @@ class WatchCall:
         self._member = member
         self._authorizer = authorizer
         self._encoder = encoder
-        self._call = call
+        self.call = call
         self._closed = False
         self._stream = WatchStream(member.hub, self, limits.request_bytes + GRPC_OVERHEAD_BYTES)
         interval = limits.progress_seconds * rng.uniform(1, _MAX_PROGRESS_JITTER)
@@ -106,7 +106,7 @@ class WatchCall:
         elif create.start_revision < 0 and self._member.claim.rejects_negative_watch_revision:
             self._stream.reject(COMPACTED.text)
         else:
-            self._authorizer.check(self._call, create, partial(self._execute, request))
+            self._authorizer.check(self.call, create, partial(self._execute, request))
 
     def _execute(self, request: WatchRequest, rejection: StatusError | None) -> None:
         if self._closed:
@@ -135,18 +135,18 @@ class WatchCall:
 
     @property
     def busy(self) -> bool:
-        return self._call.busy
+        return self.call.busy
 
     def accepts(self, size: int) -> bool:
-        return self._call.can_send(size)
+        return self.call.can_send(size)
 
     def send_pending(self, response: PendingResponse) -> None:
         response.open()
         self._member.fill_header(response.message)
         try:
-            self._call.send_large(LargeResponse(response, self._member.slices))
+            self.call.send_large(LargeResponse(response, self._member.slices))
         except StatusError as error:
-            self._call.end(error)
+            self.call.end(error)
 
     def send(self, response: WatchResponse, watch_ids: Sequence[bytes] = NO_SUFFIXES) -> None:
         """Sends `response` once for each encoded watch id.
@@ -155,7 +155,7 @@ class WatchCall:
         """
         try:
             self._member.fill_header(response)
-            self._call.send(response, watch_ids, self._encoder.encode(response))
+            self.call.send(response, watch_ids, self._encoder.encode(response))
         except Exception:
             log.exception("a watch failed")
-            self._loop.call_soon(self._call.end, StatusError(INTERNAL, "internal error"))
+            self._loop.call_soon(self.call.end, StatusError(INTERNAL, "internal error"))

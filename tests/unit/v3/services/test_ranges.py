@@ -95,7 +95,11 @@ async def test_reads_share_a_confirmation_only_until_it_is_requested(
 
 async def test_the_observer_learns_of_each_call_when_it_ends(reader: Reader) -> None:
     ended = []
-    server = GrpcServer(reader.server.methods, GrpcLimits(), lambda *call: ended.append(call))
+    server = GrpcServer(
+        reader.server.methods,
+        GrpcLimits(),
+        lambda path: lambda call, code, _: ended.append((path, call, code)),
+    )
     client = Client(server=server)
     client.send(call(1, "KV/Range", SERIALIZABLE), call(3, "KV/Put", PutRequest()))
     client.close()

@@ -1,0 +1,1 @@
+"""These tests check the reports, findings and alerts on members inside the test process."""

@@ -1,0 +1,134 @@
+"""This module collects the members' parts of a report. Each member knows only its own clients.
+
+The member that a client calls authenticates it, and passes on what that client may see. Queries go
+to the peer port, where members trust each other:
+
+    POST /vard/insight   PartQuery as JSON  ->  Part as JSON
+
+Status 404 comes from a version without this endpoint.
+"""
+
+import asyncio
+import importlib
+from collections.abc import Callable
+from http import HTTPStatus
+from ssl import SSLContext
+from typing import Annotated, Final, Literal
+
+import msgspec
+
+from vard_http.accounting.model import Scope, Visibility
+from vard_http.accounting.slow import SlowRequest
+from vard_http.config.identity import format_id
+from vard_http.insight.reports import MAX_ROWS, Contributor
+from vard_http.insight.traffic import MemberTraffic, local_traffic
+from vard_http.insight.watchers import WatcherList, list_watchers
+from vard_http.v2.api.request import CONTENT_JSON, Response, plain_error
+from vard_http.v2.api.service import Service
+from vard_http.v3.services.peer_http import PeerHttpClient
+
+PATH: Final = b"/vard/insight"
+
+PEER_TIMEOUT_SECONDS: Final = 2.0
+
+_MAX_PART_BYTES: Final = 8 << 20
+
+Topic = Literal["traffic", "slow", "watchers"]
+
+
+class PartQuery(msgspec.Struct, frozen=True):
+    """Requests the part of `member` in `cluster`, with the caller's visibility in each API."""
+
+    cluster: int
+    member: int
+    topic: Topic
+    v2: Visibility
+    v3: Visibility
+    limit: Annotated[int, msgspec.Meta(ge=1, le=MAX_ROWS)]
+    seconds: float
+
+
+class Part(msgspec.Struct):
+    """Holds one member's part of a report. Only the field of the query's topic is filled."""
+
+    traffic: MemberTraffic = msgspec.field(default_factory=lambda: MemberTraffic(0.0, {}))
+    slow: list[SlowRequest] = []
+    watchers: WatcherList = msgspec.field(default_factory=WatcherList)
+
+
+class PartCollector:
+    """Serves this member's parts, and requests those of the other members."""
+
+    def __init__(self, service: Service, make_context: Callable[[], SSLContext]) -> None:
+        """`make_context` returns the TLS context for requests to other members."""
+        self._service = service
+        self._client = PeerHttpClient(make_context)
+        self._listing_watchers = asyncio.Lock()
+
+    async def aclose(self) -> None:
+        """Closes the connections to the other members."""
+        await self._client.aclose()
+
+    async def collect(
+        self, topic: Topic, scope: Scope, limit: int, seconds: float = 0.0
+    ) -> tuple[list[Contributor], list[Part]]:
+        """Returns all members by name, and the parts of those that have responded."""
+        replica = self._service.replica
+        members = sorted(replica.cluster.members.items(), key=lambda entry: entry[1].name)
+        queries = [
+            PartQuery(replica.cluster_id, id, topic, scope["v2"], scope["v3"], limit, seconds)
+            for id, _ in members
+        ]
+        results = await asyncio.gather(*map(self._fetch, queries))
+        contributors = [
+            Contributor(format_id(id), member.name, result if isinstance(result, str) else None)
+            for (id, member), result in zip(members, results, strict=True)
+        ]
+        return contributors, [result for result in results if isinstance(result, Part)]
+
+    async def _fetch(self, query: PartQuery) -> Part | str:
+        """Returns a member's part, or the reason why there is none."""
+        replica = self._service.replica
+        if query.member == replica.me:
+            return await self._local_part(query)
+        member = replica.cluster.members.get(query.member)
+        urls = () if member is None else member.peer_urls
+        # The client needs aiohttp, whose import must not count toward a peer's timeout.
+        await asyncio.to_thread(importlib.import_module, "aiohttp")
+        for url in urls:
+            try:
+                async with asyncio.timeout(PEER_TIMEOUT_SECONDS / len(urls)):
+                    status, body = await self._client.post(
+                        url + PATH.decode(), msgspec.json.encode(query), _MAX_PART_BYTES
+                    )
+                if status == HTTPStatus.NOT_FOUND:
+                    return "runs a version before 0.7.0"
+                if status == HTTPStatus.OK:
+                    return msgspec.json.decode(body, type=Part)
+            except (OSError, msgspec.DecodeError):
+                continue
+        return "does not respond"
+
+    async def handle(self, body: bytes) -> Response:
+        """Serves a query that was posted to PATH."""
+        try:
+            query = msgspec.json.decode(body, type=PartQuery)
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+            return plain_error(HTTPStatus.BAD_REQUEST, b"Bad Request")
+        replica = self._service.replica
+        if (query.cluster, query.member) != (replica.cluster_id, replica.me):
+            return plain_error(HTTPStatus.CONFLICT, b"this is another member")
+        part = await self._local_part(query)
+        return Response(200, (CONTENT_JSON,), msgspec.json.encode(part))
+
+    async def _local_part(self, query: PartQuery) -> Part:
+        scope: Scope = {"v2": query.v2, "v3": query.v3}
+        accounting = self._service.accounting
+        if query.topic == "traffic":
+            return Part(traffic=local_traffic(accounting, scope, query.seconds))
+        if query.topic == "slow":
+            requests = accounting.slow.requests
+            visible = [slow for slow in requests if scope[slow.api].includes(slow.client)]
+            return Part(slow=visible[-query.limit :])
+        async with self._listing_watchers:
+            return Part(watchers=await list_watchers(self._service, scope, query.limit))
