@@ -1,7 +1,8 @@
-"""This module implements `vardctl status`, which shows each member's role, term and index."""
+"""This module implements `vardctl status`, which shows the members and the load on each API."""
 
 import asyncio
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import asdict
 from typing import Any, Final
 
 import click
@@ -13,13 +14,15 @@ from vard_http.ctl.formatting import column_widths, format_row
 from vard_http.ctl.goflags import GO_DURATION
 from vard_http.ctl.probe import poll_once, run_with_prober
 from vard_http.ctl.session import Session, pass_session
+from vard_http.health.metrics import ApiMetrics
 from vard_http.health.poll import Observer, Prober
 from vard_http.health.snapshot import ClusterSnapshot, PollFailure, Sample
-from vard_http.health.units import UNKNOWN, format_size
+from vard_http.health.units import UNKNOWN, format_rate, format_seconds, format_size
 
 UNREACHABLE: Final = "unreachable"
 
 _HEADER: Final = ("MEMBER", "ID", "ROLE", "TERM", "INDEX", "VERSION", "DB", "URL")
+_API_HEADER: Final = ("API", "REQ/S", "P99", "DATA", "QUOTA", "WATCHERS")
 _ROLE_COLUMN: Final = _HEADER.index("ROLE")
 _ROLE_STYLES: Final = {"leader": "bold green", UNREACHABLE: "bold red", "candidate": "yellow"}
 
@@ -36,6 +39,9 @@ _ROLE_STYLES: Final = {"leader": "bold green", UNREACHABLE: "bold red", "candida
 @pass_session
 def status(session: Session, watch: bool, interval: float) -> int:
     """Show each member's role, term, index, version and database size.
+
+    A second table has the requests per second and the p99 latency of the last 30 seconds, the data
+    and the watchers of v2 and of v3.
 
     The exit status is 0 if all members respond and there is a leader, 2 if none responds, and
     otherwise 5. With --watch it is 0.
@@ -58,15 +64,15 @@ async def _watch(session: Session, prober: Prober, interval: float) -> None:
             await asyncio.sleep(interval)
     with Live(console=console(), auto_refresh=False) as display:
         while True:
-            display.update(format_table(await observer.poll()), refresh=True)
+            display.update(_format_status(await observer.poll()), refresh=True)
             await asyncio.sleep(interval)
 
 
 def _print_snapshot(session: Session, snapshot: ClusterSnapshot) -> None:
     if session.wants_json():
-        echo_json({"members": list(member_rows(snapshot))})
+        echo_json({"members": list(member_rows(snapshot)), "apis": _apis_json(snapshot.apis())})
     else:
-        console().print(format_table(snapshot))
+        console().print(_format_status(snapshot))
 
 
 def member_rows(snapshot: ClusterSnapshot) -> Iterator[dict[str, Any]]:
@@ -88,12 +94,39 @@ def member_rows(snapshot: ClusterSnapshot) -> Iterator[dict[str, Any]]:
             "version": sample.metrics.version if sample else "",
             "database": sample.metrics.database if sample else None,
             "reason": f"({result.reason})" if isinstance(result, PollFailure) else "",
+            "apis": _apis_json(sample.metrics.apis if sample else {}),
         }
+
+
+def _apis_json(apis: Mapping[str, ApiMetrics]) -> dict[str, dict[str, Any]]:
+    return {api: asdict(metrics) for api, metrics in apis.items()}
 
 
 def is_healthy(roles: Sequence[str]) -> bool:
     """Returns whether all members respond and one of them is the leader."""
     return UNREACHABLE not in roles and "leader" in roles
+
+
+def _format_status(snapshot: ClusterSnapshot) -> Text:
+    """Returns the table of members, and that of the APIs if the members report on them."""
+    rows = [_api_cells(api, metrics) for api, metrics in snapshot.apis().items()]
+    lines = [format_table(snapshot)]
+    if rows:
+        widths = column_widths([_API_HEADER, *rows])
+        lines.append(Text(f"\n{format_row(_API_HEADER, widths)}", style="dim"))
+        lines += (Text(format_row(row, widths)) for row in rows)
+    return Text("\n").join(lines)
+
+
+def _api_cells(api: str, metrics: ApiMetrics) -> tuple[str, ...]:
+    return (
+        api,
+        format_rate(metrics.requests_per_second),
+        UNKNOWN if metrics.p99_seconds is None else format_seconds(metrics.p99_seconds),
+        format_size(metrics.data_bytes),
+        format_size(metrics.quota_bytes),
+        str(metrics.watchers),
+    )
 
 
 def format_table(snapshot: ClusterSnapshot) -> Text:

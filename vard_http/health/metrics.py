@@ -6,14 +6,19 @@ vard_http and etcd use the same names. A value that a server does not export is 
 import math
 from collections import defaultdict
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
+from operator import sub
 from typing import Final, Literal, Self
 
 import orjson
 from prometheus_client.parser import text_string_to_metric_families
 
-MIN_HISTOGRAM_SAMPLES: Final = 20
-"""A 99th percentile of fewer observations is meaningless."""
+from vard_http.health.quantiles import MIN_FSYNC_SAMPLES, p99
+
+APIS: Final = ("v2", "v3")
+
+Buckets = Mapping[float, float]
+"""Maps the upper bounds of a histogram, including infinity, to its cumulative counts."""
 
 
 class Exposition:
@@ -46,23 +51,20 @@ class Exposition:
         """Returns the value of `label` in a metric with one sample, or "" if it is missing."""
         return next(iter(self.sums_by_label(name, label)), "")
 
-    def p99(self, name: str) -> float | None:
-        """Returns a histogram's 99th percentile, or None if it has too few observations.
-
-        It interpolates within the bucket, like Prometheus's `histogram_quantile`.
-        """
+    def buckets(self, name: str) -> Buckets:
+        """Returns the buckets of a histogram, summed over its other labels."""
         counts = self.sums_by_label(f"{name}_bucket", "le")
-        buckets = sorted((float(bound), count) for bound, count in counts.items())
-        if not buckets or buckets[-1][1] < MIN_HISTOGRAM_SAMPLES:
-            return None
-        rank = 0.99 * buckets[-1][1]
-        position = next(position for position, (_, count) in enumerate(buckets) if count >= rank)
-        upper_bound, upper_count = buckets[position]
-        lower_bound, lower_count = buckets[position - 1] if position else (0.0, 0.0)
-        if math.isinf(upper_bound):
-            return lower_bound
-        bucket_width = upper_bound - lower_bound
-        return lower_bound + bucket_width * (rank - lower_count) / (upper_count - lower_count)
+        return {float(bound): count for bound, count in counts.items()}
+
+
+def p99_between(before: Buckets, after: Buckets) -> float | None:
+    """Returns the 99th percentile of the fsyncs between two readings, or None for too few."""
+    bounds = sorted(after)
+    totals = [after[bound] - before.get(bound, 0.0) for bound in bounds]
+    counts = list(map(sub, totals, [0.0, *totals]))
+    if not all(0 <= count < math.inf for count in counts):
+        return None  # the member has restarted, or reports nonsense
+    return p99(bounds[:-1], counts, MIN_FSYNC_SAMPLES)
 
 
 Role = Literal["leader", "follower", "candidate", "learner"]
@@ -126,10 +128,25 @@ class BackupStatus:
 
 
 @dataclass(frozen=True)
+class ApiMetrics:
+    """Holds the load and size of one API. The rate and the latency cover the last 30 seconds.
+
+    `p99_seconds` is None without requests, and `quota_bytes` without a quota.
+    """
+
+    requests_per_second: float
+    p99_seconds: float | None
+    data_bytes: int
+    quota_bytes: int | None
+    watchers: int
+
+
+@dataclass(frozen=True)
 class MemberMetrics(RaftStatus):
     """Adds values from /metrics to the Raft status, in bytes, seconds or counts since start-up.
 
-    `fsync_seconds` is the p99 fsync latency. `connected` is keyed by the peer's ID.
+    `fsync_seconds` is the p99 fsync latency of the last 30 seconds. `connected` is keyed by the
+    peer's ID.
     """
 
     leader_changes: float | None
@@ -155,6 +172,11 @@ class MemberMetrics(RaftStatus):
     """The last three fields give the outcome of a leader's latest comparison of v3 data."""
     backup: BackupStatus | None = None
     """This is None if the member writes no scheduled backups."""
+    apis: Mapping[str, ApiMetrics] = field(default_factory=dict)
+    no_space_causes: tuple[str, ...] = ()
+    """etcd and versions before 0.7.0 report neither of these two fields, nor `fsync_seconds`."""
+    fsync_buckets: Buckets = field(default_factory=dict)
+    """Only those servers have this, which counts their fsyncs since the start."""
 
 
 def build_member_metrics(metrics: Exposition, raft: RaftStatus) -> MemberMetrics:
@@ -163,10 +185,13 @@ def build_member_metrics(metrics: Exposition, raft: RaftStatus) -> MemberMetrics
         raft = replace(raft, role="learner")
     peers = metrics.sums_by_label("etcd_network_active_peers", "Remote")
     compared = metrics.sums_by_label("vard_hash_check_members", "result")
+    recent_fsync = metrics.value("vard_recent_fsync_p99_seconds")
+    all_fsyncs = metrics.buckets("etcd_disk_wal_fsync_duration_seconds")
+    causes = metrics.sums_by_label("vard_nospace_cause", "cause")
     return MemberMetrics(
         **vars(raft),
         leader_changes=metrics.value("etcd_server_leader_changes_seen_total"),
-        fsync_seconds=metrics.p99("etcd_disk_wal_fsync_duration_seconds"),
+        fsync_seconds=_finite(recent_fsync),
         started=metrics.value("process_start_time_seconds"),
         database=metrics.value("vard_database_size_bytes", "etcd_mvcc_db_total_size_in_bytes"),
         stored=metrics.value("vard_store_size_bytes", "etcd_mvcc_db_total_size_in_bytes"),
@@ -184,7 +209,27 @@ def build_member_metrics(metrics: Exposition, raft: RaftStatus) -> MemberMetrics
         different_members=_count(compared.get("different")),
         compared_revision=_count(metrics.value("vard_hash_check_revision")),
         backup=_backup_status(metrics),
+        apis=_api_metrics(metrics),
+        no_space_causes=tuple(cause for cause, is_active in causes.items() if is_active),
+        fsync_buckets=all_fsyncs if recent_fsync is None else {},
     )
+
+
+def _api_metrics(metrics: Exposition) -> dict[str, ApiMetrics]:
+    def value(name: str, api: str) -> float | None:
+        return _finite(metrics.sums_by_label(name, "api").get(api))
+
+    return {
+        api: ApiMetrics(
+            requests_per_second=rate,
+            p99_seconds=value("vard_recent_request_p99_seconds", api),
+            data_bytes=_count(value("vard_data_bytes", api)),
+            quota_bytes=_count(value("vard_data_quota_bytes", api)) or None,
+            watchers=_count(value("vard_watchers", api)),
+        )
+        for api in APIS
+        if (rate := value("vard_recent_requests_per_second", api)) is not None
+    }
 
 
 def _backup_status(metrics: Exposition) -> BackupStatus | None:
@@ -206,4 +251,8 @@ def _server_version(metrics: Exposition) -> str:
 
 
 def _count(value: float | None) -> int:
-    return int(value) if value is not None and math.isfinite(value) else 0
+    return int(_finite(value) or 0)
+
+
+def _finite(value: float | None) -> float | None:
+    return value if value is not None and math.isfinite(value) else None

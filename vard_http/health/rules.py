@@ -1,6 +1,6 @@
 """This module holds the rules of `vardctl check`, which turn an Observation into findings.
 
-The rules cover consensus, membership and the members' hosts. findings.toml has their texts.
+The rules cover consensus, membership, requests and hosts. findings.toml has their texts.
 """
 
 import math
@@ -13,9 +13,9 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from vard_http.health.clock import largest_skew
-from vard_http.health.metrics import NO_LEADER, BackupStatus, MemberMetrics
+from vard_http.health.metrics import NO_LEADER, BackupStatus, MemberMetrics, p99_between
 from vard_http.health.snapshot import Observation, PollFailure, Sample
-from vard_http.health.units import format_age, format_seconds, format_size
+from vard_http.health.units import format_age, format_rate, format_seconds, format_size
 
 
 class Level(IntEnum):
@@ -54,6 +54,12 @@ therefore off by the skew between their clocks."""
 
 FSYNC_THRESHOLDS_SECONDS: Final = Thresholds(warn=0.010, fail=0.100)
 """etcd recommends a p99 fsync latency below 10 ms, and 100 ms is a whole heartbeat interval."""
+
+SLOW_REQUESTS_SECONDS: Final = 1.0
+"""Kubernetes aims to serve 99% of its requests within this time, which etcd alone must not take."""
+
+MIN_JUDGED_REQUESTS_PER_SECOND: Final = 1.0
+"""At a lower rate, a single request would decide the 99th percentile."""
 
 USAGE_THRESHOLDS: Final = Thresholds(warn=0.8, fail=0.95)
 """These fractions apply to the storage quota and to the limit on open files."""
@@ -359,6 +365,30 @@ def check_versions(observation: Observation) -> Iterator[Finding]:
         yield make_finding("version", "ok", version=first.version, cluster=first.cluster_version)
 
 
+def check_requests(observation: Observation) -> Iterator[Finding]:
+    """Reports each API's recent rate, and checks its p99 latency on each member."""
+    snapshot = observation.after
+    for api, total in snapshot.apis().items():
+        problems = [
+            make_finding(
+                "requests", "slow", name, api=api, latency=format_seconds(load.p99_seconds)
+            )
+            for name, metrics in snapshot.named_metrics()
+            if (load := metrics.apis.get(api))
+            and load.requests_per_second >= MIN_JUDGED_REQUESTS_PER_SECOND
+            and load.p99_seconds is not None
+            and load.p99_seconds > SLOW_REQUESTS_SECONDS
+        ]
+        rate = format_rate(total.requests_per_second)
+        if problems:
+            yield from problems
+        elif total.p99_seconds is None:
+            yield make_finding("requests", "idle", api=api, rate=rate)
+        else:
+            latency = format_seconds(total.p99_seconds)
+            yield make_finding("requests", "ok", api=api, rate=rate, latency=latency)
+
+
 def check_clocks(observation: Observation) -> Iterator[Finding]:
     """Checks the skew between the members' clocks."""
     skew = largest_skew(observation.offsets)
@@ -377,11 +407,11 @@ def check_clocks(observation: Observation) -> Iterator[Finding]:
 
 
 def check_disk(observation: Observation) -> Iterator[Finding]:
-    """Checks each member's p99 fsync latency."""
+    """Checks each member's recent p99 fsync latency. An idle member has none."""
     latencies = sorted(
-        (metrics.fsync_seconds, name)
-        for name, metrics in observation.after.named_metrics()
-        if metrics.fsync_seconds is not None
+        (seconds, observation.after.name(id))
+        for id in observation.after.samples()
+        if (seconds := _recent_fsync_seconds(observation, id)) is not None
     )
     if not latencies:
         return
@@ -393,24 +423,59 @@ def check_disk(observation: Observation) -> Iterator[Finding]:
         yield make_finding("disk", "ok", latency=format_seconds(p99), name=name)
 
 
+def _recent_fsync_seconds(observation: Observation, id: str) -> float | None:
+    """Returns the latency that a member reports, or else the one between the two polls."""
+    after = observation.after.samples()[id].metrics
+    before = observation.before.samples().get(id)
+    if after.fsync_seconds is not None or before is None:
+        return after.fsync_seconds
+    return p99_between(before.metrics.fsync_buckets, after.fsync_buckets)
+
+
 def check_space(observation: Observation) -> Iterator[Finding]:
-    """Checks that each member has space for more data, both in its quota and on its disk."""
-    members = observation.after.named_metrics()
-    problems = [finding for name, metrics in members for finding in _space_problems(metrics, name)]
+    """Checks that there is no NOSPACE alarm, and space in each API's quota and on each disk."""
+    snapshot = observation.after
+    members = snapshot.named_metrics()
+    apis = snapshot.apis()
+    problems = []
+    # v3's alarm is replicated, so it is reported once for the whole cluster.
+    if "v3" in apis and any("v3-alarm" in metrics.no_space_causes for _, metrics in members):
+        stored = format_size(apis["v3"].data_bytes)
+        quota = format_size(apis["v3"].quota_bytes)
+        problems.append(make_finding("space", "v3-alarm", stored=stored, quota=quota))
+    for name, metrics in members:
+        problems += (*_quota_problems(metrics, name), *_disk_problems(metrics, name))
     yield from problems
     if members and not problems:
         sizes = [metrics.stored for _, metrics in members if metrics.stored is not None]
-        yield make_finding("space", "ok", stored=format_size(max(sizes, default=None)))
+        by_api = " and ".join(f"{format_size(apis[api].data_bytes)} in {api}" for api in apis)
+        yield make_finding("space", "ok", stored=by_api or format_size(max(sizes, default=None)))
 
 
-def _space_problems(metrics: MemberMetrics, name: str) -> Iterator[Finding]:
-    if metrics.no_space:
+def _quota_problems(metrics: MemberMetrics, name: str) -> Iterator[Finding]:
+    causes = metrics.no_space_causes
+    if "v2-quota" in causes:
+        yield make_finding("space", "v2-full", name)
+    elif metrics.no_space and not causes:
         yield make_finding("space", "alarm", name)
-    elif metrics.quota and metrics.quota_used is not None:
-        usage = metrics.quota_used / metrics.quota
-        if level := USAGE_THRESHOLDS.level(usage):
-            quota = format_size(metrics.quota)
-            yield make_finding("space", "quota", name, level=level, usage=usage, quota=quota)
+    usages: dict[str, tuple[float | None, float | None]] = {
+        f"{api}-quota": (each.data_bytes, each.quota_bytes)
+        for api, each in metrics.apis.items()
+        if not any(cause.startswith(api) for cause in causes)
+    }
+    if not (metrics.apis or metrics.no_space):
+        usages["quota"] = (metrics.quota_used, metrics.quota)
+    for outcome, (used, quota) in usages.items():
+        if quota and used is not None and (level := USAGE_THRESHOLDS.level(used / quota)):
+            yield make_finding(
+                "space", outcome, name, level, usage=used / quota, quota=format_size(quota)
+            )
+
+
+def _disk_problems(metrics: MemberMetrics, name: str) -> Iterator[Finding]:
+    if "disk" in metrics.no_space_causes:
+        yield make_finding("space", "disk-full", name, free=format_size(metrics.disk_free))
+        return
     if metrics.disk_free is not None:
         required = RESERVE_BYTES + (metrics.stored or 0.0)
         if metrics.disk_free < _DISK_WARN_FACTOR * required:
@@ -471,6 +536,8 @@ RULES: Final = (
     check_learners,
     check_urls,
     check_versions,
+    # Clients
+    check_requests,
     # Hosts
     check_clocks,
     check_disk,

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 
 from vard_http.client import Health, Member
 from vard_http.health.clock import ClockOffset
-from vard_http.health.metrics import NO_LEADER, MemberMetrics
+from vard_http.health.metrics import APIS, NO_LEADER, ApiMetrics, MemberMetrics
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,6 +89,27 @@ class ClusterSnapshot:
                 return metrics.id
         followed = Counter(metrics.leader for metrics in current if metrics.leader)
         return followed.most_common(1)[0][0] if followed else NO_LEADER
+
+    def apis(self) -> dict[str, ApiMetrics]:
+        """Returns each API's metrics for the whole cluster, as far as its members report them.
+
+        Requests and watchers add up. The latency, the size and the quota are the worst of any
+        member.
+        """
+        totals = {}
+        for api in APIS:
+            parts = [
+                metrics.apis[api] for _, metrics in self.named_metrics() if api in metrics.apis
+            ]
+            if parts:
+                totals[api] = ApiMetrics(
+                    sum(part.requests_per_second for part in parts),
+                    max(filter(None, (part.p99_seconds for part in parts)), default=None),
+                    max(part.data_bytes for part in parts),
+                    min(filter(None, (part.quota_bytes for part in parts)), default=None),
+                    sum(part.watchers for part in parts),
+                )
+        return totals
 
     def lag(self, member: MemberMetrics) -> int:
         """Returns how many committed entries a member lacks, or 0 if the leader did not respond.

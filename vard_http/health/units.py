@@ -23,6 +23,15 @@ def format_age(seconds: float) -> str:
     return f"{seconds:.0f}s"
 
 
+def format_rate(value: float | None) -> str:
+    """Returns a number per second, such as `0`, `0.05`, `7.3` or `12500`."""
+    if value is None:
+        return UNKNOWN
+    if 0 < value < 0.01:
+        return "<0.01"
+    return _three_digits(round(value, 2 if value < 1 else 1))
+
+
 def format_size(value: float | None) -> str:
     """Returns a number of bytes in binary units, such as `512B`, `1.5K` or `24M`."""
     if value is None:

@@ -233,7 +233,13 @@ def vard_metrics(replica: ServerReplica) -> Iterator[Metric]:
     yield family("vard_corrupt_alarm", {(format_id(id),): 1 for id in corrupt}, "member")
     yield family("vard_database_size_bytes", replica.storage.file_bytes)
     yield family("vard_disk_free_bytes", replica.quota.free_bytes())
-    yield family("vard_nospace_alarm", replica.quota.alarm)
+    causes = {
+        ("disk",): replica.quota.alarm and not replica.quota.is_at_limit,
+        ("v2-quota",): replica.quota.is_at_limit,
+        ("v3-alarm",): replica.v3.store.alarms.has(AlarmType.NOSPACE),
+    }
+    yield family("vard_nospace_alarm", any(causes.values()))
+    yield family("vard_nospace_cause", causes, "cause")
     v2 = replica.store.size
     v3 = replica.v3.store.size
     yield family("vard_quota_used_bytes", max(v2, v3) if replica.quota.limit else v3)

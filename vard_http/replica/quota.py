@@ -114,6 +114,12 @@ class Quota:
         )
 
     @property
+    def is_at_limit(self) -> bool:
+        """Returns whether `limit`, rather than the disk, is the cause of the alarm."""
+        remaining = self.limit - self._machine.stored_bytes
+        return self.alarm and self.limit > 0 and self._last_rejected_bytes > max(0, remaining)
+
+    @property
     def fits_snapshot(self) -> bool:
         """Returns whether the disk had space for a local snapshot at the last `refresh`."""
         return self._total_space_bytes >= self._machine.own_snapshot_bytes

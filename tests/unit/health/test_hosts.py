@@ -23,7 +23,7 @@ def test_healthy_cluster_passes() -> None:
     findings = [finding for rule in chosen for finding in rule(observed())]
     assert [(finding.level, finding.check, finding.text) for finding in findings] == [
         (OK, "clock", "n1 and n2 differ by 0ms (+/- 10ms)"),
-        (OK, "disk", "p99 fsync latency is 1ms on the slowest member, n3"),
+        (OK, "disk", "recent p99 fsync latency is 1ms on the slowest member, n3"),
         (OK, "space", "no alarm; 1K stored, with space for more"),
         (OK, "files", "at most 1% of the open file limit is used"),
     ]

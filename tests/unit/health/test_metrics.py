@@ -13,6 +13,7 @@ from vard_http.health.metrics import (
     MemberMetrics,
     RaftStatus,
     build_member_metrics,
+    p99_between,
 )
 
 METRICS = """\
@@ -104,7 +105,7 @@ def test_p99_is_interpolated_within_its_bucket(
         for half in "ab"
         for bound, count in zip(bounds, filled, strict=False)
     ]
-    p99 = Exposition("# TYPE h histogram\n" + "".join(lines)).p99("h")
+    p99 = p99_between({}, Exposition("# TYPE h histogram\n" + "".join(lines)).buckets("h"))
     assert p99 == (expected and pytest.approx(expected, rel=0.01))
 
 
