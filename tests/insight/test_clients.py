@@ -36,6 +36,13 @@ def activity(server, **options):
     }
 
 
+def watching(server, method, target, body=None, **headers):
+    """Starts a watch whose response is never read."""
+    connection = http.client.HTTPConnection(server.address, timeout=TIMEOUT_SECONDS)
+    connection.request(method, target, body, {"User-Agent": "idle", **headers})
+    return closing(connection)
+
+
 def channel_to(server, agent):
     return grpc.insecure_channel(server.grpc_address, [("grpc.primary_user_agent", agent)])
 
@@ -92,7 +99,9 @@ def test_a_user_sees_only_own_requests_and_root_sees_all():
         assert {unb64(row["prefix"]) for row in prefixes} == {"/ann/"}
         slow = report(server, "slow", user="ann")["requests"]
         assert [unb64(request["key"]) for request in slow] == ["/ann/k"] * 2
-        with v3_client(server, "root") as client, client.watch("/root/k"):
+        with watching(
+            server, "GET", "/v2/keys/k?wait=true", Authorization=f"Basic {b64('root:root')}"
+        ):
             eventually(lambda: report(server, "watchers", user="root")["total"])
             assert report(server, "watchers", user="ann")["total"] == 0
         for name in ("traffic", "slow", "watchers"):
@@ -140,18 +149,13 @@ def test_the_apply_threshold_reports_a_request_by_itself():
 
 
 def test_watchers_are_grouped_and_the_one_that_does_not_read_comes_first(server):
-    def watch(method, target, body=None):
-        connection = http.client.HTTPConnection(server.address, timeout=TIMEOUT_SECONDS)
-        connection.request(method, target, body, {"User-Agent": "idle"})
-        return closing(connection)
-
     def create(key, end=""):
         return json.dumps({"create_request": {"key": b64(key), "range_end": b64(end)}})
 
     with (
-        watch("POST", "/v3/watch", create("/big/", "/big0")),
-        watch("POST", "/v3/watch", create("/quiet") * 2),
-        watch("GET", "/v2/keys/dir?wait=true&recursive=true"),
+        watching(server, "POST", "/v3/watch", create("/big/", "/big0")),
+        watching(server, "POST", "/v3/watch", create("/quiet") * 2),
+        watching(server, "GET", "/v2/keys/dir?wait=true&recursive=true"),
         v3_client(server) as client,
     ):
         eventually(lambda: report(server, "watchers")["total"] == 4)

@@ -4,17 +4,21 @@ The formats are simple, extended and json. Results of the v3 API are printed in 
 """
 
 import json  # -o json reproduces the output of Go's encoder
+import sys
 from dataclasses import dataclass
 from typing import Any, Final
 
+from vard_http.backup.tree import printable_path
 from vard_http.client.requests import raw
 from vard_http.ctl.console import echo, echo_error
 from vard_http.ctl.formatting import encode_field
+from vard_http.ctl.objects import binary_object_notice
 from vard_http.ctl.session import Session
 
 Node = dict[str, Any]
-"""Holds a node with the fields of v2's JSON. In v3 it may also have `lease`, and after the deletion
-of a range the number of `deleted` keys. Bytes that are not UTF-8 are surrogates."""
+"""Holds a node with the fields of v2's JSON. In v3 it may also have `lease`, a Kubernetes
+`object`, and after the deletion of a range the number of `deleted` keys. Bytes that are not UTF-8
+are surrogates."""
 
 # Go's encoder escapes the characters that are special in HTML, and JavaScript's line separators.
 _GO_JSON_ESCAPES: Final = str.maketrans({char: f"\\u{ord(char):04x}" for char in "<>&\u2028\u2029"})
@@ -47,9 +51,9 @@ def _print_simple(event: KeyEvent) -> None:
     if event.node.get("dir"):
         return  # this format shows only values, and a directory has none
     if event.action == "delete":
-        echo(f"PrevNode.Value: {_node_value(event.prev_node or {})}")
+        echo(f"PrevNode.Value: {_shown_value(event.prev_node or {})}")
     else:
-        echo(_node_value(event.node))
+        echo(_shown_value(event.node))
 
 
 def _print_extended(event: KeyEvent) -> None:
@@ -58,13 +62,15 @@ def _print_extended(event: KeyEvent) -> None:
     echo(f"Created-Index: {node.get('createdIndex', 0)}")
     echo(f"Modified-Index: {node.get('modifiedIndex', 0)}")
     if event.prev_node is not None:
-        echo(f"PrevNode.Value: {_node_value(event.prev_node)}")
+        echo(f"PrevNode.Value: {_shown_value(event.prev_node)}")
     echo(f"TTL: {node.get('ttl', 0)}")
     if "lease" in node:
         echo(f"Lease: {node['lease']}")
+    if "object" in node:
+        echo(f"Object: {printable_path(raw(node['object']))}")
     echo(f"Index: {event.index}")
     if event.action != "delete":
-        echo(f"\n{_node_value(node)}")
+        echo(f"\n{_shown_value(node)}")
 
 
 def _print_json(event: KeyEvent) -> None:
@@ -84,10 +90,18 @@ def _etcdctl_node(node: Node) -> Node:
     result["nodes"] = None if children is None else [_etcdctl_node(child) for child in children]
     result["createdIndex"] = node.get("createdIndex", 0)
     result["modifiedIndex"] = node.get("modifiedIndex", 0)
-    for field in ("expiration", "ttl", "lease", "deleted"):
+    for field in ("expiration", "ttl", "lease", "object", "deleted"):
         if node.get(field):
             result[field] = node[field]
     return result
+
+
+def _shown_value(node: Node) -> str:
+    """Returns a node's value. A terminal gets the name of a binary Kubernetes object instead."""
+    value = _node_value(node)
+    if "object" in node and sys.stdout.isatty():
+        return binary_object_notice(raw(value)) or value
+    return value
 
 
 def _node_value(node: Node) -> str:

@@ -7,12 +7,14 @@ import click
 
 from vard_http.backup.tree import printable_path
 from vard_http.client import ClientError, KeyNotFound
+from vard_http.client.requests import raw
 from vard_http.client.v3 import V3Missing
 from vard_http.ctl.api import api_flags
 from vard_http.ctl.backends import keyspaces_of
 from vard_http.ctl.completion import complete_key
 from vard_http.ctl.console import CommandError, ExitCode, echo_error, echo_json, from_client_error
 from vard_http.ctl.formatting import ELLIPSIS, encode_field, output_width, shorten
+from vard_http.ctl.objects import binary_object_label
 from vard_http.ctl.session import Session, pass_session
 from vard_http.terminal import Styled, write
 
@@ -43,7 +45,7 @@ def find(session: Session, text: str, under: str) -> int:
     failures = []
     for keyspace in keyspaces:
         try:
-            for key, value in keyspace.scan(under):
+            for key, value in keyspace.scan(under, text):
                 if needle in key.lower() or needle in value.lower():
                     matches += 1
                     _print_match(session, keyspace.name, key, value, text)
@@ -69,7 +71,8 @@ def _print_match(session: Session, api: str, key: bytes, value: bytes, text: str
         echo_json(record, ensure_ascii=False)
         return
     needle = _fold_case(text)
-    lines = value.splitlines() or [b""]
+    object_label = binary_object_label(value)
+    lines = [raw(object_label)] if object_label else value.splitlines() or [b""]
     line = next((line for line in lines if needle in line.lower()), lines[0])
     label = f"{api}  {printable_path(key)} = "
     width = output_width()

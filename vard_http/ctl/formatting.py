@@ -8,6 +8,7 @@ from datetime import datetime
 from typing import Any, Final
 
 from vard_http.backup.tree import printable_path
+from vard_http.health.units import UNKNOWN
 
 ELLIPSIS: Final = "..."
 
@@ -44,6 +45,13 @@ def format_table(header: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
     """Returns the header and the rows as lines with aligned columns."""
     widths = column_widths([header, *rows])
     return "\n".join(format_row(row, widths) for row in (header, *rows))
+
+
+def format_filled_columns(header: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
+    """Works like `format_table`, but leaves out the columns in which no row has a value."""
+    columns = [column for column in zip(header, *rows, strict=True) if set(column[1:]) != {UNKNOWN}]
+    kept_header, *kept_rows = zip(*columns, strict=True)
+    return format_table(kept_header, kept_rows)
 
 
 def format_time(seconds: float) -> str:

@@ -10,8 +10,9 @@ from vard_http.client.requests import raw
 from vard_http.ctl.backends import pass_keyspace
 from vard_http.ctl.completion import complete_key
 from vard_http.ctl.console import ExitCode, command_error, echo, echo_json
-from vard_http.ctl.formatting import encode_field, format_table, format_time, shorten
+from vard_http.ctl.formatting import encode_field, format_table, format_time
 from vard_http.ctl.keyspace import Keyspace
+from vard_http.ctl.objects import preview
 from vard_http.ctl.purge import purge
 from vard_http.ctl.session import Session, pass_session
 
@@ -92,5 +93,5 @@ def _table_row(change: Change) -> tuple[str, ...]:
     else:
         when = "earlier"
         author = change.by or ""
-    value = "" if change.value is None else shorten(change.value, _VALUE_COLUMNS)
+    value = "" if change.value is None else preview(change.value, _VALUE_COLUMNS)
     return str(change.revision), when, printable_path(author.encode()), change.action, value

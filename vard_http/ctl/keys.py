@@ -4,11 +4,13 @@ With the v2 API they behave as etcdctl's commands do.
 """
 
 from collections.abc import Sequence
+from itertools import repeat
 from typing import Final
 
 import click
 
-from vard_http.backup.tree import pluralize
+from vard_http.backup.tree import pluralize, printable_path
+from vard_http.client.requests import raw
 from vard_http.ctl.backends import pass_keyspace
 from vard_http.ctl.console import ExitCode, command_error, echo, echo_error
 from vard_http.ctl.events import print_event
@@ -50,7 +52,8 @@ def get(
 ) -> None:
     """Show the value of a key.
 
-    With --prefix, each key is printed on the line before its value.
+    With --prefix, each key is printed on the line before its value. On a terminal, a Kubernetes
+    object in protobuf is shown by its kind, namespace and name.
     """
     keyspace.check_arguments(arguments, 1)
     key = first_key(arguments)
@@ -67,6 +70,7 @@ def get(
 @_sort_option
 @click.option("--recursive", "-r", is_flag=True, help="List subdirectories too.")
 @click.option("-p", "slash", is_flag=True, help="Append a slash to directories.")
+@click.option("-l", "long", is_flag=True, help="Name the Kubernetes object in each key (v3 only).")
 @_quorum_option
 @positional("[KEY]")
 @pass_keyspace
@@ -77,6 +81,7 @@ def ls(
     sort: bool,
     recursive: bool,
     slash: bool,
+    long: bool,
     quorum: bool,
     arguments: Sequence[str],
 ) -> None:
@@ -90,11 +95,10 @@ def ls(
         print_event(session, keyspace.listing(key, recursive=recursive, sort=sort, quorum=quorum))
         return
     is_empty = True
-    for name in keyspace.list_names(
-        key, recursive=recursive, sort=sort, quorum=quorum, slash=slash
-    ):
+    names = keyspace.list_names(key, recursive=recursive, sort=sort, quorum=quorum, slash=slash)
+    for name, summary in keyspace.with_objects(names) if long else zip(names, repeat("")):
         is_empty = False
-        echo(name)
+        echo(f"{name}  {printable_path(raw(summary))}" if summary else name)
     if is_empty:
         keyspace.explain_empty_result(key)
 

@@ -129,8 +129,15 @@ class Keyspace(ABC):
         """Reads a subtree with its TTLs. Values may be cut, or be empty unless `values` is true."""
 
     @abstractmethod
-    def scan(self, under: str) -> Iterator[tuple[bytes, bytes]]:
-        """Yields the keys at or below `under` with their values, in order."""
+    def scan(self, under: str, text: str) -> Iterator[tuple[bytes, bytes]]:
+        """Yields the keys at or below `under` with their values, in order.
+
+        It may leave out those that have `text` in neither, ignoring case.
+        """
+
+    @abstractmethod
+    def with_objects(self, names: Iterator[str]) -> Iterator[tuple[str, str]]:
+        """Yields each name with a summary of its Kubernetes object, or with an empty string."""
 
     @abstractmethod
     def put(

@@ -22,8 +22,8 @@ from vard_http.ctl.session import Session, pass_session
 from vard_http.health.units import format_size
 
 _ALARM_ADVICE: Final = {
-    "NOSPACE": "v3 rejects writes. Delete keys, then run `vardctl compact`,"
-    " `vardctl defragment --cluster` and `vardctl alarm disarm`.",
+    "NOSPACE": "v3 rejects writes. Delete keys that `vardctl du` shows, if necessary. Then run"
+    " `vardctl compact` and `vardctl alarm disarm`.",
     "CORRUPT": "The members' data differ. Run `vardctl check` before you disarm this alarm.",
 }
 

@@ -16,8 +16,9 @@ from vard_http.backup.tree import (
 )
 from vard_http.ctl.backends import pass_keyspace
 from vard_http.ctl.completion import complete_key
-from vard_http.ctl.formatting import output_width, shorten
+from vard_http.ctl.formatting import output_width
 from vard_http.ctl.keyspace import Keyspace
+from vard_http.ctl.objects import preview
 from vard_http.ctl.options import optional_value_option
 from vard_http.terminal import Styled, write
 
@@ -123,5 +124,5 @@ def _style_line(line: TreeLine, width: int | None) -> Iterator[Styled]:
     yield Styled(name, "blue" if entry.is_directory else None, bold=True)
     if width is not None and entry.value is not None:
         free_columns = width - len(f"{line.branches}{name} = {notes}")
-        yield Styled(f" = {shorten(entry.value, max(free_columns, _MIN_VALUE_COLUMNS))}")
+        yield Styled(f" = {preview(entry.value, max(free_columns, _MIN_VALUE_COLUMNS))}")
     yield Styled(notes, "yellow")

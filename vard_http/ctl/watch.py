@@ -20,9 +20,9 @@ from vard_http.ctl.console import (
     interruptible,
 )
 from vard_http.ctl.events import KeyEvent, print_event
-from vard_http.ctl.formatting import shorten
 from vard_http.ctl.goflags import GO_INT, GoCommand
 from vard_http.ctl.keyspace import Keyspace
+from vard_http.ctl.objects import preview
 from vard_http.ctl.options import first_key, positional, prefix_option, scope_of
 from vard_http.ctl.session import Session, pass_session
 from vard_http.gocompat.govalues import quote
@@ -91,10 +91,10 @@ def _format_change(event: KeyEvent, start_index: int) -> str:
     if node.get("dir"):
         line += "/"
     if node.get("value") is not None:
-        line += f" = {shorten(raw(node['value']), value_width)}"
+        line += f" = {preview(raw(node['value']), value_width)}"
     previous_value = (event.prev_node or {}).get("value")
     if previous_value:
-        line += f"  (was {shorten(raw(previous_value), value_width)})"
+        line += f"  (was {preview(raw(previous_value), value_width)})"
     return line
 
 

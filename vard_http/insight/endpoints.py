@@ -74,7 +74,7 @@ class Insight:
         rows = merge_traffic((part.traffic for part in parts), query)
         return reports.TrafficReport(
             members,
-            _levels(scope),
+            self._levels(scope),
             seconds=round(max((part.traffic.seconds for part in parts), default=0.0), 1),
             totals=rows["totals"],
             clients=rows["clients"],
@@ -89,7 +89,7 @@ class Insight:
         requests = (slow for part in parts for slow in reversed(part.slow))
         newest = nlargest(query.limit, requests, key=lambda slow: slow.at)
         thresholds = self._service.accounting.slow.thresholds
-        return reports.SlowReport(members, _levels(scope), thresholds, newest)
+        return reports.SlowReport(members, self._levels(scope), thresholds, newest)
 
     async def _watchers(
         self, request: Request, query: reports.WatchersQuery
@@ -99,11 +99,15 @@ class Insight:
         lists = [part.watchers for part in parts]
         return reports.WatchersReport(
             members,
-            _levels(scope),
+            self._levels(scope),
             total=sum(watchers.total for watchers in lists),
             lagging=sum(watchers.lagging for watchers in lists),
             watchers=most_notable((group for each in lists for group in each.groups), query.limit),
         )
+
+    def _levels(self, scope: Scope) -> dict[Api, Literal["all", "own", "none"]]:
+        """Returns the scope of a report. It omits v2 if that API is not served."""
+        return {api: each.level for api, each in scope.items() if api == "v3" or self._service.v2}
 
     # Reports about v3's keys, of which every member has a copy.
 
@@ -164,10 +168,6 @@ class Insight:
             with contextlib.suppress(TimeoutError, ReplicaError):
                 async with asyncio.timeout(CATCH_UP_TIMEOUT_SECONDS):
                     await await_callback(self._replica.read)
-
-
-def _levels(scope: Scope) -> dict[Api, Literal["all", "own", "none"]]:
-    return {api: visibility.level for api, visibility in scope.items()}
 
 
 def _handler(query_type: type[Q], compute: Callable[[Request, Q], Awaitable[Any]]) -> Handler:

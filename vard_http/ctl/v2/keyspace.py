@@ -88,7 +88,10 @@ class V2Keyspace(Keyspace):
             result = self._session.client.get(text_of(root), recursive=True, quorum=quorum)
         return Outline(root, tree_of(result.node))
 
-    def scan(self, under: str) -> Iterator[tuple[bytes, bytes]]:
+    def with_objects(self, names: Iterator[str]) -> Iterator[tuple[str, str]]:
+        raise needs_api(V3, "-l")
+
+    def scan(self, under: str, text: str) -> Iterator[tuple[bytes, bytes]]:
         tree = tree_of(self._session.client.get(self.normalize(under), recursive=True).node)
         for path, entry in sorted(tree.items()):
             if entry.value is not None:

@@ -20,6 +20,7 @@ from vard_http.ctl.console import CommandError, ExitCode, command_error
 from vard_http.ctl.events import KeyEvent, Node
 from vard_http.ctl.hints import v2_key_hint
 from vard_http.ctl.keyspace import Conditions, Keyspace, KeyState, Moment, Outline, Scope
+from vard_http.ctl.objects import object_in
 from vard_http.ctl.session import V2
 from vard_http.ctl.v3 import history
 from vard_http.ctl.v3.leases import LeaseTtls, format_lease
@@ -110,10 +111,16 @@ class V3Keyspace(Keyspace):
             tree[name] = TreeEntry(kv.value[:_OUTLINE_VALUE_BYTES], ttls.of(kv.lease))
         return Outline(root, tree, parents)
 
-    def scan(self, under: str) -> Iterator[tuple[bytes, bytes]]:
-        """Treats `under` as a plain prefix."""
-        keys = Snapshot(self._client).keys(KeyRange.of_prefix(raw(under)))
-        return ((kv.key, kv.value) for kv in keys)
+    def scan(self, under: str, text: str) -> Iterator[tuple[bytes, bytes]]:
+        """Treats `under` as a plain prefix. The server searches if it can."""
+        from vard_http.ctl.v3.search import candidates  # this is slow to import
+
+        return ((kv.key, kv.value) for kv in candidates(self._session, raw(under), text))
+
+    def with_objects(self, names: Iterator[str]) -> Iterator[tuple[str, str]]:
+        from vard_http.ctl.v3.search import summaries  # this is slow to import
+
+        return ((text_of(key), text) for key, text in summaries(self._session, map(raw, names)))
 
     def put(
         self, key: str, value: str, conditions: Conditions, *, ttl: int | None, lease: int = 0
@@ -325,6 +332,8 @@ def _node(kv: v3.KeyValue, ttls: LeaseTtls | None = None) -> Node:
         "createdIndex": kv.created,
         "modifiedIndex": kv.revision,
     }
+    if stored := object_in(kv.value):
+        node["object"] = stored.summary
     if kv.lease:
         node["lease"] = format_lease(kv.lease)
         if ttls is not None:
