@@ -103,27 +103,29 @@ groups:
 
       - alert: VardFailedRequests
         expr: >
-          sum without (code, method) (rate(etcd_http_failed_total{job="vard-http", code=~"5.."}[5m]))
-            / sum without (method) (rate(etcd_http_received_total{job="vard-http"}[5m])) > 0.05
+          rate(vard_request_failures_total{job="vard-http"}[5m])
+            / rate(vard_requests_total{job="vard-http"}[5m]) > 0.05
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the requests to {{ $labels.instance }} fail."
+          summary: "{{ $value | humanizePercentage }} of the {{ $labels.api }} requests to {{ $labels.instance }} fail."
 
       - alert: VardSlowRequests
         expr: >
-          histogram_quantile(0.99, sum without (method)
-            (rate(etcd_http_successful_duration_seconds_bucket{job="vard-http"}[5m]))) > 0.5
+          histogram_quantile(0.99,
+            rate(vard_request_duration_seconds_bucket{job="vard-http"}[5m])) > 0.5
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The p99 request latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}."
+          summary: "The p99 latency of {{ $labels.api }} on {{ $labels.instance }} is {{ $value | humanizeDuration }}."
 
       - alert: VardNoSpace
-        expr: vard_nospace_alarm{job="vard-http"} == 1
+        expr: >
+          vard_nospace_cause{job="vard-http"} == 1
+            or ignoring (cause) vard_nospace_alarm{job="vard-http"} == 1
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} rejects writes: the quota is reached or the disk is full."
+          summary: "{{ $labels.instance }} rejects writes for lack of space{{ with $labels.cause }} ({{ . }}){{ end }}."
 
       - alert: VardCorrupt
         expr: max by (member) (vard_corrupt_alarm{job="vard-http"}) == 1
@@ -132,13 +134,11 @@ groups:
           summary: "The v3 data of member {{ $labels.member }} differs from the others': v3 writes are rejected."
 
       - alert: VardQuotaLow
-        expr: >
-          vard_quota_used_bytes{job="vard-http"}
-            > 0.9 * (etcd_server_quota_backend_bytes{job="vard-http"} > 0)
+        expr: vard_data_bytes{job="vard-http"} > 0.9 * vard_data_quota_bytes{job="vard-http"}
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} holds {{ $value | humanize1024 }}B, over 90% of its quota."
+          summary: "{{ $labels.instance }} holds {{ $value | humanize1024 }}B in {{ $labels.api }}, over 90% of its quota."
 
       - alert: VardDiskLow
         expr: >

@@ -55,6 +55,7 @@ ONLY_OURS = {
     "vard_nospace_alarm",
     "vard_nospace_cause",
     "vard_recent_fsync_p99_seconds",
+    "vard_recent_leader_changes",
     "vard_recent_request_p99_seconds",
     "vard_recent_requests_per_second",
     "vard_request_duration_seconds",

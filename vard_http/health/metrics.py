@@ -174,7 +174,8 @@ class MemberMetrics(RaftStatus):
     """This is None if the member writes no scheduled backups."""
     apis: Mapping[str, ApiMetrics] = field(default_factory=dict)
     no_space_causes: tuple[str, ...] = ()
-    """etcd and versions before 0.7.0 report neither of these two fields, nor `fsync_seconds`."""
+    recent_leader_changes: float | None = None
+    """etcd and versions before 0.7.0 report none of these three fields, nor `fsync_seconds`."""
     fsync_buckets: Buckets = field(default_factory=dict)
     """Only those servers have this, which counts their fsyncs since the start."""
 
@@ -211,6 +212,7 @@ def build_member_metrics(metrics: Exposition, raft: RaftStatus) -> MemberMetrics
         backup=_backup_status(metrics),
         apis=_api_metrics(metrics),
         no_space_causes=tuple(cause for cause, is_active in causes.items() if is_active),
+        recent_leader_changes=metrics.value("vard_recent_leader_changes"),
         fsync_buckets=all_fsyncs if recent_fsync is None else {},
     )
 

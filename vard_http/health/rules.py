@@ -46,7 +46,7 @@ LAG_FAIL_ENTRIES: Final = 5000
 
 MAX_LEADER_CHANGES: Final = 3
 MAX_LEADER_CHANGES_PER_HOUR: Final = 3.0
-"""Leader changes are reported if they exceed both limits over a member's uptime."""
+"""A member that reports no recent leader changes must exceed both limits over its uptime."""
 
 SKEW_THRESHOLDS_SECONDS: Final = Thresholds(warn=0.5, fail=5.0)
 """The member that receives a write sets the expiry time, and the leader enforces it. TTLs are
@@ -211,6 +211,10 @@ def check_term(observation: Observation) -> Iterator[Finding]:
     else:
         yield make_finding("term", "ok", term=snapshot.term, seconds=seconds)
     for id, sample in snapshot.samples().items():
+        if (recent := sample.metrics.recent_leader_changes) is not None:
+            if recent > MAX_LEADER_CHANGES:
+                yield make_finding("term", "recent-elections", snapshot.name(id), changes=recent)
+            continue
         changes = sample.metrics.leader_changes
         if changes is None or sample.metrics.started is None:
             continue

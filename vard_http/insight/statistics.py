@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from vard_http.health.quantiles import MIN_FSYNC_SAMPLES, p99
 from vard_http.httpapi.metrics import family
+from vard_http.raft import NOBODY
 from vard_http.replica import REQUEST_BUCKETS_SECONDS, Histogram
 from vard_http.v2.api.service import Service
 from vard_http.v3.mvcc import errors
@@ -27,6 +28,9 @@ if TYPE_CHECKING:
 
 RECENT_SECONDS: Final = 30
 _READING_INTERVAL_SECONDS: Final = 5
+
+RECENT_ELECTIONS_SECONDS: Final = 900
+"""Leader changes are rare, so they are counted over a longer time."""
 
 _TIMED_PATHS: Final = (
     *(b"/etcdserverpb.KV/" + name for name in (b"Range", b"Put", b"DeleteRange", b"Txn")),
@@ -94,7 +98,11 @@ class ApiStatistics:
         """Takes the readings with which the recent window starts, until it is cancelled."""
         while True:
             await asyncio.sleep(_READING_INTERVAL_SECONDS)
-            self._readings.append(self._read())
+            self.take_reading()
+
+    def take_reading(self) -> None:
+        """Moves the recent window on by one interval."""
+        self._readings.append(self._read())
 
     def _read(self) -> _Reading:
         fsyncs = list(self._service.replica.metrics.wal_fsync.counts)
@@ -127,6 +135,12 @@ class ApiStatistics:
         yield family("vard_recent_requests_per_second", rates, "api")
         yield family("vard_recent_request_p99_seconds", latencies, "api")
         yield family("vard_recent_fsync_p99_seconds", fsync or nan)
+        yield family("vard_recent_leader_changes", self._recent_leader_changes())
+
+    def _recent_leader_changes(self) -> int:
+        replica = self._service.replica
+        since = replica.clock.time_ns() - RECENT_ELECTIONS_SECONDS * 1_000_000_000
+        return sum(at > since and leader != NOBODY for at, _, leader in replica.metrics.leaders)
 
     def _store_metrics(self) -> Iterator[Metric]:
         replica = self._service.replica

@@ -71,16 +71,15 @@ tests:
   - name: one quota is nearly reached, the other one has no limit
     interval: 1m
     input_series:
-      - {series: 'vard_quota_used_bytes{job="vard-http", instance="n1"}', values: 950x10}
-      - {series: 'etcd_server_quota_backend_bytes{job="vard-http", instance="n1"}', values: 1000x10}
-      - {series: 'vard_quota_used_bytes{job="vard-http", instance="n2"}', values: 950x10}
-      - {series: 'etcd_server_quota_backend_bytes{job="vard-http", instance="n2"}', values: 0x10}
+      - {series: 'vard_data_bytes{job="vard-http", instance="n1", api="v3"}', values: 950x10}
+      - {series: 'vard_data_quota_bytes{job="vard-http", instance="n1", api="v3"}', values: 1000x10}
+      - {series: 'vard_data_bytes{job="vard-http", instance="n1", api="v2"}', values: 950x10}
     alert_rule_test:
       - alertname: VardQuotaLow
         eval_time: 8m
         exp_alerts:
-          - exp_labels: {job: vard-http, instance: n1, severity: warning}
-            exp_annotations: {summary: "n1 holds 950B, over 90% of its quota."}
+          - exp_labels: {job: vard-http, instance: n1, api: v3, severity: warning}
+            exp_annotations: {summary: "n1 holds 950B in v3, over 90% of its quota."}
 
   - name: a member is left behind
     interval: 1m
@@ -96,19 +95,19 @@ tests:
           - exp_labels: {job: vard-http, instance: n2, severity: warning}
             exp_annotations: {summary: n2 is 30000 entries behind the commit index.}
 
-  - name: one request in five fails for the server's fault, none for the client's
+  - name: one v3 request in five fails, which a busy v2 does not hide
     interval: 1m
     input_series:
-      - {series: 'etcd_http_received_total{job="vard-http", instance="n1", method="PUT"}', values: 0+60x20}
-      - {series: 'etcd_http_received_total{job="vard-http", instance="n2", method="PUT"}', values: 0+60x20}
-      - {series: 'etcd_http_failed_total{job="vard-http", instance="n1", method="PUT", code="500"}', values: 0+12x20}
-      - {series: 'etcd_http_failed_total{job="vard-http", instance="n2", method="PUT", code="412"}', values: 0+30x20}
+      - {series: 'vard_requests_total{job="vard-http", instance="n1", api="v2"}', values: 0+6000x20}
+      - {series: 'vard_requests_total{job="vard-http", instance="n1", api="v3"}', values: 0+60x20}
+      - {series: 'vard_request_failures_total{job="vard-http", instance="n1", api="v2"}', values: 0x20}
+      - {series: 'vard_request_failures_total{job="vard-http", instance="n1", api="v3"}', values: 0+12x20}
     alert_rule_test:
       - alertname: VardFailedRequests
         eval_time: 15m
         exp_alerts:
-          - exp_labels: {job: vard-http, instance: n1, severity: critical}
-            exp_annotations: {summary: 20% of the requests to n1 fail.}
+          - exp_labels: {job: vard-http, instance: n1, api: v3, severity: critical}
+            exp_annotations: {summary: 20% of the v3 requests to n1 fail.}
 
   - name: the backups of one member stop, and another member never had one
     interval: 1m
