@@ -21,8 +21,9 @@ from vard_http.v2.api import auth as endpoints
 from vard_http.v2.api import basic_auth
 from vard_http.v2.api.authorizer import Credentials, KeysAuthorizer
 from vard_http.v2.api.backend import Backend
-from vard_http.v2.api.execution import Respond, StartWatch
+from vard_http.v2.api.execution import StartWatch
 from vard_http.v2.api.keys import KeysRequest, Operation, Watch
+from vard_http.v2.api.metering import MeteredRequest
 from vard_http.v2.api.passwords import put_bounded
 from vard_http.v2.api.request import (
     Request,
@@ -255,7 +256,7 @@ class GatewayService(Service):
         keys_request: KeysRequest,
         operation: Operation,
         credentials: Credentials,
-        respond: Respond,
+        request: MeteredRequest,
         watch: StartWatch,
     ) -> None:
         async def work() -> None:
@@ -269,10 +270,11 @@ class GatewayService(Service):
                     allowed.backend = limited = self._keys.restricted_to(identity.rights)
                     if isinstance(operation, Watch):
                         limited.check_access(operation.path, recursive=operation.recursive)
+                request.authorized_at = time.monotonic()
                 author = self.authorizer.author(credentials)
-                allowed._execute(keys_request.method, operation, author, respond, watch)
+                allowed._execute(keys_request.method, operation, author, request, watch)
             except (ClientError, StoreError) as error:
-                respond(self.error_response(to_v2_error(error)))
+                request.respond(self.error_response(to_v2_error(error)))
 
         self._keys.spawn(work())
 
