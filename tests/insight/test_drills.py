@@ -12,12 +12,13 @@ import pytest
 
 from tests.insight.drills import ALERTS, Drill
 from tests.insight.support import eventually, report, send, v2_client, v3_client
+from vard_http.backup.directory import BackupDirectory
 from vard_http.client import ClientError
 from vard_http.embed import Cluster, Server
 from vard_http.health import rules
 from vard_http.insight import statistics
 from vard_http.replica import replica
-from vard_http.storage.log import LogStorage
+from vard_http.storage.log import LogTable
 
 each_api = pytest.mark.parametrize("api", ["v2", "v3"])
 
@@ -89,7 +90,7 @@ def test_a_disk_fills(api, tmp_path, monkeypatch):
 
 @each_api
 def test_a_disk_is_slow_and_an_idle_member_recovers(api, tmp_path, monkeypatch):
-    append = LogStorage.append
+    append = LogTable.append
 
     def slow_append(*arguments):
         time.sleep(1.05)
@@ -106,7 +107,7 @@ def test_a_disk_is_slow_and_an_idle_member_recovers(api, tmp_path, monkeypatch):
             assert write(server, api)
         with (
             drill.phase(firing=alerts, silent=[f'VardSlowRequests,api="{other(api)}"']),
-            mock.patch.object(LogStorage, "append", slow_append),
+            mock.patch.object(LogTable, "append", slow_append),
         ):
             assert write(server, api)
         drill.finds("disk.slow", "requests.slow")
@@ -265,10 +266,9 @@ def test_backups_fail(tmp_path, monkeypatch):
         obstacle.unlink()
         drill.finds("backup.ok")
         drill.expect(silent=alerts[:1])
-        obstacle.rename(tmp_path / "unmounted")
-        with suppress(FileExistsError, IsADirectoryError):
-            obstacle.touch()
-        drill.finds("backup.failing")
+        with mock.patch.object(BackupDirectory, "create_draft", side_effect=PermissionError()):
+            drill.finds("backup.failing")
+        drill.finds("backup.ok")
     drill.check_alerts()
 
 

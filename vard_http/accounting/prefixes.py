@@ -33,7 +33,7 @@ def _shared_by_range(key: bytes, range_end: bytes) -> bytes:
     # The range of a prefix ends at the prefix with its last byte incremented. A later page of a
     # listing starts within the prefix, and has the same end.
     last = range_end[:-1] + bytes((max(0, range_end[-1] - 1),))
-    return commonprefix((key, last))  # noqa: RUF071 - These are keys, not paths.
+    return commonprefix((key, last)) or b""  # noqa: RUF071 - These are keys, not paths.
 
 
 def parent_of(prefix: bytes) -> bytes | None:

@@ -59,8 +59,8 @@ async def _v2_visibility(service: Service, request: Request) -> Visibility:
     user = await service.authorizer.authenticate(request.credentials)
     if user is None:
         return _NONE
-    level = "all" if V2_ROOT in (user.roles or ()) else "own"
-    return Visibility(level, user.name.decode("utf-8", "backslashreplace"))
+    name = user.name.decode("utf-8", "backslashreplace")
+    return Visibility("all" if V2_ROOT in (user.roles or ()) else "own", name)
 
 
 async def _v3_visibility(service: Service, request: Request, auth: AuthStore) -> Visibility:

@@ -4,7 +4,7 @@ Its generators yield True after each slice of work, and are meant for `httpapi.s
 """
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import Final
+from typing import Final, Literal
 
 from vard_http.insight.reports import Match, SearchQuery
 from vard_http.kubernetes import StoredObject, describe
@@ -70,7 +70,7 @@ class Search:
                 value = fields_of(self._revisions.newest(item)).value
                 cost += _ROW_COST_BYTES + len(value)
                 if is_in_key or self._contains_text(value):
-                    place = "key" if is_in_key else "value"
+                    place: Literal["key", "value"] = "key" if is_in_key else "value"
                     revision = mod_revision_of(item)
                     self.matches.append(
                         Match(item.key, len(value), revision, place, describe(value))

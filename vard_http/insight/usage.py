@@ -44,7 +44,7 @@ class _Slice:
         history_bytes = [0] * len(items)
         first_readable = start_of(compacted + 1)
         for index in compress(count(), map(_older_of, items)):
-            older = items[index].older
+            older: Sequence[int] = items[index].older
             if older[0] >= first_readable:
                 old_revisions[index] = len(older)
                 self.old_bytes[index] = total_size(older)

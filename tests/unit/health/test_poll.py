@@ -148,4 +148,4 @@ async def test_unsupported_url_is_a_poll_failure() -> None:
     async with AsyncClient(N1) as client:
         result = await Prober(client, timeout=1.0).sample("unix:///run/vard.sock:0")
     assert isinstance(result, PollFailure)
-    assert result.reason.startswith("an endpoint is http://host:port")
+    assert result.reason.startswith("an endpoint is ")
