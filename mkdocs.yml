@@ -71,7 +71,6 @@ nav:
       - Runbooks: runbooks.md
       - Security: security.md
       - Benchmarks: benchmarks.md
-      - Raw benchmark results: benchmarks/report.md
       - FAQ: faq.md
   - Internals:
       - Architecture: architecture.md

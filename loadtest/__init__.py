@@ -1,6 +1,7 @@
 """This package benchmarks vard_http against a real etcd.
 
-compare.py runs the cases in cases/ on both servers, and report.py formats the results. bench.py
-reproduces the benchmark of the original vard, and locustfile.py simulates realistic users. Start
-with `python -m loadtest --help`; docs/benchmarks.md describes the method.
+compare.py runs the groups of rows in cases/ on each server, and report.py formats the results. The
+v3 load comes from the Go program in workloads/, the v2 load from wrk, and simulated users from
+locustfile.py. sizing.py grows one member to gigabytes, and bench.py reproduces the benchmark of the
+original vard. Start with `python -m loadtest --help`; docs/benchmarks.md describes the method.
 """

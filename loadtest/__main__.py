@@ -1,17 +1,19 @@
-"""This module dispatches `python -m loadtest compare | report | locust | setup | bench`."""
+"""This module dispatches `python -m loadtest compare | report | sizing | locust | setup |
+bench`."""
 
 from __future__ import annotations
 
 import sys
 
-from loadtest import bench, compare, locust_reports, report
+from loadtest import bench, compare, locust_reports, report, sizing
 
 _USAGE = """usage: python -m loadtest COMMAND [--help] ...
-  compare   vard_http and etcd side by side; python -m loadtest.compare
-  report    regenerate a comparison's report; python -m loadtest.report
-  locust    Locust's users against both HTTP servers and etcd, with HTML reports
+  compare   measure vard_http and etcd side by side
+  report    regenerate a comparison's tables and chart
+  sizing    measure one member as it grows to 8 GiB
+  locust    run Locust against both HTTP servers and etcd, with HTML reports
   setup     write the keys of vard's own bench
-  bench     run vard's own bench; python -m loadtest.bench
+  bench     run vard's own bench
 Locust's users: locust -f loadtest/locustfile.py --host http://127.0.0.1:2379"""
 
 
@@ -21,6 +23,8 @@ def main() -> int:
             return compare.main(rest)
         case ["report", *rest]:
             return report.main(rest)
+        case ["sizing", *rest]:
+            return sizing.main(rest)
         case ["locust", *rest]:
             return locust_reports.main(rest)
         case ["setup" | "bench", *_] as arguments:

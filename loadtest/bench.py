@@ -22,7 +22,8 @@ from http.client import HTTPConnection, HTTPException
 from typing import NamedTuple
 
 from loadtest.client import FORM, RequestFailed
-from loadtest.servers import SIDES, Cluster, NoLeader, StartFailed, find_leader
+from loadtest.cluster import V2_FLAGS, Cluster, NoLeader, StartFailed, find_leader
+from loadtest.servers import VARD, ServerMissing, reference
 
 Address = tuple[str, int]
 
@@ -162,12 +163,13 @@ def main(arguments: Sequence[str] | None = None) -> int:
     try:
         if options.cluster is not None:
             return _run_command(options, find_leader(options.cluster))
-        with Cluster(options.service) as cluster:
+        server = VARD if options.service == "vard" else reference("etcd")
+        with Cluster(server, flags=V2_FLAGS) as cluster:
             leader = find_leader(cluster.addresses)
             if options.command == "bench":
                 setup(leader, options.keys)
             return _run_command(options, leader)
-    except (RequestFailed, NoLeader, StartFailed, FileNotFoundError) as error:
+    except (RequestFailed, NoLeader, ServerMissing, StartFailed) as error:
         print(error, file=sys.stderr)
         return 1
 
@@ -204,7 +206,7 @@ def _parser() -> argparse.ArgumentParser:
     commands = parser.add_subparsers(dest="command", required=True)
     for name, help in (("setup", "write the keys"), ("bench", "measure GETs and PUTs")):
         command = commands.add_parser(name, help=help)
-        command.add_argument("--service", default="vard", choices=SIDES)
+        command.add_argument("--service", default="vard", choices=("vard", "etcd"))
         command.add_argument("--cluster", type=_addresses)
         command.add_argument("--keys", default=100, type=int)
     command.add_argument("--requests", default=1000, type=int, help="of all threads together")

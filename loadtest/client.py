@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import ssl
 from contextlib import closing
-from http.client import HTTPConnection, HTTPException
+from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from typing import Any, NamedTuple
 
 import orjson
@@ -33,9 +34,14 @@ def request(
     headers: dict[str, str] | None = None,
     timeout: float = 10.0,
     host: str = "127.0.0.1",
+    tls: ssl.SSLContext | None = None,
 ) -> Response:
     """Sends a request on a new connection. Raises RequestFailed if there is no response."""
-    with closing(HTTPConnection(host, port, timeout=timeout)) as connection:
+    if tls is None:
+        connection = HTTPConnection(host, port, timeout=timeout)
+    else:
+        connection = HTTPSConnection(host, port, timeout=timeout, context=tls)
+    with closing(connection):
         try:
             connection.request(method, target, body, headers or {})
             response = connection.getresponse()

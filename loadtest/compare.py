@@ -1,9 +1,10 @@
-"""This command measures vard_http and a real etcd alternately on this machine.
+"""This command measures vard_http and real etcd servers alternately on this machine.
 
-    python -m loadtest.compare --rounds 3 --duration 5 --rows put-1,put-64 --out DIR
+It saves OUT/results.json after each group. New results replace those of the same rows, and the
+other rows stay. Ctrl-C ends the run and still writes the report; --resume continues it.
 
-Each result is saved to DIR/results.json as soon as it is measured. Ctrl-C stops the measurements
-but still writes the report, and --resume continues an interrupted run.
+The exit status is 1 if a row could not be measured, or if vard_http responded with an error or
+incorrectly.
 """
 
 from __future__ import annotations
@@ -11,171 +12,230 @@ from __future__ import annotations
 import argparse
 import signal
 import sys
-import tempfile
-from collections.abc import Sequence
+import time
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from operator import attrgetter
 from pathlib import Path
 
-from loadtest import report
-from loadtest.case import Bench, Case
-from loadtest.cases import CASES, UnknownRow, choose
-from loadtest.progress import Progress
-from loadtest.results import Missing, Results, describe_machine, now
-from loadtest.servers import OTHER_ETCD, SIDES, Side
+import msgspec
+
+from loadtest import machine, page, procfs, report, servers, wrk
+from loadtest.case import Bench, Group, Suite
+from loadtest.cases import GROUPS, UnknownRow, choose
+from loadtest.cases.mix import require_locust
+from loadtest.options import positive_float, positive_int
+from loadtest.results import Failure, Measurement, Results, Run
+from loadtest.servers import VARD, Server, ServerMissing
 from loadtest.stats import number
 from loadtest.watchers import raise_file_limit
-from loadtest.wrk import WrkFailed
+from loadtest.workloads import workloads
 
-DEFAULT_OUT = Path("benchmarks.vard")
-
-# All errors of this package are RuntimeErrors. A failed case does not stop the others.
+# All errors of measurements in this package are RuntimeErrors.
 _FAILURES = (OSError, RuntimeError)
+_INTERRUPTED_STATUS = 130
 
 
 @dataclass(frozen=True)
 class Step:
-    """A Step runs one case on one side in one round."""
+    """A Step runs one group on one server in one round."""
 
-    case: Case
-    side: Side
+    group: Group
+    server: Server
     round: int
 
-    def __str__(self) -> str:
-        return f"{self.case.name}, {self.side}, round {self.round}"
+    @property
+    def rows(self) -> list[str]:
+        return [row.name for row in self.group.rows if self.server == VARD or not row.vard_only]
+
+    def is_done(self, results: Results) -> bool:
+        value = attrgetter("value")
+        return all(
+            self.round in results.by_round(row, self.server.name, value) for row in self.rows
+        )
 
 
-def plan(cases: Sequence[Case], sides: Sequence[Side], rounds: int) -> list[Step]:
-    """Returns all steps. Sides alternate within a case, and each round ends before the next."""
-    numbers = range(1, rounds + 1)
-    return [
-        Step(case, side, n) for n in numbers for case in cases for side in _sides_for(case, sides)
-    ]
-
-
-def _sides_for(case: Case, sides: Sequence[Side]) -> Sequence[Side]:
-    """Returns the sides on which a case is measured."""
-    if case.group == "history":
-        return [side for side in sides if side == "vard"]
-    return [*sides, "other"] if OTHER_ETCD and case.group == "v3" and "etcd" in sides else sides
+def plan(
+    groups: Sequence[Group], references: Mapping[Suite, Sequence[Server]], rounds: int
+) -> Iterator[Step]:
+    """Yields all steps. Servers alternate within a group, in reverse order every other round."""
+    for round in range(1, rounds + 1):
+        for group in groups:
+            order = [*references[group.suite], VARD]
+            steps = (Step(group, each, round) for each in (order if round % 2 else order[::-1]))
+            yield from (step for step in steps if step.rows)
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Runs the comparison and returns the exit status."""
     options = _parser().parse_args(arguments)
     if options.list:
-        print("\n".join(_catalogue()))
+        print(*_catalogue(), sep="\n")
         return 0
     try:
-        cases = choose(options.rows.split(","))
-        results = _results(options)
-    except UnknownRow as error:
-        print(f"{error}; --list shows all rows", file=sys.stderr)
-        return 2
-    except WrkFailed as error:
+        groups = choose(options.rows.split(","))
+        if options.page:
+            page.check_markers(options.page)
+        suites = {group.suite for group in groups}
+        references = {suite: _references(suite, options) for suite in suites}
+        _prepare_tools(suites)
+        results = _open_results(groups, options)
+    except (*_FAILURES, UnknownRow, page.MarkersMissing) as error:
         print(error, file=sys.stderr)
         return 2
-    raise_file_limit()
-    options.out.mkdir(parents=True, exist_ok=True)
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    steps = plan(cases, options.sides, options.rounds)
-    completed = _measure(steps, results, options)
-    report.write(results, options.out, options.page)
-    print(f"The report is in {options.out}/", file=sys.stderr)
-    return 0 if completed else 130
-
-
-def _measure(steps: Sequence[Step], results: Results, options: argparse.Namespace) -> bool:
-    """Runs the steps that have no results yet. Returns False if it was interrupted."""
-    todo = [step for step in steps if not _done(step, results)]
-    progress = Progress(len(todo))
+    steps = list(plan(groups, references, options.rounds))
     try:
-        for step in todo:
-            progress.begin(str(step))
-            bench = Bench(
-                step.side,
-                step.round,
-                options.duration,
-                options.scale,
-                options.data,
-                progress.update,
-            )
-            bench.attempts = options.attempts
-            _run_step(step, bench, results, progress)
-            results.save(options.out / "results.json")
+        _run_steps([step for step in steps if not step.is_done(results)], results, options)
+        status = 0 if _succeeded(results, {row for step in steps for row in step.rows}) else 1
     except KeyboardInterrupt:
-        progress.end("interrupted")
-        results.save(options.out / "results.json")
-        return False
-    return True
+        print("Interrupted; --resume continues", file=sys.stderr)
+        status = _INTERRUPTED_STATUS
+    print(f"The report is in {report.write(results, options.out, options.page)}", file=sys.stderr)
+    return status
 
 
-def _run_step(step: Step, bench: Bench, results: Results, progress: Progress) -> None:
+def _references(suite: Suite, options: argparse.Namespace) -> list[Server]:
+    """Returns the servers with which a suite compares vard_http. Raises ServerMissing."""
+    if options.no_reference:
+        return []
+    if suite in ("v2", "locust"):
+        return [servers.reference(options.v2_reference)]
+    references = [servers.reference(command) for command in options.reference]
+    if len({each.name for each in references}) < len(references):
+        raise ServerMissing("two references have the same version, which names them in the report")
+    return references or [servers.newest_etcd()]
+
+
+def _prepare_tools(suites: set[Suite]) -> None:
+    """Raises a RuntimeError at once if a load generator is missing, and not late in the run."""
+    raise_file_limit()
+    if "v2" in suites:
+        wrk.require()
+    if "locust" in suites:
+        require_locust()
+    if "v3" in suites:
+        print("Building the v3 load generator", file=sys.stderr)
+        workloads()
+
+
+def _open_results(groups: Sequence[Group], options: argparse.Namespace) -> Results:
+    """Returns the stored results that this run keeps, with a record of this run."""
+    path = options.out / report.RESULTS_FILE
     try:
-        cells = step.case.run(bench)
-    except _FAILURES as error:
-        results.missing.append(Missing(step.case.name, step.side, step.round, str(error)[-2000:]))
-        progress.end(f"FAILED: {str(error)[:300]}")
-        return
-    results.cells.extend(cells)
-    units = {row.name: row.unit for row in step.case.rows}
-    progress.end("  ".join(f"{c.row} {number(c.value)} {units[c.row]}" for c in cells))
-
-
-def _done(step: Step, results: Results) -> bool:
-    measured = (row.name for row in step.case.rows if row.of is None)
-    return all(results.has(name, step.side, step.round) for name in measured)
-
-
-def _results(options: argparse.Namespace) -> Results:
-    path = options.out / "results.json"
-    if options.resume and path.exists():
-        previous = Results.load(path)
-        previous.missing = []
-        previous.rounds = max(previous.rounds, options.rounds)
-        return previous
-    return Results(
-        taken=now(),
-        machine=describe_machine(options.data or Path(tempfile.gettempdir())),
-        rounds=options.rounds,
-        seconds=options.duration,
-        scale=options.scale,
-        note=options.note,
+        results = Results.load(path)
+    except FileNotFoundError:
+        results = Results()
+    except msgspec.DecodeError as error:
+        raise RuntimeError(f"cannot read {path}: {error}; delete it, or change --out") from error
+    if not options.resume:
+        results.discard({row.name for group in groups for row in group.rows})
+    results.machine = machine.describe(options.data)
+    results.runs.append(
+        Run(
+            started=machine.now(),
+            version=machine.version(),
+            rows=options.rows,
+            rounds=options.rounds,
+            seconds=options.seconds,
+        )
     )
+    options.out.mkdir(parents=True, exist_ok=True)
+    return results
+
+
+def _run_steps(steps: Sequence[Step], results: Results, options: argparse.Namespace) -> None:
+    began = time.monotonic()
+    for position, step in enumerate(steps, 1):
+        progress = f"[{position}/{len(steps)}, {time.monotonic() - began:.0f} s]"
+        title = f"round {step.round}, {step.group.name}, {step.server.name}"
+        print(progress, title, file=sys.stderr)
+        for result in _run_step(
+            step, Bench(step.server, step.round, options.seconds, options.data)
+        ):
+            results.add(result)
+        results.save(options.out / report.RESULTS_FILE)
+
+
+def _run_step(step: Step, bench: Bench) -> list[Measurement | Failure]:
+    """Returns a result for each row. If the group fails, its remaining rows are failures."""
+    units = {row.name: row.unit for row in step.group.rows}
+    outcomes: dict[str, Measurement | Failure] = {}
+    began = time.monotonic()
+    stolen_before = procfs.stolen_seconds()
+    try:
+        for result in step.group.run(bench, step.rows):
+            outcomes[result.row] = result
+            print(f"    {result.row}: {_summary(result, units[result.row])}", file=sys.stderr)
+    except _FAILURES as error:
+        print(f"    FAILED: {error}", file=sys.stderr)
+        outcomes |= {row: bench.failure(row, error) for row in step.rows if row not in outcomes}
+    steal_share = (procfs.stolen_seconds() - stolen_before) / (time.monotonic() - began)
+    for result in outcomes.values():
+        if isinstance(result, Measurement):
+            result.steal_percent = round(100 * steal_share, 1)
+    return list(outcomes.values())
+
+
+def _summary(result: Measurement | Failure, unit: str) -> str:
+    if isinstance(result, Failure):
+        return f"FAILED: {result.reason}"
+    parts = [
+        f"{number(result.value)} {unit}",
+        f"p99 {number(result.p99_ms)} ms" if result.p99_ms else "",
+        f"CPU {number(result.cpu_us)} µs/op" if result.cpu_us else "",
+        report.describe_problems(result),
+    ]
+    return ", ".join(filter(None, parts))
+
+
+def _succeeded(results: Results, rows: set[str]) -> bool:
+    if any(failure.row in rows for failure in results.failures):
+        return False
+    ours = (each for each in results.measurements if each.server == VARD.name and each.row in rows)
+    return not any(each.errors or each.incorrect for each in ours)
+
+
+def _catalogue() -> Iterator[str]:
+    yield f"{'suite':8} {'group':17} row"
+    for group in GROUPS:
+        for row in group.rows:
+            yield f"{group.suite:8} {group.name:17} {row.name:19} {row.title} ({row.unit})"
 
 
 def _parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(prog="python -m loadtest.compare", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m loadtest compare", description=__doc__)
     parser.formatter_class = argparse.RawDescriptionHelpFormatter
-    parser.add_argument("--rows", default="main", help="rows, cases, groups or all; see --list")
-    parser.add_argument("--rounds", default=3, type=int)
-    parser.add_argument("--duration", default=5, type=int, help="seconds of each measurement")
-    parser.add_argument(
-        "--attempts", default=4, type=int, help="maximum tries while the host is noisy"
+    add = parser.add_argument
+    add("--rows", "--cells", default="all", help="rows, groups or suites, with commas; see --list")
+    add("--rounds", default=3, type=positive_int, help="default: %(default)s")
+    add(
+        "--seconds",
+        "--duration",
+        default=2.0,
+        type=positive_float,
+        help="the duration of each measurement; default: %(default)s",
     )
-    parser.add_argument("--sides", default=SIDES, type=_sides, help="vard,etcd or one of them")
-    parser.add_argument("--out", default=DEFAULT_OUT, type=Path, help="where the report goes")
-    parser.add_argument("--page", type=Path, help="a Markdown page that also receives the tables")
-    parser.add_argument("--data", type=Path, help="where servers keep their data: a real disk")
-    parser.add_argument("--note", default="", help="a remark for the report")
-    parser.add_argument("--scale", default=1.0, type=float, help="size factor for the large cases")
-    parser.add_argument("--resume", action="store_true", help="skip what --out already has")
-    parser.add_argument("--list", action="store_true", help="list the rows and exit")
+    add(
+        "--reference",
+        action="append",
+        default=[],
+        metavar="COMMAND",
+        help="a server to compare v3 with; can be repeated; default: the newest etcd installed",
+    )
+    add(
+        "--v2-reference",
+        default="etcd",
+        metavar="COMMAND",
+        help="the server to compare v2 and Locust with; default: %(default)s",
+    )
+    add("--no-reference", action="store_true", help="measure only vard_http")
+    add("--out", default="benchmarks.vard", type=Path, help="default: %(default)s")
+    add("--page", type=Path, help="the page to update instead of OUT/report.md")
+    add("--data", type=Path, help="the directory for the members' data; default: $TMPDIR")
+    add("--resume", action="store_true", help="measure only what OUT/results.json lacks")
+    add("--list", action="store_true", help="list the rows and exit")
     return parser
-
-
-def _sides(text: str) -> tuple[Side, ...]:
-    chosen = tuple(side for side in SIDES if side in text.split(","))
-    if len(chosen) != len(text.split(",")):
-        raise argparse.ArgumentTypeError(f"not among {', '.join(SIDES)}: {text}")
-    return chosen
-
-
-def _catalogue() -> list[str]:
-    return [
-        f"{case.group:7} {case.name:22} {row.name:26} {row.title} ({row.unit})"
-        for case in CASES
-        for row in case.rows
-    ]
 
 
 if __name__ == "__main__":

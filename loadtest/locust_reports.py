@@ -6,20 +6,14 @@ It keeps Locust's HTML report of each run, and prints a table of the totals.
 from __future__ import annotations
 
 import argparse
-import shutil
 import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from loadtest.cases.mix import AIOHTTP_FLAGS, USERS, LocustMissing, require_locust, run_locust
-from loadtest.servers import Cluster, NoLeader, Side, StartFailed
-
-SERVERS: Mapping[str, tuple[Side, Sequence[str]]] = {
-    "builtin": ("vard", ()),
-    "aiohttp": ("vard", AIOHTTP_FLAGS),
-    "etcd": ("etcd", ()),
-}
-"""This maps the name of each report to the program that it measures, with its flags."""
+from loadtest.cluster import V2_FLAGS, Cluster, NoLeader, StartFailed
+from loadtest.options import positive_int
+from loadtest.servers import VARD, ServerMissing, reference
 
 _HEADER = (
     "| server | requests | failures | requests/s | p50 ms | p99 ms |\n"
@@ -30,26 +24,28 @@ _HEADER = (
 def main(arguments: Sequence[str]) -> int:
     """Runs the benchmark. Returns 1 if it could not run, or if a request has failed."""
     parser = argparse.ArgumentParser(prog="python -m loadtest locust", description=__doc__)
-    parser.add_argument("--users", type=_positive, default=USERS, help="default: %(default)s")
+    parser.add_argument("--users", type=positive_int, default=USERS, help="default: %(default)s")
     parser.add_argument(
-        "--duration", type=_positive, default=30, help="seconds per server; default: %(default)s"
+        "--duration", type=positive_int, default=30, help="seconds per server; default: %(default)s"
     )
-    parser.add_argument("--members", type=_positive, default=3, help="default: %(default)s")
+    parser.add_argument("--members", type=positive_int, default=3, help="default: %(default)s")
     parser.add_argument("--out", type=Path, default="build/locust", help="default: %(default)s")
     options = parser.parse_args(arguments)
-    if shutil.which("etcd") is None:
-        print("etcd is not on the PATH: `make bench-locust` unpacks it", file=sys.stderr)
-        return 1
     totals = {}
     try:
         require_locust()
+        servers = {
+            "builtin": (VARD, V2_FLAGS),
+            "aiohttp": (VARD, (*V2_FLAGS, *AIOHTTP_FLAGS)),
+            "etcd": (reference("etcd"), V2_FLAGS),
+        }
         options.out.mkdir(parents=True, exist_ok=True)
-        for name, (side, flags) in SERVERS.items():
+        for name, (server, flags) in servers.items():
             print(f"{name}: {options.users} users for {options.duration} s", file=sys.stderr)
-            with Cluster(side, options.members, flags=flags) as cluster:
+            with Cluster(server, options.members, flags=flags) as cluster:
                 port = cluster.leader().port
                 totals[name] = run_locust(port, options.users, options.duration, options.out / name)
-    except (LocustMissing, NoLeader, OSError, StartFailed) as error:
+    except (LocustMissing, NoLeader, OSError, ServerMissing, StartFailed) as error:
         print(error, file=sys.stderr)
         return 1
     table = format_totals(totals)
@@ -67,9 +63,3 @@ def format_totals(totals: Mapping[str, Mapping[str, str]]) -> str:
         for name, total in totals.items()
     ]
     return "\n".join((_HEADER, *rows))
-
-
-def _positive(text: str) -> int:
-    if not text.isdecimal() or int(text) == 0:
-        raise argparse.ArgumentTypeError(f"{text!r} is not a positive number")
-    return int(text)

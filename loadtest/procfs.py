@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 from pathlib import Path
 
 _TICKS = os.sysconf("SC_CLK_TCK")
@@ -29,9 +30,14 @@ def resident_mib(pid: int) -> float:
     return parse_memory(Path(f"/proc/{pid}/status").read_text(), "VmRSS")
 
 
-def peak_mib(pid: int) -> float:
-    """Returns the peak resident memory in MiB."""
-    return parse_memory(Path(f"/proc/{pid}/status").read_text(), "VmHWM")
+def group_mib(group: int, field: str) -> float:
+    """Returns the sum of a memory field, such as VmRSS or VmHWM, over a process group, in MiB."""
+    total = 0.0
+    for entry in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError, KeyError):  # The process has ended.
+            if os.getpgid(int(entry.name)) == group:
+                total += parse_memory((entry / "status").read_text(), field)
+    return total
 
 
 def parse_memory(status: str, field: str) -> float:

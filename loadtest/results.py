@@ -1,160 +1,117 @@
-"""This module defines the format of results.json, and summarizes rounds by their medians."""
+"""This module defines the format of results.json, and compares servers over several rounds."""
 
 from __future__ import annotations
 
-import os
-import platform
-import shutil
-import sqlite3
-import subprocess
-import sys
-from collections.abc import Iterable
-from datetime import UTC, datetime
+from collections.abc import Callable, Collection
 from pathlib import Path
+from statistics import median
 
 import msgspec
 
-from loadtest import procfs, wrk
-from loadtest.servers import OTHER_ETCD, Side
-from loadtest.stats import median
 
-STOLEN = "% stolen"
-"""This key of `Cell.extra` holds the CPU steal time, in percent."""
-MAX_STOLEN_SHARE = 0.03
-"""A measurement counts as disturbed if the hypervisor withheld a larger share of the CPU time."""
+class Measurement(msgspec.Struct, kw_only=True, omit_defaults=True):
+    """A Measurement is the result of one row on one server in one round.
 
-
-class Cell(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """A Cell holds one measurement: one benchmark (`row`) of one server (`side`) in one round.
-
-    `cpu_us` is each member's CPU time per request in microseconds. `fsync_*` is the disk's latency
-    during the measurement, and `load` the machine's load average before it.
+    The CPU times are per operation: of all members, of the busiest one, and of the load generator.
+    `write_amplification` is the bytes that a member writes to its disk for each byte of value.
     """
 
     row: str
-    side: Side
+    server: str
     round: int
     value: float
     p50_ms: float | None = None
     p99_ms: float | None = None
-    requests: int | None = None
+    cpu_us: float | None = None
+    busiest_cpu_us: float | None = None
+    client_cpu_us: float | None = None
+    write_amplification: float | None = None
     errors: int = 0
-    cpu_us: dict[str, float] = {}
-    fsync_p50_ms: float | None = None
-    fsync_p99_ms: float | None = None
-    load: float | None = None
-    extra: dict[str, float] = {}
+    incorrect: int = 0
+    elections: int = 0
+    first_error: str = ""
+    steal_percent: float = 0.0
+    """This is the share of the CPU time that the hypervisor withheld during the row's group."""
 
 
-class Missing(msgspec.Struct):
-    """Missing records a case that could not be measured, and the reason."""
+class Failure(msgspec.Struct, kw_only=True):
+    """A Failure records why a row could not be measured."""
 
-    case: str
-    side: Side
+    row: str
+    server: str
     round: int
-    why: str
+    reason: str
+
+
+class Run(msgspec.Struct, kw_only=True):
+    """A Run records one invocation of the benchmark that contributed to the results."""
+
+    started: str
+    version: str
+    rows: str
+    rounds: int
+    seconds: float
+
+
+Metric = Callable[[Measurement], float | None]
 
 
 class Results(msgspec.Struct, kw_only=True):
-    """Results holds all cells of a comparison, with the machine and the settings that were used."""
+    """Results holds all measurements, with the machine and the runs that they come from."""
 
-    taken: str
-    machine: dict[str, str]
-    rounds: int
-    seconds: int
-    scale: float = 1.0
-    note: str = ""
-    cells: list[Cell] = []
-    missing: list[Missing] = []
-
-    def save(self, path: Path) -> None:
-        """Replaces the file atomically, so that an interrupted run never leaves half of it."""
-        temporary = path.with_suffix(".new")
-        temporary.write_bytes(msgspec.json.format(msgspec.json.encode(self), indent=1))
-        temporary.replace(path)
+    machine: dict[str, str] = {}
+    runs: list[Run] = []
+    measurements: list[Measurement] = []
+    failures: list[Failure] = []
 
     @classmethod
     def load(cls, path: Path) -> Results:
         """Reads a results.json. Raises OSError or msgspec.DecodeError."""
         return msgspec.json.decode(path.read_bytes(), type=cls)
 
-    def has(self, row: str, side: Side, round: int) -> bool:
-        """Returns whether this measurement has been taken."""
-        return any((c.row, c.side, c.round) == (row, side, round) for c in self.cells)
+    def save(self, path: Path) -> None:
+        """Replaces the file atomically, so that an interrupted run never leaves half of it."""
+        temporary = path.with_suffix(".new")
+        temporary.write_bytes(msgspec.json.format(msgspec.json.encode(self), indent=1) + b"\n")
+        temporary.replace(path)
 
-    def summary(self, row: str, side: Side) -> Summary | None:
-        """Summarizes a row's undisturbed rounds, or else its least disturbed, if it has any."""
-        cells = [cell for cell in self.cells if (cell.row, cell.side) == (row, side)]
-        if not cells:
-            return None
-        max_stolen_percent = max(
-            100 * MAX_STOLEN_SHARE, min(cell.extra.get(STOLEN, 0) for cell in cells)
-        )
-        return summarise(
-            [cell for cell in cells if cell.extra.get(STOLEN, 0) <= max_stolen_percent]
-        )
+    def add(self, result: Measurement | Failure) -> None:
+        """Stores a result in place of any earlier one for the same row, server and round."""
+        self.measurements = [each for each in self.measurements if _key(each) != _key(result)]
+        self.failures = [each for each in self.failures if _key(each) != _key(result)]
+        if isinstance(result, Measurement):
+            self.measurements.append(result)
+        else:
+            self.failures.append(result)
 
+    def discard(self, rows: Collection[str]) -> None:
+        """Removes all results of these rows, and the record of the runs if nothing is left."""
+        self.measurements = [each for each in self.measurements if each.row not in rows]
+        self.failures = [each for each in self.failures if each.row not in rows]
+        if not self.measurements and not self.failures:
+            self.runs = []
 
-class Summary(msgspec.Struct):
-    """A Summary has the medians of one row on one side. `cpu_us` is summed over the members."""
+    def servers(self, rows: Collection[str]) -> list[str]:
+        """Returns the names of the servers that have a measurement of any of these rows."""
+        return sorted({each.server for each in self.measurements if each.row in rows})
 
-    rounds: int
-    value: float
-    lowest: float
-    highest: float
-    p50_ms: float | None
-    p99_ms: float | None
-    cpu_us: float | None
-    fsync_p50_ms: float | None
-    errors: int
-
-
-def summarise(cells: list[Cell]) -> Summary:
-    """Returns the medians of `cells`. Raises ValueError if there are none."""
-    if not cells:
-        raise ValueError("nothing to summarise")
-    values = [cell.value for cell in cells]
-    return Summary(
-        rounds=len(cells),
-        value=median(values),
-        lowest=min(values),
-        highest=max(values),
-        p50_ms=_median(cell.p50_ms for cell in cells),
-        p99_ms=_median(cell.p99_ms for cell in cells),
-        cpu_us=_median(sum(cell.cpu_us.values()) or None for cell in cells),
-        fsync_p50_ms=_median(cell.fsync_p50_ms for cell in cells),
-        errors=sum(cell.errors for cell in cells),
-    )
+    def by_round(self, row: str, server: str, metric: Metric) -> dict[int, float]:
+        """Returns a metric for each round in which it was measured."""
+        return {
+            each.round: value
+            for each in self.measurements
+            if (each.row, each.server) == (row, server) and (value := metric(each)) is not None
+        }
 
 
-def describe_machine(data: Path) -> dict[str, str]:
-    """Returns the hardware and software versions, which readers need to compare results."""
-    return {
-        "processor": f"{os.cpu_count()} x {procfs.cpu_model()}",
-        "memory": f"{procfs.memory_gib():.1f} GiB",
-        "system": f"{platform.system()} {platform.release()}",
-        "filesystem of the data": procfs.filesystem(data),
-        "Python": f"{platform.python_version()}, SQLite {sqlite3.sqlite_version}",
-        "vard_http": _first_line([sys.executable, "-m", "vard_http", "--version"]),
-        "commit": _first_line(["git", "rev-parse", "--short", "HEAD"]),
-        "etcd": _first_line(["etcd", "--version"]),
-        **({"other etcd": _first_line([OTHER_ETCD, "--version"])} if OTHER_ETCD else {}),
-        "wrk": wrk.version(),
-    }
+def median_ratio(ours: dict[int, float], theirs: dict[int, float]) -> float | None:
+    """Returns the median of ours / theirs over the rounds that both have, or None without any.
+
+    The servers alternate within a round, so such a ratio is least affected by a drifting machine.
+    """
+    ratios = [value / theirs[round] for round, value in ours.items() if theirs.get(round)]
+    return median(ratios) if ratios else None
 
 
-def now() -> str:
-    return datetime.now(UTC).strftime("%Y-%m-%d %H:%M UTC")
-
-
-def _median(values: Iterable[float | None]) -> float | None:
-    known = [value for value in values if value is not None]
-    return median(known) if known else None
-
-
-def _first_line(command: list[str]) -> str:
-    if shutil.which(command[0]) is None:
-        return "not installed"
-    root = Path(__file__).parents[1]
-    done = subprocess.run(command, capture_output=True, text=True, check=False, cwd=root)
-    return (done.stdout.splitlines() or ["unknown"])[0]
+def _key(result: Measurement | Failure) -> tuple[str, str, int]:
+    return result.row, result.server, result.round

@@ -1,35 +1,39 @@
-"""This package defines the benchmark cases. `CASES` lists them in the order of the report."""
+"""This package defines what is measured. `GROUPS` lists the rows in the order of the report."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import replace
 
-from loadtest.case import Case, Row
-from loadtest.cases import gateways, history, large, mix, saturation, startup, sweeps, v3, v3_large
+from loadtest.case import Group, Row, Suite
+from loadtest.cases import mix, startup, v2, v3
 
-CASES: tuple[Case, ...] = (
-    *saturation.CASES, *large.CASES, *mix.CASES, *startup.CASES, *sweeps.CASES,
-    *v3.CASES, *v3_large.CASES, *gateways.CASES, *history.CASES,
-)  # fmt: skip
+GROUPS: tuple[Group, ...] = (*v3.GROUPS, *v2.GROUPS, *mix.GROUPS, *startup.GROUPS)
 
 
 class UnknownRow(ValueError):
-    """No row, case or group has the given name."""
+    """No row, group or suite has the given name."""
 
 
-def rows() -> list[Row]:
-    """Returns every row of every case."""
-    return [row for case in CASES for row in case.rows]
+def rows_of(suite: Suite) -> list[Row]:
+    return [row for group in GROUPS if group.suite == suite for row in group.rows]
 
 
-def choose(names: Iterable[str]) -> list[Case]:
-    """Returns the cases selected by names of rows, cases, groups or "all". Raises UnknownRow."""
+def choose(names: Iterable[str]) -> list[Group]:
+    """Returns the groups, reduced to the rows that the names select. Raises UnknownRow.
+
+    A name is that of a row, a group or a suite, or "all".
+    """
     wanted = set(names)
-    known = {"all"}.union(*(_names(case) for case in CASES))
+    known = {name for group in GROUPS for row in group.rows for name in _selectors(group, row)}
     if unknown := wanted - known:
-        raise UnknownRow(f"no such row: {', '.join(sorted(unknown))}")
-    return [case for case in CASES if wanted & (_names(case) | {"all"})]
+        raise UnknownRow(f"no such row: {', '.join(sorted(unknown))}; --list shows all rows")
+    reduced = (
+        replace(group, rows=tuple(row for row in group.rows if wanted & _selectors(group, row)))
+        for group in GROUPS
+    )
+    return [group for group in reduced if group.rows]
 
 
-def _names(case: Case) -> set[str]:
-    return {case.name, case.group, *(row.name for row in case.rows)}
+def _selectors(group: Group, row: Row) -> set[str]:
+    return {"all", group.suite, group.name, row.name}

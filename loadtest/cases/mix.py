@@ -1,19 +1,20 @@
-"""This case runs the simulated users of locustfile.py, without Locust's web UI."""
+"""This group runs the simulated users of locustfile.py, without Locust's web UI."""
 
 from __future__ import annotations
 
 import csv
 import importlib.util
+import math
 import os
 import subprocess
 import sys
 import tempfile
-from collections.abc import Sequence
-from functools import partial
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from loadtest.case import Bench, Case, Row
-from loadtest.results import Cell
+from loadtest.case import Bench, Group, Row
+from loadtest.cluster import V2_FLAGS
+from loadtest.results import Measurement
 
 USERS = 100
 MIN_SECONDS = 10
@@ -26,26 +27,17 @@ class LocustMissing(RuntimeError):
     """Locust is not installed, or did not run."""
 
 
-def mix(row: str, flags: Sequence[str], bench: Bench) -> list[Cell]:
-    """Measures the latency, not the throughput, for 100 users that pause between requests.
-
-    Only vard_http gets `flags`.
-    """
-    require_locust()
-    seconds = max(bench.seconds, MIN_SECONDS)
-    own_flags = flags if bench.side == "vard" else ()
-    with bench.cluster(flags=own_flags) as cluster, tempfile.TemporaryDirectory() as directory:
-        bench.show_progress(f"{USERS} users for {seconds} s")
-        with bench.track_usage(cluster) as usage:
+def _measure(bench: Bench, rows: Sequence[str]) -> Iterator[Measurement]:
+    """Measures the latency, not the throughput, for 100 users that pause between requests."""
+    seconds = max(math.ceil(bench.seconds), MIN_SECONDS)
+    for row in rows:
+        flags = (*V2_FLAGS, *(AIOHTTP_FLAGS if row == "locust-aiohttp" else ()))
+        with bench.cluster(flags=flags) as cluster, tempfile.TemporaryDirectory() as directory:
             total = run_locust(cluster.leader().port, USERS, seconds, Path(directory) / "mix")
-    cell = bench.cell(row, float(total["99%"]))
-    cell.p50_ms = float(total["50%"])
-    cell.p99_ms = float(total["99%"])
-    cell.requests = int(total["Request Count"])
-    cell.errors = int(total["Failure Count"])
-    cell.extra = {"requests/s": float(total["Requests/s"])}
-    usage.record_in(cell, cell.requests)
-    return [cell]
+        measurement = bench.measurement(row, float(total["99%"]))
+        measurement.p50_ms = float(total["50%"])
+        measurement.errors = int(total["Failure Count"])
+        yield measurement
 
 
 def require_locust() -> None:
@@ -89,11 +81,14 @@ def run_locust(port: int, users: int, seconds: int, prefix: Path) -> dict[str, s
     return aggregated(Path(f"{prefix}_stats.csv").read_text())
 
 
-def _case(name: str, title: str, flags: Sequence[str] = ()) -> Case:
-    return Case(name, (Row(name, title, "ms", False),), partial(mix, name, flags))
-
-
-CASES = (
-    _case("locust-mix", f"Locust, {USERS} realistic users: p99"),
-    _case("locust-aiohttp", "the same with --http-server=aiohttp: p99", AIOHTTP_FLAGS),
+_ROWS = (
+    Row("locust-mix", f"{USERS} Locust users: p99", "ms"),
+    Row(
+        "locust-aiohttp",
+        "The same with `--http-server=aiohttp`",
+        "ms",
+        vard_only=True,
+        baseline="locust-mix",
+    ),
 )
+GROUPS = (Group("locust", "locust", _ROWS, _measure),)

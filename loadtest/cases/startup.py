@@ -1,12 +1,14 @@
-"""These cases measure how quickly a server starts, as a process and embedded in a program."""
+"""These groups measure how quickly a server starts, as a process and embedded in a program."""
 
 import statistics
 import subprocess
 import sys
+from collections.abc import Iterator, Sequence
 
 from loadtest import procfs
-from loadtest.case import Bench, Case, Row
-from loadtest.results import Cell
+from loadtest.case import Bench, Group, Row
+from loadtest.results import Measurement
+from loadtest.servers import ROOT
 
 STARTS = 9
 """Each row is the median of this many starts on an empty data directory."""
@@ -23,32 +25,35 @@ with Server():
 """
 
 
-def process(bench: Bench) -> list[Cell]:
+def _process(bench: Bench, _: Sequence[str]) -> Iterator[Measurement]:
     """Measures the CPU time that a single member has used when it is first healthy."""
     used = []
-    for _ in range(STARTS):
+    for _start in range(STARTS):
         with bench.cluster(size=1) as cluster:
             used.append(procfs.cpu_seconds(cluster.members[0].pid))
-    return [bench.cell("startup-cpu", statistics.median(used))]
+    yield bench.measurement("startup-cpu", statistics.median(used))
 
 
-def embedded(bench: Bench) -> list[Cell]:
-    """Measures the time until a further embedded server is healthy. etcd has no such row."""
-    if bench.side != "vard":
-        return []
-    printed = subprocess.check_output([sys.executable, "-c", _EMBEDDED_PROGRAM], text=True)
-    return [bench.cell("startup-embedded", statistics.median(map(float, printed.split())))]
+def _embedded(bench: Bench, _: Sequence[str]) -> Iterator[Measurement]:
+    """Measures the time until a further embedded server is healthy."""
+    command = [sys.executable, "-c", _EMBEDDED_PROGRAM]
+    done = subprocess.run(command, capture_output=True, text=True, check=False, cwd=ROOT)
+    if done.returncode != 0:
+        raise RuntimeError(f"the embedding program failed: {done.stderr[-2000:]}")
+    yield bench.measurement("startup-embedded", statistics.median(map(float, done.stdout.split())))
 
 
-CASES = (
-    Case(
+GROUPS = (
+    Group(
         "startup-process",
-        (Row("startup-cpu", "CPU time from start to /health", "s", False, limit=0.5),),
-        process,
+        "startup",
+        (Row("startup-cpu", "CPU time from start to `/health`", "s"),),
+        _process,
     ),
-    Case(
+    Group(
         "startup-embedded",
-        (Row("startup-embedded", "A second embedded server, to /health", "ms", False, limit=100),),
-        embedded,
+        "startup",
+        (Row("startup-embedded", "A second embedded server, to `/health`", "ms", vard_only=True),),
+        _embedded,
     ),
 )

@@ -1,10 +1,9 @@
--- This script GETs random keys that load.lua has written to /bench:
---   wrk -s get.lua URL -- KEYS [QUERY]
+-- This script GETs random keys of the directory /bench. QUERY is empty or starts with "?":
+--   wrk -s get.lua URL -- KEYS QUERY
 function init(args)
-  local query = args[2] and "?" .. args[2] or ""
   requests = {}
   for i = 1, tonumber(args[1]) do
-    requests[i] = wrk.format("GET", "/v2/keys/bench/k" .. (i - 1) .. query)
+    requests[i] = wrk.format("GET", "/v2/keys/bench/k" .. (i - 1) .. args[2])
   end
 end
 

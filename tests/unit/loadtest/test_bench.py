@@ -9,7 +9,7 @@ import pytest
 
 from loadtest import bench
 from loadtest.bench import Load, Sample, report
-from loadtest.servers import NoLeader, find_leader, free_port
+from loadtest.cluster import NoLeader, find_leader, free_port
 from tests.harness.processes import Server, start_server
 
 

@@ -1,145 +1,186 @@
 """These tests cover how a comparison orders its steps, handles failures, and resumes."""
 
-from __future__ import annotations
-
-from collections.abc import Callable
-from pathlib import Path
+import shutil
+from dataclasses import replace
+from xml.etree import ElementTree
 
 import pytest
 
-from loadtest import compare
-from loadtest.case import Bench, Case, Row
-from loadtest.cases import CASES, UnknownRow, choose, rows
-from loadtest.results import Cell, Results
-
-Taken = list[tuple[str, str, int]]
+from loadtest import cases, compare, servers
+from loadtest.cases import GROUPS, UnknownRow, choose
+from loadtest.results import Results
+from loadtest.servers import ROOT, Server
 
 
-class FakeCases:
-    """Provides cases without servers. `taken` lists the steps that ran; `break_at` fails one."""
+class FakeGroups:
+    """Stands in for all servers. `measured` lists what ran, and `error` is raised at `break_at`."""
 
-    def __init__(self, *names: str) -> None:
-        self.taken: Taken = []
-        self.break_at: tuple[str, str, int] | None = None
-        self.error: BaseException = RuntimeError("the server ended")
-        self.cases = [Case(name, (Row(name, name),), self._runner(name)) for name in names]
+    def __init__(self):
+        self.measured = []
+        self.break_at = None
+        self.error = RuntimeError("the server exited")
+        self.incorrect = {}
 
-    def _runner(self, name: str) -> Callable[[Bench], list[Cell]]:
-        def run(bench: Bench) -> list[Cell]:
-            step = (name, bench.side, bench.round)
+    def run(self, bench, rows):
+        for row in rows:
+            step = (row, bench.server.name, bench.round)
             if step == self.break_at:
                 raise self.error
-            self.taken.append(step)
-            return [bench.cell(name, 1.0)]
-
-        return run
+            self.measured.append(step)
+            measurement = bench.measurement(row, 3.0 if bench.is_vard else 2.0)
+            measurement.p99_ms = 5.0
+            measurement.incorrect = self.incorrect.get(bench.server.name, 0)
+            yield measurement
 
 
 @pytest.fixture
-def fakes(monkeypatch: pytest.MonkeyPatch) -> FakeCases:
-    fakes = FakeCases("put-1", "get-64")
-    monkeypatch.setattr(compare, "choose", lambda names: fakes.cases)
-    monkeypatch.setattr(compare, "describe_machine", lambda data: {})
+def fakes(monkeypatch):
+    fakes = FakeGroups()
+    monkeypatch.setattr(cases, "GROUPS", tuple(replace(each, run=fakes.run) for each in GROUPS))
+    monkeypatch.setattr(servers, "reference", lambda command: Server(command, (command,)))
+    monkeypatch.setattr(servers, "newest_etcd", lambda: servers.reference("etcd"))
+    monkeypatch.setattr(compare, "_prepare_tools", lambda suites: None)
+    monkeypatch.setattr(compare.machine, "describe", lambda data: {"CPU": "2 x Example"})
+    monkeypatch.setattr(compare.signal, "signal", lambda *_: None)
     return fakes
 
 
-def taken_in(out: Path) -> Taken:
-    return [(c.row, c.side, c.round) for c in Results.load(out / "results.json").cells]
+@pytest.fixture
+def run(tmp_path, fakes):
+    return lambda *flags: compare.main(["--rounds=1", f"--out={tmp_path}", *flags])
 
 
-def test_sides_alternate_and_rounds_follow_each_other(tmp_path: Path, fakes: FakeCases) -> None:
-    assert compare.main(["--rounds", "2", "--out", str(tmp_path)]) == 0
+def stored(out):
+    results = Results.load(out / "results.json")
+    return [(each.row, each.server, each.round) for each in results.measurements]
 
-    assert fakes.taken == [
-        ("put-1", "vard", 1),
+
+def test_servers_alternate_and_change_their_order_each_round(tmp_path, fakes, run):
+    assert run("--rows=k8s,put-1", "--rounds=2") == 0
+
+    assert fakes.measured == [
+        ("k8s", "etcd", 1),
+        ("k8s", "vard_http", 1),
         ("put-1", "etcd", 1),
-        ("get-64", "vard", 1),
-        ("get-64", "etcd", 1),
-        ("put-1", "vard", 2),
+        ("put-1", "vard_http", 1),
+        ("k8s", "vard_http", 2),
+        ("k8s", "etcd", 2),
+        ("put-1", "vard_http", 2),
         ("put-1", "etcd", 2),
-        ("get-64", "vard", 2),
-        ("get-64", "etcd", 2),
     ]
-    assert taken_in(tmp_path) == fakes.taken
+    assert stored(tmp_path) == fakes.measured
 
 
-def test_a_failed_case_is_recorded_and_the_others_run(tmp_path: Path, fakes: FakeCases) -> None:
+def test_v3_uses_all_references_and_v2_only_the_v2_reference(fakes, run):
+    run("--rows=k8s,v2-put-1", "--reference=a", "--reference=b", "--v2-reference=c")
+
+    assert [server for _, server, _ in fakes.measured] == ["a", "b", "vard_http", "c", "vard_http"]
+
+
+def test_vard_can_be_measured_alone(tmp_path, fakes, run):
+    assert run("--rows=k8s", "--no-reference") == 0
+
+    assert fakes.measured == [("k8s", "vard_http", 1)]
+    assert "`k8s`" in (tmp_path / "report.md").read_text()
+
+
+def test_a_failed_group_keeps_its_earlier_rows_and_the_run_continues(tmp_path, fakes, run):
+    fakes.break_at = ("put-64k", "etcd", 1)
+
+    assert run("--rows=values") == 1
+
+    failures = Results.load(tmp_path / "results.json").failures
+    assert [(each.row, each.reason) for each in failures] == [
+        ("put-64k", "the server exited"),
+        ("put-1m", "the server exited"),
+    ]
+    assert [server for _, server, _ in stored(tmp_path)] == ["etcd", *["vard_http"] * 3]
+
+
+@pytest.mark.parametrize(("server", "status"), [("vard_http", 1), ("etcd", 0)])
+def test_incorrect_responses_are_reported_and_ours_fail_the_run(
+    tmp_path, fakes, run, server, status
+):
+    fakes.incorrect[server] = 7
+
+    assert run("--rows=k8s") == status
+    assert f"{server}, round 1: incorrect responses: 7" in (tmp_path / "report.md").read_text()
+
+
+def test_an_interrupted_run_writes_its_report(tmp_path, fakes, run):
     fakes.break_at = ("put-1", "etcd", 1)
+    fakes.error = KeyboardInterrupt()
 
-    assert compare.main(["--rounds", "1", "--out", str(tmp_path)]) == 0
+    assert run("--rows=k8s,put-1") == 130
 
-    saved = Results.load(tmp_path / "results.json")
-    assert [(gap.case, gap.side, gap.why) for gap in saved.missing] == [
-        ("put-1", "etcd", "the server ended")
-    ]
-    assert len(saved.cells) == 3
+    assert stored(tmp_path) == [("k8s", "etcd", 1), ("k8s", "vard_http", 1)]
+    assert "`k8s`" in (tmp_path / "report.md").read_text()
 
 
-def test_an_interrupted_run_keeps_what_it_has_and_writes_its_report(
-    tmp_path: Path, fakes: FakeCases
-) -> None:
-    fakes.break_at, fakes.error = ("get-64", "vard", 1), KeyboardInterrupt()
-
-    assert compare.main(["--rounds", "1", "--out", str(tmp_path)]) == 130
-
-    assert taken_in(tmp_path) == [("put-1", "vard", 1), ("put-1", "etcd", 1)]
-    assert "PUT, 1 connection" in (tmp_path / "report.md").read_text()
-
-
-def test_a_resumed_run_takes_only_what_is_missing(tmp_path: Path, fakes: FakeCases) -> None:
-    fakes.break_at = ("get-64", "vard", 1)
-    compare.main(["--rounds", "1", "--out", str(tmp_path)])
+def test_a_resumed_run_repeats_only_incomplete_groups(tmp_path, fakes, run):
+    fakes.break_at = ("auth-put", "vard_http", 1)
+    run("--rows=k8s,auth")
     fakes.break_at = None
-    fakes.taken.clear()
+    fakes.measured.clear()
 
-    compare.main(["--rounds", "1", "--out", str(tmp_path), "--resume"])
+    assert run("--rows=k8s,auth", "--resume") == 0
 
-    assert fakes.taken == [("get-64", "vard", 1)]
-    assert len(taken_in(tmp_path)) == 4
-    assert Results.load(tmp_path / "results.json").missing == []
-
-
-def test_a_run_without_resume_discards_earlier_results(tmp_path: Path, fakes: FakeCases) -> None:
-    for _ in range(2):
-        compare.main(["--rounds", "1", "--out", str(tmp_path)])
-
-    assert len(taken_in(tmp_path)) == 4
+    assert fakes.measured == [("auth-get", "vard_http", 1), ("auth-put", "vard_http", 1)]
+    assert len(stored(tmp_path)) == 6
 
 
-def test_one_side_can_be_measured_alone(tmp_path: Path, fakes: FakeCases) -> None:
-    compare.main(["--rounds", "1", "--sides", "vard", "--out", str(tmp_path)])
+def test_repeating_a_group_replaces_only_its_rows(tmp_path, run):
+    run("--rows=k8s,put-1", "--rounds=2")
+    run("--rows=k8s")
 
-    assert {side for _, side, _ in fakes.taken} == {"vard"}
+    assert [row for row, _, _ in stored(tmp_path)] == ["put-1"] * 4 + ["k8s"] * 2
+    assert [each.rows for each in Results.load(tmp_path / "results.json").runs] == [
+        "k8s,put-1",
+        "k8s",
+    ]
+
+
+def test_a_whole_run_puts_every_row_on_the_manual_page(tmp_path, run):
+    page = tmp_path / "benchmarks.md"
+    shutil.copy(ROOT / "docs" / "benchmarks.md", page)
+
+    assert run(f"--page={page}") == 0
+
+    text = page.read_text()
+    rows = [row for group in GROUPS for row in group.rows]
+    assert [row.name for row in rows if f"| `{row.name}` | {row.title} |" not in text] == []
+    assert "## Method" in text
+    chart = ElementTree.parse(tmp_path / "images" / "speed.svg")
+    assert "Put of 1 MiB" in chart.getroot().itertext()
 
 
 @pytest.mark.parametrize(
-    ("names", "chosen"),
+    ("flags", "message"),
     [
-        (["put-1"], ["put-1"]),
-        (["million-restart"], ["million"]),
-        (["million", "put-64"], ["put-64", "million"]),
-        (["get-by-members-5"], ["by-members-5"]),
+        (["--rows=put-3"], "no such row: put-3"),
+        ([f"--page={ROOT / 'LICENSE'}"], "needs the lines"),
+        (["--reference=a", "--reference=a"], "the same version"),
     ],
 )
-def test_rows_and_cases_are_chosen_by_name(names: list[str], chosen: list[str]) -> None:
-    assert [case.name for case in choose(names)] == chosen
+def test_bad_options_are_rejected_before_any_measurement(fakes, run, capsys, flags, message):
+    assert run(*flags) == 2
+    assert message in capsys.readouterr().err
+    assert fakes.measured == []
 
 
-def test_groups_are_chosen_by_name() -> None:
-    assert tuple(choose(["all"])) == CASES
-    assert tuple(choose(["main", "sweeps", "v3", "gateways", "history"])) == CASES
+def test_names_select_rows_groups_and_suites():
+    chosen = choose(["list", "auth", "locust"])
 
-
-def test_unknown_rows_are_rejected(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    assert [[row.name for row in group.rows] for group in chosen] == [
+        ["list"],
+        ["auth-get", "auth-put"],
+        ["locust-mix", "locust-aiohttp"],
+    ]
     with pytest.raises(UnknownRow, match="put-3"):
         choose(["put-1", "put-3"])
-    assert compare.main(["--rows", "put-3", "--out", str(tmp_path / "none")]) == 2
-    assert "put-3" in capsys.readouterr().err
-    assert not (tmp_path / "none").exists()
 
 
-def test_row_names_are_unique_and_references_resolve() -> None:
-    names = [row.name for row in rows()]
+def test_row_names_are_unique():
+    names = [row.name for group in GROUPS for row in group.rows]
 
     assert len(set(names)) == len(names)
-    assert {other for row in rows() for other in (row.of, row.versus) if other} <= set(names)

@@ -29,4 +29,4 @@ def test_the_usage_of_this_process_can_be_read() -> None:
     pid = os.getpid()
 
     assert procfs.cpu_seconds(pid) > 0
-    assert 0 < procfs.resident_mib(pid) <= procfs.peak_mib(pid) + 1
+    assert 0 < procfs.resident_mib(pid) <= procfs.group_mib(os.getpgid(pid), "VmHWM") + 1

@@ -1,31 +1,53 @@
-"""These tests cover parsing h2load's output, in which gRPC errors look like successes."""
+"""These tests cover how the v3 groups prepare their cells and interpret the results."""
 
-from __future__ import annotations
-
+import msgspec
 import pytest
 
-from loadtest.cases.v3 import ToolFailed, read_h2load
+from loadtest.case import Bench
+from loadtest.cases.v3 import setup_cells, to_measurement
+from loadtest.servers import VARD
+from loadtest.workloads import CellResult, WorkloadFailed
 
-PRINTED = """
-finished in 2.01s, 2813.50 req/s, 197.92KB/s
-requests: 5627 total, 5691 started, 5627 done, 5600 succeeded, 27 failed, 0 errored, 0 timeout
-status codes: 5627 2xx, 0 3xx, 0 4xx, 0 5xx
-traffic: 395.85KB (405350) total, 11.18KB (11446) headers (space savings 94.65%), 175KB ({}) data
-                     min         max         mean         sd        +/- sd
-"""
+BENCH = Bench(VARD, round=1, seconds=2)
+RESULT = CellResult(
+    operations=1000,
+    seconds=2.0,
+    p50_ms=1.0,
+    p99_ms=9.0,
+    errors=0,
+    incorrect=0,
+    first_error="",
+    cpu_seconds=[0.25, 0.5, 0.25],
+    client_cpu_seconds=0.125,
+    disk_bytes=1200,
+    value_bytes=100,
+    elections=0,
+)
 
 
-def test_the_results_of_h2load_are_parsed() -> None:
-    result = read_h2load(PRINTED.format(179939))
+def test_totals_become_rates_and_costs_per_operation():
+    result = to_measurement(BENCH, "k8s", RESULT)
 
-    assert (result.requests, result.seconds, result.errors) == (5627, 2.01, 27)
-
-
-def test_responses_without_a_message_are_a_failure() -> None:
-    with pytest.raises(ToolFailed, match=r"\(179\) data"):
-        read_h2load(PRINTED.format(179))
+    assert (result.value, result.write_amplification) == (500, 4)
+    assert (result.cpu_us, result.busiest_cpu_us, result.client_cpu_us) == (1000, 500, 125)
 
 
-def test_other_output_is_a_failure() -> None:
-    with pytest.raises(ToolFailed, match="connection refused"):
-        read_h2load("connection refused")
+def test_a_cell_without_a_successful_operation_fails_with_its_first_error():
+    nothing = msgspec.structs.replace(RESULT, operations=0, first_error="no leader")
+
+    with pytest.raises(WorkloadFailed, match="no leader"):
+        to_measurement(BENCH, "k8s", nothing)
+
+
+@pytest.mark.parametrize(
+    ("group", "rows", "cells"),
+    [
+        ("rows", ["put-1"], []),
+        ("rows", ["put-1", "mixed"], ["fill"]),
+        ("big", ["load", "list"], []),
+        ("big", ["list"], ["load"]),
+        ("auth", ["auth-get"], ["fill", "auth"]),
+    ],
+)
+def test_rows_get_the_data_that_they_need(group, rows, cells):
+    assert list(setup_cells(group, rows)) == cells

@@ -1,9 +1,8 @@
-"""These tests cover parsing wrk's output, and the script that writes the initial keys."""
+"""These tests cover parsing wrk's output, and running it on a real server."""
 
 from __future__ import annotations
 
 import shutil
-import socket
 
 import pytest
 
@@ -68,25 +67,10 @@ needs_wrk = pytest.mark.skipif(shutil.which("wrk") is None, reason="needs Debian
 
 
 @needs_wrk
-def test_loading_writes_every_key_and_reports_progress() -> None:
-    progress: list[int] = []
+def test_the_get_script_reads_only_keys_that_were_written() -> None:
     with start_server("vard") as server:
-        wrk.load(server.port, "some", 10_000, 8, per_directory=5_000, on_progress=progress.append)
-        with server.connect() as connection:
-            listed = [
-                connection.request("GET", f"/v2/keys/some/d{n}").body.count(b'"value":"xxxxxxxx"')
-                for n in (0, 1)
-            ]
+        wrk.write_keys(server.port, 20, 8)
+        result = wrk.run(server.port, "get.lua", (20, "?quorum=true"), connections=1, seconds=1)
 
-    assert listed == [5_000, 5_000]
-    assert progress == [10_000]
-
-
-@needs_wrk
-def test_loading_gives_up_when_nothing_happens(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(wrk, "STALL_SECONDS", 0.2)
-    with (
-        socket.create_server(("127.0.0.1", 0), backlog=64) as silent,
-        pytest.raises(WrkFailed, match="standstill"),
-    ):
-        wrk.load(silent.getsockname()[1], "some", 10, 8)
+    assert result.errors == 0
+    assert result.requests > 0

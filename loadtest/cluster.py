@@ -1,0 +1,257 @@
+"""This module runs local clusters of etcd or vard_http, with the same flags for both."""
+
+from __future__ import annotations
+
+import ctypes
+import itertools
+import os
+import random
+import shutil
+import signal
+import socket
+import ssl
+import subprocess
+import tempfile
+import time
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Self
+
+from loadtest.client import RequestFailed, request
+from loadtest.servers import Server
+
+V2_FLAGS = ("--enable-v2",)
+START_TIMEOUT_SECONDS = 90.0
+
+_POLL_SECONDS = 0.02
+# Below Linux's ephemeral range, and apart from the ports of the tests' harness.
+_PORTS = range(11_000, 20_000)
+_PORT_CANDIDATES = itertools.cycle(random.sample(_PORTS, len(_PORTS)))
+_PR_SET_PDEATHSIG = 1
+_LIBC = ctypes.CDLL(None, use_errno=True)
+
+
+class StartFailed(RuntimeError):
+    """A member exited or did not become healthy. The message includes the end of its log."""
+
+
+class NoLeader(RuntimeError):
+    """No member reports that it is the leader."""
+
+
+class Member:
+    """A Member is one server process. It leads a process group, whose ID is its `pid`."""
+
+    def __init__(self, name: str, directory: Path, scheme: str) -> None:
+        self.name = name
+        self.port = free_port()
+        self.peer_url = f"{scheme}://127.0.0.1:{free_port()}"
+        self.data = directory / name
+        self._client_url = f"{scheme}://127.0.0.1:{self.port}"
+        self._log = directory / f"{name}.log"
+        self._process: subprocess.Popen[bytes] | None = None
+
+    @property
+    def pid(self) -> int:
+        if self._process is None:
+            raise RuntimeError(f"{self.name} is not running")
+        return self._process.pid
+
+    @property
+    def alive(self) -> bool:
+        return self._process is not None and self._process.poll() is None
+
+    def start(self, server: Server, cluster_flags: Sequence[str]) -> None:
+        """Starts the process without waiting for it to be healthy."""
+        own_flags = [
+            f"--name={self.name}",
+            f"--data-dir={self.data}",
+            f"--listen-client-urls={self._client_url}",
+            f"--advertise-client-urls={self._client_url}",
+            f"--listen-peer-urls={self.peer_url}",
+            f"--initial-advertise-peer-urls={self.peer_url}",
+        ]
+        with self._log.open("ab") as log:
+            self._process = subprocess.Popen(
+                [*server.command, *own_flags, *cluster_flags],
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=subprocess.STDOUT,
+                cwd=self.data.parent,
+                env={**clean_environment(), **server.environment},
+                start_new_session=True,
+                preexec_fn=_die_with(os.getpid()),
+            )
+
+    def kill(self) -> None:
+        """Sends SIGKILL to the process group, without waiting."""
+        if self.alive:
+            with suppress(ProcessLookupError):
+                os.killpg(self.pid, signal.SIGKILL)
+
+    def wait_for_exit(self) -> None:
+        if self._process is not None:
+            self._process.wait()
+
+    def healthy(self, tls: ssl.SSLContext | None) -> bool:
+        try:
+            return b'"true"' in request(self.port, "GET", "/health", timeout=2.0, tls=tls).body
+        except RequestFailed:
+            return False
+
+    def start_failure(self, problem: str) -> StartFailed:
+        """Returns an error that quotes the end of the member's log."""
+        end = "\n".join(self._log.read_text(errors="replace").splitlines()[-20:])
+        return StartFailed(f"{self.name} {problem}; its log ends:\n{end}")
+
+
+class Cluster:
+    """A Cluster runs new members for the duration of a `with` block, then deletes their data.
+
+    With `certificates`, a directory that has ca, member and client as .crt and .key, clients and
+    peers use mutual TLS. The members are killed when the thread that started them exits, so use the
+    main thread.
+    """
+
+    def __init__(
+        self,
+        server: Server,
+        size: int = 3,
+        parent: Path | None = None,
+        flags: Sequence[str] = (),
+        certificates: Path | None = None,
+    ) -> None:
+        self.certificates = certificates
+        self.start_seconds = 0.0
+        """This is the time that the last start took, until all members were healthy."""
+        self._server = server
+        self._tls = _client_context(certificates) if certificates else None
+        self._directory = Path(tempfile.mkdtemp(prefix="loadtest-", dir=parent)).absolute()
+        scheme = "https" if certificates else "http"
+        self.members = [Member(f"m{n}", self._directory, scheme) for n in range(size)]
+        self._flags = [
+            "--initial-cluster=" + ",".join(f"{m.name}={m.peer_url}" for m in self.members),
+            f"--initial-cluster-token={self._directory.name}",
+            *(_tls_flags(certificates) if certificates else ()),
+            *flags,
+        ]
+
+    def __enter__(self) -> Self:
+        try:
+            self._start(START_TIMEOUT_SECONDS)
+        except BaseException:
+            self.__exit__()
+            raise
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._kill()
+        shutil.rmtree(self._directory, ignore_errors=True)
+
+    @property
+    def addresses(self) -> list[tuple[str, int]]:
+        return [("127.0.0.1", member.port) for member in self.members]
+
+    def restart(self, timeout_seconds: float = START_TIMEOUT_SECONDS) -> float:
+        """Kills and starts all members. Returns the seconds until all are healthy."""
+        self._kill()
+        self._start(timeout_seconds)
+        return self.start_seconds
+
+    def leader(self) -> Member:
+        """Returns the leader, which needs the v2 API. Raises NoLeader if there is none for 10 s."""
+        _, port = find_leader(self.addresses)
+        return next(member for member in self.members if member.port == port)
+
+    def follower(self) -> Member:
+        """Returns a follower, or the leader if it is the only member."""
+        leader = self.leader()
+        return next((member for member in self.members if member is not leader), leader)
+
+    def _start(self, timeout_seconds: float) -> None:
+        began = time.monotonic()
+        for member in self.members:
+            member.start(self._server, self._flags)
+        for member in self.members:
+            while not member.healthy(self._tls):
+                if exited := [each for each in self.members if not each.alive]:
+                    raise exited[0].start_failure("exited")
+                if time.monotonic() - began > timeout_seconds:
+                    raise member.start_failure(f"is not healthy after {timeout_seconds:g} s")
+                time.sleep(_POLL_SECONDS)
+        self.start_seconds = time.monotonic() - began
+
+    def _kill(self) -> None:
+        for member in self.members:
+            member.kill()
+        for member in self.members:
+            member.wait_for_exit()
+
+
+def clean_environment() -> dict[str, str]:
+    """Returns the environment without the variables that configure etcd or a proxy."""
+    return {
+        name: value
+        for name, value in os.environ.items()
+        if not name.startswith("ETCD") and not name.lower().endswith("_proxy")
+    }
+
+
+def _tls_flags(certificates: Path) -> list[str]:
+    settings = (
+        f"cert-file={certificates}/member.crt",
+        f"key-file={certificates}/member.key",
+        f"trusted-ca-file={certificates}/ca.crt",
+        "client-cert-auth=true",
+    )
+    return [prefix + setting for prefix in ("--", "--peer-") for setting in settings]
+
+
+def _client_context(certificates: Path) -> ssl.SSLContext:
+    context = ssl.create_default_context(cafile=certificates / "ca.crt")
+    context.load_cert_chain(certificates / "client.crt", certificates / "client.key")
+    return context
+
+
+def find_leader(addresses: Sequence[tuple[str, int]], seconds: float = 10.0) -> tuple[str, int]:
+    """Finds the leader by /v2/stats/self, as vard's benchmark does. Raises NoLeader."""
+    deadline = time.monotonic() + seconds
+    while True:
+        for host, port in addresses:
+            if _leads(host, port):
+                return host, port
+        if time.monotonic() > deadline:
+            raise NoLeader(f"none of {addresses} leads")
+        time.sleep(0.1)
+
+
+def _leads(host: str, port: int) -> bool:
+    try:
+        response = request(port, "GET", "/v2/stats/self", timeout=2.0, host=host)
+    except RequestFailed:
+        return False
+    return response.status == 200 and response.json()["state"] == "StateLeader"
+
+
+def free_port() -> int:
+    """Returns a port of 127.0.0.1 that is free and has not been handed out recently."""
+    for port in itertools.islice(_PORT_CANDIDATES, 200):
+        with socket.socket() as probe:
+            try:
+                probe.bind(("127.0.0.1", port))
+            except OSError:
+                continue
+            return port
+    raise RuntimeError(f"no free port among 200 of {_PORTS}")
+
+
+def _die_with(parent: int) -> Callable[[], None]:
+    """Returns a preexec function that makes the kernel kill the child when `parent` exits."""
+
+    def in_child() -> None:
+        _LIBC.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+        if os.getppid() != parent:
+            os._exit(1)
+
+    return in_child

@@ -1,0 +1,41 @@
+"""These tests cover finding the reference servers, and starting a cluster of one."""
+
+import pytest
+
+from loadtest import servers
+from loadtest.cluster import Cluster, StartFailed
+from loadtest.servers import Server, ServerMissing
+
+
+def fake_etcd(directory, version):
+    directory.mkdir()
+    program = directory / "etcd"
+    program.write_text(f"#!/bin/sh\necho etcd Version: {version}\n")
+    program.chmod(0o755)
+    return program
+
+
+@pytest.mark.parametrize(("on_path", "newest"), [("3.4.23", "3.5.9"), ("3.5.10", "3.5.10")])
+def test_the_newest_installed_etcd_is_the_default(tmp_path, monkeypatch, on_path, newest):
+    monkeypatch.setattr(servers, "PYPI_ETCD", fake_etcd(tmp_path / "pypi", "3.5.9"))
+    monkeypatch.setenv("PATH", str(fake_etcd(tmp_path / "bin", on_path).parent))
+
+    assert servers.newest_etcd().name == f"etcd {newest}"
+
+
+@pytest.mark.parametrize(
+    ("command", "message"),
+    [("", "no such program"), ("./missing", "no such program"), ("true", "printed no version")],
+)
+def test_a_command_that_is_no_server_is_rejected(command, message):
+    with pytest.raises(ServerMissing, match=message):
+        servers.reference(command)
+
+
+def test_a_member_that_exits_is_reported_with_its_log_and_leaves_no_data(tmp_path):
+    broken = Server("broken", ("sh", "-c", "echo bad flag"))
+
+    with pytest.raises(StartFailed, match="bad flag"), Cluster(broken, 1, tmp_path):
+        pass
+
+    assert list(tmp_path.iterdir()) == []
