@@ -4,6 +4,10 @@
 # Flags go after the name of the image, as they go after `vard-http`. What is set below is
 # overridden by its variable only, as in -e VARD_ADVERTISE_CLIENT_URLS=http://10.0.0.1:2379: like
 # etcd, vard-http refuses a setting that has a variable and a flag. Three nodes: config/compose.yaml.
+#
+# docker build --target etcd -t vard-http/etcd .
+#
+# This second image replaces etcd's image in an existing manifest. See docs/kubernetes.md.
 
 # The digest keeps the base the very same; a newer one is for --build-arg BASE=...
 ARG BASE=python:3.11.14-slim-bookworm@sha256:65a93d69fa75478d554f4ad27c85c1e69fa184956261b4301ebaf6dbb0a3543d
@@ -14,12 +18,24 @@ COPY pyproject.toml constraints.txt README.md LICENSE ./
 COPY vard_http vard_http
 RUN python -m venv /opt/vard-http \
     && /opt/vard-http/bin/pip install --no-cache-dir --constraint constraints.txt .
+COPY config/etcd.sh ./
+RUN install -m 755 etcd.sh /opt/vard-http/bin/etcd
+
+# Manifests for etcd expect an image that runs as root and has no entry point or settings.
+# kubeadm's manifest, for example, names no user and mounts keys that only root can read.
+FROM $BASE AS etcd
+COPY --from=build /opt/vard-http /opt/vard-http
+RUN ln -s /opt/vard-http/bin/etcd /opt/vard-http/bin/vard-http /opt/vard-http/bin/vardctl /usr/local/bin/
+WORKDIR /var/lib/etcd
+EXPOSE 2379 2380
+CMD ["/usr/local/bin/etcd"]
 
 FROM $BASE
 RUN groupadd --gid 2379 vard-http \
     && useradd --uid 2379 --gid 2379 --home-dir /var/lib/vard-http --create-home vard-http \
     && chmod 700 /var/lib/vard-http
 COPY --from=build /opt/vard-http /opt/vard-http
+RUN ln -s /opt/vard-http/bin/etcd /usr/local/bin/
 COPY config/healthcheck.py /opt/vard-http/healthcheck.py
 # Metrics have a listener of their own, which stays plain when the clients' has TLS: the health
 # check asks there.

@@ -50,8 +50,8 @@ help:
 	@echo "make faults        inject kills, partitions, disk faults and clock jumps into real members;"
 	@echo "                   FLAGS='--nodes 5 --seconds 60 --seed 1 --faults kill,partition'"
 	@echo "make fuzz          fuzz each parser for a minute; FLAGS='--seconds 600 --target http'"
-	@echo "make kubernetes    run a Kubernetes control plane on three members, and kill and pause them;"
-	@echo "                   FLAGS='--objects 500 --secrets-mb 20 --store etcd'"
+	@echo "make kubernetes    run kubeadm and a Kubernetes control plane on three members, with faults;"
+	@echo "                   FLAGS='--only faults --objects 500 --store etcd' or FLAGS='--soak 30'"
 	@echo "make patroni       fail PostgreSQL over under Patroni; installs PostgreSQL; FLAGS=etcd3"
 	@echo "make bench-compare benchmark vard_http beside etcd; see docs/benchmarks.md"
 	@echo "make bench-sizing  measure one member as it grows to 8 GiB; FLAGS='--scale 0.1'"
@@ -195,7 +195,7 @@ patroni: $(VENV)/.dev
 	@ls /usr/lib/postgresql/*/bin/initdb >/dev/null 2>&1 || $(call debian,postgresql)
 	@$(BIN)/python -m tests.compat.patroni_failover $(FLAGS)
 
-kubernetes: $(VENV)/.dev
+kubernetes: etcd
 	@$(BIN)/python -m tests.kubernetes $(FLAGS)
 
 simulate: $(VENV)/.dev

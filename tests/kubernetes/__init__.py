@@ -1,1 +1,1 @@
-"""This package runs real Kubernetes on three members and injects faults (`make kubernetes`)."""
+"""This package runs real Kubernetes on three members (`make kubernetes`)."""

@@ -1,197 +1,110 @@
-"""This script loads real Kubernetes, injects faults into its store, and checks for lost writes."""
+"""This script runs real Kubernetes on three members. See docs/verification.md."""
 
 from __future__ import annotations
 
 import argparse
 import contextlib
-import itertools
 import shutil
 import sys
 import tempfile
-import threading
-import time
-from collections.abc import Callable, Iterator
-from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 
-from tests.compat.kubernetes import Storage, StoreError
+from tests.compat.kubernetes import StoreError
 from tests.harness.processes import StartFailed
-from tests.kubernetes import workload
-from tests.kubernetes.control_plane import WAIT_TIMEOUT_SECONDS, ControlPlane, Failure
+from tests.kubernetes import faults, kubeadm, noisy_clients, soak, stateful_set
+from tests.kubernetes.control_plane import ControlPlane
 from tests.kubernetes.loopback import isolate
-from tests.kubernetes.programs import ProgramsMissing, find_programs
-from tests.kubernetes.workload import Ledger, Object
+from tests.kubernetes.process import Failure
+from tests.kubernetes.programs import Programs, ProgramsMissing, find_programs
 
-WRITERS = 4
-WRITES_TO_AWAIT = 30
-"""This many writes must be acknowledged before and after each fault."""
+SCENARIOS = ("kubeadm", "replace", "statefulset", "faults")
 
-
-@contextlib.contextmanager
-def step(description: str) -> Iterator[None]:
-    """Prints the name of a step and how long it took."""
-    print(f"{description} ...", end=" ", flush=True)
-    started = time.monotonic()
-    yield
-    print(f"{time.monotonic() - started:.1f} s", flush=True)
+NEED_NAMESPACES = ("kubeadm", "replace")
+"""kubeadm needs a user namespace to change its root, and its sockets cannot be checked."""
 
 
-class Scenario:
-    """A Scenario loads the control plane, injects each fault once, and verifies the data."""
-
-    def __init__(self, plane: ControlPlane, arguments: argparse.Namespace) -> None:
-        self._plane = plane
-        self._arguments = arguments
-        self._ledger = Ledger(plane)
-        self._writers: list[Future[None]] = []
-
-    def run(self) -> None:
-        plane = self._plane
-        arguments = self._arguments
-        with step("start"):
-            plane.start()
-            self._await_controllers("first")
-        with step(f"create {arguments.objects} objects"):
-            self._load(workload.mixed_object, arguments.objects)
-        with step(f"create {arguments.secrets_mb} MB of Secrets"):
-            self._load(workload.secret, arguments.secrets_mb)
-        with step("compact"), self._under_writes("compact"):
-            self._compact()
-        with step("kill the leader"), self._under_writes("kill"):
-            leader = plane.leader()
-            plane.kill_member(leader)
-            self._await_writes()
-            plane.start_members(leader)
-        with step(f"pause the leader for {arguments.pause:g} s"), self._under_writes("pause"):
-            leader = plane.leader()
-            leader.pause()
-            time.sleep(arguments.pause)
-            leader.resume()
-        with step("compact, kill everything, and restart"):
-            self._compact()
-            plane.kill()
-            plane.start()
-        with step("verify the acknowledged writes"):
-            objects = self._ledger.verify()
-        with step("wait for the controllers"):
-            self._await_controllers("last")
-        with step("compare the members"):
-            hash_summary = self._compare_hashes()
-            plane.wait_ready()
-        writes = len(self._ledger.acknowledged)
-        print(f"Passed: {writes} acknowledged writes, {objects} objects intact, {hash_summary}.")
-
-    def _load(self, make: Callable[[int], Object], count: int) -> None:
-        pool = ThreadPoolExecutor(WRITERS)
-        try:
-            for _ in pool.map(lambda number: self._ledger.create(make(number)), range(count)):
-                pass
-        finally:
-            pool.shutdown(wait=False, cancel_futures=True)
-        self._plane.check()
-
-    @contextlib.contextmanager
-    def _under_writes(self, name: str) -> Iterator[None]:
-        """Keeps writing before, during and after the block, and prints the longest gap."""
-        stop = threading.Event()
-        first = len(self._ledger.acknowledged)
-        pool = ThreadPoolExecutor(WRITERS)
-        self._writers = [
-            pool.submit(self._ledger.churn, stop, f"{name}-{number}") for number in range(WRITERS)
-        ]
-        try:
-            self._await_writes()
-            yield
-            self._await_writes()
-        finally:
-            stop.set()
-            pool.shutdown(wait=False)
-        for writer in self._writers:
-            writer.result()
-        times = sorted(self._ledger.acknowledged[first:])
-        gap = max(later - earlier for earlier, later in itertools.pairwise(times))
-        print(f"{len(times)} writes, at most {gap:.1f} s apart;", end=" ")
-
-    def _await_writes(self) -> None:
-        acknowledged = self._ledger.acknowledged
-        target = len(acknowledged) + WRITES_TO_AWAIT
-
-        def enough() -> bool:
-            for writer in self._writers:
-                if writer.done():
-                    writer.result()  # This raises the writer's exception.
-            return len(acknowledged) >= target
-
-        self._plane.wait(enough, "writes to be acknowledged")
-
-    def _await_controllers(self, name: str) -> None:
-        """Creates a Deployment and waits for its pods, which needs working watches and writes."""
-        self._ledger.create(workload.deployment(name))
-        selector = f"app={name}"
-
-        def has_pods() -> bool:
-            pods = list(self._ledger.list_objects("Pod", selector))
-            return len(pods) >= workload.PODS_PER_DEPLOYMENT
-
-        self._plane.wait(has_pods, f"pods of {selector}")
-
-    def _compact(self) -> None:
-        """Compacts at the current revision. The apiserver's own compactions lag by 30 s."""
-        store = Storage(self._plane.leader(), WAIT_TIMEOUT_SECONDS)
-        store.call("KV/Compact", revision=str(store.revision()), physical=True)
-
-    def _compare_hashes(self) -> str:
-        """Checks that all members have the same HashKV and no alarm, and returns a summary."""
-        stores = [Storage(member, WAIT_TIMEOUT_SECONDS) for member in self._plane.members]
-        summaries: list[str] = []
-
-        def compare() -> bool:
-            revision = min(store.revision() for store in stores)
-            try:
-                responses = [
-                    store.call("Maintenance/HashKV", revision=str(revision)) for store in stores
-                ]
-            except StoreError as error:
-                if "compacted" in str(error):
-                    return False
-                raise
-            if len({response["compact_revision"] for response in responses}) > 1:
-                return False  # The apiserver compacted between the requests.
-            hashes = [response["hash"] for response in responses]
-            if len(set(hashes)) > 1:
-                raise Failure(f"HashKV differs at revision {revision}: {hashes}")
-            summaries.append(f"HashKV {hashes[0]} on all members at revision {revision}")
-            return True
-
-        self._plane.wait(compare, "hashes between two compactions")
-        if alarms := stores[0].call("Maintenance/Alarm").get("alarms"):
-            raise Failure(f"there are alarms: {alarms}")
-        return summaries[0]
-
-
-def main() -> int:
+def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser("make kubernetes FLAGS=", description=__doc__)
-    parser.add_argument("--objects", type=int, default=5000, help="default: %(default)s")
-    parser.add_argument("--secrets-mb", type=int, default=280, help="default: %(default)s")
-    parser.add_argument("--pause", type=float, default=10, help="seconds; default: %(default)s")
+    choice = parser.add_mutually_exclusive_group()
+    choice.add_argument("--only", choices=SCENARIOS, help="run one scenario instead of all")
+    choice.add_argument("--soak", type=int, metavar="MINUTES", help="run steady churn instead")
     parser.add_argument(
-        "--store", choices=("vard", "etcd"), default="vard", help="etcd gives a baseline"
+        "--store",
+        choices=("vard", "etcd"),
+        default="vard",
+        help="etcd gives a baseline for the faults or the soak",
     )
     parser.add_argument(
         "--keep-logs", action="store_true", help="keep the logs even if the run passes"
     )
+    group = parser.add_argument_group("faults")
+    group.add_argument("--objects", type=int, default=5000, help="default: %(default)s")
+    group.add_argument("--secrets-mb", type=int, default=280, help="default: %(default)s")
+    group.add_argument("--pause", type=float, default=10, help="seconds; default: %(default)s")
+    group = parser.add_argument_group("soak")
+    group.add_argument("--flood", action="store_true", help="add a client that floods /flood/")
+    group.add_argument("--list-all", action="store_true", help="add a client that lists all keys")
     arguments = parser.parse_args()
+    if arguments.soak is not None and arguments.soak < 1:
+        parser.error("--soak takes at least one minute")
+    if (arguments.flood or arguments.list_all) and not arguments.soak:
+        parser.error("--flood and --list-all need --soak")
+    return arguments
+
+
+def select_scenarios(arguments: argparse.Namespace) -> tuple[str, ...]:
+    if arguments.soak:
+        return ("soak",)
+    if arguments.only:
+        return (arguments.only,)
+    return ("faults",) if arguments.store == "etcd" else SCENARIOS
+
+
+def run_scenario(
+    name: str, arguments: argparse.Namespace, programs: Programs, directory: Path
+) -> None:
+    directory.mkdir()
+    match name:
+        case "kubeadm":
+            kubeadm.run_new_cluster(programs, directory)
+        case "replace":
+            kubeadm.run_replacement(programs, directory)
+        case "statefulset":
+            stateful_set.run(directory)
+            print("Passed: the StatefulSet's members keep their data.")
+        case "faults":
+            with contextlib.closing(ControlPlane(arguments.store, programs, directory)) as plane:
+                faults.Scenario(plane, arguments).run()
+        case "soak":
+            clients: dict[str, soak.Client] = {}
+            if arguments.flood:
+                clients["flooder"] = noisy_clients.flood
+            if arguments.list_all:
+                clients["lister"] = noisy_clients.list_everything
+            plane = ControlPlane(arguments.store, programs, directory, compaction_interval="1m")
+            with contextlib.closing(plane):
+                soak.run(plane, arguments.soak, clients)
+
+
+def main() -> int:
+    arguments = parse_arguments()
     try:
         programs = find_programs()
     except ProgramsMissing as missing:
         print(missing, file=sys.stderr)
         return 2
-    if not isolate():
+    isolated = isolate()
+    if not isolated:
         print("Network namespaces are not available, so Kubernetes' sockets are only checked.")
     directory = Path(tempfile.mkdtemp(prefix="vard-http-kubernetes-"))
     try:
-        with contextlib.closing(ControlPlane(arguments.store, programs, directory)) as plane:
-            Scenario(plane, arguments).run()
+        for name in select_scenarios(arguments):
+            if isolated or name not in NEED_NAMESPACES:
+                run_scenario(name, arguments, programs, directory / name)
+            elif arguments.only:
+                raise Failure(f"the scenario {name} needs namespaces")
+            else:
+                print(f"Skipped: the scenario {name} needs namespaces.")
     except (Failure, StoreError, StartFailed) as failure:
         print(f"\nFailed: {failure}\nThe logs are in {directory}", file=sys.stderr)
         return 1

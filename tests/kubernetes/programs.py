@@ -1,4 +1,4 @@
-"""This module finds kube-apiserver and kube-controller-manager, or installs them."""
+"""This module finds kube-apiserver, kube-controller-manager and kubeadm, or installs them."""
 
 from __future__ import annotations
 
@@ -6,20 +6,29 @@ import os
 import shutil
 import subprocess
 from pathlib import Path
+from typing import NamedTuple
 
-PROGRAM_NAMES = ("kube-apiserver", "kube-controller-manager")
+PROGRAM_NAMES = ("kube-apiserver", "kube-controller-manager", "kubeadm")
 DIRECTORY_VARIABLE = "KUBERNETES_BIN"
 PACKAGE = "kubernetes-server"
 INSTALL_PREFIX = Path(__file__).parents[2] / "build" / "kubernetes"
+
+
+class Programs(NamedTuple):
+    """Programs holds the path of each program in PROGRAM_NAMES."""
+
+    apiserver: str
+    manager: str
+    kubeadm: str
 
 
 class ProgramsMissing(Exception):
     """The programs are not installed. The message explains how to get them."""
 
 
-def find_programs() -> list[str]:
-    """Returns the paths of both programs. Raises ProgramsMissing."""
-    names = " and ".join(PROGRAM_NAMES)
+def find_programs() -> Programs:
+    """Returns the paths of the programs. Raises ProgramsMissing."""
+    names = ", ".join(PROGRAM_NAMES)
     if directory := os.environ.get(DIRECTORY_VARIABLE):
         if paths := _find_in(directory):
             return paths
@@ -47,7 +56,7 @@ def find_programs() -> list[str]:
     )
 
 
-def _find_in(directory: str | None) -> list[str]:
-    """Returns the programs in `directory`, or on the PATH if it is None. It is both or neither."""
+def _find_in(directory: str | None) -> Programs | None:
+    """Searches `directory`, or the PATH if it is None. Returns None if any program is missing."""
     paths = [path for name in PROGRAM_NAMES if (path := shutil.which(name, path=directory))]
-    return [os.path.abspath(path) for path in paths] if len(paths) == len(PROGRAM_NAMES) else []
+    return Programs(*map(os.path.abspath, paths)) if len(paths) == len(PROGRAM_NAMES) else None

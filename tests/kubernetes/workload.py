@@ -14,12 +14,8 @@ from http import HTTPStatus
 from typing import Any
 from urllib.parse import quote
 
-from tests.kubernetes.control_plane import (
-    POLL_INTERVAL_SECONDS,
-    WAIT_TIMEOUT_SECONDS,
-    ControlPlane,
-    Failure,
-)
+from tests.kubernetes.apiserver import ApiServer
+from tests.kubernetes.process import POLL_INTERVAL_SECONDS, WAIT_TIMEOUT_SECONDS, Failure
 
 Object = dict[str, Any]
 
@@ -34,14 +30,17 @@ PATHS = {
     "Secret": "/api/v1/namespaces/default/secrets",
     "Pod": "/api/v1/namespaces/default/pods",
     "Deployment": "/apis/apps/v1/namespaces/default/deployments",
+    "Lease": "/apis/coordination.k8s.io/v1/namespaces/default/leases",
 }
+
+_API_VERSIONS = {"Deployment": "apps/v1", "Lease": "coordination.k8s.io/v1"}
 
 _POD = {"containers": [{"name": "main", "image": "never-pulled"}]}
 """There is no node, so no pod is ever started."""
 
 
 def _object(kind: str, name: str, **fields: Any) -> Object:
-    version = "apps/v1" if kind == "Deployment" else "v1"
+    version = _API_VERSIONS.get(kind, "v1")
     metadata = {"name": name, "labels": {LABEL: "true"}}
     return {"apiVersion": version, "kind": kind, "metadata": metadata, **fields}
 
@@ -50,8 +49,19 @@ def _random_base64(size: int) -> str:
     return base64.b64encode(random.randbytes(size)).decode()
 
 
-def config_map(name: str) -> Object:
-    return _object("ConfigMap", name, data={"text": _random_base64(CONFIG_MAP_BYTES)})
+def config_map(name: str, size: int = CONFIG_MAP_BYTES) -> Object:
+    return _object("ConfigMap", name, data={"text": _random_base64(size)})
+
+
+def pod(name: str) -> Object:
+    """Returns a pod that its variables make as large as a running pod with a status."""
+    variables = [{"name": f"SETTING_{number}", "value": _random_base64(90)} for number in range(30)]
+    containers = [{**container, "env": variables} for container in _POD["containers"]]
+    return _object("Pod", name, spec={"containers": containers})
+
+
+def lease(name: str) -> Object:
+    return _object("Lease", name, spec={"holderIdentity": _random_base64(12)})
 
 
 def secret(number: int) -> Object:
@@ -86,8 +96,8 @@ def _digest(item: Object) -> str:
 class Ledger:
     """A Ledger retries each write until it is acknowledged, so it knows what must be stored."""
 
-    def __init__(self, plane: ControlPlane) -> None:
-        self._plane = plane
+    def __init__(self, apiserver: ApiServer) -> None:
+        self._apiserver = apiserver
         self._expected: dict[tuple[str, str], str] = {}
         """This maps each object's kind and name to the digest of its data."""
         self.acknowledged: list[float] = []
@@ -105,6 +115,14 @@ class Ledger:
         self._write("PUT", f"{PATHS[kind]}/{name}", item, None)
         self._expected[kind, name] = _digest(item)
 
+    def renew(self, item: Object) -> None:
+        """Updates a Lease. Unlike other kinds, it requires the current resource version."""
+        path = f"{PATHS['Lease']}/{item['metadata']['name']}"
+        status, text = self._apiserver.request("GET", path)
+        if status != HTTPStatus.OK:
+            raise Failure(f"GET {path}: status {status}, {text[:300]!r}")
+        self.update({**item, "metadata": json.loads(text)["metadata"]})
+
     def delete(self, kind: str, name: str) -> None:
         self._write("DELETE", f"{PATHS[kind]}/{name}", None, HTTPStatus.NOT_FOUND)
         del self._expected[kind, name]
@@ -117,14 +135,14 @@ class Ledger:
         deadline = time.monotonic() + WAIT_TIMEOUT_SECONDS
         is_retry = False
         while True:
-            status, text = self._plane.request(method, path, body)
+            status, text = self._apiserver.request(method, path, body)
             succeeded_earlier = is_retry and status == already_done
             if status in (HTTPStatus.OK, HTTPStatus.CREATED) or succeeded_earlier:
                 self.acknowledged.append(time.monotonic())
                 return not is_retry
             # These statuses contradict an acknowledged write, so a retry must not hide them.
             is_inconsistent = status in (HTTPStatus.NOT_FOUND, already_done)
-            if is_inconsistent or self._plane.closed or time.monotonic() > deadline:
+            if is_inconsistent or self._apiserver.closed or time.monotonic() > deadline:
                 raise Failure(f"{method} {path}: status {status}, {text[:300]!r}")
             is_retry = True
             time.sleep(POLL_INTERVAL_SECONDS)
@@ -147,7 +165,7 @@ class Ledger:
         token = ""
         while True:
             query = f"labelSelector={quote(selector)}&limit={limit}&continue={quote(token)}"
-            status, text = self._plane.request("GET", f"{PATHS[kind]}?{query}")
+            status, text = self._apiserver.request("GET", f"{PATHS[kind]}?{query}")
             if status != HTTPStatus.OK:
                 raise Failure(f"listing {kind}: status {status}, {text[:300]!r}")
             page = json.loads(text)

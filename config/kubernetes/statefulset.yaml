@@ -1,0 +1,188 @@
+# This file runs three members for the applications of one namespace. See docs/kubernetes.md.
+#
+#   kubectl apply --namespace NAMESPACE -f statefulset.yaml
+#
+# Change the image's registry first. Clients connect to http://vard-http:2379.
+apiVersion: v1
+kind: Service
+metadata:
+  name: vard-http
+  labels:
+    app.kubernetes.io/name: vard-http
+spec:
+  selector:
+    app.kubernetes.io/name: vard-http
+  ports:
+    - {name: client, port: 2379}
+---
+# This headless Service gives each member a stable name.
+apiVersion: v1
+kind: Service
+metadata:
+  name: vard-http-members
+  labels:
+    app.kubernetes.io/name: vard-http
+spec:
+  clusterIP: None
+  # A member is ready only once it has reached the others, so their names must resolve before that.
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: vard-http
+  ports:
+    - {name: client, port: 2379}
+    - {name: peer, port: 2380}
+    - {name: metrics, port: 2381}
+---
+# This setting changes when a member is replaced. In the pod template, it would restart all pods.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: vard-http
+  labels:
+    app.kubernetes.io/name: vard-http
+data:
+  ETCD_INITIAL_CLUSTER_STATE: new
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: vard-http
+  labels:
+    app.kubernetes.io/name: vard-http
+spec:
+  replicas: 3  # Scaling does not change the cluster's membership.
+  serviceName: vard-http-members
+  podManagementPolicy: Parallel  # The first pod cannot become ready alone.
+  minReadySeconds: 10
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: vard-http
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: vard-http
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false  # The variables for this Service would start with VARD_.
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/name: vard-http
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 2379
+        runAsGroup: 2379
+        fsGroup: 2379
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile:
+          type: RuntimeDefault
+      containers:
+        - name: vard-http
+          image: registry.example.com/vard-http:0.7.0
+          command:
+            - etcd
+            - --name=$(POD_NAME)
+            - --data-dir=/var/lib/vard-http/data
+            - --claim-version=3.5.24
+            - --listen-client-urls=http://0.0.0.0:2379
+            - --listen-peer-urls=http://0.0.0.0:2380
+            - --listen-metrics-urls=http://0.0.0.0:2381
+            - --advertise-client-urls=http://$(POD_NAME).$(DOMAIN):2379
+            - --initial-advertise-peer-urls=http://$(POD_NAME).$(DOMAIN):2380
+            - "--initial-cluster=\
+              vard-http-0=http://vard-http-0.$(DOMAIN):2380,\
+              vard-http-1=http://vard-http-1.$(DOMAIN):2380,\
+              vard-http-2=http://vard-http-2.$(DOMAIN):2380"
+            - --auto-compaction-retention=1h
+            - --watch-progress-notify-interval=5s
+          env:
+            - name: POD_NAME
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
+            - name: POD_NAMESPACE
+              valueFrom:
+                fieldRef: {fieldPath: metadata.namespace}
+            - name: DOMAIN
+              value: vard-http-members.$(POD_NAMESPACE).svc
+          envFrom:
+            - configMapRef: {name: vard-http}
+          ports:
+            - {name: client, containerPort: 2379}
+            - {name: peer, containerPort: 2380}
+            - {name: metrics, containerPort: 2381}
+          # Only readiness depends on a quorum: a restart would not help a member that lacks one.
+          startupProbe:
+            httpGet: {port: metrics, path: /livez}
+            periodSeconds: 2
+            timeoutSeconds: 5
+            failureThreshold: 300
+          livenessProbe:
+            httpGet: {port: metrics, path: /livez}
+            periodSeconds: 10
+            timeoutSeconds: 10
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {port: metrics, path: /readyz}
+            periodSeconds: 2
+            timeoutSeconds: 5
+            failureThreshold: 3
+          # There is no CPU limit, because throttling delays heartbeats.
+          resources:
+            requests:
+              cpu: 250m
+              memory: 256Mi
+            limits:
+              memory: 2Gi
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop: [ALL]
+            readOnlyRootFilesystem: true
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/vard-http}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests:
+            storage: 8Gi
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: vard-http
+  labels:
+    app.kubernetes.io/name: vard-http
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: vard-http
+---
+# There is no TLS, so only members may reach the peer port, and only this namespace the client port.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: vard-http
+  labels:
+    app.kubernetes.io/name: vard-http
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/name: vard-http
+  policyTypes: [Ingress]
+  ingress:
+    - ports: [{port: 2379}]
+      from:
+        - podSelector: {}
+    - ports: [{port: 2380}]
+      from:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: vard-http
+    - ports: [{port: 2381}]

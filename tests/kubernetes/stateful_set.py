@@ -1,0 +1,105 @@
+"""This module runs the pods of config/kubernetes/statefulset.yaml as local processes."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import shutil
+import urllib.request
+from pathlib import Path
+from typing import Any
+
+from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.v3 import to_base64
+from tests.kubernetes.pods import MANIFESTS, Manifest, Network, Pod, read_manifests, start_all
+from tests.kubernetes.process import Failure, step, wait
+
+NAMESPACE = "shop"
+OBJECTS = read_manifests(MANIFESTS / "statefulset.yaml")
+(STATEFUL_SET,) = (item for item in OBJECTS if item["kind"] == "StatefulSet")
+(CONFIG_MAP,) = (item for item in OBJECTS if item["kind"] == "ConfigMap")
+
+KEY = to_base64("key")
+VALUE = to_base64("value")
+
+
+def pod_manifest(ordinal: int) -> Manifest:
+    """Returns the pod that the StatefulSet controller would create."""
+    name = f"{STATEFUL_SET['metadata']['name']}-{ordinal}"
+    spec = STATEFUL_SET["spec"]
+    volumes = [
+        {"name": claim, "persistentVolumeClaim": {"claimName": f"{claim}-{name}"}}
+        for claim in (template["metadata"]["name"] for template in spec["volumeClaimTemplates"])
+    ]
+    return {
+        "apiVersion": "v1",
+        "kind": "Pod",
+        "metadata": {**spec["template"]["metadata"], "name": name, "namespace": NAMESPACE},
+        "spec": {**spec["template"]["spec"], "volumes": volumes},
+    }
+
+
+def run(directory: Path) -> None:
+    """Forms the cluster, restarts it, and replaces a member. Raises Failure."""
+    with contextlib.ExitStack() as stack:
+        network = stack.enter_context(contextlib.closing(Network()))
+
+        def create_pod(ordinal: int, settings: dict[str, str]) -> Pod:
+            manifest = pod_manifest(ordinal)
+            service = STATEFUL_SET["spec"]["serviceName"]
+            host = f"{manifest['metadata']['name']}.{service}.{NAMESPACE}.svc"
+            config_maps = {CONFIG_MAP["metadata"]["name"]: settings}
+            pod = Pod(manifest, host, network, directory / str(ordinal), config_maps)
+            stack.callback(pod.kill)
+            return pod
+
+        replicas = STATEFUL_SET["spec"]["replicas"]
+        pods = [create_pod(ordinal, CONFIG_MAP["data"]) for ordinal in range(replicas)]
+        with step("start the StatefulSet's first pod, which is live without a quorum"):
+            pods[0].start()
+            pods[0].await_probes(["startupProbe", "livenessProbe"])
+        with step("start the other pods"):
+            start_all(pods[1:])
+            pods[0].await_probes()
+            _post(pods[0], "kv/put", key=KEY, value=VALUE)
+        with step("restart one pod"):
+            pods[1].terminate()
+            start_all([pods[1]])
+        with step("kill and restart all pods"):
+            for pod in pods:
+                pod.kill()
+            start_all(pods)
+        with step("replace a member that has lost its volume"):
+            pods[2].kill()
+            shutil.rmtree(directory / "2")
+            _replace_member(pods[0], pods[2])
+            pods[2] = create_pod(2, {"ETCD_INITIAL_CLUSTER_STATE": "existing"})
+            start_all([pods[2]])
+        for pod in pods:
+            if [kv["value"] for kv in _post(pod, "kv/range", key=KEY).get("kvs", ())] != [VALUE]:
+                raise Failure(f"{pod.flag('name')} has lost the key")
+
+
+def _replace_member(healthy: Pod, lost: Pod) -> None:
+    members = _post(healthy, "cluster/member/list")["members"]
+    (member,) = (member for member in members if member["name"] == lost.flag("name"))
+    _post(healthy, "cluster/member/remove", ID=member["ID"])
+    _post(healthy, "cluster/member/add", peerURLs=member["peerURLs"])
+
+
+def _post(pod: Pod, path: str, **message: Any) -> dict[str, Any]:
+    """Calls the JSON gateway until it succeeds. A cluster that has just started rejects changes."""
+    url = f"{pod.flag('advertise-client-urls')}/v3/{path}"
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    responses = []
+
+    def succeeds() -> bool:
+        with (
+            contextlib.suppress(OSError),
+            opener.open(url, json.dumps(message).encode(), TIMEOUT_SECONDS) as response,
+        ):
+            responses.append(json.load(response))
+        return bool(responses)
+
+    wait(succeeds, url, pod.check)
+    return responses[0]
