@@ -60,6 +60,7 @@ nav:
       - vard's wire protocol: vard-protocol.md
   - Administration:
       - Installing and running: running.md
+      - Kubernetes: kubernetes.md
       - Configuration reference: configuration.md
       - Addresses and reverse proxies: networking.md
       - Migrating from etcd and back: moving.md
