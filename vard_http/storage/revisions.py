@@ -126,8 +126,7 @@ class SqliteRevisions:
         missing = [number for number, kv in zip(numbers, cached, strict=True) if kv is None]
         stored: dict[int, bytes] = {}
         if missing:
-            kvs = self._table.whole_kvs(self._table.get(missing))
-            stored = dict(zip(missing, kvs, strict=True))
+            stored = self._table.kvs(missing)
             self._cache.add(stored.items())
         return [kv or stored[number] for number, kv in zip(numbers, cached, strict=True)]
 
@@ -314,6 +313,7 @@ class SqliteRevisions:
         written = self._slice
         self._slice = []
         self._cache.add([(row.number, row.kv) for row in written])
+        self._table.committed()
         self._pending = self._pending[len(written) :]
         self._pending_bytes -= sum([len(row.kv) for row in written])
         # The metadata was written only if this was the last slice.

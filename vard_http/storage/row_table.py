@@ -13,6 +13,7 @@ A row is the stored form of one change of one v3 key (v3/mvcc/rows.py).
 """
 
 import sqlite3
+import struct
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from operator import attrgetter
@@ -26,6 +27,7 @@ from vard_http.storage import codec, old_rows, values
 from vard_http.storage.blobs import BlobTable, id_list
 from vard_http.storage.database import PAGE_SIZE, Database, Query
 from vard_http.storage.errors import damaged
+from vard_http.storage.value_cache import ValueCache
 from vard_http.storage.values import LargeValues, NewValue
 from vard_http.v3.mvcc.keyvalue import locate_value, with_value
 from vard_http.v3.mvcc.rows import Row
@@ -45,6 +47,13 @@ Reading one row decodes its whole batch, so the rows of large values must not be
 # One step of `migrate` or `truncate` handles at most this many batches and bytes, in about 10 ms.
 STEP_BATCHES = 64
 _STEP_BYTES: Final = 512 << 10
+
+REFERENCE_CACHE_BYTES = 32 << 20
+"""This holds the references of 70,000 to 140,000 rows. Each saves its reader one of two lookups."""
+
+_REFERENCE: Final = struct.Struct("<QI")
+"""A cached reference is the `value_id` and the `value_offset` of a StoredRow, followed by its
+`kv`."""
 
 _BATCHES_OF_ROWS: Final = (
     "id IN (SELECT (SELECT min(id) FROM row_batch WHERE id >= wanted.value)"
@@ -91,6 +100,9 @@ class RowTable:
         self._database = database
         self._values = large_values
         self._batches = BlobTable("row_batch", database.path)
+        self._references = ValueCache(REFERENCE_CACHE_BYTES)
+        self._inserted: list[tuple[int, bytes]] = []
+        """These are the references that the last `insert` has written."""
         self.has_old_rows = old_rows.exist(database.query)
         """This is true until `migrate` has nothing left to do."""
 
@@ -99,6 +111,7 @@ class RowTable:
     def page(self, number: int, batch_count: int) -> list[StoredRow]:
         """Returns rows from `number` on, from about `batch_count` batches, or none at the end."""
         read = self._database.read
+        cache = self._references
         if self.has_old_rows:
             old = old_rows.read(read, self._database.path, number, batch_count, _STEP_BYTES)
             if old:
@@ -107,6 +120,7 @@ class RowTable:
         while batches := self._select(read, _FIRST_BATCHES, (number, batch_count)):
             rows = [row for _, batch in batches for row in batch if row.number >= number]
             if rows:
+                cache.add(_references_of(rows))
                 return rows
             last_id, _ = batches[-1]
             number = last_id + 1
@@ -148,20 +162,36 @@ class RowTable:
                 found.update((row.number, StoredRow(*astuple(row))) for row in batch)
         return found
 
-    def whole_kvs(self, rows: Sequence[StoredRow]) -> list[bytes]:
-        """Returns the KeyValues of rows, with their large values."""
-        large = self._values.get(self._database.read, _value_ids(rows))
-        return [
-            with_value(row.kv, row.value_offset, large[row.value_id]) if row.value_id else row.kv
-            for row in rows
-        ]
+    def kvs(self, numbers: Sequence[int]) -> dict[int, bytes]:
+        """Returns the KeyValues of rows, by number."""
+        # A truncation replaces the cache, so that what is read before it cannot be cached after it.
+        cache = self._references
+        references = {number: found for number in numbers if (found := cache.get(number))}
+        kvs = {}
+        if unknown := [number for number in numbers if number not in references]:
+            rows = self.get(unknown)
+            kvs = {row.number: row.kv for row in rows}
+            read = _references_of(rows)
+            cache.add(read)
+            references.update(read)
+        fields = [*map(_REFERENCE.unpack_from, references.values())]
+        large = self._values.get(self._database.read, [value_id for value_id, _ in fields])
+        for (number, reference), (value_id, offset) in zip(references.items(), fields, strict=True):
+            kvs[number] = with_value(reference[_REFERENCE.size :], offset, large[value_id])
+        return kvs
 
     def whole_rows(self, rows: Sequence[StoredRow]) -> list[Row]:
         """Returns rows with their large values."""
-        return [
-            Row(row.number, row.revision, row.position, row.deleted, kv, row.at, row.by)
-            for row, kv in zip(rows, self.whole_kvs(rows), strict=True)
-        ]
+        large = self._values.get(self._database.read, _value_ids(rows))
+        whole = []
+        for row in rows:
+            kv = row.kv
+            if row.value_id:
+                kv = with_value(kv, row.value_offset, large[row.value_id])
+            whole.append(
+                Row(row.number, row.revision, row.position, row.deleted, kv, row.at, row.by)
+            )
+        return whole
 
     def _select(
         self, query: Query, where: str, parameters: Sequence[object]
@@ -174,6 +204,7 @@ class RowTable:
 
     def insert(self, connection: sqlite3.Connection, rows: Sequence[Row]) -> None:
         """Writes rows that are in order, and between which no stored row belongs."""
+        self._inserted = []
         new_values: list[NewValue] = []
         claimed: list[int] = []
         batches: list[tuple[int, int, bytes]] = []
@@ -201,6 +232,10 @@ class RowTable:
         self._values.share(connection, claimed)
         self._insert_batches(connection, batches)
 
+    def committed(self) -> None:
+        """Caches the references of the last `insert`, whose transaction has been committed."""
+        self._references.add(self._inserted)
+
     def _separate_value(
         self, row: Row, new_values: list[NewValue], claimed: list[int]
     ) -> tuple[Any, ...]:
@@ -217,6 +252,7 @@ class RowTable:
         else:
             claimed.append(value_id)
         rest = kv[:field_start] + kv[end:]
+        self._inserted.append((row.number, _REFERENCE.pack(value_id, field_start) + rest))
         reference = (value_id, field_start, end - field_start)
         return row.number, row.revision, row.position, False, rest, row.at, row.by, *reference
 
@@ -261,6 +297,7 @@ class RowTable:
                     self._insert_batches(connection, [_blob_of(rows[cut - 1].number, rows[:cut])])
                 database.count_pages(len(batches))
                 self._values.release(connection, _value_ids(rows[cut:]))
+            self._references = ValueCache(REFERENCE_CACHE_BYTES)
             yield
 
     def migrate(self) -> None:
@@ -273,6 +310,15 @@ class RowTable:
                 connection.execute("DELETE FROM change WHERE number >= ?", (rows[0].number,))
                 self.insert(connection, rows)
         self.has_old_rows = old_rows.exist(database.query)
+
+
+def _references_of(rows: Sequence[StoredRow]) -> list[tuple[int, bytes]]:
+    """Returns the number and the cache entry of each row that has a large value."""
+    return [
+        (row.number, _REFERENCE.pack(row.value_id, row.value_offset) + row.kv)
+        for row in rows
+        if row.value_id
+    ]
 
 
 def _value_ids(rows: Sequence[StoredRow]) -> list[int]:

@@ -1,4 +1,4 @@
-"""This module caches the KeyValues of the v3 rows that were written or read most recently.
+"""This module caches bytes for the v3 rows that were written or read most recently.
 
 The cache has two generations. When the young one has filled half of the capacity, it replaces the
 old one. A hit in the old generation moves the entry to the young one.
@@ -11,11 +11,11 @@ from collections.abc import Iterable
 from typing import Final
 
 _ENTRY_OVERHEAD_BYTES: Final = 150
-"""Python needs this much memory for an entry, in addition to the KeyValue's bytes."""
+"""Python needs this much memory for an entry, in addition to its bytes."""
 
 
 class ValueCache:
-    """Maps row numbers to KeyValues, within a limit on memory."""
+    """Maps row numbers to bytes, such as the rows' KeyValues, within a limit on memory."""
 
     def __init__(self, max_bytes: int) -> None:
         self._generation_bytes = max_bytes // 2
@@ -24,7 +24,7 @@ class ValueCache:
         self._old: dict[int, bytes] = {}
 
     def get(self, number: int) -> bytes | None:
-        """Returns the KeyValue of a row, or None if it is not cached."""
+        """Returns the entry of a row, or None if it has none."""
         kv = self._young.get(number)
         if kv is None:
             kv = self._old.get(number)
@@ -33,7 +33,7 @@ class ValueCache:
         return kv
 
     def add(self, entries: Iterable[tuple[int, bytes]]) -> None:
-        """Caches pairs of a row's number and its KeyValue."""
+        """Caches pairs of a row's number and its entry."""
         for number, kv in entries:
             size = len(kv) + _ENTRY_OVERHEAD_BYTES
             if self._young_bytes + size > self._generation_bytes:

@@ -46,34 +46,39 @@ class DeferredValues(Deferred):
 
     def __init__(self, selected: Sequence[Selected] = ()) -> None:
         self._selected: list[Selected] = []
+        self._sizes: list[int] = []
         self.extend(selected)
 
     def extend(self, selected: Sequence[Selected]) -> None:
         self._selected += selected
         self.count += len(selected)
-        self.size += sum(map(prefixed_size, map(_size, selected)))
+        sizes = _sizes_of(selected)
+        self._sizes += sizes
+        self.size += sum(sizes) + sum(map(len, map(varint, sizes)))
 
     def batches(self, revisions: Revisions, reader: Reader) -> Iterator[list[bytes] | Pause]:
-        return read_batches(revisions, reader, self._selected)
+        return read_batches(revisions, reader, self._selected, self._sizes)
 
 
 def read_batches(
-    revisions: Revisions, reader: Reader, selected: Sequence[Selected]
+    revisions: Revisions, reader: Reader, selected: Sequence[Selected], sizes: Sequence[int] = ()
 ) -> Iterator[list[bytes] | Pause]:
-    """Reads KeyValues in order and pauses between batches. Raises StatusError."""
+    """Reads KeyValues in order and pauses between batches. Raises StatusError.
+
+    Passing their `sizes` saves computing them.
+    """
+    sizes = sizes or _sizes_of(selected)
     start = 0
     while start < len(selected):
         if start:
             yield Pause.SLICE
-        batch = selected[start : start + BATCH_ROWS]
-        sizes = [*map(_size, batch)]
-        batch = batch[: count_fitting(sizes, BATCH_BYTES)]
-        start += len(batch)
+        stop = start + count_fitting(sizes[start : start + BATCH_ROWS], BATCH_BYTES)
+        batch = selected[start:stop]
         numbers = [number_of(entry) for entry in batch if isinstance(entry, int)]
         reader.check()
         stored = _all_cached(revisions.rows, numbers)
         if stored is None:
-            fetch = Fetch(numbers, sum(sizes[: len(batch)]))
+            fetch = Fetch(numbers, sum(sizes[start:stop]))
             yield fetch
             reader.check()
             stored = fetch.kvs or revisions.rows.kvs(numbers)
@@ -81,6 +86,7 @@ def read_batches(
             # After reversing, pop() returns the values in the order of their stamps.
             stored.reverse()
             stored = [stored.pop() if isinstance(entry, int) else entry for entry in batch]
+        start = stop
         yield stored
 
 
@@ -95,5 +101,5 @@ def _all_cached(rows: Rows, numbers: Sequence[int]) -> list[bytes] | None:
     return kvs
 
 
-def _size(selected: Selected) -> int:
-    return size_of(selected) if isinstance(selected, int) else len(selected)
+def _sizes_of(selected: Sequence[Selected]) -> list[int]:
+    return [size_of(entry) if isinstance(entry, int) else len(entry) for entry in selected]
