@@ -153,7 +153,7 @@ def apply_batch(
         try:
             if restricted:
                 commands.check_alarms_and_auth(store, user, request)
-            # The budget has room for all slices of the write.
+            # The budget covers all slices of the write.
             while (response := commands.BY_REQUEST[type(request)].apply(store, request)) is None:
                 pass
         except StatusError as error:
