@@ -79,6 +79,17 @@ def row(page: Page, name: str) -> Locator:
     return page.locator(".members tbody tr").filter(has=page.get_by_text(name, exact=True))
 
 
+def tile(page: Page, name: str) -> Locator:
+    """Returns the value of a visible tile."""
+    tiles = page.locator(".tiles > div:visible")
+    return tiles.filter(has=page.get_by_text(name, exact=True)).locator("b")
+
+
+def records(page: Page, table: str) -> Locator:
+    """Returns the rows of a table in the Traffic, Storage or Locks view."""
+    return page.get_by_role("table", name=table, exact=True).locator("tbody tr")
+
+
 def node(page: Page, name: str) -> Locator:
     """Returns a key's row in the tree."""
     exactly = re.compile(f"^{re.escape(name)}$")
@@ -137,6 +148,30 @@ def fill_v3(server: Server, prefix: bytes, count: int) -> None:
             for number in range(first, min(count, first + 100))
         ]
         call_v3(server, "kv/txn", {"success": puts})
+
+
+def contend(server: Server, name: bytes, value: bytes = b"") -> str:
+    """Queues for a lock as etcd's clients do, and returns the new lease's ID in hexadecimal."""
+    lease = int(call_v3(server, "lease/grant", {"TTL": 600})["ID"])
+    put_v3(server, b"%b/%x" % (name, lease), value, lease=lease)
+    return f"{lease:x}"
+
+
+def kubernetes_object(kind: str, namespace: str, name: str, padding_bytes: int = 0) -> bytes:
+    """Returns a value as the API server stores it: a magic number and a runtime.Unknown message."""
+    metadata = _field(1, name.encode()) + _field(3, namespace.encode())
+    raw = _field(1, metadata) + _field(2, b"x" * padding_bytes)
+    return b"k8s\0" + _field(1, _field(1, b"v1") + _field(2, kind.encode())) + _field(2, raw)
+
+
+def _field(number: int, content: bytes) -> bytes:
+    """Encodes a protobuf field of wire type 2. Its length has seven bits in each byte."""
+    encoded = [number << 3 | 2]
+    length = len(content)
+    while length > 0x7F:
+        encoded.append(length & 0x7F | 0x80)
+        length >>= 7
+    return bytes([*encoded, length]) + content
 
 
 def open_v3(page: Page, key: str) -> Locator:

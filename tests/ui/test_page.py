@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import json
 import re
 from collections.abc import Iterator
@@ -13,7 +14,7 @@ from tests.cluster.client import wait_until
 from tests.cluster.membership import dynamic_cluster
 from tests.harness.cluster import Cluster, running_cluster
 from tests.ui.browser import expect_healthy, failed_checks, open_page
-from tests.ui.steps import edit, node, open_key, open_v3, put, put_v3, row, value
+from tests.ui.steps import edit, node, open_key, open_v3, put, put_v3, row, tile, value
 
 
 def test_the_members_and_the_leader_are_shown(cluster: Cluster, page: Page) -> None:
@@ -26,21 +27,27 @@ def test_the_members_and_the_leader_are_shown(cluster: Cluster, page: Page) -> N
     expect(page.locator(".log li").first).to_contain_text(f"{leader.name} leads term")
 
 
-def test_charts_reflect_the_request_load(cluster: Cluster, page: Page) -> None:
-    chart = page.get_by_role("img", name=re.compile("Requests per second"))
+def test_charts_and_tiles_reflect_the_load_of_both_apis(cluster: Cluster, page: Page) -> None:
+    chart = page.get_by_role("img", name=re.compile("v2 requests per second"))
     expect(chart).to_have_attribute("aria-label", re.compile(r"PUT \d"))
 
     def chart_matches(name: str, pattern: str) -> bool:
         """Writes again before each check, because a label shows only the latest sample."""
         for number in range(10):
             put(cluster.servers[0], "/load", str(number))
+            put_v3(cluster.servers[0], b"load", b"%d" % number)
         label = page.get_by_role("img", name=re.compile(name)).get_attribute("aria-label")
         return re.search(pattern, label or "") is not None
 
-    wait_until(lambda: chart_matches("Requests per second", r"PUT [1-9]"), "PUTs in the chart")
-    wait_until(
-        lambda: chart_matches("Request time", r"n1 p99 [\d.]+ ms"), "their time in the chart"
-    )
+    for name, pattern in (
+        ("v2 requests per second", r"PUT [1-9]"),
+        ("v3 requests per second", r"Put [1-9]"),
+        ("v2 request time", r"n1 p99 [\d.]+ m?s"),
+        ("v3 request time", r"n1 p99 [\d.]+ m?s"),
+    ):
+        wait_until(functools.partial(chart_matches, name, pattern), f"the load in {name}")
+    for name in ("v2 data", "v3 data", "v3 keys"):
+        expect(tile(page, name)).to_have_text(re.compile("^[1-9]"))
 
 
 def test_the_leader_can_be_moved(browser: Browser) -> None:
@@ -159,7 +166,7 @@ def test_a_phone_needs_no_sideways_scrolling(cluster: Cluster, browser: Browser)
         expect_healthy(page)
         open_key(page, long)
         put(cluster.servers[0], long, "z" * 400)
-        for view in ("Cluster", "Keys", "Events"):
+        for view in ("Cluster", "Keys", "Events", "Traffic", "Storage", "Locks"):
             page.get_by_role("tab", name=view).click()
             expect(page.locator(f"#view-{view.lower()}")).to_be_visible()
             assert page.evaluate("document.documentElement.scrollWidth") <= 360, view

@@ -10,7 +10,7 @@ import yaml
 from playwright.sync_api import Page, expect
 
 from tests.harness.cluster import Cluster
-from tests.ui.steps import node, open_key, put, value
+from tests.ui.steps import node, open_events, open_key, put, value
 from vard_http.backup.tree import TreeEntry
 from vard_http.ctl.dump_format import read_document
 
@@ -76,6 +76,67 @@ def test_secrets_are_masked_until_revealed(cluster: Cluster, page: Page) -> None
     expect(field).to_have_value("hunter2")
     page.get_by_role("button", name="Hide", exact=True).click()
     expect(field).to_have_value(re.compile("^•+$"))
+
+
+MASKED = {
+    '{"a": "db", "password": "hunter2", "b": 1}': '{"a": "db", "password": "•", "b": 1}',
+    '{"a": [{"apiKey": "hun\\"ter2"}]}': '{"a": [{"apiKey": "•"}]}',
+    '{"credentials": {"x": ["hunter2}"]}, "b": 1}': '{"credentials": •, "b": 1}',
+    '{"pwd": 1234, "b": 1}': '{"pwd": •, "b": 1}',
+    '{"password":\n "hunter2"}': '{"password":\n "•"}',
+    '{"truncated": 1, "password": "hun': '{"truncated": 1, "password": "•"',
+    r'{"nested": "{\"password\": \"hunter2\"}"}': r'{"nested": "{\"password\": •',
+    '{"name": "DB_PASSWORD", "value": "hunter2"}': '{"name": "DB_PASSWORD", "value": "•"}',
+    "db:\n  password: hunter 2\n  host: db": "db:\n  password: •\n  host: db",
+    "password: |\n  hunter2\n\n  more\nhost: db": "password: •\nhost: db",
+    "passwords:\n- hunter2\nhost: db": "passwords:•\nhost: db",
+    "- name: TOKEN\n  value: hunter2\n- name: b": "- name: TOKEN\n  value: •\n- name: b",
+    "host=db password=hunter2": "host=db password=•",
+    "<password>hunter2</password>": "<password>•",
+    '{"url": "redis://:hun@ter/2@db:1/0"}': '{"url": "redis://:•@db:1/0"}',
+    "postgres://app:hunte": "postgres://app:•",
+    "-----BEGIN EC PRIVATE KEY-----\nhunter2": "-----BEGIN EC PRIVATE KEY-----•",
+    r"k8s\x00\x0bDB_PASSWORD\x12\x07hunter2": r"k8s\x00\x0bDB_PASSWORD\x12•",
+}
+"""Maps values to how they are shown, with one bullet for the mask."""
+
+UNMASKED = (
+    '{"secretName": "tls", "token": null, "bypass": 1}',
+    "http://db:2379/a@b http://[::1]:80 http://db:80",
+    "Change your password soon",
+)
+
+
+def test_secrets_within_values_are_recognized(page: Page) -> None:
+    mask_all = """async (values) => {
+        const { masked } = await import("/ui/secrets.js");
+        return values.map((value) => masked("/key", value).replace(/•+/g, "•"));
+    }"""
+    expected = MASKED | {text: text for text in UNMASKED}
+    assert dict(zip(expected, page.evaluate(mask_all, list(expected)), strict=True)) == expected
+
+
+def test_a_password_in_json_is_masked_in_events_history_and_diffs(
+    cluster: Cluster, page: Page
+) -> None:
+    open_events(page)
+    for host in ("db1", "db2"):
+        put(cluster.servers[0], "/json/db", f'{{"db": {{"password": "hunter2", "at": "{host}"}}}}')
+    expect(page.locator(".events")).to_contain_text("db2")
+    page.keyboard.press("2")
+    field = open_key(page, "/json/db")
+    expect(field).to_have_value(re.compile('"•+", "at": "db2"'))
+    page.get_by_role("list", name="History").get_by_role("listitem").first.click()
+    difference = page.get_by_label("Difference")
+    expect(difference).to_contain_text("db1")
+    assert "hunter2" not in page.content()
+    page.get_by_role("button", name="Reveal secrets").click()
+    expect(difference).to_contain_text("hunter2")
+    page.get_by_role("button", name="Hide", exact=True).click()
+    expect(difference).not_to_contain_text("hunter2")
+    page.get_by_role("button", name="Undo this change").click()
+    expect(field).to_have_value(re.compile('"•+", "at": "db1"'))
+    assert "hunter2" in (value(cluster.servers[0], "/json/db") or "")
 
 
 def test_read_only_mode_persists_and_hides_all_writes(cluster: Cluster, page: Page) -> None:

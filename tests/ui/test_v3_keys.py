@@ -12,7 +12,19 @@ from playwright.sync_api import Browser, Page, expect
 from tests.harness.cluster import Cluster
 from tests.harness.processes import Server
 from tests.ui.browser import open_page
-from tests.ui.steps import call_v3, edit, fill_v3, node, open_events, open_v3, put_v3, row, value_v3
+from tests.ui.steps import (
+    call_v3,
+    edit,
+    fill_v3,
+    kubernetes_object,
+    node,
+    open_events,
+    open_v3,
+    put_v3,
+    records,
+    row,
+    value_v3,
+)
 
 
 def test_a_change_is_shown_and_restored(cluster: Cluster, page: Page) -> None:
@@ -78,6 +90,37 @@ def test_binary_keys_and_values_are_escaped_and_preserved(cluster: Cluster, page
     assert value_v3(cluster.servers[0], key) == b"\x00\xfe\nother"
 
 
+def test_keys_and_values_are_searched(cluster: Cluster, page: Page) -> None:
+    put_v3(cluster.servers[0], b"hay/Needle", b"1")
+    put_v3(cluster.servers[0], b"hay/stack", b"a needle")
+    view = open_v3(page, "hay/stack")
+    view.get_by_label("Search keys").fill("needle")
+    view.get_by_label("anywhere in the key").check()
+    names = view.get_by_role("treeitem").locator(".name")
+    expect(names).to_have_text(["hay/Needle"])
+    view.get_by_label("include values").check()
+    expect(names).to_have_text(["hay/Needle", "hay/stack"])
+    expect(view.get_by_role("status").filter(has_text="2 found")).to_be_visible()
+    node(page, "hay/Needle").click()
+    expect(view.get_by_label("Value", exact=True)).to_have_value("1")
+
+
+def test_a_kubernetes_object_is_shown_by_kind_namespace_and_name(
+    cluster: Cluster, page: Page
+) -> None:
+    key = "/registry/pods/shop/web-0"
+    pod = kubernetes_object("Pod", "shop", "web-0", 300)
+    put_v3(cluster.servers[0], key.encode(), pod)
+    view = open_v3(page, key)
+    expect(view.locator(".metadata")).to_contain_text("KindPod (v1)NamespaceshopNameweb-0")
+    expect(view.get_by_role("list", name="History")).to_contain_text("Pod shop/web-0")
+    page.evaluate("location.hash = '#prefix/%2Fregistry%2Fpods%2F'")
+    expect(node(page, key)).to_contain_text("Pod shop/web-0")
+    cells = view.get_by_role("row").filter(has_text=key).get_by_role("cell")
+    expect(cells.nth(1)).to_have_text("Pod shop/web-0")
+    expect(cells.nth(2)).to_have_text(f"{len(pod)} B")
+
+
 def test_many_keys_are_loaded_by_prefix_in_pages(cluster: Cluster, page: Page) -> None:
     fill_v3(cluster.leader(), b"many/", 12_000)
     read: list[str] = []
@@ -105,8 +148,8 @@ def test_revoking_a_lease_deletes_all_its_keys(cluster: Cluster, page: Page) -> 
         put_v3(server, key, b"x", lease=lease)
     view = open_v3(page, "leased/a")
     expect(view.locator(".lease")).to_contain_text(re.compile(r"left of 10 min"))
-    view.get_by_role("button", name="Leases").click()
-    page.get_by_role("dialog").get_by_role("link", name="leased/b").click()
+    page.get_by_role("tab", name="Locks").click()
+    page.get_by_role("table", name="Leases").get_by_role("link", name="leased/b").click()
     expect(view.locator("h2.path")).to_have_text("leased/b")
     edit(view, "y")
     view.get_by_role("button", name="Save", exact=True).click()
@@ -183,6 +226,12 @@ def test_a_user_with_partial_access_browses_the_readable_range(page: Page) -> No
     view.get_by_role("button", name="Save", exact=True).click()
     expect(view.locator(".message")).to_contain_text("Saved")
     expect(view.get_by_role("list", name="History").get_by_role("listitem")).to_have_count(2)
+    page.get_by_role("tab", name="Storage").click()
+    expect(page.get_by_text("Only the keys that you may read are counted.")).to_be_visible()
+    expect(records(page, "Largest keys")).to_have_text([re.compile("^app/a")])
+    page.get_by_role("tab", name="Traffic").click()
+    expect(page.locator("#view-traffic")).to_contain_text("Only your own v3 requests are shown")
+    expect(records(page, "Clients").filter(has_text="v3").locator("b")).to_have_text(["ann"])
 
 
 def test_the_watch_fails_over_when_the_serving_member_dies(

@@ -10,7 +10,7 @@ from playwright.sync_api import Page, expect
 
 from tests.harness.cluster import Cluster
 from tests.ui.browser import expect_healthy
-from tests.ui.steps import edit, open_events, open_key, open_v3, put, put_v3
+from tests.ui.steps import contend, edit, open_events, open_key, open_v3, put, put_v3, records
 
 LONG = "/" + "a-rather-long-name-without-spaces" * 4
 
@@ -58,6 +58,11 @@ def views(cluster: Cluster, page: Page) -> Iterator[str]:
     put(cluster.servers[0], f"/views{LONG}", "z" * 400)
     expect(page.locator(".events tbody tr").first).to_be_visible()
     yield "events"
+    contend(cluster.servers[0], LONG.encode(), b"z" * 400)
+    for tab, table in (("Traffic", "Activity"), ("Storage", "Largest keys"), ("Locks", "Locks")):
+        page.get_by_role("tab", name=tab).click()
+        expect(records(page, table).first).to_be_visible()
+        yield tab
     page.keyboard.press("?")
     expect(page.get_by_role("dialog")).to_be_visible()
     yield "shortcuts"

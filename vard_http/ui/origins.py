@@ -20,8 +20,9 @@ _URL = re.compile(r"(https?)://([A-Za-z0-9._-]+|\[[0-9A-Fa-f:]+\]):([0-9]+)")
 _DEFAULT_PORTS: Final = {"http": "80", "https": "443"}
 _LOOPBACK: Final = ("localhost", "127.0.0.1", "[::1]")
 
+_ALLOWED_HEADERS: Final = (b"authorization", b"content-type", b"grpc-metadata-token", CSRF_HEADER)
 _PREFLIGHT: Final[Headers] = (
-    (b"Access-Control-Allow-Headers", b"authorization, content-type, " + CSRF_HEADER),
+    (b"Access-Control-Allow-Headers", b", ".join(_ALLOWED_HEADERS)),
     (b"Access-Control-Allow-Methods", b"GET, PUT, POST, DELETE"),
     (b"Access-Control-Max-Age", b"600"),
 )

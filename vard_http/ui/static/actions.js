@@ -4,14 +4,14 @@
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { PLAIN, buttons, confirm, dialog, h, notice, setText } from "./dom.js";
 import { Unreachable, reason } from "./cluster.js";
+import { plural } from "./measure.js";
 import { logIn } from "./v3.js";
 
 const majority = (n) => Math.floor(n / 2) + 1;
-const count = (n, singular) => `${n} ${n === 1 ? singular : `${singular}s`}`;
 
 // Describes how many more failures a cluster of `voters` tolerates while `alive` of them are up.
 const faultTolerance = (voters, alive) =>
-  `Of ${count(voters, "member")}, ${majority(voters)} must be up. ${alive >= majority(voters) ? `With ${alive} up, ${alive - majority(voters) || "no"} more may fail.` : `With only ${alive} up, the cluster would stop accepting writes.`}`;
+  `Of ${plural(voters, "member")}, ${majority(voters)} must be up. ${alive >= majority(voters) ? `With ${alive} up, ${alive - majority(voters) || "no"} more may fail.` : `With only ${alive} up, the cluster would stop accepting writes.`}`;
 
 // Returns the Authorization header for HTTP Basic authentication.
 const basic = (user, password) =>

@@ -8,17 +8,23 @@ import { $, dialog, h, notice, setText } from "./dom.js";
 import { Events } from "./events.js";
 import { Feed } from "./feed.js";
 import { Keys } from "./keys.js";
+import { Locks } from "./locks.js";
 import { Overview } from "./overview.js";
+import { Storage } from "./storage.js";
+import { TopClients, Traffic } from "./traffic.js";
 import { V2Keys } from "./v2.js";
 import { V3Keys } from "./v3.js";
 import { Watch } from "./watch.js";
 
-const VIEWS = ["cluster", "keys", "events"];
+const VIEWS = ["cluster", "keys", "events", "traffic", "storage", "locks"];
+// Maps the URL fragments that lead to the Keys view to their API.
+const KEY_FRAGMENTS = new Map(Object.entries({ keys: "v2", v3: "v3", prefix: "v3" }));
 const THEMES = ["auto", "light", "dark"];
 const THEME_TEXTS = { auto: ["◐", "system default"], light: ["☀", "light"], dark: ["☾", "dark"] };
 const SHORTCUTS = [
   ["1 2 3", "Cluster, keys, events"],
-  ["/", "Search keys, or filter events"],
+  ["4 5 6", "Traffic, storage, locks"],
+  ["/", "Search keys, or filter events or locks"],
   ["n", "New key"],
   ["↑ ↓ ← →", "Navigate the tree"],
   ["Enter", "Open the key, or the directory"],
@@ -26,7 +32,7 @@ const SHORTCUTS = [
   ["Ctrl Enter", "Save the value"],
   ["Delete", "Delete the open key or directory"],
   ["r", "Toggle read-only mode"],
-  ["p", "Pause or resume the events"],
+  ["p", "Pause or resume the events or the traffic"],
   ["t", "Colours"],
   ["Esc", "Close a dialog, leave a field"],
   ["?", "Show this list"],
@@ -47,8 +53,15 @@ function describeState({ leader, respondingMembers, check }) {
 
 const cluster = new Cluster();
 const feed = new Feed(cluster);
-new Overview($("view-cluster"), cluster);
 const apis = { v2: new V2Keys(cluster, feed), v3: new V3Keys(cluster) };
+const topClients = new TopClients(apis);
+new Overview($("view-cluster"), cluster, topClients.element);
+// These views load their data only between `open(path)` and `close()`.
+const reports = {
+  traffic: new Traffic($("view-traffic"), apis),
+  storage: new Storage($("view-storage"), apis.v3),
+  locks: new Locks($("view-locks"), apis.v3),
+};
 const allKeysWatch = new Watch(apis.v3);
 const events = new Events($("view-events"), [
   [feed, apis.v2],
@@ -104,9 +117,14 @@ async function watch() {
   allKeysWatch.follow(current === "events" ? spans : []);
 }
 
-function show(view) {
+// Shows a view. `path` is the part of the URL fragment that follows the view's name.
+function show(view, path = "") {
   if (!VIEWS.includes(view)) view = "cluster";
+  reports[view]?.open(path);
+  if (reports[view]) history.replaceState(null, "", `#${view}${path}`);
   if (view === current) return;
+  reports[current]?.close();
+  topClients.poller.setActive(view === "cluster");
   current = view;
   for (const name of VIEWS) {
     $(`view-${name}`).hidden = name !== view;
@@ -126,10 +144,14 @@ const tag = (view) => (view === "keys" ? keys.api.view : view);
 // Shows the view and the key that the URL fragment names.
 function followHash() {
   const [, view, key] = /^#?(\w*)(.*)$/.exec(location.hash);
-  if (view === "v3" || view === "keys") choose(view === "v3" ? "v3" : "v2");
-  show(view === "v3" ? "keys" : view);
+  const api = KEY_FRAGMENTS.get(view);
+  if (api) choose(api);
+  show(api ? "keys" : view, key);
   if (current !== "keys") return;
-  if (key) keys.open(keys.api.linked(key));
+  if (view === "prefix") {
+    history.replaceState(null, "", `#prefix${key}`);
+    keys.openPrefix(keys.api.linked(key));
+  } else if (key) keys.open(keys.api.linked(key));
   else keys.shown();
 }
 
@@ -212,13 +234,12 @@ document.addEventListener("keydown", (event) => {
     return event.target.blur();
   if (isTyping || event.ctrlKey || event.metaKey || event.altKey) return undefined;
   const actions = {
-    1: () => show("cluster"),
-    2: () => show("keys"),
-    3: () => show("events"),
+    ...Object.fromEntries(VIEWS.map((view, at) => [at + 1, () => show(view)])),
     "?": help,
     t: nextTheme,
     "/": () => {
       if (current === "events") events.filter.focus();
+      else if (current === "locks") reports.locks.search.focus();
       else {
         show("keys");
         keys.search.focus();
@@ -236,6 +257,7 @@ document.addEventListener("keydown", (event) => {
     r: () => setReadOnly(!cluster.readOnly),
     p: () => {
       if (current === "events") events.pause();
+      if (current === "traffic") reports.traffic.pause();
     },
     Delete: () => {
       if (current === "keys" && !cluster.readOnly) keys.editor.remove();

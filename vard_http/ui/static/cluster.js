@@ -294,10 +294,12 @@ export class Cluster extends EventTarget {
       signal,
       timeout,
       authorization = this.authorization,
+      token,
     } = {},
   ) {
     const options = { method, signal, headers: {} };
     if (authorization) options.headers.Authorization = authorization;
+    if (token) options.headers["Grpc-Metadata-Token"] = token;
     if (method !== "GET") options.headers["X-Vard-UI"] = "1";
     if (form) {
       options.headers["Content-Type"] = "application/x-www-form-urlencoded";

@@ -2,7 +2,7 @@
 // and filter.
 
 // `h(tag, attributes, ...children)` creates an HTML element.
-import { PLAIN, h, onPress, setText } from "./dom.js";
+import { PLAIN, h, onPress, setText, syncChildren } from "./dom.js";
 import { bytes, duration, integer, remainingSeconds } from "./measure.js";
 
 // The table loads this many entries until the user presses "Read all".
@@ -47,6 +47,7 @@ export class Directory {
       ),
     );
     this.body = h("tbody");
+    this.rows = new Map();
     this.element = h(
       "div",
       { class: "directory" },
@@ -80,7 +81,7 @@ export class Directory {
       for (const node of nodes) entries.set(node.key, node);
       last = more ? nodes[nodes.length - 1].key : null;
     } while (last !== null && entries.size < wanted);
-    Object.assign(this, { entries, more: last !== null });
+    Object.assign(this, { entries, last, more: last !== null });
     this.#draw();
   }
 
@@ -88,6 +89,8 @@ export class Directory {
   apply({ action, node }) {
     const { key } = node;
     if (this.key === null || !this.api.isIn(key, this.key)) return;
+    // The key belongs to a page that has not been read.
+    if (this.more && !this.entries.has(key) && key > this.last) return;
     if (["delete", "compareAndDelete", "expire"].includes(action)) this.entries.delete(key);
     else
       this.entries.set(key, { bytes: new TextEncoder().encode(node.value ?? "").length, ...node });
@@ -127,7 +130,13 @@ export class Directory {
         `${number} ${this.entries.size === 1 ? "entry" : "entries"}${this.more ? ", and there are more" : ""}${found.length > MAX_SHOWN_ROWS ? `; ${MAX_SHOWN_ROWS} are shown` : ""}`,
     );
     this.all.hidden = !this.more;
-    this.body.replaceChildren(...found.slice(0, MAX_SHOWN_ROWS).map((entry) => this.#row(entry)));
+    // Rebuilding every row would keep the browser busy while a client floods the directory. An
+    // event replaces its entry, so only the rows of those entries and of countdowns are outdated.
+    const rows = found
+      .slice(0, MAX_SHOWN_ROWS)
+      .map((entry) => [entry, (!entry.expiration && this.rows.get(entry)) || this.#row(entry)]);
+    this.rows = new Map(rows);
+    syncChildren(this.body, [...this.rows.values()]);
   }
 
   #row(entry) {

@@ -43,6 +43,12 @@ export function setAttribute(element, name, value) {
   if (element.getAttribute(name) !== value) element.setAttribute(name, value);
 }
 
+// Shows a warning in `element`, or hides it if the text is empty.
+export function setProblem(element, text) {
+  element.hidden = !text;
+  setText(element, text);
+}
+
 // Calls `act(element)` for a click on a descendant of `root` that matches `selector`. It reports
 // the element that was pressed, even if another moved under the pointer before the release.
 export function onPress(root, selector, act) {

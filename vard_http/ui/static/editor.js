@@ -216,10 +216,15 @@ export class Editor {
         ["Created", integer(node.createdIndex)],
       );
     if (node.version) metadata.push(["Version", integer(node.version)]);
+    const { kind, namespace, name, api_version: version, summary } = node.object ?? {};
+    const object = kind
+      ? { Kind: `${kind} (${version})`, Namespace: namespace, Name: name }
+      : { Object: summary };
+    metadata.unshift(...Object.entries(object).filter(([, text]) => text));
     this.metadata.hidden = !this.isDeletable;
     this.metadata.replaceChildren(
-      ...[...metadata, ["Expires", this.countdown]].map(([name, value]) =>
-        h("div", {}, h("dt", {}, name), h("dd", {}, value)),
+      ...[...metadata, ["Expires", this.countdown]].map(([label, value]) =>
+        h("div", {}, h("dt", {}, label), h("dd", {}, value)),
       ),
     );
   }

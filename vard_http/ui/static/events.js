@@ -1,19 +1,29 @@
 // This module shows the live event table, newest first, with a filter and a pause button.
 
 // `h(tag, attributes, ...children)` creates an HTML element.
-import { PLAIN, h, onPress, setText, syncChildren } from "./dom.js";
+import { PLAIN, h, onPress, setProblem, setText, syncChildren } from "./dom.js";
 import { clock, integer } from "./measure.js";
-import { masked } from "./secrets.js";
+import { masked, preview } from "./secrets.js";
 
 const MAX_EVENTS = 2000;
 const MAX_SHOWN_ROWS = 200;
 // New rows are highlighted for this long, unless so many arrive that nothing would stand out.
 const HIGHLIGHT_MS = 500;
 
-// Returns the text of the value column for an event whose node has no value.
-function describeWithoutValue(node, prevNode) {
+// Returns the text of an event's value column.
+function describeValue({ node, prevNode, text }) {
+  if (text !== undefined) return text;
+  if (node.value !== undefined) return preview(node);
   if (node.dir) return "directory";
-  return prevNode?.value === undefined ? "" : `was ${masked(node.key, prevNode.value)}`;
+  return prevNode?.value === undefined ? "" : `was ${preview(prevNode)}`;
+}
+
+// Returns whether an event contains the lower-case text. Masked secrets do not match.
+function matches(event, text) {
+  const { action, key, node } = event;
+  const has = (part) => part.toLowerCase().includes(text);
+  if (has(`${action} ${key} ${describeValue(event)}`)) return true;
+  return has(node.value ?? "") && has(masked(node.key, node.value));
 }
 
 // Events is the view that lists changes of keys as they happen.
@@ -118,8 +128,7 @@ export class Events {
       feed.addEventListener("problem", ({ detail }) => {
         problems.set(api, detail);
         const text = [...new Set(problems.values())].filter(Boolean).join(" ");
-        this.problem.hidden = !text;
-        setText(this.problem, text);
+        setProblem(this.problem, text);
       });
     }
   }
@@ -147,7 +156,9 @@ export class Events {
   }
 
   // Schedules one redraw for the next animation frame, however many events have arrived.
+  // With `force` it also redraws during a pause, and masks secrets that were hidden again.
   draw(force = false) {
+    if (force) this.rows.clear();
     this.#drawCount();
     if ((this.paused && !force) || this.planned) return;
     this.planned = requestAnimationFrame(() => {
@@ -183,12 +194,8 @@ export class Events {
     const highlight = recent >= 0 && recent < 10;
     for (const event of this.buffer) {
       if (event.number > until || !inside(event)) continue;
-      const { node, prevNode } = event;
-      const value =
-        event.text ?? masked(node.key, node.value) ?? describeWithoutValue(node, prevNode);
-      if (wanted && !`${event.action} ${event.key} ${value}`.toLowerCase().includes(wanted))
-        continue;
-      const row = this.rows.get(event.number) ?? this.#row(event, value);
+      if (wanted && !matches(event, wanted)) continue;
+      const row = this.rows.get(event.number) ?? this.#row(event);
       row.className = highlight && Date.now() - event.at < HIGHLIGHT_MS ? "fresh" : "";
       rows.set(event.number, row);
       if (rows.size === MAX_SHOWN_ROWS) break;
@@ -197,7 +204,7 @@ export class Events {
     syncChildren(this.body, [...rows.values()]);
   }
 
-  #row(event, value) {
+  #row(event) {
     const key = event.node.key ? h("a", { href: event.api.link(event.node.key) }, event.key) : "";
     return h(
       "tr",
@@ -217,7 +224,7 @@ export class Events {
       h(
         "td",
         { class: `value ${event.node.value === undefined ? "dim" : ""}` },
-        value.slice(0, 300),
+        describeValue(event),
       ),
     );
   }

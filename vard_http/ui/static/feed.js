@@ -77,6 +77,10 @@ export const visible = (stop) =>
 // Resolves after `ms` milliseconds, or when `stop` is aborted.
 export const pause = (ms, stop) =>
   new Promise((resolve) => {
-    setTimeout(resolve, ms);
-    stop.addEventListener("abort", resolve, { once: true });
+    const done = () => {
+      stop.removeEventListener("abort", done);
+      resolve();
+    };
+    setTimeout(done, ms);
+    stop.addEventListener("abort", done);
   });

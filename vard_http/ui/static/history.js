@@ -4,10 +4,11 @@
 import { difference, rendered } from "./diff.js";
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { h, onPress, setText, syncChildren } from "./dom.js";
+import { describeObject } from "./kubernetes.js";
 import { renderLease } from "./leases.js";
 import { bytes, integer } from "./measure.js";
-import { masked } from "./secrets.js";
-import { escapeBytes, value } from "./text.js";
+import { isRevealed, masked, preview, reveal } from "./secrets.js";
+import { value } from "./text.js";
 
 const LEASE_REFRESH_INTERVAL_MS = 2000;
 // This limits the reloads of the history of a key that changes constantly.
@@ -105,6 +106,8 @@ export class KeyHistory {
   }
 
   draw() {
+    // A diff that was rendered while secrets were revealed must not outlast that.
+    if (this.chosen && this.revealed !== isRevealed(this.key)) this.#choose(this.chosen);
     const rows = new Map(
       this.changes.map((change) => [
         change.revision,
@@ -120,9 +123,14 @@ export class KeyHistory {
   }
 
   #summary(change) {
+    const raw = atob(change.value ?? "");
     return change.deleted
       ? change.action
-      : masked(this.key, escapeBytes(atob(change.value), "\n\t").slice(0, 160));
+      : preview({
+          key: this.key,
+          ...value(raw),
+          object: this.api.isV2 ? null : describeObject(raw),
+        });
   }
 
   #row(change) {
@@ -147,6 +155,7 @@ export class KeyHistory {
   // value.
   async #choose(change, withNow = false) {
     this.chosen = change;
+    this.revealed = isRevealed(this.key);
     this.draw();
     const { key } = this;
     const { revision, deleted } = change;
@@ -160,12 +169,15 @@ export class KeyHistory {
     const old = deleted ? before : after;
     const now = this.editor.gone ? undefined : this.editor.node;
     const seen = this.editor.node?.modifiedIndex;
-    const hidden = [before, after, now].some(
-      (state) => state && masked(key, state.value) !== state.value,
-    );
-    const lines = withNow
-      ? difference(old?.value, now?.value)
-      : difference(before?.value, after?.value);
+    const compared = (withNow ? [old, now] : [before, after]).map((state) => state?.value);
+    const shown = compared.map((text) => masked(key, text));
+    const hidden = shown.some((text, at) => text !== compared[at]);
+    const lines = difference(...shown);
+    const showSecrets = () => {
+      reveal(key);
+      this.editor.value.refresh();
+      this.#choose(change, withNow);
+    };
     const toggle = (text, since) =>
       h(
         "button",
@@ -181,7 +193,8 @@ export class KeyHistory {
     // Restoring the latest change would do nothing, so the button undoes it instead.
     const undo = !deleted && before && revision === now?.modifiedIndex;
     const differs = lines.some(([sign]) => "+-".includes(sign));
-    const placeholder = hidden ? 'The value is masked: "Show" it first.' : "No difference.";
+    const placeholder =
+      compared[0] === compared[1] ? "No difference." : "Only a masked part differs.";
     const restoreLabel = deleted ? "Restore deleted value" : "Restore this value";
     this.change.replaceChildren(
       h(
@@ -195,10 +208,11 @@ export class KeyHistory {
           toggle("Compare with current", true),
         ),
       ),
-      !hidden && differs ? rendered(lines) : h("p", { class: "dim" }, placeholder),
+      differs ? rendered(lines) : h("p", { class: "dim" }, placeholder),
       h(
         "div",
         { class: "buttons" },
+        hidden ? h("button", { class: "quiet", onclick: showSecrets }, "Reveal secrets") : null,
         h(
           "button",
           {

@@ -2,7 +2,6 @@
 // and the editor.
 
 import { signIn } from "./actions.js";
-import { reason } from "./cluster.js";
 // `h` creates an HTML element and `s` an SVG element.
 import {
   NUMBER,
@@ -13,12 +12,13 @@ import {
   onPress,
   s,
   setAttribute,
+  setProblem,
   setText,
   syncChildren,
 } from "./dom.js";
+import { isInSubtree } from "./dump.js";
 import { Editor } from "./editor.js";
-import { showLeases } from "./leases.js";
-import { duration, integer, remainingSeconds } from "./measure.js";
+import { duration, integer, plural, remainingSeconds } from "./measure.js";
 
 const ROW_HEIGHT_PX = 28;
 // This many rows are rendered above and below the visible ones.
@@ -31,10 +31,12 @@ const SEARCH_DELAY_MS = 250;
 export class Keys {
   // `api` is V2Keys or V3Keys. The element `more` is added to the toolbar.
   constructor(root, api, more) {
-    const { cluster, feed, tree, name } = api;
+    const { cluster, feed, tree } = api;
     Object.assign(this, { api, cluster, tree });
     // This holds the search results, or null while the tree is shown.
     this.found = null;
+    // This aborts the latest search. It is null while the user is not searching.
+    this.searching = null;
     // This is the index of the row that has the keyboard focus.
     this.active = 0;
     // This maps keys to the time of their last event, so that their rows are highlighted.
@@ -49,11 +51,9 @@ export class Keys {
       oninput: () => this.#searchSoon(),
     });
     this.search.addEventListener("keydown", (event) => this.#onSearchKeydown(event));
-    this.values = h("input", {
-      type: "checkbox",
-      id: `values-${name}`,
-      onchange: () => this.#searchSoon(),
-    });
+    const checkbox = () => h("input", { type: "checkbox", onchange: () => this.#searchSoon() });
+    this.anywhere = checkbox();
+    this.values = checkbox();
     this.note = h("span", { class: "dim", role: "status" });
     this.problem = h("p", { class: "problem", hidden: true });
     this.stale = h(
@@ -61,7 +61,12 @@ export class Keys {
       { class: "problem", hidden: true },
       "There is no leader: nothing can be written, and the data shown may be stale.",
     );
+    // A Kubernetes cluster has no v2 keys, so v2's list says where the keys are.
+    const otherApi = h("a", { href: "#v3", hidden: true });
     cluster.addEventListener("change", () => {
+      const v3Keys = cluster.view?.status.store_v3?.keys;
+      otherApi.hidden = !api.isV2 || !v3Keys;
+      setText(otherApi, `v3 has ${plural(v3Keys, "key")}`);
       this.stale.hidden = !cluster.respondingMembers.length || Boolean(cluster.leader);
     });
     this.space = h("div", { class: "space", role: "none" });
@@ -86,19 +91,17 @@ export class Keys {
         { class: "toolbar" },
         more,
         this.search,
-        api.isV2
-          ? h("label", { class: "check", for: `values-${name}` }, this.values, "include values")
-          : null,
+        api.isV2 ? null : h("label", { class: "check" }, this.anywhere, "anywhere in the key"),
+        h("label", { class: "check" }, this.values, "include values"),
         h("button", { class: "primary writes", onclick: () => this.create() }, "New key"),
-        api.leases
-          ? h("button", { class: "quiet", onclick: () => showLeases(api) }, "Leases")
-          : null,
         h(
           "button",
           { class: "quiet narrow", onclick: () => this.split.classList.add("open") },
           "Table",
         ),
         this.note,
+        h("span", { class: "grow" }),
+        otherApi,
       ),
       this.stale,
       this.problem,
@@ -111,10 +114,7 @@ export class Keys {
     });
     feed.addEventListener("events", ({ detail: events }) => this.#applyEvents(events));
     feed.addEventListener("gap", () => this.#reload());
-    feed.addEventListener("problem", ({ detail: text }) => {
-      this.problem.hidden = !text;
-      setText(this.problem, text);
-    });
+    feed.addEventListener("problem", ({ detail: text }) => setProblem(this.problem, text));
     cluster.addEventListener("credentials", () => this.#reload());
     new ResizeObserver(() => this.#scheduleDraw()).observe(this.list);
     setInterval(() => {
@@ -144,7 +144,24 @@ export class Keys {
     this.#activate(key);
   }
 
+  // Lists the v3 keys that begin with `prefix`.
+  async openPrefix(prefix) {
+    await this.cluster.ready;
+    this.anywhere.checked = this.values.checked = false;
+    this.search.value = this.api.show(prefix);
+    this.split.classList.remove("open");
+    await this.#find();
+    if (this.editor.node?.dir !== true && !this.editor.dirty) this.editor.close();
+  }
+
+  // Returns whether the search field holds a v3 prefix, rather than text to search for.
+  get #isPrefixSearch() {
+    return !this.api.isV2 && !this.anywhere.checked && !this.values.checked;
+  }
+
   #endSearch() {
+    this.searching?.abort();
+    this.searching = null;
     this.search.value = "";
     this.found = null;
     setText(this.note, "");
@@ -177,7 +194,9 @@ export class Keys {
   #updateResults({ action, node }) {
     const gone = ["delete", "compareAndDelete", "expire"].includes(action);
     this.found = gone
-      ? this.found.filter(({ key }) => !`${key}/`.startsWith(`${node.key}/`))
+      ? this.found.filter(({ key }) =>
+          this.api.isV2 ? !isInSubtree(key, node.key) : key !== node.key,
+        )
       : this.found.map((match) => (match.key === node.key && !node.dir ? node : match));
   }
 
@@ -201,37 +220,33 @@ export class Keys {
 
   async #find() {
     const text = this.search.value.trim();
+    const isSearch = Boolean(text) && !this.#isPrefixSearch;
     this.searching?.abort();
-    if (!this.api.isV2)
-      return this.tree.narrow(this.api.parseInput(text)).then(() => {
-        if (this.editor.node?.dir) this.editor.close();
-        this.list.scrollTop = this.active = 0;
-        this.#scheduleDraw();
-      });
-    if (!text) {
-      this.found = null;
-      setText(this.note, "");
-      return this.#scheduleDraw();
-    }
-    this.searching = new AbortController();
-    const { signal } = this.searching;
-    setText(this.note, "searching…");
+    this.searching = isSearch ? new AbortController() : null;
+    const signal = this.searching?.signal;
+    if (!isSearch) this.found = null;
+    setText(this.note, isSearch ? "searching…" : "");
+    // v3's watch covers the listed prefix, so a search lists all keys to keep its results current.
+    if (!this.api.isV2) await this.#narrow(isSearch ? "" : this.api.parseInput(text));
+    if (isSearch) await this.#search(text, signal);
+    this.#scheduleDraw();
+  }
+
+  async #narrow(prefix) {
+    await this.tree.narrow(prefix);
+    if (this.editor.node?.dir) this.editor.close();
+    this.list.scrollTop = this.active = 0;
+  }
+
+  async #search(text, signal) {
     try {
-      const response = await this.api.find(text, this.values.checked, signal);
-      if (response.ok) {
-        this.found = response.value.nodes;
-        this.active = 0;
-        this.list.scrollTop = 0;
-        setText(
-          this.note,
-          `${integer(this.found.length)} found${response.value.more ? ", and there are more" : ""}`,
-        );
-      } else setText(this.note, reason(response));
+      const { nodes, more } = await this.api.find(text, this.values.checked, signal);
+      this.found = nodes;
+      this.list.scrollTop = this.active = 0;
+      setText(this.note, `${integer(nodes.length)} found${more ? ", and there may be more" : ""}`);
     } catch (error) {
-      if (signal.aborted) return undefined;
-      setText(this.note, error.message);
+      if (!signal.aborted) setText(this.note, error.message);
     }
-    return this.#scheduleDraw();
   }
 
   #onSearchKeydown(event) {
@@ -245,7 +260,7 @@ export class Keys {
     }
     if (event.key !== "Enter") return;
     const text = this.search.value.trim();
-    if (!text || (this.api.isV2 && !text.startsWith("/"))) return;
+    if (!text || !(this.api.isV2 ? text.startsWith("/") : this.#isPrefixSearch)) return;
     if (this.api.isV2) this.#endSearch();
     this.list.focus();
     this.open(this.api.parseInput(text));
@@ -280,7 +295,7 @@ export class Keys {
       Math.ceil((this.list.scrollTop + this.list.clientHeight) / ROW_HEIGHT_PX) + OVERSCAN_ROWS,
     );
     this.space.style.height = `${rows.length * ROW_HEIGHT_PX}px`;
-    if (this.tree.note !== undefined) setText(this.note, this.tree.note);
+    if (this.tree.note !== undefined && !this.searching) setText(this.note, this.tree.note);
     const rendered = new Map();
     for (let i = first; i < last; i++) {
       const name = `${rows[i].kind} ${rows[i].key}`;
@@ -366,7 +381,7 @@ export class Keys {
     const entry = row.node ?? this.tree.entry(row.key);
     const [, name, summary, ttl] = element.children;
     const secondsLeft = remainingSeconds(entry, this.cluster.view?.offset ?? 0);
-    setText(name, this.found ? row.key : this.api.short(row.key));
+    setText(name, this.found ? this.api.show(row.key) : this.api.short(row.key));
     setText(summary, kind === "dir" ? integer(entry.count) : this.api.preview(entry));
     const leaseLabel = entry.lease ? "lease" : "";
     setText(ttl, secondsLeft === null ? leaseLabel : duration(secondsLeft));

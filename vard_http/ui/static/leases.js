@@ -1,14 +1,30 @@
-// This module shows v3 leases with their remaining time and their attached keys.
+// This module formats v3 leases. A lease ID is a decimal string, as in the JSON gateway.
 
 // `h(tag, attributes, ...children)` creates an HTML element.
-import { dialog, h, setText } from "./dom.js";
+import { h, setText } from "./dom.js";
 import { duration, integer, remainingSeconds } from "./measure.js";
 
-const PAGE_SIZE = 50;
 const MAX_SHOWN_KEYS = 20;
 
 // Formats a lease ID as unsigned hexadecimal.
-const hex = (id) => BigInt.asUintN(64, BigInt(id)).toString(16);
+export const hex = (id) => BigInt.asUintN(64, BigInt(id)).toString(16);
+
+// Reverses `hex`, and accepts etcdctl's sign. Returns null if the text is not a lease ID.
+export function unhex(text) {
+  const [, minus, digits] = /^(-?)([0-9a-f]{1,16})$/i.exec(text ?? "") ?? [];
+  const id = digits ? BigInt(`0x${digits}`) : 0n;
+  return id ? String(BigInt.asIntN(64, minus ? -id : id)) : null;
+}
+
+// Returns links to at most `limit` of a lease's keys, and the number of the others.
+export function keyLinks(v3, { keys }, limit) {
+  if (!keys) return ["You may not read all of its keys."];
+  if (!keys.length) return ["No key is attached."];
+  const links = keys
+    .slice(0, limit)
+    .flatMap((key) => [h("a", { class: "key", href: v3.link(key) }, v3.show(key)), " "]);
+  return keys.length > limit ? [...links, `and ${integer(keys.length - limit)} more`] : links;
+}
 
 // Renders a lease into `element`. The links are reused while the keys stay the same, because
 // replacing them would lose a click in progress.
@@ -17,63 +33,11 @@ export function renderLease(element, v3, lease) {
   const content = JSON.stringify([lease.ID, lease.keys]);
   if (element.dataset.content === content) return setText(element.children[2], text);
   element.dataset.content = content;
-  const keys = lease.keys
-    ?.slice(0, MAX_SHOWN_KEYS)
-    .flatMap((key) => [h("a", { href: v3.link(key) }, v3.show(key)), " "]) ?? [
-    "You may not read all of its keys.",
-  ];
-  const more =
-    lease.keys?.length > MAX_SHOWN_KEYS
-      ? `and ${integer(lease.keys.length - MAX_SHOWN_KEYS)} more`
-      : "";
-  const keysLabel = keys.length ? "Attached keys: " : "No key is attached.";
   return element.replaceChildren(
     h("b", {}, "Lease "),
     h("code", {}, hex(lease.ID)),
     h("span", {}, text),
-    lease.keys ? keysLabel : "",
-    ...keys,
-    more,
-  );
-}
-
-// Shows a dialog that lists all leases, one page at a time.
-export async function showLeases(v3) {
-  const ids = await v3.leases().catch(() => []);
-  const list = h("ul", { class: "leases" });
-  const more = h("button", { class: "quiet", onclick: () => load() }, "More");
-  const load = async () => {
-    const page = await Promise.all(
-      ids.splice(0, PAGE_SIZE).map((id) => v3.lease(id).catch(() => null)),
-    );
-    for (const lease of page.filter(Boolean)) renderLease(list.appendChild(h("li")), v3, lease);
-    more.hidden = !ids.length;
-  };
-  const count = h("p", { class: "dim" });
-  setText(
-    count,
-    ids.length
-      ? `${integer(ids.length)} ${ids.length === 1 ? "lease" : "leases"}, with remaining TTL.`
-      : "There are no leases. Setting a TTL on a key creates one.",
-  );
-  await load();
-  await dialog(
-    "Leases",
-    (close) => {
-      list.addEventListener("click", (event) => {
-        if (event.target.closest("a")) close();
-      });
-      return [
-        count,
-        list,
-        h(
-          "div",
-          { class: "buttons" },
-          more,
-          h("button", { class: "quiet", onclick: () => close() }, "Close"),
-        ),
-      ];
-    },
-    { wide: true },
+    lease.keys?.length ? "Attached keys: " : "",
+    ...keyLinks(v3, lease, MAX_SHOWN_KEYS),
   );
 }

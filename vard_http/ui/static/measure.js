@@ -30,9 +30,13 @@ const grouped = new Intl.NumberFormat("en-GB");
 // `integer`, `rate`, `seconds` and `bytes` format a number for display.
 export const integer = (n) => (n === null || n === undefined ? "–" : grouped.format(Math.round(n)));
 
+// Formats a number with a noun that takes "s" in the plural.
+export const plural = (n, noun) => `${integer(n)} ${noun}${n === 1 ? "" : "s"}`;
+
 export function rate(n) {
   if (n === null || n === undefined) return "–";
   if (n >= 10000) return `${(n / 1000).toFixed(1)}k`;
+  if (n > 0 && n < 0.05) return "<0.1";
   return n >= 100 || n === 0 ? integer(n) : n.toFixed(1);
 }
 
@@ -48,6 +52,7 @@ export const shortSeconds = (value) =>
   value >= 1 ? `${+value.toFixed(1)} s` : `${+(value * 1000).toFixed(2)} ms`;
 
 export function bytes(n) {
+  if (n === null || n === undefined) return "–";
   const units = ["B", "KiB", "MiB", "GiB", "TiB"];
   let unit = 0;
   while (n >= 1024 && unit < units.length - 1) {

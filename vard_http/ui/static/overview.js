@@ -1,30 +1,47 @@
-// This module implements the Cluster view: headline metrics, health findings, the member table, the
-// election timeline and the charts.
+// This module implements the Cluster view: headline metrics of both APIs, health findings, the
+// busiest clients, the member table, the election timeline and the charts.
 
 import { addMember, moveLeader, removeMember } from "./actions.js";
 import { LineChart, sparkline } from "./charts.js";
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { h, setText } from "./dom.js";
 import { bytes, duration, integer, rate, seconds, shortSeconds } from "./measure.js";
+import { Tiles } from "./tiles.js";
 import { Timeline } from "./timeline.js";
 
-// These are the kinds of request in the chart, as [method, label, CSS class of the colour].
-const KINDS = [
-  ["GET", "reads", "c1"],
-  ["QGET", "quorum reads", "c2"],
-  ["PUT", "PUT", "c3"],
-  ["POST", "POST", "c4"],
-  ["DELETE", "DELETE", "c5"],
-];
+const APIS = ["v3", "v2"];
+// These are the lines of each API's chart, as [method, label, CSS class of the colour, whether it
+// is drawn even without requests]. OTHER stands for the methods that are not listed.
+const OTHER = "other";
+const METHODS = {
+  v2: [
+    ["GET", "reads", "c1", true],
+    ["QGET", "quorum reads", "c2"],
+    ["PUT", "PUT", "c3", true],
+    ["POST", "POST", "c4"],
+    ["DELETE", "DELETE", "c5"],
+    [OTHER, "other", "c6"],
+  ],
+  v3: [
+    ["Range", "Range", "c1", true],
+    ["Txn", "Txn", "c2", true],
+    ["Put", "Put", "c3", true],
+    ["DeleteRange", "DeleteRange", "c5"],
+    [OTHER, "other", "c6"],
+  ],
+};
 const LATE_HEARTBEAT_MS = 1000;
+
+const timeChart = (title) =>
+  new LineChart(title, "p99, and p50 dashed, by member", seconds, shortSeconds);
 
 // Overview is the view that shows the state of the whole cluster.
 export class Overview {
-  constructor(root, cluster) {
+  // `topClients` is the element of the panel with the busiest clients.
+  constructor(root, cluster, topClients) {
     this.cluster = cluster;
     this.colours = new Map();
-    this.tileParts = new Map();
-    this.tiles = h("dl", { class: "tiles" });
+    this.tiles = { raft: new Tiles(), v3: new Tiles(), v2: new Tiles() };
     this.body = h("tbody");
     this.rows = new Map();
     const columns = [
@@ -62,26 +79,30 @@ export class Overview {
       },
     );
     this.charts = {
-      kinds: new LineChart("Requests per second", "whole cluster, by kind", rate),
-      requests: new LineChart(
-        "Request time",
-        "p99, and p50 dashed, by member",
-        seconds,
-        shortSeconds,
-      ),
-      fsync: new LineChart("fsync time", "p99, and p50 dashed, by member", seconds, shortSeconds),
+      v3Rate: new LineChart("v3 requests per second", "whole cluster, by method", rate),
+      v3Time: timeChart("v3 request time"),
+      v2Rate: new LineChart("v2 requests per second", "whole cluster, by method", rate),
+      v2Time: timeChart("v2 request time"),
+      fsync: timeChart("fsync time"),
       commits: new LineChart("Entries committed per second", "as seen by each member", rate),
     };
     this.findings = h("ul", { class: "findings" });
     this.by = h("span", { class: "dim" });
+    for (const element of [this.tiles.v2.element, this.charts.v2Rate.root, this.charts.v2Time.root])
+      element.classList.add("of-v2");
     root.append(
-      this.tiles,
+      h(
+        "div",
+        { class: "tile-rows" },
+        Object.values(this.tiles).map(({ element }) => element),
+      ),
       h(
         "div",
         { class: "panel" },
         h("div", { class: "head" }, h("h2", {}, "Health"), this.by),
         this.findings,
       ),
+      topClients,
       h(
         "div",
         { class: "panel" },
@@ -124,48 +145,44 @@ export class Overview {
     this.#drawCharts(members);
   }
 
-  #setTile(name, value, note = "", kind = "") {
-    if (!this.tileParts.has(name)) {
-      const parts = [h("b"), h("span", { class: "dim" })];
-      this.tileParts.set(name, parts);
-      this.tiles.append(h("div", {}, h("dt", {}, name), h("dd", {}, parts)));
-    }
-    const [strong, dim] = this.tileParts.get(name);
-    setText(strong, value);
-    setText(dim, note);
-    strong.className = kind;
-  }
-
   #drawTiles(members) {
     const { leader, view, quorum, respondingMembers } = this.cluster;
     if (!view) return;
     const { status } = view;
-    const last = respondingMembers.map((member) => member.last);
-    const sum = (name) => last.reduce((total, sample) => total + (sample?.[name] ?? 0), 0);
-    const worst = (name) =>
-      last.reduce((most, sample) => (sample?.[name] > (most ?? -1) ? sample[name] : most), null);
-    this.#setTile(
+    // `sum` and `worst` combine a number that each member may have. They return null if none has.
+    const known = (of) => respondingMembers.map(of).filter(Number.isFinite);
+    const sum = (of) => known(of).reduce((total, n) => total + n, null);
+    const worst = (of) => known(of).reduce((most, n) => Math.max(most, n), null);
+    const { raft, v2, v3 } = this.tiles;
+    raft.set(
       "Leader",
       leader?.label ?? "none",
       leader ? `term ${status.term}` : "election",
       leader ? "" : "bad",
     );
-    this.#setTile("Members", integer(members.length), `quorum ${quorum}`);
-    this.#setTile("Requests/s", rate(sum("rate")), "");
-    this.#setTile("Request p99", seconds(worst("p99")), "");
-    this.#setTile("fsync p99", seconds(worst("fsync99")), "");
-    this.#setTile("Commit", integer(status.commit), `${rate(leader?.last?.commits)}/s`);
-    this.#setTile("etcd index", integer(status.store.index), "");
-    this.#setTile(
-      "Data",
-      bytes(status.store.bytes),
-      status.store.quota ? `of ${bytes(status.store.quota)}` : "",
+    raft.set("Members", integer(members.length), `quorum ${quorum}`);
+    raft.set("Commit index", integer(status.commit));
+    raft.set("Commits/s", rate(leader?.last?.commits));
+    raft.set("fsync p99", seconds(worst(({ last }) => last?.fsync?.p99)));
+    for (const api of APIS) {
+      this.tiles[api].set(`${api} requests/s`, rate(sum(({ last }) => last?.[api]?.rate)));
+      this.tiles[api].set(`${api} request p99`, seconds(worst(({ last }) => last?.[api]?.p99)));
+    }
+    const ofQuota = ({ quota }) => (quota ? `of ${bytes(quota)}` : "");
+    const store = status.store_v3 ?? {};
+    const alarms = store.alarms?.join(", ");
+    const lagging = sum((member) => member.status.store_v3?.lagging);
+    v3.set("v3 data", bytes(store.bytes), alarms || ofQuota(store), alarms ? "bad" : "");
+    v3.set("v3 keys", integer(store.keys), `revision ${integer(store.revision)}`);
+    v3.set(
+      "v3 watchers",
+      integer(sum((member) => member.status.store_v3?.watchers)),
+      lagging ? `${integer(lagging)} lagging` : "",
+      lagging ? "warn" : "",
     );
-    this.#setTile(
-      "Watches",
-      integer(respondingMembers.reduce((n, member) => n + member.status.store.watchers, 0)),
-      "",
-    );
+    v2.set("v2 data", bytes(status.store.bytes), ofQuota(status.store));
+    v2.set("v2 index", integer(status.store.index));
+    v2.set("v2 watchers", integer(sum((member) => member.status.store.watchers)));
   }
 
   // Shows the failed health checks with their advice, or says that all have passed.
@@ -230,9 +247,9 @@ export class Overview {
       commit: cell("Commit"),
       applied: cell("Applied"),
       lag: cell("Lag"),
-      rate: h("span"),
+      rate: h("span", { class: "by-api" }),
       spark: h("span", { class: "sparks" }),
-      p99: cell("p99"),
+      p99: h("span", { class: "by-api" }),
       fsync: cell("fsync p99"),
     };
     row.lead = h(
@@ -265,7 +282,7 @@ export class Overview {
       row.applied,
       row.lag,
       h("td", { "data-label": "Requests/s", class: "number" }, row.spark, row.rate),
-      row.p99,
+      h("td", { "data-label": "p99", class: "number" }, row.p99),
       row.fsync,
       h("td", { class: "actions writes" }, h("div", {}, row.lead, row.remove)),
     );
@@ -305,15 +322,24 @@ export class Overview {
     setText(row.applied, applied);
     setText(row.lag, lag === null ? "–" : integer(Math.max(0, lag)));
     row.lag.className = `number ${lagClass(lag)}`;
-    setText(row.rate, alive ? rate(last?.rate) : "–");
+    const byApi = (text) =>
+      APIS.map((api) =>
+        h(
+          "span",
+          { class: `of-${api}` },
+          h("span", { class: "dim" }, `${api} `),
+          text(alive ? last?.[api] : null),
+        ),
+      );
+    row.rate.replaceChildren(...byApi((requests) => rate(requests?.rate)));
+    row.p99.replaceChildren(...byApi((requests) => seconds(requests?.p99)));
     row.spark.replaceChildren(
       sparkline(
-        member.samples.list.slice(-60).map((sample) => sample.rate ?? null),
+        member.samples.list.slice(-60).map(({ v2, v3 }) => (v2?.rate ?? 0) + (v3?.rate ?? 0)),
         this.colour(member),
       ),
     );
-    setText(row.p99, alive ? seconds(last?.p99) : "–");
-    setText(row.fsync, alive ? seconds(last?.fsync99) : "–");
+    setText(row.fsync, alive ? seconds(last?.fsync?.p99) : "–");
     row.lead.hidden = !alive || member.learner || status.role === "Leader" || !leader;
     row.remove.setAttribute("aria-label", `Remove ${member.label}`);
     row.lead.setAttribute("aria-label", `Make ${member.label} the leader`);
@@ -321,47 +347,54 @@ export class Overview {
 
   #drawCharts(members) {
     const now = Date.now();
-    const points = (member, name) =>
-      member.samples.list.map((sample) => [sample.t, sample[name] ?? null]);
-    const both = (p99, p50) =>
-      members.flatMap((member) => [
-        { name: `${member.label} p99`, colour: this.colour(member), points: points(member, p99) },
-        { name: "p50", colour: this.colour(member), dash: true, points: points(member, p50) },
-      ]);
-    const total = this.#totals(members);
-    this.charts.kinds.update(
-      // Reads and PUTs are always drawn, and other kinds only if they have occurred.
-      KINDS.filter(([kind], i) => i === 0 || i === 2 || total.some(([, sums]) => sums[kind])).map(
-        ([kind, name, colour]) => ({
+    const points = (member, of) =>
+      member.samples.list.map((sample) => [sample.t, of(sample) ?? null]);
+    const times = (name) =>
+      members.flatMap((member) => {
+        const colour = this.colour(member);
+        const line = (percentile) => points(member, (sample) => sample[name]?.[percentile]);
+        return [
+          { name: `${member.label} p99`, colour, points: line("p99") },
+          { name: "p50", colour, dash: true, points: line("p50") },
+        ];
+      });
+    for (const api of APIS) {
+      const total = this.#totals(members, api);
+      const lines = METHODS[api]
+        .filter(([method, , , always]) => always || total.some(([, sums]) => sums[method]))
+        .map(([method, name, colour]) => ({
           name,
           colour,
-          points: total.map(([t, sums]) => [t, sums[kind] ?? 0]),
-        }),
-      ),
-      now,
-    );
-    this.charts.requests.update(both("p99", "p50"), now);
-    this.charts.fsync.update(both("fsync99", "fsync50"), now);
+          points: total.map(([t, sums]) => [t, sums[method] ?? 0]),
+        }));
+      this.charts[`${api}Rate`].update(lines, now);
+      this.charts[`${api}Time`].update(times(api), now);
+    }
+    this.charts.fsync.update(times("fsync"), now);
     this.charts.commits.update(
       members.map((member) => ({
         name: member.label,
         colour: this.colour(member),
-        points: points(member, "commits"),
+        points: points(member, ({ commits }) => commits),
       })),
       now,
     );
   }
 
-  // Sums the request rates of all members for each polling round.
-  #totals(members) {
+  // Sums one API's request rates of all members for each polling round.
+  #totals(members, api) {
+    const listed = new Set(METHODS[api].map(([method]) => method));
     const sums = new Map();
     for (const member of members)
       for (const sample of member.samples.list) {
-        if (!sample.rates) continue;
+        if (!sample.v2) continue;
         if (!sums.has(sample.t)) sums.set(sample.t, { seen: 0 });
         const sum = sums.get(sample.t);
         sum.seen++;
-        for (const [kind, n] of Object.entries(sample.rates)) sum[kind] = (sum[kind] ?? 0) + n;
+        for (const [method, n] of Object.entries(sample[api]?.rates ?? {})) {
+          const line = listed.has(method) ? method : OTHER;
+          sum[line] = (sum[line] ?? 0) + n;
+        }
       }
     // The newest round is incomplete until all members have responded.
     const expected = this.cluster.respondingMembers.length;

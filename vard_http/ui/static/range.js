@@ -1,6 +1,8 @@
 // This module lists the v3 keys with a prefix in byte order, one page at a time. v3 has no
 // directories, so the Keys view sees the list as a tree with a single level.
 
+import { plural } from "./measure.js";
+
 const PAGE_SIZE = 200;
 const LARGE_PAGE_SIZE = 1000;
 // A listing that failed is retried after this delay.
@@ -47,9 +49,7 @@ export class Range {
   get note() {
     const { total } = this.opened.get("") ?? {};
     if (this.part) return "You may read only some of the keys.";
-    return total === undefined
-      ? ""
-      : `${total.toLocaleString("en-GB")} key${total === 1 ? "" : "s"}`;
+    return total === undefined ? "" : plural(total, "key");
   }
 
   // Lists the keys that begin with `prefix`, starting at `from` if that is given.
@@ -122,8 +122,9 @@ export class Range {
         total: listing.keys.length + Number(count),
         counted: this.revision,
       });
-    for (const kv of kvs) {
-      const node = this.v3.node(kv);
+    const nodes = kvs.map((kv) => this.v3.node(kv));
+    if (nodes.length) this.v3.describe(nodes.slice(0, PAGE_SIZE));
+    for (const node of nodes) {
       this.entries.set(node.key, node);
       listing.keys.push(node.key);
     }

@@ -11,7 +11,25 @@ const HOUR_MS = 3_600_000;
 
 const coarseSlot = ({ t }) => Math.round(t / COARSE_INTERVAL_MS);
 
-// Samples holds the time series of one member's metrics, oldest first.
+// Returns the requests per second by method (`rates`) and in all (`rate`).
+function requestRates(received, before, elapsed) {
+  const rates = Object.fromEntries(
+    Object.entries(received).map(([method, n]) => [
+      method,
+      Math.max(0, n - (before[method] ?? 0)) / elapsed,
+    ]),
+  );
+  return { rates, rate: Object.values(rates).reduce((a, b) => a + b, 0) };
+}
+
+// Returns the percentiles of what a histogram has counted since an older reading.
+function percentiles(counts, old, bounds) {
+  const added = counted(counts, old.length ? old : undefined);
+  return { p50: quantile(added, bounds, 0.5), p99: quantile(added, bounds, 0.99) };
+}
+
+// Samples holds the time series of one member's metrics, oldest first. A sample has the time `t`,
+// and `v2`, `v3`, `fsync` and `commits` unless it is the first of a process or a missed poll.
 export class Samples {
   list = [];
 
@@ -52,8 +70,9 @@ export class Samples {
   }
 
   // Appends a sample with the rates and percentiles since the earlier samples of the same process.
-  #add({ now, started, commit, received, seconds, fsync }, t) {
-    const sample = { t, counts: { now, started, commit, received, seconds, fsync } };
+  // v2's counters are at the top level. A member before version 0.7.0 has none for v3.
+  #add({ now, started, commit, received, seconds, fsync, v3 }, t) {
+    const sample = { t, counts: { now, started, commit, received, seconds, fsync, v3 } };
     const recent = this.list
       .slice(-12)
       .map(({ counts }) => counts)
@@ -63,21 +82,14 @@ export class Samples {
       const elapsed = (now - before.now) / 1000;
       if (elapsed <= 0) return;
       const old = recent.find((counts) => now - counts.now <= COARSE_INTERVAL_MS) ?? before;
-      sample.rates = Object.fromEntries(
-        Object.entries(received).map(([kind, n]) => [
-          kind,
-          Math.max(0, n - (before.received[kind] ?? 0)) / elapsed,
-        ]),
-      );
-      sample.rate = Object.values(sample.rates).reduce((a, b) => a + b, 0);
+      const requests = (of) => ({
+        ...requestRates(of(sample.counts).received, of(before).received, elapsed),
+        ...percentiles(of(sample.counts).seconds, of(old).seconds, this.bounds.seconds),
+      });
+      sample.v2 = requests((counts) => counts);
+      if (v3) sample.v3 = requests((counts) => counts.v3);
+      sample.fsync = percentiles(fsync, old.fsync, this.bounds.fsync);
       sample.commits = Math.max(0, commit - before.commit) / elapsed;
-      for (const [name, [p50, p99]] of Object.entries({
-        seconds: ["p50", "p99"],
-        fsync: ["fsync50", "fsync99"],
-      })) {
-        const counts = counted(sample.counts[name], old[name].length ? old[name] : undefined);
-        [sample[p50], sample[p99]] = [0.5, 0.99].map((q) => quantile(counts, this.bounds[name], q));
-      }
     }
     this.list.push(sample);
     // Of the samples older than FINE_SAMPLES, only one per coarse interval is retained.

@@ -47,6 +47,9 @@ export function escapeBytes(bytes, spared = "") {
 export const unescapeBytes = (text) =>
   encoded(text).replace(/\\x([0-9a-f]{2})/gi, (_, hex) => String.fromCharCode(parseInt(hex, 16)));
 
+// Returns bytes as a part of a URL fragment.
+export const toFragment = (bytes) => encodeURIComponent(escapeBytes(bytes));
+
 // Prepares a value for a text field. `escaped` says that it is binary and uses \xNN escapes.
 export function value(bytes) {
   const text = decoded(bytes);
@@ -54,3 +57,6 @@ export function value(bytes) {
     ? { value: escapeBytes(bytes, "\n\t"), escaped: true }
     : { value: text, escaped: false };
 }
+
+// Reverses `value`: returns the bytes of a node's value.
+export const bytesOf = (node) => (node.escaped ? unescapeBytes(node.value) : encoded(node.value));

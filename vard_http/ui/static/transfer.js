@@ -1,22 +1,25 @@
 // This module copies, renames, exports and imports keys, and restores them to an earlier point in
 // time. No key is overwritten before the user has seen the change.
 
+import { mapConcurrently } from "./concurrency.js";
 import { rendered } from "./diff.js";
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { PLAIN, buttons, dialog, h, notice, setText } from "./dom.js";
+import { isInSubtree, parseDump, relocate, rootOf, writeDump } from "./dump.js";
+import { hex } from "./leases.js";
 import { integer, remainingSeconds } from "./measure.js";
-import { masked } from "./secrets.js";
+import { preview as previewValue } from "./secrets.js";
+import { bytesOf, encoded } from "./text.js";
 
 const MAX_CONCURRENT_WRITES = 8;
 // A preview shows at most this many diff lines.
 const MAX_PREVIEW_LINES = 100;
-// `vardctl load` reads the same format.
-const FORMAT = { format: "vardctl-dump", version: 1 };
+const PREVIEW_DELAY_MS = 250;
 
 // Returns one line of a preview, as a [sign, text] pair for diff.js.
-const line = (api, sign, key, value) => [
+const line = (api, sign, node) => [
   sign,
-  `${api.show(key)}  ${masked(key, value ?? "directory").slice(0, 160)}`,
+  `${api.show(node.key)}  ${node.dir ? "directory" : previewValue(node)}${node.lease ? `  (lease ${hex(node.lease)})` : ""}`,
 ];
 // Renders the first lines of a preview.
 const listed = (lines) =>
@@ -36,7 +39,7 @@ function ttl(api, node) {
 
 // Calls `act` for each node. Directories are handled one at a time because they may be nested.
 // Returns the first error message, or null.
-async function forEachNode(nodes, act) {
+async function forEachNode(api, nodes, act) {
   let problem = null;
   const work = async (queue) => {
     for (let node = queue.pop(); node && !problem; node = queue.pop()) {
@@ -45,7 +48,7 @@ async function forEachNode(nodes, act) {
         text: error.message,
       }));
       if (is !== "ok")
-        problem ??= `${node.key}: ${is === "changed" ? "it already exists, or another client changed it" : text}`;
+        problem ??= `${api.show(node.key)}: ${is === "changed" ? "it already exists, or another client changed it" : text}`;
     }
   };
   const parts = [nodes.filter((node) => node.dir), nodes.filter((node) => !node.dir)];
@@ -79,13 +82,24 @@ export const copyOrRename = (api, { key }) =>
         const rename = event.submitter?.value !== "copy";
         const to = api.parseInput(name.value);
         try {
-          const nodes = await api.all(key);
+          if (rename && api.isV2 && isInSubtree(to, key))
+            throw new Error("The new name must not be the old one, or lie below it.");
+          // A v3 key has nothing below it: other keys merely begin with the same bytes.
+          const nodes = api.isV2 ? await api.all(key) : [(await api.read(key)).node];
+          if (!nodes[0]) throw new Error(`${api.show(key)} no longer exists, or cannot be read.`);
+          // v2's root always exists.
+          const copied = nodes.filter((node) => !(node.dir && node.key === key && to === "/"));
           const problem =
-            (await forEachNode(nodes, (node) =>
-              api.create(to + node.key.slice(key.length), { ...node, ttl: ttl(api, node) }),
+            (await forEachNode(api, copied, (node) =>
+              api.create(relocate(node.key, key, to), {
+                ...node,
+                ttl: node.lease ? "" : ttl(api, node),
+              }),
             )) ??
             (rename
-              ? await forEachNode(nodes.reverse(), (node) => api.remove(node, { recursive: false }))
+              ? await forEachNode(api, nodes.reverse(), (node) =>
+                  api.remove(node, { recursive: false }),
+                )
               : null);
           if (problem) setText(message, `The operation is incomplete. ${problem}`);
           else close(to);
@@ -110,28 +124,36 @@ export const copyOrRename = (api, { key }) =>
     { wide: true },
   );
 
-// Downloads a directory and everything in it as a JSON file.
+// Reads a v2 directory and everything in it as a dump.
+async function dumpV2(v2, top) {
+  const nodes = (await v2.all(top)).map((node) => ({
+    key: encoded(node.key),
+    dir: node.dir,
+    bytes: encoded(node.value ?? ""),
+    ttl: Number(ttl(v2, node)) || null,
+  }));
+  return { isV3: false, root: encoded(top), nodes };
+}
+
+// Reads the v3 keys with a prefix as a dump. Keys whose lease has ended meanwhile are left out.
+async function dumpV3(v3, prefix) {
+  const { nodes: found, revision } = await v3.snapshot(prefix);
+  const ids = [...new Set(found.map(({ lease }) => lease))].filter(Boolean);
+  const leases = new Map(
+    (await mapConcurrently(ids, (ID) => v3.lease(ID)))
+      .filter(({ ended }) => !ended)
+      .map((lease) => [lease.ID, Math.max(1, Math.round(remainingSeconds(lease, 0)))]),
+  );
+  const nodes = found
+    .filter(({ lease }) => !lease || leases.has(lease))
+    .map((node) => ({ key: node.key, bytes: bytesOf(node), lease: node.lease }));
+  return { isV3: true, root: rootOf(prefix, nodes), nodes, leases, index: revision };
+}
+
+// Downloads a v2 directory, or the v3 keys with a prefix, as a file that `vardctl load` reads.
 export async function exportFile(api, top) {
-  const valueField = (node) =>
-    node.escaped ? { value_base64: btoa(api.parseInput(node.value)) } : { value: node.value };
-  const lines = (await api.all(top)).map((node) =>
-    JSON.stringify({
-      key: api.show(node.key),
-      ...(node.dir ? { dir: true } : valueField(node)),
-      ...(node.expiration ? { ttl: Number(ttl(api, node)) } : {}),
-    }),
-  );
-  const head = JSON.stringify({
-    ...FORMAT,
-    key: api.show(top),
-    taken: `${new Date().toISOString().slice(0, 19)}Z`,
-    exact: false,
-  });
-  const url = URL.createObjectURL(
-    new Blob([head.slice(0, -1), ',"nodes":[\n', lines.join(",\n"), "\n]}\n"], {
-      type: "application/json",
-    }),
-  );
+  const dump = await (api.isV2 ? dumpV2 : dumpV3)(api, top);
+  const url = URL.createObjectURL(new Blob([writeDump(dump)], { type: "application/json" }));
   h("a", {
     href: url,
     download: `${api.show(top).replace(/\W+/g, "-").replace(/^-|-$/g, "") || "keys"}.json`,
@@ -143,79 +165,122 @@ export async function exportFile(api, top) {
 export function importFile(api) {
   const input = h("input", { type: "file", accept: ".json,application/json" });
   input.addEventListener("change", async () => {
-    const file = await input.files[0]
-      .text()
-      .then(JSON.parse)
-      .catch(() => ({}));
-    if (file.format === FORMAT.format && Array.isArray(file.nodes)) await importNodes(api, file);
-    else
-      notice(
-        "import",
-        "That file is not a JSON export of this page or of `vardctl dump`.",
-        "error",
-      );
+    try {
+      const dump = parseDump(await input.files[0].text(), !api.isV2);
+      const nodes = dump.nodes.map(({ bytes, ...node }) => ({
+        ...node,
+        ...(node.dir ? {} : api.value(bytes)),
+        key: api.key(node.key),
+      }));
+      notice("import", "");
+      await showImport(api, { root: api.key(dump.root), nodes, leases: dump.leases });
+    } catch (error) {
+      notice("import", error.message, "error");
+    }
   });
   input.click();
 }
 
-// Shows the dialog that previews and writes the nodes of an exported file.
-const importNodes = (api, file) =>
+// Compares the nodes of a dump, moved to `to`, with the stored keys. Returns the `added` and the
+// `changed` nodes, of which the latter have the stored node as `old`, and the number of the others.
+async function planImport(api, { root, nodes }, to) {
+  const wanted = nodes
+    .map((node) => ({ ...node, key: relocate(node.key, root, to) }))
+    .filter(({ key, dir }) => !(dir && key === "/"));
+  const stored = new Map((await api.all(to)).map((node) => [node.key, node]));
+  const differs = ({ old, ...node }) =>
+    old.dir || bytesOf(old) !== bytesOf(node) || (node.lease && node.lease !== old.lease);
+  const added = wanted.filter(({ key }) => !stored.has(key));
+  const changed = wanted
+    .map((node) => ({ ...node, old: stored.get(node.key) }))
+    .filter((node) => node.old && !node.dir && differs(node));
+  return { added, changed, unchanged: wanted.length - added.length - changed.length };
+}
+
+// Returns the nodes with leases that exist. As in `vardctl load`, a lease of the dump keeps its ID,
+// and v2 keys with the same TTL share a new lease.
+async function withLeases(v3, nodes, leases) {
+  const distinct = (name) => [...new Set(nodes.map((node) => node[name]))].filter(Boolean);
+  await mapConcurrently(distinct("lease"), (ID) => v3.grant(leases.get(ID), ID));
+  const byTtl = new Map(
+    await mapConcurrently(distinct("ttl"), async (seconds) => [seconds, await v3.grant(seconds)]),
+  );
+  return nodes.map((node) => ({ ...node, lease: node.lease ?? byTtl.get(node.ttl) }));
+}
+
+// Writes the nodes of a plan. Returns the first error message, or null.
+async function writeImport(api, nodes, leases) {
+  return forEachNode(api, api.isV2 ? nodes : await withLeases(api, nodes, leases), (node) => {
+    const wanted = { ...node, ttl: node.lease ? "" : String(node.ttl ?? 0) };
+    return node.old ? api.write(node.old, wanted) : api.create(node.key, wanted);
+  });
+}
+
+// Shows the dialog that previews and writes the nodes of a dump.
+const showImport = (api, dump) =>
   dialog(
     "Import",
     (close) => {
-      const into = h("input", { id: "into", value: file.key, ...PLAIN, onchange: () => preview() });
-      const plan = h("div", { class: "plan" });
+      let [plan, timer] = [null, null];
+      const into = h("input", {
+        id: "into",
+        value: api.show(dump.root),
+        ...PLAIN,
+        oninput: () => {
+          add.disabled = all.disabled = true;
+          clearTimeout(timer);
+          timer = setTimeout(preview, PREVIEW_DELAY_MS);
+        },
+      });
+      const shownPlan = h("div", { class: "plan" });
       const message = h("p", { class: "message bad", role: "alert" });
-      const add = h("button", { onclick: () => write(added) }, "Add new keys only");
+      const add = h(
+        "button",
+        { disabled: true, onclick: () => write(plan.added) },
+        "Add new keys only",
+      );
       const all = h(
         "button",
-        { class: "primary", onclick: () => write([...added, ...changed]) },
+        {
+          class: "primary",
+          disabled: true,
+          onclick: () => write([...plan.added, ...plan.changed]),
+        },
         "Import everything",
       );
-      let [added, changed] = [[], []];
       const preview = async () => {
-        const to = api.parseInput(into.value);
-        const from = api.parseInput(file.key);
-        const wanted = file.nodes.map(({ value_base64: raw, ...node }) => ({
-          ...node,
-          ...(raw === undefined ? {} : api.value(atob(raw))),
-          key: to + api.parseInput(node.key).slice(from.length),
+        const text = into.value;
+        const found = await planImport(api, dump, api.parseInput(text)).catch((error) => ({
+          error,
         }));
-        const existing = new Map((await api.all(to)).map((node) => [node.key, node]));
-        added = wanted.filter(({ key }) => !existing.has(key));
-        changed = wanted
-          .filter(
-            ({ key, dir, value }) => !dir && existing.has(key) && existing.get(key).value !== value,
-          )
-          .map((node) => ({ ...existing.get(node.key), wanted: node }));
+        if (text !== into.value) return undefined;
+        setText(message, found.error?.message ?? "");
+        if (found.error) return shownPlan.replaceChildren();
+        plan = found;
+        const { added, changed, unchanged } = plan;
         const lines = [
-          ...changed.flatMap(({ key, value, wanted: { value: now } }) => [
-            line(api, "-", key, value),
-            line(api, "+", key, now),
-          ]),
-          ...added.map(({ key, value }) => line(api, "+", key, value)),
+          ...changed.flatMap((node) => [line(api, "-", node.old), line(api, "+", node)]),
+          ...added.map((node) => line(api, "+", node)),
         ];
-        plan.replaceChildren(
-          h(
-            "p",
-            {},
-            `${integer(added.length)} new, ${integer(changed.length)} changed, ${integer(wanted.length - added.length - changed.length)} unchanged.`,
-          ),
-          listed(lines),
-        );
         [add.disabled, all.disabled] = [!added.length, !lines.length];
+        const counts = `${integer(added.length)} new, ${integer(changed.length)} changed, ${integer(unchanged)} unchanged.`;
+        return shownPlan.replaceChildren(h("p", {}, counts), listed(lines));
       };
       const write = async (nodes) => {
-        const problem = await forEachNode(nodes, (node) =>
-          node.wanted
-            ? api.write(node, { ...node.wanted, ttl: String(node.wanted.ttl ?? 0) })
-            : api.create(node.key, { ...node, ttl: String(node.ttl ?? "") }),
-        );
-        if (problem) setText(message, `The import is incomplete. ${problem}`);
-        else close(true);
+        add.disabled = all.disabled = true;
+        const problem = await writeImport(api, nodes, dump.leases).catch((error) => error.message);
+        if (!problem) return close(true);
+        await preview();
+        return setText(message, `The import is incomplete. ${problem}`);
       };
-      preview().catch((error) => setText(message, error.message));
-      return [h("label", { for: "into" }, "Into"), into, plan, message, buttons(close, add, all)];
+      preview();
+      return [
+        h("label", { for: "into" }, "Into"),
+        into,
+        shownPlan,
+        message,
+        buttons(close, add, all),
+      ];
     },
     { wide: true },
   );
@@ -258,8 +323,8 @@ export const showPointInTime = (api, top) =>
           .filter(({ old, now }) => old?.value !== now?.value);
         const lines = changed
           .flatMap(({ key, old, now }) => [
-            now && line(api, "-", key, now.value),
-            old && line(api, "+", key, old.value),
+            now && line(api, "-", { ...now, lease: null }),
+            old && line(api, "+", { key, ...old }),
           ])
           .filter(Boolean);
         plan.replaceChildren(
@@ -279,10 +344,12 @@ export const showPointInTime = (api, top) =>
         const ttlOptions = { ttl: "", offset: api.cluster.view?.offset ?? 0 };
         const problem =
           (await forEachNode(
+            api,
             changed.filter(({ old }) => !old),
             ({ now }) => api.remove(now),
           )) ??
           (await forEachNode(
+            api,
             changed.filter(({ old }) => old),
             ({ key, old, now }) =>
               now

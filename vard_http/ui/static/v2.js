@@ -43,6 +43,10 @@ export class V2Keys {
   link(key) {
     return `#keys${path(key)}`;
   }
+  // Returns the URL fragment that lists a directory.
+  prefixLink(prefix) {
+    return this.link(prefix);
+  }
   // Returns the key for the part of a URL fragment that follows the view's name.
   linked(text) {
     return unpath(text);
@@ -92,12 +96,14 @@ export class V2Keys {
     if (key !== "/" && node?.dir) await this.tree.reach(key);
   }
 
-  // Searches the keys for `text`, and with `values` their values too.
-  find(text, values, signal) {
-    return this.cluster.request(
+  // Searches the keys for `text`, and with `values` their values too. Returns { nodes, more }.
+  async find(text, values, signal) {
+    const response = await this.cluster.request(
       `/ui/search?q=${encodeURIComponent(text)}${values ? "&values=true" : ""}`,
       { signal, timeout: 15_000 },
     );
+    if (!response.ok) throw new Error(reason(response));
+    return response.value;
   }
 
   // Reads a key from one member, which may be stale, or with `sure` by a quorum read. `file` says
@@ -167,9 +173,14 @@ export class V2Keys {
       .filter((entry) => !entry.key.includes("/_", key.replace(/\/$/, "").length));
   }
 
-  // Rejects a binary value. Only V3Keys.value can convert one.
-  value() {
-    throw new Error("Some values are binary: `vardctl load` can write them.");
+  // `key` and `value` convert the bytes in a dump. They throw for bytes that are not text.
+  key(bytes) {
+    const text = decoded(bytes);
+    if (text === null) throw new Error("Some keys or values are binary: use `vardctl load`.");
+    return text;
+  }
+  value(bytes) {
+    return { value: this.key(bytes) };
   }
 
   // Writes a value unless `node` has changed. An empty `ttl` preserves the remaining TTL.

@@ -1,14 +1,21 @@
 // This module accesses v3 keys through the JSON gateway. It has the same interface as v2.js, and
-// adds leases and auth tokens.
+// adds leases, auth tokens and the server's reports.
 
-import { reason } from "./cluster.js";
+import { reason, unpath } from "./cluster.js";
+import { describeObject } from "./kubernetes.js";
+import { bytes as formatBytes } from "./measure.js";
 import { Range, below } from "./range.js";
 import { preview } from "./secrets.js";
-import { encoded, escapeBytes, unescapeBytes, value as shownValue } from "./text.js";
+import { bytesOf, escapeBytes, toFragment, unescapeBytes, value as shownValue } from "./text.js";
 import { Watch } from "./watch.js";
 
 // These are gRPC status codes.
 const [INVALID, DENIED, UNAUTHENTICATED] = [3, 7, 16];
+const PAGE_SIZE = 200;
+const REPORT_TIMEOUT_MS = 30_000;
+// A search stops at this many matches, or after this long.
+const MAX_MATCHES = 200;
+const SEARCH_TIMEOUT_MS = 15_000;
 
 // Authenticates to v3 with a user name and password, and returns the response.
 export async function logIn(cluster, { user, password }) {
@@ -23,6 +30,13 @@ export async function logIn(cluster, { user, password }) {
   return response;
 }
 
+// Returns the fields of a node that describe its value.
+const valueFields = (bytes) => ({
+  ...shownValue(bytes),
+  bytes: bytes.length,
+  object: describeObject(bytes),
+});
+
 // Converts a KeyValue of the JSON gateway to the shape of a v2 node, which the views use.
 const nodeOf = ({
   key,
@@ -33,7 +47,7 @@ const nodeOf = ({
   create_revision: created,
 }) => ({
   key: atob(key),
-  ...shownValue(atob(value)),
+  ...valueFields(atob(value)),
   version: Number(version),
   lease,
   modifiedIndex: Number(modified),
@@ -99,6 +113,56 @@ export class V3Keys {
     return send();
   }
 
+  // Returns a report from /ui/vard/NAME, which covers what the user may see of both APIs. Throws an
+  // Error with a message for the user.
+  async report(name, body, signal) {
+    const { cluster } = this;
+    const { token } = cluster;
+    const send = () =>
+      cluster.request(`/ui/vard/${name}`, {
+        method: "POST",
+        write: false,
+        body,
+        signal,
+        timeout: REPORT_TIMEOUT_MS,
+        token: cluster.token,
+      });
+    let response = await send();
+    if (token && (response.status === 401 || response.value.scope?.v3 === "none")) {
+      await (cluster.token === token ? this.reauthenticate() : this.authenticating);
+      response = await send();
+    }
+    signal?.throwIfAborted();
+    if (response.ok) return response.value;
+    const problems = {
+      401: "Sign in to see this.",
+      404: `${response.member.label} runs a version that does not report this.`,
+    };
+    throw new Error(problems[response.status] ?? reason(response));
+  }
+
+  // Searches the keys for `text`, and with `values` their values too. Returns { nodes, more }.
+  async find(text, values, signal) {
+    const deadline = Date.now() + SEARCH_TIMEOUT_MS;
+    const nodes = [];
+    let after = null;
+    do {
+      const limit = MAX_MATCHES - nodes.length;
+      const page = await this.report("search", { text, values, after, limit }, signal);
+      nodes.push(...page.matches.map((match) => ({ ...match, key: atob(match.key) })));
+      after = page.after;
+    } while (after !== null && nodes.length < MAX_MATCHES && Date.now() < deadline);
+    return { nodes, more: after !== null };
+  }
+
+  // Sets `object` in nodes that were listed without their values. They are usable without it, so
+  // errors are ignored.
+  async describe(nodes) {
+    const keys = nodes.map(({ key }) => btoa(key));
+    const { objects = [] } = await this.report("describe", { keys }).catch(() => ({}));
+    objects.forEach((object, at) => (nodes[at].object = object));
+  }
+
   reauthenticate() {
     this.cluster.token = null;
     this.authenticating ??= (
@@ -149,11 +213,15 @@ export class V3Keys {
   }
   // Returns the URL fragment that opens a key.
   link(key) {
-    return `#v3/${encodeURIComponent(escapeBytes(key))}`;
+    return `#v3/${toFragment(key)}`;
+  }
+  // Returns the URL fragment that lists the keys with a prefix.
+  prefixLink(prefix) {
+    return `#prefix/${toFragment(prefix)}`;
   }
   // Returns the key for the part of a URL fragment that follows the view's name.
   linked(text) {
-    return unescapeBytes(decodeURIComponent(text.slice(1)));
+    return unescapeBytes(unpath(text.slice(1)));
   }
   // Returns a key as text for display.
   show(key) {
@@ -164,13 +232,19 @@ export class V3Keys {
     return escapeBytes(key);
   }
   preview(entry) {
+    // A search result has no value, but says where the text was found.
+    if (entry.in) return preview(entry) || `${formatBytes(entry.bytes)}, found in the ${entry.in}`;
     return preview(entry) || `version ${entry.version}`;
   }
   isIn(key, prefix) {
     return key.startsWith(prefix);
   }
+  // Returns the key for its bytes in a dump.
+  key(bytes) {
+    return bytes;
+  }
   value(bytes) {
-    return shownValue(bytes);
+    return valueFields(bytes);
   }
   // Returns the node that the table shows while no key is selected.
   top() {
@@ -202,56 +276,82 @@ export class V3Keys {
     return this.#withExpiration(toResult(response, response.value.kvs?.[0]));
   }
 
-  // Returns the page of the keys with a prefix that follows the key `last`.
-  async list(prefix, last) {
+  // Returns the page of the keys with a prefix that follows the key `last`, at `revision` or now.
+  async list(prefix, last, revision = 0) {
     const [first, end] = below(prefix);
     const response = await this.call("kv/range", {
       key: btoa(last ? `${last}\0` : first),
       range_end: btoa(end),
-      limit: 200,
+      limit: PAGE_SIZE,
+      revision,
     });
     if (!response.ok) throw new Error(why(response));
-    return { nodes: (response.value.kvs ?? []).map(nodeOf), more: Boolean(response.value.more) };
+    const { header, kvs = [], more = false } = response.value;
+    return { nodes: kvs.map(nodeOf), more, revision: revision || Number(header.revision) };
+  }
+
+  // Returns all keys with a prefix, and the one revision at which they were read.
+  async snapshot(prefix) {
+    const nodes = [];
+    let page = { more: true, revision: 0 };
+    while (page.more) {
+      page = await this.list(prefix, nodes[nodes.length - 1]?.key, page.revision);
+      nodes.push(...page.nodes);
+    }
+    return { nodes, revision: page.revision };
   }
 
   // Returns all keys with a prefix.
   async all(prefix) {
-    const found = [];
-    for (let page = { more: true }; page.more;) {
-      page = await this.list(prefix, found[found.length - 1]?.key);
-      found.push(...page.nodes);
-    }
-    return found;
+    return (await this.snapshot(prefix)).nodes;
   }
 
   // Adds the expiry time of the key's lease to a result.
   async #withExpiration(result) {
     if (result.node?.lease)
-      result.node.expiration = (await this.lease(result.node.lease)).expiration;
+      result.node.expiration = (await this.lease(result.node.lease).catch(() => null))?.expiration;
     return result;
   }
 
-  // Returns a lease's expiry time, its granted TTL in seconds, and its keys. `keys` is null if
-  // the user may not read all of them.
+  // Returns a lease's expiry time, its granted TTL in seconds, whether it has ended, and its
+  // keys. `keys` is null if the user may not read all of them.
   async lease(ID) {
     let response = await this.call("lease/timetolive", { ID, keys: true });
     const all = response.ok;
     if (!all) response = await this.call("lease/timetolive", { ID });
+    if (!response.ok) throw new Error(why(response));
     const { TTL = 0, grantedTTL = 0, keys = [] } = response.value;
     return {
       ID,
+      ended: Number(TTL) < 0,
       expiration: new Date(Date.now() + 1000 * Math.max(0, Number(TTL))).toISOString(),
       granted: Number(grantedTTL),
-      keys: all ? keys.map(atob) : null,
+      keys: all ? keys.map(atob).sort() : null,
     };
   }
 
+  // Returns the IDs of all leases, in a stable order.
   async leases() {
     const response = await this.call("lease/leases", {});
-    return response.ok ? (response.value.leases ?? []).map(({ ID }) => ID) : [];
+    if (!response.ok) throw new Error(why(response));
+    return (response.value.leases ?? []).map(({ ID }) => ID).sort();
   }
 
-  // Writes a value unless `node` has changed. An empty `ttl` preserves the lease.
+  // Grants a lease and returns its ID. If `ID` is given and that lease exists, it is left as it is.
+  async grant(TTL, ID) {
+    const response = await this.call("lease/grant", { TTL, ID }, { write: true });
+    if (response.ok) return response.value.ID;
+    if (why(response).includes("lease already exists")) return ID;
+    throw new Error(why(response));
+  }
+
+  // Revokes a lease, which deletes its keys.
+  async revoke(ID) {
+    const response = await this.call("lease/revoke", { ID }, { write: true });
+    return response.ok ? { is: "ok" } : toResult(response);
+  }
+
+  // Writes a value unless `node` has changed. Without `ttl` and `lease`, it keeps its lease.
   write(node, wanted) {
     return this.#put(node.key, wanted, node.modifiedIndex);
   }
@@ -262,16 +362,15 @@ export class V3Keys {
   }
 
   async #put(key, { value, escaped, ttl, lease }, revision) {
-    const put = { key: btoa(key), value: btoa(escaped ? unescapeBytes(value) : encoded(value)) };
+    const put = { key: btoa(key), value: btoa(bytesOf({ value, escaped })) };
     if (ttl && ttl !== "0") {
       const granted = await this.call("lease/grant", { TTL: ttl }, { write: true });
       if (!granted.ok) return toResult(granted);
       put.lease = granted.value.ID;
-    } else if (!ttl && revision !== null) put.ignore_lease = true;
-    else if (!ttl && lease) put.lease = lease;
+    } else if (!ttl && lease) put.lease = lease;
+    else if (!ttl && revision !== null) put.ignore_lease = true;
     const result = await this.#compareAndExecute(key, revision, { request_put: put });
-    if (put.lease && put.lease !== lease && result.is !== "ok")
-      await this.call("lease/revoke", { ID: put.lease }, { write: true });
+    if (put.lease && put.lease !== lease && result.is !== "ok") await this.revoke(put.lease);
     return result;
   }
 
@@ -314,7 +413,7 @@ export class V3Keys {
     if (!response.ok) throw new Error(reason(response));
     return response.value.keys.map(({ key, value }) => ({
       key: atob(key),
-      old: value === null ? null : shownValue(atob(value)),
+      old: value === null ? null : valueFields(atob(value)),
     }));
   }
 }

@@ -98,10 +98,14 @@ export class Value {
     else this.#fill(node);
   }
 
+  // Shows the stored value again, after its secrets were revealed elsewhere.
+  refresh() {
+    if (!this.editing) this.#fill(this.stored);
+  }
+
   // Starts an edit from the value of `node`, which defaults to the stored one.
   edit(node = this.stored) {
     this.editing = true;
-    reveal(this.stored.key);
     this.#fill(node);
   }
 
@@ -120,7 +124,7 @@ export class Value {
         this.escaped !== Boolean(this.stored.escaped))
     );
   }
-  // Returns whether the value is a secret that is currently masked.
+  // Returns whether the value has a secret that is masked, except during an edit.
   get hidden() {
     return masked(this.stored.key, this.stored.value) !== this.stored.value;
   }
@@ -146,7 +150,7 @@ export class Value {
 
   #draw() {
     const { key, value } = this.stored;
-    const form = this.hidden ? null : detectFormat(key, this.field.value);
+    const form = this.hidden && !this.editing ? null : detectFormat(key, this.field.value);
     this.formatted = form?.formatted;
     setText(this.form, describeFormat(form));
     this.form.className = `form ${form?.problem ? "bad" : "good"}`;
