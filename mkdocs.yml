@@ -54,9 +54,9 @@ nav:
       - The v2 API by example: api.md
       - The v3 API by example: v3.md
       - Compatibility with etcd: compatibility.md
-      - The v2 contract: etcd-v2-contract.md
-      - The v3 contract: etcd-v3-contract.md
-      - The contract of etcd 3.5 to 3.7: etcd-today-contract.md
+      - The v2 contract: internals/etcd-v2-contract.md
+      - The v3 contract: internals/etcd-v3-contract.md
+      - The contract of etcd 3.5 to 3.7: internals/etcd-today-contract.md
       - vard's wire protocol: vard-protocol.md
   - Administration:
       - Installing and running: running.md
@@ -74,9 +74,9 @@ nav:
       - Benchmarks: benchmarks.md
       - FAQ: faq.md
   - Internals:
-      - Architecture: architecture.md
-      - A tour of the Raft code: raft-tour.md
-      - The v3 store: v3-store.md
-      - Departures from Raft.v: raft.md
-      - Verification: verification.md
-      - Dependencies: dependencies.md
+      - Architecture: internals/architecture.md
+      - A tour of the Raft code: internals/raft-tour.md
+      - The v3 store: internals/v3-store.md
+      - Departures from Raft.v: internals/raft.md
+      - Verification: internals/verification.md
+      - Dependencies: internals/dependencies.md

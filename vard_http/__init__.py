@@ -4,8 +4,8 @@ It replicates with a Raft implementation that follows Verdi's, stores its data i
 aiohttp.
 
 Comments cite "v2 contract N", "v3 contract N" and "today's contract N". These are sections of
-docs/etcd-v2-contract.md, docs/etcd-v3-contract.md and docs/etcd-today-contract.md, which specify
-the behaviour of etcd that this server reproduces.
+etcd-v2-contract.md, etcd-v3-contract.md and etcd-today-contract.md in docs/internals/, which
+specify the behaviour of etcd that this server reproduces.
 "vard" is the key-value store of the Verdi project, whose wire protocol is served too.
 """
 

@@ -19,7 +19,8 @@ from vard_http.server.routes import PROCESS_ROUTES, REPLICA_ROUTES, V2_AUTH_ROUT
 DOCS = ROOT / "docs"
 PAGES = ("README.md", "docs/api.md", "docs/five-minutes.md", "docs/v3.md")
 INTERNALS = tuple(
-    f"docs/{name}.md" for name in ("architecture", "raft", "raft-tour", "v3-store", "verification")
+    f"docs/internals/{name}.md"
+    for name in ("architecture", "raft", "raft-tour", "v3-store", "verification")
 )
 JSON = {"Content-Type": "application/json"}
 ROOT_USER = {"Authorization": "Basic cm9vdDpzZWNyZXQ="}

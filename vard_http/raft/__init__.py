@@ -3,7 +3,7 @@
 `Raft` in core.py is the entry point. The handlers follow Raft.v, the formally verified Raft of the
 Verdi project, and cite its definitions by name. "Thesis" refers to Diego Ongaro's dissertation,
 "Consensus: Bridging Theory and Practice" (2014). As in both sources, a "server" or "node" is a
-member of the cluster. docs/raft.md lists the departures from Raft.v and their reasons.
+member of the cluster. docs/internals/raft.md lists the departures from Raft.v and their reasons.
 """
 
 from vard_http.raft.configuration import Change as Change

@@ -73,7 +73,7 @@ class IncomingSnapshot(NamedTuple):
 
 
 class State:
-    """Holds Raft.v's `raft_data`, plus the fields needed by the departures in docs/raft.md."""
+    """Holds Raft.v's `raft_data`, plus fields for the departures in docs/internals/raft.md."""
 
     def __init__(
         self,
