@@ -89,6 +89,8 @@ class SqliteRevisions:
         self._table = RowTable(database, values or LargeValues(database))
         self._history = history or SqliteKeyHistory(database)
         self._cache_bytes = cache_bytes
+        self._is_clearing = False
+        """This is true while a full disk delays `clear`. The rows on disk then do not count."""
         self._reset()
 
     def _reset(self) -> None:
@@ -168,7 +170,8 @@ class SqliteRevisions:
             pending = self._pending
             dropped = self._dropped.copy()
             first_pending = pending[0].number if pending else _NO_END
-            rows = self._table.page(number, batch_count) if number < first_pending else []
+            is_on_disk = number < first_pending and not self._is_clearing
+            rows = self._table.page(number, batch_count) if is_on_disk else []
             del rows[bisect_left(rows, first_pending, key=_number_of) :]
             if not rows:
                 start = bisect_left(pending, number, key=_number_of)
@@ -222,7 +225,15 @@ class SqliteRevisions:
         with self._database.transaction() as connection:
             connection.execute("DELETE FROM fact")
         self._reset()
-        self.truncate(0)
+        self._is_clearing = True
+        # The old store is gone, so the new one has to be loaded even if it must stay in memory.
+        with suppress(StorageFull):
+            self._finish_clearing()
+
+    def _finish_clearing(self) -> None:
+        if self._is_clearing:
+            self.truncate(0)
+            self._is_clearing = False
 
     # Writing.
 
@@ -239,6 +250,7 @@ class SqliteRevisions:
 
     def write_slice(self) -> None:
         """Writes a slice of the pending data in its own transaction, without a log append."""
+        self._finish_clearing()
         with self._database.transaction() as connection:
             if self._history.should_unpack:
                 self._history.unpack(connection)
@@ -248,6 +260,8 @@ class SqliteRevisions:
     @property
     def due(self) -> bool:
         """Returns whether enough is pending to be written with the next log append."""
+        if self._is_clearing:
+            return False
         pending_count = len(self._pending) + len(self._pending_metadata)
         if pending_count >= FLUSH_THRESHOLD_ROWS or self._pending_bytes >= FLUSH_THRESHOLD_BYTES:
             return True
@@ -259,7 +273,8 @@ class SqliteRevisions:
         # A request for a flush lapses once the history has nothing pending.
         self._history_flush_requested = self._history_flush_requested and self._history.has_pending
         return (
-            self._exceeds_slice
+            self._is_clearing
+            or self._exceeds_slice
             or self._history_flush_requested
             or self._history.needs_own_write
             or self._history.should_unpack
@@ -329,6 +344,7 @@ class SqliteRevisions:
 
     def clean_up(self) -> None:
         """Migrates a slice of an earlier version's rows, or else deletes one of dropped rows."""
+        self._finish_clearing()
         if self._table.has_old_rows:
             self._table.migrate()
             return

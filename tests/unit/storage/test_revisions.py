@@ -5,14 +5,17 @@ from __future__ import annotations
 import random
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from itertools import count
 from pathlib import Path
 
 import pytest
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.unit.storage.builders import CACHE_BYTES, row, write
+from tests.unit.storage.full_disk import FillableDisk
 from tests.unit.v3.mvcc.rows import MemoryRows
-from vard_http.storage import StorageError, database
+from vard_http.storage import StorageError, StorageFull, database
 from vard_http.storage.database import Database
 from vard_http.storage.revisions import FLUSH_THRESHOLD_ROWS, SqliteRevisions
 from vard_http.storage.schema import MIGRATIONS
@@ -50,6 +53,31 @@ def test_rows_of_a_whole_snapshot_do_not_pile_up_in_the_wal(
         stored.add([row(number, number, size=(1 << 20) // len(str(number)))])
         stored.flush_excess()
     assert (tmp_path / "vard.db-wal").stat().st_size < 12 << 20
+
+
+@pytest.mark.parametrize("commits", range(5))
+def test_a_disk_that_fills_during_a_restore_leaves_a_whole_store(
+    opened: Database, commits: int
+) -> None:
+    stored = SqliteRevisions(opened, 0)
+    leader = V3Applier(MemoryRows())
+    follower = V3Applier(stored)
+    for index in range(1, 401):
+        command = encode_command(PutRequest(key=b"%d" % index, value=bytes(900)), 1, "")
+        for applier in (leader, follower) if index <= 300 else (leader,):
+            applier.apply(index, KIND_V3, command)
+    write(stored, opened)
+    old = list(stored.read(0))
+    new = list(leader.store.revisions.rows.read(0))
+    attempts = count()
+    disk = FillableDisk(stored, lambda: next(attempts) >= commits)
+    with suppress(StorageFull):
+        follower.restore(leader.freeze())
+    assert list(stored.read(0)) == (new if follower.store.applied == 400 else old)
+    disk.is_full = lambda: False
+    follower.restore(leader.freeze())
+    stored.write_slice()
+    assert list(V3Applier(SqliteRevisions(opened, 0)).store.revisions.since(0)) == new
 
 
 def test_dropped_rows_are_deleted_and_the_others_remain(opened: Database) -> None:

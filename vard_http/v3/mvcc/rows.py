@@ -118,7 +118,7 @@ class Rows(Protocol):
         """Deletes the rows from `number` on, which are left over from an interrupted write."""
 
     def clear(self) -> None:
-        """Deletes all metadata, and then all rows."""
+        """Deletes all metadata and rows. If the disk is full, it deletes either all or nothing."""
 
     def flush_excess(self) -> None:
         """Writes buffered rows to disk after a bulk load, to limit the memory they take."""
