@@ -85,8 +85,8 @@ class Server:
     A process that is not forked by fork_server.py is killed when the thread that started it exits,
     so start servers from the main thread.
 
-    `limits` (soft and hard, for setrlimit) and `module` (what Python runs) apply from the next
-    start.
+    `limits` (soft and hard, for setrlimit), `module` (what Python runs) and `source` (a directory
+    with another version of the module) apply from the next start.
     """
 
     def __init__(
@@ -105,6 +105,7 @@ class Server:
         self.extra_flags = tuple(extra_flags)
         self.limits: Mapping[int, tuple[int, int]] = {}
         self.module = "vard_http"
+        self.source: Path | None = None
         self.directory = Path(tempfile.mkdtemp(prefix=f"vard-http-test-{kind}-"))
         self._initial_cluster = initial_cluster or f"{self.endpoint.name}={self.endpoint.peer_url}"
         self._initial_cluster_state = initial_cluster_state
@@ -151,6 +152,9 @@ class Server:
     def command(self) -> list[str]:
         """Returns the command line, in which etcd and vard_http differ only in the program."""
         program = [_etcd()] if self.kind == "etcd" else [sys.executable, "-m", self.module]
+        if self.source is not None:
+            # -P keeps the working directory, which has this version, off the module path.
+            program = ["env", f"PYTHONPATH={self.source}", sys.executable, "-P", "-m", self.module]
         endpoint = self.endpoint
         flags = {
             "name": endpoint.name,

@@ -452,12 +452,17 @@ class Revisions:
                 yield item.key, item.before(bound)
 
     def revision_at(self, at: int) -> int:
-        """Returns the latest revision at a time in nanoseconds since 1970, judging by the rows."""
-        row = next(self.rows.summaries(self._first_row(lambda row: row.at > at)), None)
-        return self.revision if row is None else row.revision - 1
+        """Returns the revision of the last stored row as of a time in nanoseconds since 1970.
+
+        The revisions right after it may have lost their rows, and with them their times.
+        """
+        end = self._first_row(lambda row: row.at > at)
+        if not end:
+            return FIRST_REVISION
+        return min(self.revision, next(self.rows.summaries(end - 1)).revision)
 
     def _first_row(self, is_late: Callable[[RowSummary], bool]) -> int:
-        """Returns the number from which all rows are late. No earlier row may be late."""
+        """Returns the number after the last row that is not late, or 0. Late rows must be last."""
         low = 0
         high = self.next_number
         while low < high:

@@ -1,0 +1,142 @@
+"""These tests upgrade members from earlier releases, whose code comes from the Git history."""
+
+from __future__ import annotations
+
+import random
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from tests.cluster.client import list_keys, wait_converged, wait_until, write
+from tests.cluster.clusters import STABLE_LEADER, leader_first
+from tests.cluster.load import writing
+from tests.cluster.releases import (
+    KEYS,
+    change_keys,
+    compact,
+    current_revision,
+    differences,
+    now_ms,
+    observe,
+    old_row_count,
+    unpack,
+)
+from tests.harness import v3
+from tests.harness.cluster import Cluster
+from tests.harness.processes import Server
+from tests.harness.rpc import Rpc
+from vard_http.replica.snapshotter import RETAINED_LOG_BYTES
+from vard_http.v3.pb.messages import Headed, PutRequest, RequestOp, TxnRequest
+
+
+@pytest.fixture(scope="module")
+def release(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return unpack("0.5.0", tmp_path_factory.mktemp("release"))
+
+
+def kill_after_first_write(server: Server) -> None:
+    """Starts a member, and kills it as soon as it has changed its database file."""
+    file = server.directory / "data" / "vard.db"
+    modified = file.stat().st_mtime_ns
+    server.spawn()
+    wait_until(lambda: file.stat().st_mtime_ns != modified, "the database is changed")
+    server.kill()
+
+
+def is_migrated(server: Server) -> bool:
+    """Restarts a member, and returns whether it had migrated all rows."""
+    server.terminate()
+    remaining = old_row_count(server)
+    server.start()
+    return not remaining
+
+
+def test_the_data_of_0_5_reads_the_same_after_an_interrupted_upgrade(release: Path) -> None:
+    rng = random.Random(1)
+    with Server("vard", extra_flags=["--snapshot-count=30", "--bcrypt-cost=4"]) as server:
+        server.source = release
+        server.start()
+        times = change_keys(server, rng, 30)
+        # Version 0.5 keeps no row for a deletion at the compaction revision.
+        v3.put(server, KEYS[0], "deleted last")
+        times.append(now_ms())
+        v3.post_v3(server, "kv/deleterange", key=v3.to_base64(KEYS[0]))
+        compact(server, current_revision(server))
+        times += change_keys(server, rng, 15)
+        v3.enable_auth(server)
+        before = observe(server, times, v3.log_in(server, "root"))
+        server.kill()
+        server.source = None
+        for _ in range(3):
+            kill_after_first_write(server)
+        server.start()
+        assert differences(before, observe(server, times, v3.log_in(server, "root"))) == []
+        wait_until(lambda: is_migrated(server), "the old rows are migrated")
+        assert differences(before, observe(server, times, v3.log_in(server, "root"))) == []
+
+
+def test_the_data_of_0_1_reads_the_same_after_an_interrupted_upgrade(tmp_path: Path) -> None:
+    with Server("vard", extra_flags=["--snapshot-count=10"]) as server:
+        server.source = unpack("0.1.0", tmp_path)
+        server.start()
+        for number in range(25):
+            write(server, f"app/{number % 20}", "v" * 500 * number)
+        before = list_keys(server)
+        server.kill()
+        server.source = None
+        kill_after_first_write(server)
+        server.start()
+        assert list_keys(server) == before
+
+
+def outgrow_log(leader: Server) -> None:
+    """Appends more to the log than a leader retains, without changing any key."""
+    value = bytes(1 << 20)
+    unused = RequestOp(request_put=PutRequest(key=b"unused", value=value))
+    with Rpc(leader) as rpc:
+        for _ in range(RETAINED_LOG_BYTES // len(value) + 1):
+            rpc.call("KV/Txn", TxnRequest(failure=[unused]), Headed)
+
+
+def test_a_rolling_upgrade_from_0_5_with_snapshots_in_both_directions(release: Path) -> None:
+    rng = random.Random(1)
+    times: list[int] = []
+
+    def change_and_compact(server: Server) -> None:
+        times.extend(change_keys(server, rng, 12))
+        compact(server, current_revision(server) - 3)
+
+    def catch_up_by_snapshot(server: Server, source: Path | None, leader: Server) -> None:
+        server.terminate()
+        change_and_compact(leader)
+        outgrow_log(leader)
+        snapshots = leader.log().count("snapshot taken")
+        while leader.log().count("snapshot taken") < snapshots + 2:
+            write(leader, "filler", "")
+        server.source = source
+        server.start()
+        wait_until(lambda: "snapshot installed" in server.log(), "a snapshot is installed")
+
+    with closing(Cluster("vard", 3, [STABLE_LEADER, "--snapshot-count=20"])) as cluster:
+        for server in cluster.servers:
+            server.source = release
+        cluster.start()
+        old_leader, new_leader, follower = leader_first(cluster)
+        with writing(cluster.servers) as load:
+            change_and_compact(old_leader)
+            catch_up_by_snapshot(new_leader, None, old_leader)
+            target = int(new_leader.endpoint.member_id, 16)
+            v3.post_v3(old_leader, "maintenance/transfer-leadership", targetID=str(target))
+            assert cluster.leader() is new_leader
+            catch_up_by_snapshot(follower, release, new_leader)
+            change_and_compact(follower)
+            for server in (follower, old_leader):
+                server.terminate()
+                server.source = None
+                server.start()
+                change_and_compact(server)
+        wait_converged(cluster.servers)
+        load.assert_no_write_lost(cluster.servers)
+        first, *others = (observe(server, times) for server in cluster.servers)
+        assert [differences(first, other) for other in others] == [[], []]
