@@ -8,14 +8,15 @@ several of them.
 A row is the stored form of one change of one v3 key (v3/mvcc/rows.py).
 """
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from queue import Empty, SimpleQueue
 from time import perf_counter
+from typing import TypeVar
 
 from vard_http.raft.messages import Entry, HardState, SnapshotMeta
 from vard_http.storage.database import Database, FreeSpace
 from vard_http.storage.durable import Durable, Identity, read_hard_state
-from vard_http.storage.errors import StorageError, damaged
+from vard_http.storage.errors import StorageError, StorageFull, damaged
 from vard_http.storage.key_history import SqliteKeyHistory
 from vard_http.storage.lock import DirectoryLock
 from vard_http.storage.log import LogTable
@@ -30,6 +31,8 @@ CACHE_BYTES = 32 << 20
 
 CLOSE_TIMEOUT_SECONDS = 5.0
 """`close` waits this long for the disk to finish the remaining work."""
+
+T = TypeVar("T")
 
 
 class SnapshotWriter:
@@ -263,7 +266,7 @@ class Storage:
 
     def clean_up(self) -> None:
         """Deletes a slice of the dropped v3 rows, after migrating those of an earlier version."""
-        self._revisions.clean_up()
+        self._reclaim(self._revisions.clean_up)
 
     def request_history_flush(self) -> bool:
         """Requests that the key history is written soon. Returns whether all of it is on disk."""
@@ -291,7 +294,16 @@ class Storage:
 
     def vacuum(self, pages: int) -> bool:
         """Removes up to `pages` free pages, and returns whether more remain."""
-        return self._database.vacuum(pages)
+        return self._reclaim(lambda: self._database.vacuum(pages))
+
+    def _reclaim(self, step: Callable[[], T]) -> T:
+        """Runs a step that frees space, which must also work if the write-ahead log cannot grow."""
+        try:
+            return step()
+        except StorageFull:
+            # After a checkpoint, the write-ahead log reuses its file from the start.
+            self._database.checkpoint()
+            return step()
 
     def require_space_for_copy(self) -> None:
         """Raises StorageFull if the disk has no space for the copy that `rewrite` makes."""

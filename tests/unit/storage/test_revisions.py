@@ -5,17 +5,17 @@ from __future__ import annotations
 import random
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import closing, suppress
 from itertools import count
 from pathlib import Path
 
 import pytest
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from tests.unit.storage.builders import CACHE_BYTES, row, write
+from tests.unit.storage.builders import CACHE_BYTES, IDENTITY, row, write
 from tests.unit.storage.full_disk import FillableDisk
 from tests.unit.v3.mvcc.rows import MemoryRows
-from vard_http.storage import StorageError, StorageFull, database
+from vard_http.storage import StorageError, StorageFull, database, open_storage
 from vard_http.storage.database import Database
 from vard_http.storage.revisions import FLUSH_THRESHOLD_ROWS, SqliteRevisions
 from vard_http.storage.schema import MIGRATIONS
@@ -78,6 +78,21 @@ def test_a_disk_that_fills_during_a_restore_leaves_a_whole_store(
     follower.restore(leader.freeze())
     stored.write_slice()
     assert list(V3Applier(SqliteRevisions(opened, 0)).store.revisions.since(0)) == new
+
+
+def test_dropped_rows_are_deleted_although_the_wal_cannot_grow(tmp_path: Path) -> None:
+    with closing(open_storage(tmp_path, IDENTITY)) as storage:
+        rows = [row(number, number + 1) for number in range(1, 100)]
+        storage.revisions.add(rows)
+        storage.write_slice()
+        storage.revisions.drop({each.number: each.size for each in rows})
+        file = tmp_path / "vard.db"
+        # The WAL has space again once a checkpoint has changed the main file.
+        before = file.read_bytes()
+        disk = FillableDisk(storage, lambda: file.read_bytes() == before)
+        while storage.has_cleanup:
+            storage.clean_up()
+        assert (disk.failures, list(storage.revisions.read(0))) == (1, [])
 
 
 def test_dropped_rows_are_deleted_and_the_others_remain(opened: Database) -> None:
