@@ -68,11 +68,13 @@ groups:
           summary: "Proposals fail on {{ $labels.instance }}: {{ $value }} per second."
 
       - alert: VardPendingProposals
-        expr: etcd_server_proposals_pending{job="vard-http"} > 1000
+        expr: >
+          etcd_server_proposals_pending{job="vard-http"} > 1000
+            or vard_v3_pending_writes{job="vard-http"} > 1000
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} proposals are pending on {{ $labels.instance }}."
+          summary: "{{ $value }} writes are pending on {{ $labels.instance }}."
 
       - alert: VardSlowFsync
         expr: >

@@ -96,6 +96,7 @@ ROUTES = {
         *probes("GET", "/v2/members/leader", Access.PUBLIC),
         *probes("POST PUT DELETE", "/v2/members/abc", Access.ADMINISTRATOR),
     ],
+    "/vard/members": probes("GET", "/vard/members", Access.PUBLIC),
     "/vard/backup": probes("GET", "/vard/backup", Access.ADMINISTRATOR),
     "/vard/history": history_probes("/vard/history"),
     "/vard/history/purge": probes("GET POST", "/vard/history/purge", Access.ADMINISTRATOR),

@@ -61,6 +61,7 @@ ONLY_OURS = {
     "vard_request_duration_seconds",
     "vard_request_failures_total",
     "vard_requests_total",
+    "vard_v3_pending_writes",
     "vard_watchers",
     "vard_quota_used_bytes",
     "vard_raft_term",

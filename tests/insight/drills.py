@@ -36,6 +36,8 @@ ALERTS = {
 _QUERIED_METRICS = tuple(set(re.findall(r"(\w+)\{job", ALERTS_FILE.read_text())))
 _CUMULATIVE = re.compile(r"_bucket|_failures_total|_failed_total|_seen_total|_requests_total")
 
+_POLL_SECONDS = 0.3
+
 PHASE_MINUTES = 65
 """This is longer than any alert waits or looks back."""
 
@@ -81,10 +83,10 @@ class Drill:
         return {".".join(call.args[:2]) for call in make_finding.call_args_list}
 
     def finds(self, *names):
-        eventually(lambda: self.findings() >= set(names))
+        eventually(lambda: self.findings() >= set(names), _POLL_SECONDS)
 
     def clears(self, *names):
-        eventually(lambda: self.findings().isdisjoint(names))
+        eventually(lambda: self.findings().isdisjoint(names), _POLL_SECONDS)
 
     @contextmanager
     def phase(self, *, firing=(), silent=(), minutes=PHASE_MINUTES):

@@ -37,12 +37,12 @@ def report(server, name, *, user=None, **query):
     return json.loads(body)
 
 
-def eventually(condition):
+def eventually(condition, interval=0.02):
     """Returns the first true result of `condition`."""
     deadline = time.monotonic() + TIMEOUT_SECONDS
     while not (result := condition()):
         assert time.monotonic() < deadline, "the condition never held"
-        time.sleep(0.02)
+        time.sleep(interval)
     return result
 
 

@@ -1,5 +1,6 @@
 """These tests cause each finding and each alert, follow the advice, and see it clear."""
 
+import errno
 import json
 import re
 import time
@@ -160,7 +161,7 @@ def test_a_member_is_cut_off(api, tmp_path, monkeypatch):
         cluster.partition(cluster.followers[0])
         for _ in range(10):
             assert write(leader, api)
-        drill.finds("lag.behind", "leader.differs", "peers.disconnected")
+        drill.finds("lag.behind", "leader.differs")
         drill.expect(firing=["VardLagging"])
 
         cluster.heal()
@@ -266,7 +267,9 @@ def test_backups_fail(tmp_path, monkeypatch):
         obstacle.unlink()
         drill.finds("backup.ok")
         drill.expect(silent=alerts[:1])
-        with mock.patch.object(BackupDirectory, "create_draft", side_effect=PermissionError()):
+        with mock.patch.object(
+            BackupDirectory, "create_draft", side_effect=OSError(errno.ENOSPC, "full")
+        ):
             drill.finds("backup.failing")
         drill.finds("backup.ok")
     drill.check_alerts()
@@ -294,6 +297,8 @@ OLD_VERSION = {r"^vard_(recent|nospace_cause).*\n": ""}
             {r'(?<=vard_build_info\{version=")[^"]+': "0.5.0"},
         ),
         (None, "VardPendingProposals", metric("etcd_server_proposals_pending", 2000)),
+        (None, "VardPendingProposals", metric("vard_v3_pending_writes", 2000)),
+        ("peers.disconnected", None, metric("etcd_network_active_peers", 0)),
         ("lag.unapplied", None, {r'"applied": ?\d+': '"applied":-2000'}),
         ("term.differs", None, {r'"term": ?\d+': '"term":0'}),
         ("members.learner", None, metric("etcd_server_is_learner", 1)),

@@ -18,7 +18,7 @@ class Accounting:
     """Holds the traffic and the slow requests of one member.
 
     An API reports a finished request as follows. The test is repeated at the call sites, because a
-    function call for each request would double the cost of the accounting.
+    function call for each request would add to the hot path.
 
         sampler.countdown -= 1
         if not sampler.countdown or size >= LARGE_BYTES or seconds > accounting.slow.min_seconds:

@@ -83,9 +83,12 @@ class Prober:
                 return response
             responses.append(response)
         status, metrics, members = responses
-        if sum(len(response.body) for response in responses) > MAX_SAMPLE_BYTES:
+        if members.status == HTTPStatus.NOT_FOUND:  # the v2 API is disabled
+            other = await self.get(address, "/vard/members")
+            members = members if isinstance(other, PollFailure) else other
+        if sum(len(response.body) for response in (status, metrics, members)) > MAX_SAMPLE_BYTES:
             return PollFailure("response too large")
-        # /v2/members may fail, because the v2 API can be disabled.
+        # The member list may be missing, as on etcd without the v2 API.
         for path, response in (("/debug/vars", status), ("/metrics", metrics)):
             if response.status != HTTPStatus.OK:
                 return PollFailure(f"{path} returned status {response.status}")

@@ -32,8 +32,13 @@ _READING_INTERVAL_SECONDS: Final = 5
 RECENT_ELECTIONS_SECONDS: Final = 900
 """Leader changes are rare, so they are counted over a longer time."""
 
+_WRITE_PATHS: Final = tuple(
+    b"/etcdserverpb.KV/" + name for name in (b"Put", b"DeleteRange", b"Txn")
+)
+
 _TIMED_PATHS: Final = (
-    *(b"/etcdserverpb.KV/" + name for name in (b"Range", b"Put", b"DeleteRange", b"Txn")),
+    b"/etcdserverpb.KV/Range",
+    *_WRITE_PATHS,
     *(b"/etcdserverpb.Lease/Lease" + name for name in (b"Grant", b"Revoke", b"TimeToLive")),
 )
 """The other v3 methods take long by design, such as Lock, Authenticate and Defragment."""
@@ -118,6 +123,9 @@ class ApiStatistics:
         yield family("vard_requests_total", requests, "api")
         yield family("vard_request_failures_total", failures, "api")
         yield family("vard_request_duration_seconds", durations, "api")
+        writes = [self._calls[path] for path in _WRITE_PATHS]
+        pending = sum(sum(calls.started.values()) - sum(calls.handled) for calls in writes)
+        yield family("vard_v3_pending_writes", pending)
         yield from self._recent_metrics(self._readings[0], now)
         yield from self._store_metrics()
 

@@ -60,6 +60,7 @@ REPLICA_ROUTES: Final = (
     Route("GET", "/debug/vars", diagnostics.debug_vars),
     Route("GET", "/vard/backup", backup.backup, guard=backup.authorize),
     Route("POST", "/vard/history", history),
+    Route("GET", "/vard/members", members.member_list),
 )
 """These routes need a member's replica, so `vard-http gateway` does not serve them."""
 

@@ -4,6 +4,7 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
+import msgspec
 import orjson
 
 from vard_http.config.identity import format_id
@@ -50,6 +51,11 @@ async def members(service: Service, request: Request) -> Response:
     else:
         response = await _change_membership(service, request, int(subpath, 16))
     return Response(response.status, (*response.pairs, service.cluster_id), response.body)
+
+
+async def member_list(service: Service, request: Request) -> Response:
+    """Serves /vard/members, which is GET /v2/members for monitoring while v2 is disabled."""
+    return await members(service, msgspec.structs.replace(request, path=PREFIX))
 
 
 async def _change_membership(service: Service, request: Request, member: int) -> Response:

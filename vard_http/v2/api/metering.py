@@ -28,6 +28,7 @@ class KeysMeter:
 
     def __init__(self, accounting: Accounting, authorizer: KeysAuthorizer) -> None:
         self.accounting = accounting
+        self.slow = accounting.slow
         self._authorizer = authorizer
         self.samplers = {method: accounting.new_sampler() for method in METHODS}
         self._watch_sampler = accounting.new_sampler()
@@ -73,12 +74,12 @@ class MeteredRequest(msgspec.Struct):
         if (
             not sampler.countdown
             or received + len(response.body) >= LARGE_BYTES
-            or monotonic() - self._received_at > meter.accounting.slow.min_seconds
+            or monotonic() - self._received_at > meter.slow.min_seconds
         ):
             operation = self._operation(received, response)
             meter.accounting.count(sampler, operation)
-            if (now := monotonic()) - self._received_at > meter.accounting.slow.min_seconds:
-                meter.accounting.slow.examine(operation, self._timeline(now))
+            if (now := monotonic()) - self._received_at > meter.slow.min_seconds:
+                meter.slow.examine(operation, self._timeline(now))
         self._respond(response)
 
     def _operation(self, body_bytes: int, response: Response) -> Operation:
