@@ -69,6 +69,8 @@ nav:
       - HTTP servers and aiohttp: http-servers.md
       - The web UI: ui.md
       - Operations: operations.md
+      - Monitoring: monitoring.md
+      - Metrics reference: metrics.md
       - Runbooks: runbooks.md
       - Security: security.md
       - Benchmarks: benchmarks.md

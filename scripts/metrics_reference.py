@@ -1,0 +1,81 @@
+"""This script writes docs/metrics.md from the definitions of the metrics.
+
+Run `python -m scripts.metrics_reference` after changing vard_http/httpapi/metrics.txt. A test
+checks
+that it was run.
+"""
+
+import ast
+from collections.abc import Iterator
+from pathlib import Path
+
+ROOT = Path(__file__).parents[1]
+PATH = ROOT / "docs" / "metrics.md"
+
+_HEAD = """\
+# Metrics reference
+
+<!-- `python -m scripts.metrics_reference` generates this page. -->
+
+Each member serves these metrics at `/metrics`, besides the `process_*` and `python_*` metrics of
+Prometheus's Python client. [Monitoring](monitoring.md) describes the alerts and the dashboard.
+"""
+
+_SECTIONS = (
+    ("vard_http's own", ("vard_",)),
+    ("With etcd's names: v2", ("etcd_http_", "etcd_debugging_store_")),
+    ("With etcd's names: gRPC", ("grpc_",)),
+    ("With etcd's names: v3, Raft, disk and process", ("",)),
+)
+"""A metric belongs to the first section that has a prefix of its name."""
+
+
+def _labels() -> dict[str, list[str]]:
+    """Returns the label names in the source's calls of `family`, by the name of the metric."""
+    labels = {}
+    for path in sorted((ROOT / "vard_http").rglob("*.py")):
+        source = path.read_text("utf-8")
+        if "yield family(" not in source:
+            continue
+        tree = ast.parse(source)
+        for node in ast.walk(tree):
+            match node:
+                case ast.Call(func=ast.Name("family"), args=[ast.Constant(str(name)), _, *names]):
+                    labels[name] = [label for each in names for label in _strings(each, tree)]
+    return labels
+
+
+def _strings(argument: ast.expr, module: ast.Module) -> list[str]:
+    """Returns the value of a string literal, or those of a starred constant of `module`."""
+    if not isinstance(argument, ast.Starred):
+        return [ast.literal_eval(argument)]
+    name = ast.unparse(argument.value)
+    for statement in module.body:
+        match statement:
+            case ast.AnnAssign(target=ast.Name(id), value=ast.Tuple() as value) if id == name:
+                return list(ast.literal_eval(value))
+    raise ValueError(f"the labels {name} are not a constant of their module")
+
+
+def _lines() -> Iterator[str]:
+    yield _HEAD
+    labels = _labels()
+    remaining = sorted((ROOT / "vard_http/httpapi/metrics.txt").read_text("utf-8").splitlines())
+    for title, prefixes in _SECTIONS:
+        yield f"## {title}\n\n| Metric | Type | Labels | Meaning |\n| --- | --- | --- | --- |"
+        for line in remaining:
+            if line.startswith(prefixes):
+                name, kind, text = line.split(" ", 2)
+                names = ", ".join(f"`{label}`" for label in labels.get(name, ()))
+                yield f"| `{name}` | {kind} | {names} | {text} |"
+        remaining = [line for line in remaining if not line.startswith(prefixes)]
+        yield ""
+
+
+def render() -> str:
+    """Returns the page."""
+    return "\n".join(_lines())
+
+
+if __name__ == "__main__":
+    PATH.write_text(render(), "utf-8")

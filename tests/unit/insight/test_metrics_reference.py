@@ -1,0 +1,9 @@
+"""This test checks that docs/metrics.md matches the source."""
+
+from scripts import metrics_reference
+
+
+def test_the_metrics_reference_is_current():
+    page = metrics_reference.PATH.read_text("utf-8")
+    assert page == metrics_reference.render(), "run python -m scripts.metrics_reference"
+    assert "| `vard_requests_total` | counter | `api` |" in page
