@@ -78,7 +78,7 @@ nav:
   - Internals:
       - Architecture: internals/architecture.md
       - A tour of the Raft code: internals/raft-tour.md
-      - The v3 store: internals/v3-store.md
+      - Storage and the v3 store: internals/v3-store.md
       - Departures from Raft.v: internals/raft.md
       - Verification: internals/verification.md
       - Dependencies: internals/dependencies.md
