@@ -1,4 +1,11 @@
-"""This module checks that members keep their leader and stop growing under steady churn."""
+"""This module checks that members keep their leader and stop growing under steady churn.
+
+A client rewrites Leases, pods and ConfigMaps through kube-apiserver, which compacts every minute.
+The peaks of memory and file size in the last quarter of the run are compared with those of the
+quarter before. To reach the members from another terminal, take the process ID that the run prints:
+
+    nsenter --target PID --user --net --preserve-credentials COMMAND
+"""
 
 from __future__ import annotations
 

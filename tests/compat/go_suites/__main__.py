@@ -5,6 +5,12 @@
 
 It needs Go and Debian's golang-etcd-server-dev. `processes.go` replaces the part of etcd's
 cluster.go that embeds servers. The output of each test and of its servers is saved in OUTPUT.
+
+Tests that inspect etcd's memory or files are left out, and a few others fail. TestMemberPromote
+runs a learner at an address other than the one in the log: etcd replicates over connections that
+the learner opens, but vard_http sends entries only to the logged address. TestIssue2904 removes a
+member without a quorum, and vard_http proposes nothing in that state. Most of the others also fail
+against etcd processes, because they rely on the timing or the settings of an embedded server.
 """
 
 from __future__ import annotations
