@@ -40,7 +40,7 @@ def test_servers_in_one_process_are_independent():
 def test_it_serves_grpc(http_server):
     with (
         Server(http_server=http_server) as server,
-        grpc.insecure_channel(server.grpc_address) as channel,
+        grpc.insecure_channel(server.address) as channel,
     ):
         # These bytes are a PutRequest with the key "k" (field 1) and the value "v" (field 2).
         channel.unary_unary("/etcdserverpb.KV/Put")(b"\x0a\x01k\x12\x01v", TIMEOUT_SECONDS)

@@ -44,7 +44,7 @@ def watching(server, method, target, body=None, **headers):
 
 
 def channel_to(server, agent):
-    return grpc.insecure_channel(server.grpc_address, [("grpc.primary_user_agent", agent)])
+    return grpc.insecure_channel(server.address, [("grpc.primary_user_agent", agent)])
 
 
 def test_any_member_finds_the_flooding_and_the_listing_client_and_names_a_dead_member():

@@ -25,8 +25,6 @@ def with_addresses(settings: Mapping[str, str], reservations: ExitStack) -> dict
         "listen_peer_urls": _default_url(settings, "peer_"),
         **settings,
     }
-    if result.get("http_server") == "aiohttp" and "listen_client_http_urls" not in result:
-        result.setdefault("listen_grpc_urls", _default_url(settings, ""))
     if settings.get("http_server") == "aiohttp" and "listen_client_http_urls" not in settings:
         # The member would choose a port for gRPC itself, but another one at each start.
         result.setdefault("listen_grpc_urls", _default_url(settings, ""))

@@ -135,12 +135,6 @@ class Server:
         return address_of(local_url((*self.config.listen_grpc_urls, self.endpoint)[0]))
 
     @property
-    def grpc_address(self) -> str:
-        """Returns `address`, unless gRPC has its own port, as with `http_server="aiohttp"`."""
-        urls = self.config.listen_grpc_urls
-        return address_of(local_url(urls[0])) if urls else self.address
-
-    @property
     def host(self) -> str:
         """Returns the host of `endpoint`."""
         return split_host_port(address_of(self.endpoint))[0]
