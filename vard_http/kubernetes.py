@@ -17,11 +17,20 @@ _PROTOBUF_MAGIC: Final = b"k8s\0"
 _ENCRYPTED: Final = re.compile(rb"k8s:enc:([a-z]{1,20}:v[0-9]{1,3}:[!-9;-~]{1,100}):")
 """An encrypted value starts with its provider, that provider's version, and the name of the key."""
 
-# These are field numbers of runtime.Unknown, of TypeMeta, of any object, and of ObjectMeta.
-_TYPE_META, _RAW = 1, 2
-_API_VERSION, _KIND = 1, 2
-_METADATA = 1
-_NAME, _NAMESPACE = 1, 3
+# These are field numbers of runtime.Unknown.
+_TYPE_META: Final = 1
+_RAW: Final = 2
+
+# These are field numbers of TypeMeta.
+_API_VERSION: Final = 1
+_KIND: Final = 2
+
+_METADATA: Final = 1
+"""Every object has its ObjectMeta in this field."""
+
+# These are field numbers of ObjectMeta.
+_NAME: Final = 1
+_NAMESPACE: Final = 3
 
 _LENGTH_DELIMITED: Final = 2
 _MAX_FIELDS: Final = 3

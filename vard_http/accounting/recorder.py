@@ -63,7 +63,7 @@ class Accounting:
             collect()
 
     async def run(self) -> None:
-        """Keeps the accounting's time until it is cancelled."""
+        """Collects the samples and renews the limits once a second, until it is cancelled."""
         while True:
             await asyncio.sleep(TICK_INTERVAL_SECONDS)
             self.collect()

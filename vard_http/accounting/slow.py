@@ -134,7 +134,7 @@ class SlowLog:
 
     def _phases_of(self, timeline: Timeline) -> Phases:
         received_at, started_at, decided_at, responded_at, ended_at, streamed = timeline
-        # A request cannot tell what it waits for, but the member knows what it did meanwhile.
+        # A request does not record what it waits for, but the member records what it did then.
         waited = decided_at - started_at
         applying = self._applying(started_at, decided_at)
         disk = min(self._writing(started_at, decided_at), waited - applying)

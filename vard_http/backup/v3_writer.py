@@ -70,8 +70,10 @@ class BatchWriter:
 
     def _send_batch(self) -> None:
         """Sends the queued writes. If they exceed a limit, it lowers that and queues them again."""
-        batch, self._batch = self._batch, []
-        size, self._batch_bytes = self._batch_bytes, 0
+        batch = self._batch
+        size = self._batch_bytes
+        self._batch = []
+        self._batch_bytes = 0
         if not batch:
             return
         try:

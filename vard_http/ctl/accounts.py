@@ -1,5 +1,4 @@
-"""This module defines `Accounts`, through which vardctl manages the users and roles of either
-API."""
+"""This module defines `Accounts`, through which vardctl manages either API's users and roles."""
 
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
@@ -26,7 +25,7 @@ class Accounts(ABC):
     """
 
     name: ClassVar[str]
-    """The name of the API: v2 or v3."""
+    """This is the name of the API: v2 or v3."""
 
     def __init__(self, session: Session) -> None:
         self._session = session

@@ -1,7 +1,6 @@
-"""This module builds the hints for a key or lock that is missing in one API but exists in the
-other.
+"""This module builds the hints for a key or lock that exists only in the other API.
 
-A hint is a courtesy, so any error while looking for the key just means that there is no hint.
+A hint is optional, so any error while looking for the key just means that there is no hint.
 """
 
 import shlex

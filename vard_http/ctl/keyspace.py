@@ -80,7 +80,7 @@ class Keyspace(ABC):
     """
 
     name: ClassVar[str]
-    """The name of the API: v2 or v3."""
+    """This is the name of the API: v2 or v3."""
 
     def __init__(self, session: Session) -> None:
         self._session = session

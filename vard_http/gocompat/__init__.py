@@ -1,1 +1,1 @@
-"""Reproduces how Go's standard library parses and formats values, where etcd's users see it."""
+"""This package parses and formats values as Go's standard library does, where users see it."""

@@ -1,4 +1,4 @@
-"""Serves the HTTP API, as an aiohttp application (app.py) or on the built-in listener (handler.py).
+"""This package serves the HTTP API, with aiohttp (app.py) or the built-in listener (handler.py).
 
 server/routes.py lists the routes of both. This package also has the handlers that belong to neither
 v2 nor v3, such as those of /health, /metrics and /vard/.

@@ -1,4 +1,4 @@
-"""Builds the aiohttp application that serves a member's whole HTTP API.
+"""This module builds the aiohttp application that serves a member's whole HTTP API.
 
 | paths                                    | serve                                             |
 | ---------------------------------------- | ------------------------------------------------- |
@@ -6,7 +6,7 @@
 | /v2/members, /v2/auth/..., /v2/stats/... | v2's membership, users and statistics             |
 | /v3/kv/range, /v3/watch, ...             | v3 as JSON, with streams and WebSockets           |
 | /health, /livez, /readyz, /metrics, ...  | monitoring                                        |
-| /vard/...                                | backups and key history                           |
+| /vard/...                                | backups, key history and reports                  |
 | /ui/...                                  | the web UI                                        |
 
 server/routes.py lists each route with its methods, its handler and its guard. The middlewares below

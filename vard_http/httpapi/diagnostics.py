@@ -1,4 +1,4 @@
-"""Serves /version, /v2/stats, /debug/vars and /config/local/log."""
+"""This module serves /version, /v2/stats, /debug/vars and /config/local/log."""
 
 import gc
 import resource

@@ -1,4 +1,4 @@
-"""Serves POST /vard/history (also mounted below /ui): who changed a key, when, and to what.
+"""This module serves POST /vard/history and /ui/history: who changed a key, when, and to what.
 
 This module parses and authorizes the request. history_queries.py reads the history.
 """

@@ -1,4 +1,4 @@
-"""Serves the plain HTTP endpoints of the peer port (v2 contract 15, last bullet)."""
+"""This module serves the plain HTTP endpoints of the peer port (v2 contract 15, last bullet)."""
 
 import asyncio
 from collections.abc import Awaitable, Callable

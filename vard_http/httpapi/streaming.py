@@ -1,4 +1,4 @@
-"""Sends responses whose body is produced over time, such as backups and watches."""
+"""This module sends responses whose body is produced over time, such as backups and watches."""
 
 import asyncio
 from collections.abc import AsyncGenerator

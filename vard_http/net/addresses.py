@@ -1,4 +1,4 @@
-"""Formats the addresses of clients as Go does."""
+"""This module formats the addresses of clients as Go does."""
 
 import asyncio
 from typing import Final

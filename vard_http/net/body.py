@@ -1,4 +1,4 @@
-"""Reads an HTTP/1 request body incrementally, by Content-Length or chunked (v2 contract 1.5)."""
+"""This module reads an HTTP/1 request body, by Content-Length or chunked (v2 contract 1.5)."""
 
 import re
 from dataclasses import dataclass, field

@@ -1,4 +1,4 @@
-"""Defines the interfaces between an HTTP connection and the code that handles its requests.
+"""This module defines the interfaces between an HTTP connection and its request handler.
 
 A connection passes each request to a `RequestHandler`, which responds through a `ResponseWriter`.
 """

@@ -1,4 +1,4 @@
-"""Parses HTTP/1 request heads by the rules of Go's net/http, so as to accept what etcd accepts.
+"""This module parses HTTP/1 request heads as Go's net/http does, to accept what etcd accepts.
 
 This module does no I/O. It checks the request line, header names, Host, Content-Length and
 Transfer-Encoding as Go does. Unlike Go, body.py rejects an empty line in place of a chunk size,

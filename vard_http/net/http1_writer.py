@@ -1,4 +1,4 @@
-"""Writes responses to an HTTP/1 connection.
+"""This module writes responses to an HTTP/1 connection.
 
 `Http1Writer` is the output half of `Http1Connection` (connection.py), which adds the reading of
 requests. The halves are a base class and a subclass, not two objects, because delegation would

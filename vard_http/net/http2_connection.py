@@ -1,4 +1,4 @@
-"""Serves one client's HTTP/2 connection: it converts the events of http2.py to calls.
+"""This module serves one client's HTTP/2 connection: it converts the events of http2.py to calls.
 
 A call is one request with its response. Here each is an `Http2Exchange`, which a `RequestHandler`
 serves. A subclass adds gRPC calls, which may share the connection with those.

@@ -1,4 +1,4 @@
-"""Builds the frames that an HTTP/2 server sends, subject to flow control (RFC 9113 5.2)."""
+"""This module builds an HTTP/2 server's frames, subject to flow control (RFC 9113 5.2)."""
 
 from collections import OrderedDict, deque
 from typing import Final, NamedTuple

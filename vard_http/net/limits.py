@@ -1,4 +1,4 @@
-"""Limits the number of client connections. memory.py limits the bytes that they buffer."""
+"""This module limits the number of client connections. memory.py limits what they buffer."""
 
 import asyncio
 from collections.abc import Iterator

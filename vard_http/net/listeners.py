@@ -1,4 +1,4 @@
-"""Binds the listening sockets, and starts plain or TLS servers on them."""
+"""This module binds the listening sockets, and starts plain or TLS servers on them."""
 
 import asyncio
 import contextlib

@@ -1,4 +1,4 @@
-"""Limits the memory that all clients together hold in partial requests and unread responses.
+"""This module limits the memory that all clients hold in partial requests and unread responses.
 
 | usage is above          | consequence                                                  |
 | ----------------------- | ------------------------------------------------------------ |

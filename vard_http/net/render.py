@@ -1,4 +1,4 @@
-"""Serializes responses to the bytes that Go's HTTP server would write (v2 contract 1.3, 1.5)."""
+"""This module serializes responses as Go's HTTP server does (v2 contract 1.3, 1.5)."""
 
 import time
 from collections.abc import Iterable

@@ -1,4 +1,4 @@
-"""Defines the HTTP responses that handlers return, before render.py serializes them."""
+"""This module defines the HTTP responses that handlers return, before render.py serializes them."""
 
 from collections.abc import AsyncIterator, Iterator
 from http import HTTPStatus

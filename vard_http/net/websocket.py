@@ -1,4 +1,4 @@
-"""Defines what a handler sees of a WebSocket, and checks the opening handshake (RFC 6455, 4.2).
+"""This module defines a WebSocket's interface, and checks its opening handshake (RFC 6455, 4.2).
 
 websocket_connection.py implements `WebSocket` for the built-in listener.
 """

@@ -196,8 +196,7 @@ def schedule_flush(state: State) -> None:
 
 
 def build_append(state: State, progress: Progress, *, entries: bool = True) -> AppendEntries:
-    """Builds the next AppendEntries for a follower whose previous entry is in memory or
-    archived."""
+    """Builds a follower's next AppendEntries. The previous entry must be in memory or archived."""
     log = state.log
     previous = progress.next_index - 1
     batch: tuple[msg.Entry, ...] = ()

@@ -267,8 +267,7 @@ class Replica(Generic[M]):
         return self._writer.busy
 
     def when_free(self, callback: Callable[[None], None]) -> None:
-        """Calls `callback` when the storage thread's current job has ended, or soon if it is
-        idle."""
+        """Calls `callback` after the storage thread's current job, or soon if it has none."""
         self._writer.when_free(callback)
 
     def read_rows(self, numbers: Sequence[int], done: Callable[[list[bytes] | None], None]) -> None:

@@ -83,8 +83,7 @@ class Snapshotter:
         self._holds_extra_log = False
         """This is true while the disk has more of the log than the memory, for a follower."""
         self._is_from_leader = self._has_persistent_chunks()
-        """A leader's snapshot duplicates the persistent state, so a smaller local one replaces it.
-        """
+        """A leader's snapshot duplicates the v3 rows, so a smaller local one replaces it."""
         self._disk_checked_at_bytes = 0
         self.requested_index = 0
         """A snapshot is due once this entry is applied, unless the last snapshot covers it."""

@@ -8,7 +8,7 @@ three things, all of which https://www.sqlite.org/fileformat2.html specifies:
 - The root pages of all tables and indexes come first.
 - Two fields of the header are set.
 
-So the conversion moves the pages that are in the way, about one in 800, to the end of the file. It
+The conversion moves the pages at those positions, about one in 800, to the end of the file. It
 does not write to the database. It puts all changed pages into a new WAL, as one transaction, and
 renames that into place. A crash therefore leaves either the old state or the new one. SQLite checks
 the result before it merges the WAL.
@@ -172,7 +172,7 @@ class _Conversion:
         return [field.root for field in fields]
 
     def _walk(self, root: int) -> None:
-        """Records the type and the parent of all pages of a b-tree, and moves those in the way."""
+        """Records the type and the parent of all pages of a b-tree, and moves misplaced ones."""
         self._types[root] = _ROOT
         stack = [root]
         while stack:

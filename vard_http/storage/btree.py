@@ -32,8 +32,7 @@ _EMPTY_TEXT_TYPE: Final = 13
 
 
 class RootPageField(NamedTuple):
-    """Says where the schema stores the page number `root`: in `size` bytes at `offset` of
-    `page`."""
+    """Says that the schema stores the page number `root` in `size` bytes at `offset` of `page`."""
 
     root: int
     page: int

@@ -60,7 +60,7 @@ _BUSY_TIMEOUT_MS = 60_000
 """A connection waits this long for a lock. Only the pool's connections take one, for an instant."""
 
 _MAX_MERGE_ATTEMPTS = 1000
-"""A checkpoint is repeated if a read has got in its way, which one read can do only once."""
+"""A checkpoint is repeated if a read has blocked it, which one read can do only once."""
 
 _PAGES_CHANGED_PER_MOVE = 2
 """Moving a page to shrink the file writes the page itself and the one that points to it."""

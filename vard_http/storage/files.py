@@ -133,8 +133,8 @@ def mark_merged(path: Path) -> None:
 
 
 def write_wal(path: Path, pages: Mapping[int, bytes], page_count: int) -> None:
-    """Durably writes a WAL with one transaction, which leaves `page_count` pages in the
-    database."""
+    """Durably writes a WAL with one transaction, after which the database has `page_count`
+    pages."""
     page_size = len(next(iter(pages.values())))
     salts = os.urandom(_WAL_SALTS.stop - _WAL_SALTS.start)
     # The last of these words counts the checkpoints.

@@ -67,6 +67,6 @@ class ReadPool:
                 self._changed.notify_all()
 
     def close(self) -> None:
-        """Closes all connections for good."""
+        """Closes all connections permanently."""
         with self.disconnected():
             self._closed = True

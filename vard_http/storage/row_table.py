@@ -52,8 +52,7 @@ REFERENCE_CACHE_BYTES = 32 << 20
 """This holds the references of 70,000 to 140,000 rows. Each saves its reader one of two lookups."""
 
 _REFERENCE: Final = struct.Struct("<QI")
-"""A cached reference is the `value_id` and the `value_offset` of a StoredRow, followed by its
-`kv`."""
+"""A cached reference is a StoredRow's `value_id` and `value_offset`, followed by its `kv`."""
 
 _BATCHES_OF_ROWS: Final = (
     "id IN (SELECT (SELECT min(id) FROM row_batch WHERE id >= wanted.value)"
@@ -239,8 +238,10 @@ class RowTable:
     def _separate_value(
         self, row: Row, new_values: list[NewValue], claimed: list[int]
     ) -> tuple[Any, ...]:
-        """Returns the fields of a row's StoredRow. It adds a large value to one of the two
-        lists."""
+        """Returns the fields of a row's StoredRow.
+
+        A large value is added to `claimed` if the log has stored it, and else to `new_values`.
+        """
         kv = row.kv
         field_start, start, end = locate_value(kv)
         if end - start < values.LARGE_VALUE_BYTES:
@@ -265,11 +266,11 @@ class RowTable:
     def delete(self, connection: sqlite3.Connection, numbers: Sequence[int]) -> None:
         """Deletes rows. There must be no old rows left."""
         batches = self._select(self._database.query, _BATCHES_OF_ROWS, (id_list(numbers),))
-        doomed = set(numbers)
+        unwanted = set(numbers)
         survivors = {
-            id: [row for row in batch if row.number not in doomed] for id, batch in batches
+            id: [row for row in batch if row.number not in unwanted] for id, batch in batches
         }
-        deleted = [row for _, batch in batches for row in batch if row.number in doomed]
+        deleted = [row for _, batch in batches for row in batch if row.number in unwanted]
         self._batches.delete(connection, list(survivors))
         self._insert_batches(
             connection, [_blob_of(id, batch) for id, batch in survivors.items() if batch]

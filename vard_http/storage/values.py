@@ -8,6 +8,9 @@ machine nor the Raft core knows about any of this.
 A value thus has one or two owners: an entry, a row, or both. The table `shared_value` lists those
 with two. Every change of ownership is part of the transaction that writes or deletes the owner, so
 no crash can lose a value or leak one.
+
+The log *offers* each value of a committed append, a row *claims* an offer with equal bytes, and the
+log *withdraws* the remaining offers before it deletes their entries.
 """
 
 import re
@@ -164,6 +167,5 @@ class LargeValues:
             parameters,
         ).rowcount
         connection.execute(f"DELETE FROM shared_value WHERE id IN {IDS}", parameters)
-        # A deletion changes the value's leaf page. Freeing its overflow pages writes next to
-        # nothing.
+        # A deletion changes the value's leaf page. Freeing its overflow pages writes little.
         self._database.count_pages(deleted)

@@ -282,8 +282,7 @@ class V3Keyspace(Keyspace):
         if scope is Scope.PREFIX:
             ranges = [KeyRange.of_prefix(root)]
         elif root in (b"", b"/"):
-            # As in v2, a script with an empty variable in `rm -r /$NAME` must not delete
-            # everything.
+            # As in v2, `rm -r /$NAME` with an empty variable must not delete everything.
             reason = f"-r does not delete the root; use --prefix '{key}' to delete all these keys"
             raise command_error(ExitCode.SERVER_ERROR, reason)
         else:

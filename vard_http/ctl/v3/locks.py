@@ -27,8 +27,7 @@ class Contender(NamedTuple):
     """A Contender holds a lock or waits for it.
 
     `client` and `since` (in seconds since 1970) are empty and 0 if the server has not recorded
-    them.
-    `ttl` is None for a key without a lease.
+    them. `ttl` is None for a key without a lease.
     """
 
     kv: v3.KeyValue

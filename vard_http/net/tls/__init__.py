@@ -1,4 +1,4 @@
-"""Implements TLS: loading certificates, verifying peers and accepting TLS connections.
+"""This package implements TLS: loading certificates, verifying peers and accepting TLS connections.
 
 A member has two `TlsContexts`, one for clients and one for peers, each built from `TlsSettings`.
 """

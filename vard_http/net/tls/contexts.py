@@ -1,4 +1,4 @@
-"""Builds ssl contexts that follow etcd's rules, and reports why a handshake failed."""
+"""This module builds ssl contexts that follow etcd's rules, and reports why a handshake failed."""
 
 import contextlib
 import ssl

@@ -1,4 +1,4 @@
-"""Identifies the other end of a connection by its certificate, as etcd's pkg/transport does."""
+"""This module identifies the other end of a connection by its certificate, as etcd does."""
 
 import asyncio
 import contextlib

@@ -1,4 +1,4 @@
-"""Keeps the TLS contexts for clients or for peers up to date, and checks peer certificates.
+"""This module keeps the TLS contexts for clients or peers current, and checks peer certificates.
 
 Besides verifying the chain, it enforces the allowed name and the revocation list, as etcd's
 pkg/transport does.
@@ -37,7 +37,8 @@ class TlsContexts:
         self.settings = settings
         self._http2 = http2
         if settings.allowed_cns and settings.allowed_hostnames:
-            cns, hostnames = ",".join(settings.allowed_cns), ",".join(settings.allowed_hostnames)
+            cns = ",".join(settings.allowed_cns)
+            hostnames = ",".join(settings.allowed_hostnames)
             raise TlsError(
                 "AllowedCN and AllowedHostname are mutually exclusive"
                 f" (cn={quote(cns)}, hostname={quote(hostnames)})"

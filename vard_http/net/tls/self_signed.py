@@ -1,4 +1,4 @@
-"""Creates the self-signed certificates for --auto-tls and --peer-auto-tls."""
+"""This module creates the self-signed certificates for --auto-tls and --peer-auto-tls."""
 
 import contextlib
 import ipaddress

@@ -1,4 +1,4 @@
-"""Accepts TLS connections, runs their handshakes and logs those that are rejected."""
+"""This module accepts TLS connections, runs their handshakes and logs those that are rejected."""
 
 import asyncio
 import contextlib

@@ -1,4 +1,4 @@
-"""Derives the TLS settings from the configuration, creating a certificate for auto-TLS."""
+"""This module derives the TLS settings from the configuration, and sets up auto-TLS."""
 
 from collections.abc import Iterable
 from pathlib import Path

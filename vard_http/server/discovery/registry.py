@@ -27,6 +27,7 @@ from vard_http.server.discovery.common import (
     retry_delay_seconds,
 )
 from vard_http.server.discovery.grpc_client import CallFailed, Channel, ChannelSettings
+from vard_http.v3.mvcc.errors import FAILED_PRECONDITION, INVALID_ARGUMENT
 from vard_http.v3.pb.administration import AuthenticateRequest, AuthenticateResponse
 from vard_http.v3.pb.messages import (
     KeyValue,
@@ -44,10 +45,6 @@ log = Logger("discovery")
 
 _MIN_KEEPALIVE_SECONDS: Final = 10.0
 """Go's gRPC client pings no more often either, because servers reject frequent pings."""
-
-_INVALID_ARGUMENT: Final = 3
-_FAILED_PRECONDITION: Final = 9
-"""Authenticate fails with the first for a wrong password, and the second if auth is disabled."""
 
 
 class Registry:
@@ -111,9 +108,9 @@ class Registry:
                 "/etcdserverpb.Auth/Authenticate", request, AuthenticateResponse
             )
         except CallFailed as error:
-            if error.code == _INVALID_ARGUMENT:
+            if error.code == INVALID_ARGUMENT:  # The name or the password is wrong.
                 raise DiscoveryError(str(error)) from error
-            if error.code != _FAILED_PRECONDITION:
+            if error.code != FAILED_PRECONDITION:  # That code means that auth is disabled.
                 raise
         else:
             channel.token = response.token

@@ -1,4 +1,4 @@
-"""Decides who may administer the cluster over HTTP. All administrative endpoints call it.
+"""This module decides who may use the administrative HTTP endpoints.
 
 v2 and v3 have separate users. Membership, leadership and backups affect both APIs, so an
 administrator needs the root role in each API that has auth enabled, even if that API is not served.

@@ -1,4 +1,4 @@
-"""Changes v2 users and roles through the Raft log, in the same steps as etcd (v2 contract 14)."""
+"""This module changes v2 users and roles through the log, in etcd's steps (v2 contract 14)."""
 
 import time
 from collections.abc import Callable

@@ -1,4 +1,4 @@
-"""Authenticates v2 clients and checks their permissions on keys (v2 contract 14.1, 14.5)."""
+"""This module authenticates v2 clients and checks key permissions (v2 contract 14.1, 14.5)."""
 
 from collections.abc import Callable
 from functools import partial

@@ -1,4 +1,4 @@
-"""Defines `Backend`, the operations that the v2 API needs, and implements it for a member.
+"""This module defines `Backend`, the operations that v2 needs, and implements it for a member.
 
 v2/on_v3/ has the other implementation, which stores the v2 keys in a v3 cluster.
 """

@@ -1,4 +1,4 @@
-"""Translates a /v2/keys request into an operation: Get, Watch or Write (v2 contract 4, 5.1)."""
+"""This module translates a /v2/keys request into a Get, Watch or Write (v2 contract 4, 5.1)."""
 
 import contextlib
 from typing import Final, final

@@ -1,4 +1,4 @@
-"""Reports /v2/keys requests to the member's `Accounting`."""
+"""This module reports /v2/keys requests to the member's `Accounting`."""
 
 from collections.abc import Callable
 from time import monotonic
@@ -17,7 +17,7 @@ from vard_http.v2.api.request import Response
 
 
 def range_of(path: bytes, *, recursive: bool) -> tuple[bytes, bytes]:
-    """Returns a path of the store as a key and a range end, in the way of v3."""
+    """Returns a path of the store as a v3 key and range end."""
     key = path.removeprefix(KEYS_PREFIX)
     # "0" is the byte after "/".
     return (key + b"/", key + b"0") if recursive else (key or b"/", b"")

@@ -1,4 +1,4 @@
-"""Defines the `Request` that handlers receive, and common responses."""
+"""This module defines the `Request` that handlers receive, and common responses."""
 
 from collections.abc import Mapping
 from typing import Final

@@ -1,4 +1,4 @@
-"""Defines `Route` and `RouteTable`, which describe an HTTP API to any server.
+"""This module defines `Route` and `RouteTable`, which describe an HTTP API to any server.
 
 server/routes.py lists the routes. Both the built-in listener and the aiohttp application read them.
 """

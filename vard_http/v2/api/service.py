@@ -1,4 +1,4 @@
-"""Defines `Service`, the state that a member's HTTP endpoints share."""
+"""This module defines `Service`, the state that a member's HTTP endpoints share."""
 
 from __future__ import annotations
 

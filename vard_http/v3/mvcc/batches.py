@@ -62,6 +62,7 @@ class Write(msgspec.Struct, array_like=True, gc=False):
     request: Any
 
 
+# The tags are part of the log format.
 class _Put(Write, tag=1):
     request: pb.PutRequest
 

@@ -57,8 +57,7 @@ class Deadlines:
     """
 
     def __init__(self, leases: Leases, now: int, extra: int) -> None:
-        """Gives every lease the time of its checkpoint or its full TTL, plus `extra`
-        nanoseconds."""
+        """Gives every lease its checkpoint's time or its full TTL, plus `extra` nanoseconds."""
         self._deadlines = {
             lease.id: now + (lease.checkpoint or lease.ttl) * _NANOSECONDS_PER_SECOND + extra
             for lease in leases

@@ -2,8 +2,7 @@
 
 Applying a log entry reads nothing from the disk for its response. It records what to read, and as
 of which point in the store's history. The member that serves the client then finishes the
-response in
-slices, after the entry has been applied:
+response in slices, after the entry has been applied:
 
 1. `open` keeps that point readable. It must be called before compacted rows are next deleted.
 2. `select` finds the keys of the ranges. After this the size of the response is known.

@@ -275,7 +275,7 @@ class Revisions:
                     if cost >= _HASH_SLICE_BYTES:
                         cost = 0
                         yield
-            next_key = items[-1].key + b"\0"
+            next_key = items[-1].key + b"\0"  # This is the next key in byte order.
             yield
 
     # Writing.

@@ -66,7 +66,7 @@ def _read_message(message: type[M], value: object, depth: int) -> M:
     for name, item in value:
         if name not in ranks:
             continue
-        field = declared[ranks[name] // 2]
+        field = declared[ranks[name] // 2]  # Each field has two spellings, with adjacent ranks.
         if field.name in seen:
             raise GoJsonError(f'proto: duplicate field "{name}"')
         seen.add(field.name)

@@ -410,8 +410,7 @@ class GrpcCall(msgspec.Struct, eq=False):
             self._fail(error)
 
     def close(self, code: int = CANCELED) -> None:
-        """Releases the call's resources, and reports it with the status `code`. Every call ends
-        here."""
+        """Ends every call: releases its resources, and reports it with the status `code`."""
         if self.closed:
             return
         self.closed = True

@@ -33,6 +33,7 @@ STREAMS_PER_COLLECTION: Final = 2000
 """This many open streams are visited each second. Any others are visited in the next seconds."""
 
 _ANY_KEY: Final = (None, b"")
+"""This is the key and the range end of a request that names no key."""
 
 
 def client_of(call: Call) -> Client:

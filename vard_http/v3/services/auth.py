@@ -94,8 +94,7 @@ class AuthService:
         self._executor.read(call, request, query, serializable=False)
 
     def grant_permission(self, call: Call, request: pb.AuthRoleGrantPermissionRequest) -> None:
-        """Serves RoleGrantPermission. The store accepts a range without keys, but a claim may
-        not."""
+        """Serves RoleGrantPermission. Some claimed versions reject a range without keys."""
 
         def admitted() -> None:
             is_empty = request.perm is not None and _covers_no_key(request.perm)

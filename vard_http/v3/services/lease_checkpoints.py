@@ -102,7 +102,7 @@ class LeaseCheckpointer:
     # Clearing checkpoints.
 
     def confirm_renewal(self, lease: Lease) -> bool:
-        """Returns whether a renewal may be acknowledged. If not, it starts what makes that so."""
+        """Returns whether a renewal may be acknowledged. If not, it clears the checkpoint."""
         self._renewed.add(lease.id)
         if lease.id not in self._checkpointed:
             return True

@@ -172,8 +172,7 @@ class MaintenanceService:
         return pb.Headed()
 
     async def defragment(self, call: Call, request: pb.DefragmentRequest) -> pb.Headed:
-        """Returns this member's free space to the file system now, while the member keeps
-        serving."""
+        """Returns this member's free space to the file system, while it keeps serving."""
         self._authorizer.authorize_locally(call, request)
         # Compacted rows must be deleted first, so that their space is reclaimed too.
         await await_callback(lambda done: self._member.when_compacted(lambda: done(None)))

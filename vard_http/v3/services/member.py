@@ -160,8 +160,7 @@ class MemberHost:
             self.identify(response.header)
 
     def respond(self, call: Call, response: Any) -> None:
-        """Sends a Message or a PendingResponse from the store, whose values may still have to be
-        read."""
+        """Sends a Message, or a PendingResponse whose values still have to be read."""
         if type(response) is PendingResponse:
             self.fill_header(response.message)
             send_deferred(call, response, self.slices)

@@ -187,7 +187,8 @@ def _load_key_pair(_: str, private: bytes, public: bytes) -> tuple[Any, Any]:
     from cryptography.hazmat.primitives import serialization
     from cryptography.x509 import load_pem_x509_certificate
 
-    private, public = to_utf8(private), to_utf8(public)
+    private = to_utf8(private)
+    public = to_utf8(public)
     if private:
         key: Any = serialization.load_pem_private_key(private, None)
         return key, key.public_key()
