@@ -21,7 +21,7 @@ from tests.ui.browser import open_page, running_browser
 from tests.ui.steps import edit, open_v3, put_v3, records
 
 IMAGES: Final = Path(__file__).parents[1] / "docs" / "images"
-RECORDING_SECONDS: Final = 120
+RECORDING_SECONDS: Final = 105
 OUTAGE_SECONDS: Final = 5
 SETTLE_MS: Final = 3000
 FLAGS: Final = ("--warning-unary-request-duration=100ms",)

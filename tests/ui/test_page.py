@@ -171,7 +171,8 @@ def test_a_phone_needs_no_sideways_scrolling(cluster: Cluster, browser: Browser)
             expect(page.locator(f"#view-{view.lower()}")).to_be_visible()
             assert page.evaluate("document.documentElement.scrollWidth") <= 360, view
         put_v3(cluster.servers[0], long.encode(), b"z" * 400)
-        open_v3(page, long).get_by_role("list", name="History").get_by_role("listitem").click()
+        history = open_v3(page, long).get_by_role("list", name="History")
+        history.get_by_role("listitem").last.click()
         expect(page.get_by_role("button", name="Restore this value")).to_be_visible()
         assert page.evaluate("document.documentElement.scrollWidth") <= 360
 

@@ -118,15 +118,18 @@ export class Locks {
         async (ID) => signal.aborted || leases.set(ID, await this.holders.lease(ID)),
       );
     const ofKeys = text ? await this.holders.leasesOf(wanted) : [];
-    await readLeases([...ofKeys, ids.find((ID) => ID === unhex(text)), ...ids.slice(0, this.limit)]);
+    await readLeases([
+      ...ofKeys,
+      ids.find((ID) => ID === unhex(text)),
+      ...ids.slice(0, this.limit),
+    ]);
     const matches = (lease) =>
       lease && (hex(lease.ID).includes(text) || lease.keys?.some((key) => key.includes(wanted)));
     const names = [...leases.values()]
       .filter(matches)
       .flatMap(({ ID, keys }) => (keys ?? []).map((key) => lockOf(key, ID)));
-    const locks = await mapConcurrently(
-      [...new Set(names)].filter(Boolean).sort(),
-      (name) => this.holders.lock(name),
+    const locks = await mapConcurrently([...new Set(names)].filter(Boolean).sort(), (name) =>
+      this.holders.lock(name),
     );
     const contenders = locks.flatMap(({ name, contenders: queue, count }) =>
       queue.map((node, place) => ({ ...node, ID: node.lease, name, place, count })),
