@@ -25,9 +25,9 @@ def filled():
     with Server(warning_unary_request_duration="1ns") as server:
         with v3_client(server) as new, v2_client(server) as old:
             new.put(POD_KEY, POD)
+            new.put(b"/odd\n\x1b\xff/k", "")
             for number in range(20):
                 new.put(f"/flood/{number}", "")
-            new.put(b"/odd\n\x1b\xff/k", "")
             old.set("/app/port", "80")
         yield server
 

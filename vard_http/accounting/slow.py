@@ -18,7 +18,7 @@ log = Logger("requests")
 
 MAX_LISTED_REQUESTS: Final = 500
 
-EXAMINED_PER_SECOND: Final = 50
+EXAMINED_PER_SECOND: Final = 20
 """An overloaded member has only slow requests. Beyond this many, only slower ones are examined."""
 
 _SLOWER_FACTOR: Final = 1.25
