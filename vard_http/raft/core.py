@@ -27,7 +27,12 @@ from vard_http.raft.membership import (
 from vard_http.raft.messages import CONFIGURATION, NOBODY, AnyMessage, Entry, Propose, Ready
 from vard_http.raft.read_index import handle_read_index
 from vard_http.raft.replication import advance_commit_index, do_leader
-from vard_http.raft.snapshots import receive_queued_chunk, record_chunk_size, snapshot_taken
+from vard_http.raft.snapshots import (
+    next_chunk,
+    receive_queued_chunk,
+    record_chunk_size,
+    snapshot_taken,
+)
 from vard_http.raft.state import RandomSource, Recovered, Settings, State
 
 MAX_COMMITTED_ENTRIES_PER_READY = 4096
@@ -201,6 +206,14 @@ class Raft:
         """
         if (progress := self.state.progress.get(to)) is not None:
             progress.become_snapshot(self.state.snapshot)
+
+    def next_snapshot_chunk(self, to: int) -> msg.InstallSnapshot | None:
+        """Returns the message that follows the chunk just filled, unless flow control blocks it.
+
+        A Ready has at most one chunk for each follower. With this, the caller can send more.
+        """
+        progress = self.state.progress.get(to)
+        return None if progress is None else next_chunk(self.state, progress)
 
     def fill_chunk(
         self, to: int, m: msg.InstallSnapshot, data: bytes, last: bool, transfer: int = 0

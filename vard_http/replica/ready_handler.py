@@ -5,11 +5,13 @@ entries to the state machine, and passes each outcome to the client that is wait
 """
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from typing import Final
 
 from vard_http.logger import Logger
 from vard_http.peer import Transport
 from vard_http.raft import CONFIGURATION, NORMAL, Raft, Ready, decode_data
+from vard_http.raft.log import data_bytes
 from vard_http.raft.messages import AnyMessage, Entry, InstallSnapshot, ReadState, SnapshotMeta
 from vard_http.replica.callbacks import run_callback
 from vard_http.replica.clock import Clock
@@ -24,6 +26,12 @@ from vard_http.statemachine import REQUEST_NUMBER_BYTES, UNFINISHED, Machine
 from vard_http.storage import Storage, StorageFull
 
 log = Logger("node")
+
+SNAPSHOT_BYTES_PER_LOG_BYTE: Final = 2
+"""A snapshot is sent this much faster than the log grows, if its receiver keeps up.
+
+The leader retains all that is written during a transfer, and the receiver has to apply it.
+"""
 
 
 class ReplicaReadyHandler:
@@ -73,6 +81,8 @@ class ReplicaReadyHandler:
         self._reads = reads
         self._presence = presence
         self._reconfiguration = reconfiguration
+        self._new_entries: Sequence[Entry] = ()
+        """These are the entries of the current Ready."""
         self._on_written: WrittenCallback = lambda ready, error: None
 
     def register_written_callback(self, on_written: WrittenCallback) -> None:
@@ -83,30 +93,35 @@ class ReplicaReadyHandler:
         self._traffic.send(self._transport, appends, self._clock.monotonic())
 
     def write(self, ready: Ready) -> bool:
+        self._new_entries = ready.entries
         return self._writer.write(ready, self._on_written)
 
     def send(self, messages: Sequence[tuple[int, AnyMessage]]) -> None:
-        outgoing = []
+        outgoing: list[tuple[int, AnyMessage]] = []
         for to, message in messages:
-            complete = self._attach_chunk(to, message)
-            if complete is not None:
-                outgoing.append((to, complete))
+            if type(message) is InstallSnapshot:
+                outgoing += [(to, chunk) for chunk in self._filled_chunks(to, message)]
+            else:
+                outgoing.append((to, message))
         self._transport.send(outgoing)
 
-    def _attach_chunk(self, to: int, message: AnyMessage) -> AnyMessage | None:
-        """Adds the snapshot data to an InstallSnapshot, and returns other messages unchanged.
+    def _filled_chunks(self, to: int, first: InstallSnapshot) -> Iterator[InstallSnapshot]:
+        """Yields `first` with its data, and further chunks if the log has just grown by more.
 
-        Returns None, and restarts the transfer, if the chunk is no longer available.
+        It restarts the transfer if a chunk is no longer available.
         """
-        if type(message) is not InstallSnapshot:
-            return message
         sender = self._snapshotter.sender
-        chunk = sender.chunk(to, message.meta, message.chunk, self._clock.monotonic())
-        if chunk is None:
-            self._raft.restart_snapshot_transfer(to)
-            return None
-        data, is_last = chunk
-        return self._raft.fill_chunk(to, message, data, is_last, sender.transfer_number(to))
+        remaining = SNAPSHOT_BYTES_PER_LOG_BYTE * data_bytes(self._new_entries)
+        message: InstallSnapshot | None = first
+        while message is not None:
+            chunk = sender.chunk(to, message.meta, message.chunk, self._clock.monotonic())
+            if chunk is None:
+                self._raft.restart_snapshot_transfer(to)
+                return
+            data, is_last = chunk
+            yield self._raft.fill_chunk(to, message, data, is_last, sender.transfer_number(to))
+            remaining -= len(data)
+            message = self._raft.next_snapshot_chunk(to) if remaining > 0 else None
 
     def install(self, meta: SnapshotMeta) -> None:
         self.unapplied.clear()  # The snapshot covers these entries.

@@ -253,6 +253,33 @@ class ChunkLimitedNetwork(Network):
             super()._arrive(source, target, message)
 
 
+async def test_a_snapshot_is_sent_faster_than_the_log_grows(tmp_path):
+    network = ChunkLimitedNetwork()
+    replicas = await start_with_short_logs(tmp_path, network)
+    isolated, _, leader = sorted(replicas, key=lambda replica: replica.is_leader)
+    network.cut.add(isolated.me)
+    for number in range(45):
+        await propose(leader, put(bytes(100_000), b"/1/%d" % number))
+    await until(lambda: leader.raft.state.log.offset > 30)
+    sizes = []
+    send = leader.transport.send
+
+    def send_and_write(messages):
+        chunks = [message for _, message in messages if isinstance(message, InstallSnapshot)]
+        sizes.append(sum(len(chunk.data) for chunk in chunks))
+        if any(chunk.chunk == 2 for chunk in chunks):
+            propose(leader, put(bytes(400_000)))
+        return send(messages)
+
+    leader.transport.send = send_and_write
+    network.chunks = 1000
+    network.cut.clear()
+    await until(lambda: have_converged(replicas))
+    assert max(sizes) >= 800_000
+    for replica in replicas:
+        await replica.stop()
+
+
 @pytest.mark.parametrize("chunks", [1, 0], ids=["retained", "compacted if the follower is silent"])
 async def test_the_log_is_retained_on_disk_during_a_snapshot_transfer(tmp_path, chunks):
     network = ChunkLimitedNetwork()
