@@ -24,6 +24,9 @@ IMAGES: Final = Path(__file__).parents[1] / "docs" / "images"
 RECORDING_SECONDS: Final = 105
 OUTAGE_SECONDS: Final = 5
 SETTLE_MS: Final = 3000
+PAGE_LOAD_MS: Final = 15_000
+"""Loading the page slows the members down, which the percentiles show for ten seconds."""
+
 FLAGS: Final = ("--warning-unary-request-duration=100ms",)
 DESKTOP: Final = {"width": 1200, "height": 900}
 README_HEIGHT_PX: Final = 1262
@@ -43,7 +46,7 @@ def main() -> None:
         member = cluster.followers()[0]
         wait_through_an_election(cluster)
         with open_page(browser, member.endpoint.client_url, viewport=DESKTOP) as page:
-            page.wait_for_timeout(SETTLE_MS)
+            page.wait_for_timeout(PAGE_LOAD_MS)
             page.set_viewport_size({"width": DESKTOP["width"], "height": README_HEIGHT_PX})
             save_screenshot(page, "ui-cluster-light")
             page.emulate_media(color_scheme="dark")
