@@ -43,38 +43,33 @@ validation:
 
 nav:
   - Home: index.md
-  - Quick start: five-minutes.md
-  - User guide:
-      - Common tasks: jobs.md
-      - vardctl: vardctl.md
-      - Python client for v2: client.md
-      - Python client for v3: client-v3.md
-      - Python client reference: reference.md
-      - Embedding and pytest: embedding.md
-      - The v2 API by example: api.md
-      - The v3 API by example: v3.md
-      - Compatibility with etcd: compatibility.md
-      - The v2 contract: internals/etcd-v2-contract.md
-      - The v3 contract: internals/etcd-v3-contract.md
-      - The contract of etcd 3.5 to 3.7: internals/etcd-today-contract.md
-      - vard's wire protocol: vard-protocol.md
-  - Administration:
-      - Installing and running: running.md
+  - Quick start: quickstart.md
+  - Set up:
+      - Deployment: deploy.md
       - Kubernetes: kubernetes.md
-      - Configuration reference: configuration.md
-      - Addresses and reverse proxies: networking.md
-      - Migrating from etcd and back: moving.md
-      - The v2 gateway: gateway.md
-      - A local development cluster: dev.md
-      - HTTP servers and aiohttp: http-servers.md
-      - The web UI: ui.md
-      - Operations: operations.md
-      - Monitoring: monitoring.md
-      - Metrics reference: metrics.md
-      - Runbooks: runbooks.md
+      - Sizing: sizing.md
+      - Networking: networking.md
       - Security: security.md
+      - Migration: migration.md
+      - The v2 gateway: gateway.md
+  - Operate:
+      - Operations: operations.md
+      - Upgrade and rollback: upgrade.md
+      - Monitoring: monitoring.md
+      - Command-line tools: tools.md
+      - The web UI: ui.md
+  - Develop:
+      - The APIs: api.md
+      - Python client: python-client.md
+      - Embedding and pytest: embedding.md
+      - HTTP servers and aiohttp: http-servers.md
+  - Reference:
+      - Configuration: configuration.md
+      - Metrics: metrics.md
+      - Limits: limits.md
+      - Compatibility with etcd: compatibility.md
+      - Python classes: reference.md
       - Benchmarks: benchmarks.md
-      - FAQ: faq.md
   - Internals:
       - Architecture: internals/architecture.md
       - A tour of the Raft code: internals/raft-tour.md
@@ -82,3 +77,7 @@ nav:
       - Departures from Raft.v: internals/raft.md
       - Verification: internals/verification.md
       - Dependencies: internals/dependencies.md
+      - The v3 contract: internals/etcd-v3-contract.md
+      - The contract of etcd 3.5 to 3.7: internals/etcd-today-contract.md
+      - The v2 contract: internals/etcd-v2-contract.md
+      - vard's wire protocol: internals/vard-protocol.md

@@ -46,7 +46,7 @@ snapshot-count: 100000
 
 # These limit the stored bytes of each API (0 is 2 GiB for v3 and no limit for v2; negative is no
 # limit), the bytes in one request, the client connections (0 is as many as the open file limit
-# allows) and the concurrent watches (0 is no limit).
+# allows) and the concurrent v2 watches (0 is no limit).
 # quota-backend-bytes: 0
 # max-request-bytes: 1572864
 # max-connections: 0

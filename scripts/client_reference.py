@@ -20,8 +20,7 @@ from vard_http.client.v3.clients import Txn
 
 HEAD: Final = """# Reference of the Python clients
 
-This page is generated from the docstrings. There are guides for [v3](client-v3.md) and
-[v2](client.md).
+This page is generated from the docstrings. [The Python client](python-client.md) is the guide.
 """
 _RETURNED_CLASSES: Final = {"v3": (Txn, Kept, Mirror)}
 """No package exports these classes, but the clients return instances of them."""

@@ -1,4 +1,4 @@
-# These alerts adapt etcd's monitoring mixin to the metrics of vard_http. docs/runbooks.md explains
+# These alerts adapt etcd's monitoring mixin to the metrics of vard_http. docs/monitoring.md says
 # how to respond to each one, under the alert's name.
 groups:
   - name: vard-http

@@ -1,11 +1,11 @@
-"""This module extracts the example commands from docs/moving.md."""
+"""This module extracts the example commands from docs/migration.md."""
 
 from __future__ import annotations
 
 import re
 from pathlib import Path
 
-GUIDE = Path(__file__).parents[2] / "docs" / "moving.md"
+GUIDE = Path(__file__).parents[2] / "docs" / "migration.md"
 
 
 def guide_commands(heading: str) -> list[str]:

@@ -1,4 +1,4 @@
-"""These tests run the commands in docs/moving.md, with only addresses and paths replaced."""
+"""These tests run the commands in docs/migration.md, with only addresses and paths replaced."""
 
 from __future__ import annotations
 

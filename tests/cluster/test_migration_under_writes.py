@@ -1,4 +1,4 @@
-"""This test migrates active clients to a gateway and back, with the commands in docs/moving.md.
+"""This test migrates active clients to a gateway and back, with the commands in docs/migration.md.
 
 Set MOVED_KEYS, for example to 100000, to change the number of keys.
 """

@@ -18,7 +18,7 @@ from tests.unit.backup.etcd_files import write_file
 pytestmark = pytest.mark.etcd
 
 KEYS = int(os.environ.get("SNAPSHOT_KEYS", "100"))
-"""This must be a multiple of 100. docs/moving.md gives timings for 100,000 keys."""
+"""This must be a multiple of 100."""
 
 ALL = {"key": "AA==", "range_end": "AA=="}
 

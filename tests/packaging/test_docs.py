@@ -4,20 +4,16 @@ from __future__ import annotations
 
 import re
 import shutil
-import subprocess
-import sys
-from pathlib import Path
 
 import pytest
 
-from tests.harness.ports import lease_port
 from tests.harness.processes import Server, start_server
 from tests.packaging.distributions import ROOT
 from tests.packaging.examples import find_examples, normalize, output_matches, run_example
 from vard_http.server.routes import PROCESS_ROUTES, REPLICA_ROUTES, V2_AUTH_ROUTES, V2_ROUTES
 
 DOCS = ROOT / "docs"
-PAGES = ("README.md", "docs/api.md", "docs/five-minutes.md", "docs/v3.md")
+PAGES = ("README.md", "docs/api.md", "docs/quickstart.md")
 INTERNALS = tuple(
     f"docs/internals/{name}.md"
     for name in ("architecture", "raft", "raft-tour", "v3-store", "verification")
@@ -66,33 +62,11 @@ def test_only_the_documented_endpoints_are_open_without_credentials() -> None:
     )
 
 
-@pytest.mark.skipif(shutil.which("openssl") is None, reason="needs openssl")
-def test_the_documented_tls_commands_work(tmp_path: Path) -> None:
-    text = (DOCS / "security.md").read_text().partition("\n## TLS\n")[2].partition("\n## ")[0]
-    blocks = re.findall(r"(?:^    .*\n)+", text, re.MULTILINE)
-    clients = lease_port()
-    peers = lease_port()
-    for documented, local in (
-        ("10.0.0.1", "127.0.0.1"),
-        (":2379", f":{clients.port}"),
-        (":2380", f":{peers.port}"),
-        ("vard-http ", f"exec {sys.executable} -m vard_http "),
-        ("curl ", "curl -sSf --retry 60 --retry-delay 1 --retry-all-errors "),
-    ):
-        blocks = [block.replace(documented, local) for block in blocks]
-    certificates, member, client = blocks
-    subprocess.run(["bash", "-ec", certificates], cwd=tmp_path, check=True, capture_output=True)
-    with (tmp_path / "log").open("wb") as log:
-        started = ["bash", "-c", member]
-        process = subprocess.Popen(started, cwd=tmp_path, stdout=log, stderr=log)
-    try:
-        result = subprocess.run(["bash", "-c", client], cwd=tmp_path, capture_output=True)
-    finally:
-        process.terminate()
-        process.wait()
-        clients.release()
-        peers.release()
-    assert result.stdout == b'{"health":"true"}', (result.stderr, (tmp_path / "log").read_text())
+def test_the_python_example_of_the_readme_runs() -> None:
+    (source,) = re.findall(r"(?s)```python\n(.*?)```", (ROOT / "README.md").read_text())
+    variables = {}
+    exec(compile(source, "README.md", "exec"), variables)
+    assert not variables["etcd"].is_running
 
 
 def _without_a_user(server: Server, path: str) -> int:
@@ -113,6 +87,26 @@ def test_source_files_named_in_a_page_exist(page: str) -> None:
 
 @pytest.mark.smoke
 @pytest.mark.parametrize("page", ["README.md", "CHANGELOG.md", "CONTRIBUTING.md"])
-def test_the_links_of_top_level_pages_lead_to_files(page: str) -> None:
-    links = re.findall(r"\]\((?!https?:)([^)#]+)", (ROOT / page).read_text())
-    assert [link for link in links if not (ROOT / link).exists()] == []
+def test_the_links_of_top_level_pages_lead_to_files_and_headings(page: str) -> None:
+    links = re.findall(r"\]\((?!https?:)([^)#]+)#?([^)]*)", (ROOT / page).read_text())
+    assert [path for path, _ in links if not (ROOT / path).exists()] == []
+    assert [(path, name) for path, name in links if name and name not in _anchors(path)] == []
+
+
+def _anchors(page: str) -> set[str]:
+    headings = re.findall(r"^#+ (.*)", (ROOT / page).read_text(), re.MULTILINE)
+    return {re.sub(r"[^\w -]", "", heading).lower().replace(" ", "-") for heading in headings}
+
+
+@pytest.mark.smoke
+def test_the_pages_that_the_product_names_exist() -> None:
+    files = [
+        file
+        for folder in ("vard_http", "config", "loadtest", "scripts")
+        for file in (ROOT / folder).rglob("*.*")
+        if file.suffix in (".py", ".toml", ".txt", ".js", ".yaml", ".yml", ".service")
+    ]
+    named = {page for file in files for page in re.findall(r"docs/[\w/-]+\.md", file.read_text())}
+    assert "docs/operations.md" in named
+    # `make docs` generates the reference.
+    assert {page for page in named if not (ROOT / page).exists()} <= {"docs/reference.md"}

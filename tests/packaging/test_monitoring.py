@@ -84,7 +84,7 @@ def test_each_panel_uses_the_provisioned_data_source() -> None:
 
 
 def test_each_alert_has_a_runbook_and_each_runbook_an_alert() -> None:
-    text = (ROOT / "docs" / "runbooks.md").read_text()
+    text = (ROOT / "docs" / "monitoring.md").read_text()
     headings = re.findall(r"^### (Vard\w+)$", text, re.MULTILINE)
     assert headings == [rule["alert"] for rule in alerts()]
 

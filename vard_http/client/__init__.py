@@ -1,7 +1,7 @@
 """This package is a client for etcd's v2 API, as served by vard_http and by etcd.
 
 `Client` blocks and `AsyncClient` is for asyncio. Both need only the standard library.
-docs/client.md is the user guide, and the subpackage `v3` has the clients for the v3 API.
+docs/python-client.md is the user guide, and the subpackage `v3` has the clients for the v3 API.
 
 operations.py assembles the clients from the calls in keys.py, cluster.py and accounts.py.
 exchange.py decides on retries without doing I/O, and connections.py speaks HTTP.

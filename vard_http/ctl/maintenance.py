@@ -89,7 +89,7 @@ def compact(
     """Discard the v3 values that were overwritten or deleted up to REVISION.
 
     Earlier revisions can then no longer be read or watched. Without REVISION and --keep, all old
-    values are discarded after a confirmation. `defragment` returns the space to the file system.
+    values are discarded after a confirmation. The members then free the space by themselves.
     """
     if revision is not None and keep is not None:
         raise command_error(ExitCode.BAD_ARGUMENTS, "give either REVISION or --keep")
@@ -116,7 +116,7 @@ def defragment(session: Session, all_members: bool) -> int:
     """Return the free space in the members' databases to the file system.
 
     The endpoints, or with --cluster all members, are defragmented one at a time. The exit status is
-    4 if that fails for any of them.
+    4 if that fails for any of them. vard_http does this by itself, so only etcd needs it.
     """
     client = session.v3
     status = ExitCode.SUCCESS

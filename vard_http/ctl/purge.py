@@ -37,8 +37,8 @@ def purge(session: Session, prefix: str | None, yes: bool, wait: float) -> None:
     """Delete the history of all keys, or of the keys that start with PREFIX, on all members.
 
     This covers both APIs and cannot be undone. Current values remain, and so do v3 revisions that
-    have not been compacted, so compact first. Each member then rewrites its database file, as in a
-    defragmentation. With auth enabled, only root may purge.
+    have not been compacted, so compact first. Each member then copies its database file, and does
+    not serve meanwhile. With auth enabled, only root may purge.
     """
     if prefix == "":
         reason = "PREFIX is empty; leave it out to purge all history"

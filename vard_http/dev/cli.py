@@ -17,7 +17,7 @@ from vard_http.terminal import write
 
 @click.command(
     context_settings={"max_content_width": 100, "help_option_names": ["-h", "--help"]},
-    epilog="Ctrl-C, SIGTERM, SIGHUP and `quit` stop all nodes. See docs/dev.md.",
+    epilog="Ctrl-C, SIGTERM, SIGHUP and `quit` stop all nodes. See docs/tools.md.",
 )
 @click.option("--nodes", type=click.IntRange(1, MAX_NODES), help="Number of nodes (default: 3).")
 @click.option(

@@ -4,7 +4,7 @@ It follows vard's Shim.ml and VarDSerialization.ml. A frame is a 4-byte little-e
 followed by ASCII text. A client's first frame is its ID, and each later one is a request such as
 `1 PUT key value -`. The server sends only responses.
 
-vard is the key-value store of the Verdi project (docs/vard-protocol.md).
+vard is the key-value store of the Verdi project (docs/internals/vard-protocol.md).
 """
 
 import re

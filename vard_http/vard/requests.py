@@ -3,7 +3,7 @@
 Only the leader accepts requests. The state machine caches each client's last output, so a request
 that is retried is applied only once.
 
-vard is the key-value store of the Verdi project (docs/vard-protocol.md).
+vard is the key-value store of the Verdi project (docs/internals/vard-protocol.md).
 """
 
 import functools

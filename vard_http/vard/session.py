@@ -1,6 +1,6 @@
 """This module handles the connections of vard's clients, with timeouts and backpressure.
 
-vard is the key-value store of the Verdi project (docs/vard-protocol.md).
+vard is the key-value store of the Verdi project (docs/internals/vard-protocol.md).
 """
 
 import asyncio

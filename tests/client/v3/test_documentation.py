@@ -1,4 +1,4 @@
-"""These tests run the examples of docs/client-v3.md, and its programs while members are killed."""
+"""These tests run the v3 examples of docs/python-client.md, some while members are killed."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.processes import Kind, Server, etcd_release
 from vard_http.client.v3 import Client
 
-PAGE = (Path(__file__).parents[3] / "docs" / "client-v3.md").read_text()
-BLOCKS = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
+PAGE = (Path(__file__).parents[3] / "docs" / "python-client.md").read_text()
+BLOCKS = re.findall(r"```python\n(.*?)```", PAGE.partition("\n## v2\n")[0], re.DOTALL)
 CONFIGURATION, WORKER, REGISTRY = BLOCKS[3:]
 
 REQUEST_TIMEOUT_SECONDS = 15.0
@@ -39,7 +39,7 @@ def test_the_example_prints_the_expected_output(
     program = block.replace("http://127.0.0.1:2379", url).replace("Client()", f'Client("{url}")')
     printed = io.StringIO()
     with contextlib.redirect_stdout(printed):
-        exec(compile(program, "docs/client-v3.md", "exec"), {"__name__": "example"})
+        exec(compile(program, "docs/python-client.md", "exec"), {"__name__": "example"})
     assert re.fullmatch(output, printed.getvalue())
     with Client(url) as client:
         client.delete("/", prefix=True)

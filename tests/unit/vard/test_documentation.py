@@ -1,4 +1,4 @@
-"""These tests execute the examples in docs/vard-protocol.md."""
+"""These tests execute the examples in docs/internals/vard-protocol.md."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from vard_http.statemachine import ServerMachine
 from vard_http.statemachine.vard_sessions import ClientRequest, Operation
 from vard_http.vard.codec import encode_response, parse_client_id, parse_request
 
-PAGE = (Path(__file__).parents[3] / "docs/vard-protocol.md").read_text()
+PAGE = (Path(__file__).parents[3] / "docs/internals/vard-protocol.md").read_text()
 FRAMES = re.findall(r"^    (client|server)  ((?:[0-9a-f]{2} ){4}) (.*)$", PAGE, re.MULTILINE)
 ROWS = re.findall(r"^\| `(1 [A-Z]{3} .*?)` \| .* \| `(.*?)` \| `(.*?)` \|$", PAGE, re.MULTILINE)
 

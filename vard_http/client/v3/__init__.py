@@ -1,7 +1,7 @@
 """This package is a client for etcd's v3 API, as served by vard_http and by etcd.
 
 `Client` blocks and `AsyncClient` is for asyncio. Both use the JSON gateway, so they need only the
-standard library. docs/client-v3.md is the user guide.
+standard library. docs/python-client.md is the user guide.
 """
 
 from vard_http.client.v3.clients import AsyncClient as AsyncClient

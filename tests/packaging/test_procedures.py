@@ -1,0 +1,74 @@
+"""These tests type the procedures of docs/deploy.md and docs/operations.md, with TLS and auth."""
+
+import re
+import shutil
+
+import pytest
+
+from tests.packaging.deployment import MACHINES, Deployment, as_machine, command_blocks, section
+
+pytestmark = pytest.mark.skipif(
+    not (shutil.which("openssl") and shutil.which("curl")), reason="needs openssl and curl"
+)
+
+TEST_SETTINGS = "quota-backend-bytes: 1000000\nbcrypt-cost: 4\n"
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    """Sets up three members as docs/deploy.md says, with a small quota."""
+    with Deployment(tmp_path_factory.mktemp("deployment")) as cluster:
+        cluster.type(*command_blocks("deploy.md", "Create certificates"))
+        settings = re.search(r"(?s)```yaml\n(.*?)```", section("deploy.md", "Start the members"))[1]
+        (start,) = command_blocks("deploy.md", "Start the members")
+        for machine in MACHINES:
+            cluster.configure(machine, settings + TEST_SETTINGS)
+            cluster.type(as_machine(start, machine), machine)
+        cluster.wait_until_ready()
+        for heading in ("Connect", "Enable authentication"):
+            for block in command_blocks("deploy.md", heading):
+                cluster.type(block)
+        yield cluster
+
+
+def test_a_user_has_access_only_to_its_own_keys(cluster):
+    cluster.type("vardctl -u shop:secret put --v3 /shop/open yes")
+    for command in ("-u shop:secret put --v3 /other x", "put --v3 /shop/a x", "put /shop/a x"):
+        output = cluster.type(f"unset ETCDCTL_USER; ! vardctl {command} 2>&1")
+        assert re.search("permission denied|user name is empty|authentication", output), output
+
+
+def test_the_cluster_recovers_from_nospace(cluster):
+    fill = "printf %0600000d 0 | vardctl put --v3 /shop/cache/{} 2>&1 >/dev/null"
+    cluster.type(fill.format("first"))
+    assert "database space exceeded" in cluster.type("! " + fill.format("second"))
+    assert "NOSPACE" in cluster.type("vardctl alarm list")
+    cluster.type(*command_blocks("operations.md", "The NOSPACE alarm"))
+    cluster.type(fill.format("second"))
+
+
+def test_a_member_is_replaced(cluster):
+    cluster.type("vardctl put --v3 /shop/before replacement")
+    cluster.stop(3)
+    change, wipe, start = command_blocks("operations.md", "Replace a member")
+    old_id = re.search(r"(\w+): name=node3", cluster.type("vardctl member list"))[1]
+    cluster.type(change.replace(" ID", f" {old_id}"))
+    cluster.type(wipe + start, 3)
+    cluster.wait_until_ready()
+    assert old_id not in cluster.type("vardctl member list")
+    read = "vardctl --endpoints https://10.0.0.3:2379 get --v3 /shop/before"
+    assert cluster.type(read) == "replacement\n"
+
+
+def test_a_backup_is_restored(cluster):
+    cluster.type("vardctl put --v3 /shop/state saved")
+    cluster.type(*command_blocks("operations.md", "Backup"))
+    cluster.type("vardctl put --v3 /shop/state lost")
+    (restore,) = command_blocks("operations.md", "Restore")
+    for machine in MACHINES:
+        cluster.stop(machine)
+    for machine in MACHINES:
+        cluster.type(as_machine(restore, machine), machine)
+        cluster.start(machine)
+    cluster.wait_until_ready()
+    assert cluster.type("vardctl get --v3 /shop/state") == "saved\n"
