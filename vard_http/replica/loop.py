@@ -149,9 +149,10 @@ class RaftLoop:
     def is_ready_leader(self) -> bool:
         """Returns whether this member is the leader and has applied all earlier terms' entries."""
         raft = self._raft
+        # The core counts entries as applied once they are in a Ready, which may still be writing.
         return (
             raft.is_leader
-            and raft.applied_position().term == raft.term
+            and raft.state.log.term_at(self._handler.applied) == raft.term
             and not self._handler.unapplied
         )
 

@@ -1,17 +1,23 @@
 """These tests check lease checkpoints on real replicas, whose lease clocks they advance."""
 
+import asyncio
+from functools import partial
+
 import pytest
 
-from tests.unit.replica.support import until
+from tests.unit.replica.support import make_replica, propose, until, wait_until_ready
 from tests.unit.v3.mvcc.rows import MemoryRows
-from tests.unit.v3.services.test_lessor import RENEW, cluster, elect
+from tests.unit.v3.services.test_lessor import NO_ELECTIONS, RENEW, cluster, elect
+from vard_http.raft.messages import HardState, ReadIndex
+from vard_http.replica import await_callback
+from vard_http.storage import open_storage
 from vard_http.v3.mvcc.apply import V3Applier
 from vard_http.v3.mvcc.checkpoints import KIND_CHECKPOINTS, Checkpoint, encode_checkpoints
 from vard_http.v3.mvcc.commands import KIND_V3, encode_command
 from vard_http.v3.mvcc.store import MvccStore
 from vard_http.v3.pb import messages as pb
 from vard_http.v3.services import lease_checkpoints, lessor
-from vard_http.v3.services.lessor import UNDECIDED
+from vard_http.v3.services.lessor import UNDECIDED, LeaseQuery, Lessor
 
 TTL = 10_000
 """This is so long that the real time which a test takes does not matter."""
@@ -80,6 +86,45 @@ async def test_a_leader_clears_the_checkpoints_of_its_predecessor(tmp_path):
         await elect(new, old)
         assert (await new.keep_alive(7)).TTL == TTL
         assert checkpoint_of(new) == 0
+
+
+async def test_a_restarted_leader_ignores_a_checkpoint_that_its_log_has_cleared(tmp_path):
+    async with cluster(tmp_path, 1) as (_, old):
+        await old.grant(7, TTL)
+        await age_and_checkpoint(old, 6000)
+        # A restart applies the log up to the stored commit index, and the rest after the election.
+        raft = old.replica.raft
+        hard_state = HardState(raft.term, old.replica.me, raft.commit_index)
+        await old.replica.run_storage_job(lambda: old.replica.storage.append([], hard_state))
+        assert (await old.keep_alive(7)).TTL == TTL
+
+    storage = open_storage(tmp_path / "1", old.replica.storage.identity)
+    replica = make_replica(storage, settings=NO_ELECTIONS)
+    restarted = Lessor(replica, None)
+    append = storage.append
+    loop = asyncio.get_running_loop()
+
+    def during_write():
+        # A peer's message and a proposal make the first commit of the term wait for another write.
+        replica.receive(2, ReadIndex(1))
+        propose(replica)
+        restarted.prepare_grant()
+
+    def append_under_load(entries, hard_state):
+        loop.call_soon_threadsafe(during_write)
+        append(entries, hard_state)
+
+    storage.append = append_under_load
+    replica.start()
+    try:
+        await wait_until_ready(replica)
+        del storage.append
+        query = LeaseQuery(7, renew=False)
+        (seconds,) = await await_callback(partial(restarted.resolve, [query]))
+        assert seconds - replica.settings.election_timeout > TTL - 100
+    finally:
+        restarted.close()
+        await replica.stop()
 
 
 async def test_a_lease_that_is_renewed_in_time_costs_no_entries(tmp_path):
