@@ -166,7 +166,7 @@ FAULTS: tuple[tuple[PlantBug, str, set[str]], ...] = (
 
 KNOWN_SEEDS = {
     snapshot_later_than_its_index: 243,
-    discard_unwritten_rows_immediately: 42,
+    discard_unwritten_rows_immediately: 54,
     number_requests_by_the_date: 164,
     apply_repeated_vard_requests: 20,
     report_not_leader_for_undecided_requests: 137,
