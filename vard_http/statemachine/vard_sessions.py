@@ -3,8 +3,7 @@
 vard is the key-value store of the Verdi project, specified in VarD.v and Raft.v. Its keys are flat,
 and map to files of the v2 tree (docs/internals/vard-protocol.md). To detect repeated requests,
 the last response to each client is replicated too. This is Raft.v's `clientCache`, here with a
-size limit.
-Snapshots store it inside the v2 chunks, as version 0.1 did.
+size limit. Snapshots store it inside the v2 chunks, as version 0.1 did.
 """
 
 from collections.abc import Iterable
