@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import re
 import shutil
 
@@ -83,6 +84,22 @@ def test_source_files_named_in_a_page_exist(page: str) -> None:
     files = [str(file) for folder in folders for file in (ROOT / folder).rglob("*.py")]
     # A page may leave out the leading folders of a path.
     assert {path for path in paths if not any(f.endswith(f"/{path}") for f in files)} == set()
+
+
+@pytest.mark.smoke
+@pytest.mark.parametrize("page", INTERNALS)
+def test_the_definitions_that_a_page_cites_exist(page: str) -> None:
+    cited = re.findall(r"`([\w/]+\.py):([\w.]+)`", (ROOT / page).read_text())
+    assert [(path, name) for path, name in cited if not _is_defined(path, name)] == []
+
+
+def _is_defined(path: str, dotted_name: str) -> bool:
+    node = ast.parse((ROOT / "vard_http" / path).read_text())
+    for name in dotted_name.split("."):
+        node = next((each for each in node.body if getattr(each, "name", None) == name), None)
+        if node is None:
+            return False
+    return True
 
 
 @pytest.mark.smoke
