@@ -12,8 +12,8 @@ from typing import Final
 import msgspec
 from google_crc32c import value as crc32c
 
-from vard_http.storage.database import Query, insert_rows
 from vard_http.storage.errors import damaged
+from vard_http.storage.sql import Query, insert_rows
 
 _CRC_MASK: Final = 0xFFFFFFFF
 

@@ -15,13 +15,13 @@ import sqlite3
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from functools import partial
-from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from vard_http.files import fsync_directory
 from vard_http.randomness import rng
 from vard_http.storage import auto_vacuum, files, schema_script
+from vard_http.storage.drafts import PAGE_SIZE, draft_path, remove_draft
 from vard_http.storage.errors import (
     StorageError,
     StorageFailed,
@@ -31,11 +31,10 @@ from vard_http.storage.errors import (
     is_full,
 )
 from vard_http.storage.read_pool import ReadPool
+from vard_http.storage.sql import BUSY_TIMEOUT_MS, connect, connect_for_reading
 
 if TYPE_CHECKING:
     from sqlite_utils import Migrations
-
-PAGE_SIZE = 4096
 
 CHECKPOINT_PAGES = range(400, 800)
 """A checkpoint is due after this many WAL pages: about 2.5 MB, or 10 ms at 250 MB per second.
@@ -53,11 +52,6 @@ Otherwise every commit of large values would pay for the five fsyncs of a checkp
 
 WAL_LIMIT_BYTES = 16 << 20
 """A WAL that a large transaction has grown is truncated to this size when it restarts."""
-
-_ROWS_PER_STATEMENT = 64
-
-_BUSY_TIMEOUT_MS = 60_000
-"""A connection waits this long for a lock. Only the pool's connections take one, for an instant."""
 
 _MAX_MERGE_ATTEMPTS = 1000
 """A checkpoint is repeated if a read has blocked it, which one read can do only once."""
@@ -85,9 +79,6 @@ _SETTINGS: Sequence[tuple[str, str, object]] = (
     ("temp_store", "MEMORY", 2),
 )
 
-Query = Callable[[str, Sequence[object]], list[tuple[Any, ...]]]
-"""A Query runs SQL with parameters: it is `Database.query` or `Database.read`."""
-
 
 class FreeSpace(NamedTuple):
     """Reports how many bytes can be written without using more disk space.
@@ -113,22 +104,6 @@ def _file_size(path: Path) -> int:
         return 0
 
 
-def _connect(path: Path) -> sqlite3.Connection:
-    # With mode=rw, SQLite fails instead of creating a missing file. The VFS unix-excl locks out
-    # other processes and keeps the WAL's index in memory, so there is no -shm file.
-    uri = f"{path.absolute().as_uri()}?mode=rw&vfs=unix-excl"
-    return sqlite3.connect(uri, uri=True, isolation_level=None, check_same_thread=False, timeout=0)
-
-
-def _create_tables(connection: sqlite3.Connection, migrations: "Migrations | None") -> None:
-    """Applies `migrations`, by default those of this version, to an empty database."""
-    if migrations is None and schema_script.create_tables(connection):
-        return
-    from vard_http.storage import schema  # schema_script.py says why this is imported late.
-
-    schema.migrate(connection, migrations or schema.MIGRATIONS)
-
-
 def _update_tables(
     connection: sqlite3.Connection, path: Path, migrations: "Migrations | None"
 ) -> None:
@@ -141,83 +116,6 @@ def _update_tables(
     if schema.check_version(connection, path, migrations):
         schema.migrate(connection, migrations)
     schema.check_tables(connection, path, migrations)
-
-
-def _connect_for_reading(path: Path) -> sqlite3.Connection:
-    # unix-excl does not work with mode=ro, so a PRAGMA has to prevent writes.
-    connection = _connect(path)
-    connection.executescript(
-        f"PRAGMA busy_timeout={_BUSY_TIMEOUT_MS}; PRAGMA query_only=ON;"
-        " PRAGMA cell_size_check=ON; PRAGMA temp_store=MEMORY"
-    )
-    return connection
-
-
-def _draft_path(path: Path) -> Path:
-    """Returns the path at which a database is built before it is renamed to `path`."""
-    return path.with_name(path.name + ".new")
-
-
-def _remove_draft(path: Path) -> None:
-    draft = _draft_path(path)
-    for suffix in ("-journal", "-wal", ""):
-        draft.with_name(draft.name + suffix).unlink(missing_ok=True)
-
-
-def create(
-    path: Path, migrations: "Migrations | None", rows: Sequence[tuple[str, tuple[object, ...]]]
-) -> None:
-    """Creates the database atomically, with `rows`: pairs of an INSERT and its parameters.
-
-    It is built under another name, so a file at `path` is always complete. The leftovers of an
-    earlier attempt that crashed are removed.
-    """
-    draft = _draft_path(path)
-    _remove_draft(path)
-    draft.touch(mode=0o600)
-    try:
-        with closing(_connect(draft)) as connection:
-            # An incomplete draft is discarded, so it needs no journal file and only a final sync.
-            connection.execute("PRAGMA synchronous=OFF")
-            connection.execute(f"PRAGMA page_size={PAGE_SIZE}")
-            connection.execute("PRAGMA journal_mode=MEMORY")
-            connection.execute("PRAGMA auto_vacuum=INCREMENTAL")
-            connection.execute(f"PRAGMA application_id={files.APPLICATION_ID}")
-            _create_tables(connection, migrations)
-            for sql, parameters in rows:
-                connection.execute(sql, parameters)
-    except sqlite3.Error as error:
-        raise StorageFailed(explain(error, draft)) from error
-    with draft.open("rb") as file:
-        os.fsync(file.fileno())
-    os.rename(draft, path)
-    fsync_directory(path.parent)
-
-
-def insert_rows(
-    connection: sqlite3.Connection, table: str, rows: Sequence[Sequence[object]]
-) -> None:
-    """Inserts complete rows, many per statement.
-
-    After every statement this thread has to win the GIL back from the event loop, so fewer
-    statements are faster.
-    """
-    for start in range(0, len(rows), _ROWS_PER_STATEMENT):
-        batch = rows[start : start + _ROWS_PER_STATEMENT]
-        row_placeholders = f"({', '.join('?' * len(batch[0]))})"
-        placeholders = ", ".join([row_placeholders] * len(batch))
-        parameters = [*chain.from_iterable(batch)]
-        connection.execute(f"INSERT INTO {table} VALUES {placeholders}", parameters)
-
-
-def delete_rows(
-    connection: sqlite3.Connection, table: str, column: str, keys: Sequence[object]
-) -> None:
-    """Deletes the rows whose `column` is one of `keys`, many per statement like `insert_rows`."""
-    for start in range(0, len(keys), _ROWS_PER_STATEMENT):
-        batch = keys[start : start + _ROWS_PER_STATEMENT]
-        placeholders = ", ".join("?" * len(batch))
-        connection.execute(f"DELETE FROM {table} WHERE {column} IN ({placeholders})", batch)
 
 
 class Database:
@@ -238,15 +136,15 @@ class Database:
         self._may_be_full = True
         """This is True from startup, and after a write hit a full disk, until a checkpoint."""
         self._checkpoint_pages = rng.choice(CHECKPOINT_PAGES)
-        self._readers = ReadPool(partial(_connect_for_reading, path))
+        self._readers = ReadPool(partial(connect_for_reading, path))
         files.check_files(path)
-        self._connection = _connect(path)
+        self._connection = connect(path)
         try:
             self._configure()
             self._check(migrations)
             self._wait_for_locks()
             # A crash during `rewrite` leaves a draft behind.
-            _remove_draft(path)
+            remove_draft(path)
             if not self.setting("auto_vacuum"):
                 self._enable_auto_vacuum()
             # On a full disk the database is still readable, and the checkpoint stays due.
@@ -275,10 +173,10 @@ class Database:
 
     def _wait_for_locks(self) -> None:
         """Sets the busy timeout. Until the file has been checked, a lock means another program."""
-        self._connection.execute(f"PRAGMA busy_timeout={_BUSY_TIMEOUT_MS}").fetchall()
+        self._connection.execute(f"PRAGMA busy_timeout={BUSY_TIMEOUT_MS}").fetchall()
 
     def _reconnect(self) -> None:
-        self._connection = _connect(self.path)
+        self._connection = connect(self.path)
         self._configure()
         self._wait_for_locks()
 
@@ -308,7 +206,7 @@ class Database:
             return
         self._connection.close()
         with suppress(StorageFull):
-            auto_vacuum.enable(self.path, files.wal_path(_draft_path(self.path)))
+            auto_vacuum.enable(self.path, files.wal_path(draft_path(self.path)))
         self._reconnect()
 
     def setting(self, name: str) -> object:
@@ -508,7 +406,7 @@ class Database:
             self._merge_wal("TRUNCATE")
         except BaseException:
             with suppress(OSError):
-                _remove_draft(self.path)
+                remove_draft(self.path)
             raise
         try:
             with self._readers.disconnected():
@@ -536,15 +434,15 @@ class Database:
 
     def _copy(self) -> Path:
         """Writes a durable copy of the database that can be opened without a further write."""
-        draft = _draft_path(self.path)
+        draft = draft_path(self.path)
         try:
-            _remove_draft(self.path)
+            remove_draft(self.path)
             # A copy that cannot fit would fill the disk for other programs before it fails.
             self.require_space_for_copy()
             draft.touch(mode=0o600)
             # A plain VACUUM would build its copy in a temporary directory, or in memory.
             self._connection.execute("VACUUM INTO ?", (draft.absolute().as_uri(),))
-            with closing(_connect(draft)) as copy:
+            with closing(connect(draft)) as copy:
                 copy.execute("PRAGMA journal_mode=WAL").fetchall()
             with draft.open("rb") as file:
                 os.fsync(file.fileno())

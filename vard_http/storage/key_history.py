@@ -34,8 +34,9 @@ from zlib import crc32
 
 import msgspec
 
-from vard_http.storage.database import Database, insert_rows
+from vard_http.storage.database import Database
 from vard_http.storage.errors import StorageFull, damaged
+from vard_http.storage.sql import insert_rows
 from vard_http.v3.mvcc.key_history import (
     DEFAULT_EXCLUDED_PREFIXES,
     V2,

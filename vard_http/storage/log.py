@@ -1,26 +1,21 @@
 """This module stores the Raft log in the table `log`: it appends, truncates, compacts and reads.
 
-Each row is a batch: the entries `first` to `last` of one append, or of a part of a large one.
-Large values are cut out of the entries and stored separately (values.py).
+Each row is a batch of entries, in the format of log_batches.py.
 """
 
 import sqlite3
 from collections.abc import Sequence
 from itertools import groupby
 from operator import attrgetter
-from typing import Final, NamedTuple
-from zlib import crc32
 
-import msgspec
-
-from vard_http.raft.log import batches, find_batch_end
+from vard_http.raft.log import find_batch_end
 from vard_http.raft.messages import Entry, HardState, SnapshotMeta
-from vard_http.storage import codec, values
-from vard_http.storage.database import Database, insert_rows
+from vard_http.storage.database import Database
 from vard_http.storage.durable import INSERT_HARD_STATE, hard_state_row, read_hard_state
 from vard_http.storage.errors import damaged
+from vard_http.storage.log_batches import Append, Batch, decode, put_back, references_of
 from vard_http.storage.revisions import SqliteRevisions
-from vard_http.storage.values import LargeValues, NewValue, find_large_values
+from vard_http.storage.values import LargeValues
 from vard_http.v3.mvcc.stamps import count_fitting
 
 BATCH_BYTES = 1 << 20
@@ -41,88 +36,6 @@ _SIZE = "length(entries) + value_bytes"
 
 _DELETION_COST = "length(entries) + value_bytes / 8"
 """Most large values belong to a row as well, so deleting their entry leaves them alone."""
-
-
-class _Reference(msgspec.Struct, array_like=True, gc=False):
-    """Records that the value `id` was cut out of entry `index`, where it began at `offset`."""
-
-    index: int
-    offset: int
-    id: int
-
-
-_decode_references: Final = msgspec.msgpack.Decoder(list[_Reference]).decode
-
-
-class _Batch(NamedTuple):
-    """Holds the columns of a row of the table."""
-
-    last: int
-    first: int
-    entries: bytes
-    crc: int
-    value_bytes: int
-    references: bytes
-
-
-def _checksum(first: int, last: int, entries: bytes, value_bytes: int, references: bytes) -> int:
-    """Returns a batch's checksum. Without large values it is that of version 0.6 and older."""
-    return crc32(references, codec.blob_checksum(first, last, entries)) ^ value_bytes
-
-
-class _Append:
-    """Encodes entries as rows of the table, and collects the large values that it cuts out."""
-
-    def __init__(self, entries: Sequence[Entry], large_values: LargeValues) -> None:
-        self._large_values = large_values
-        self.values: list[NewValue] = []
-        self._offers: list[tuple[int, int, memoryview]] = []
-        self.batches = [self._encode(batch) for batch in batches(entries, BATCH_BYTES)]
-
-    def _encode(self, entries: Sequence[Entry]) -> _Batch:
-        references: list[_Reference] = []
-        earlier_values = len(self.values)
-        large_bytes = values.LARGE_VALUE_BYTES
-        data = codec.encode(
-            [
-                entry if len(entry.data) < large_bytes else self._cut(entry, references)
-                for entry in entries
-            ]
-        )
-        value_bytes = sum([len(value) for _, _, value in self.values[earlier_values:]])
-        encoded = codec.encode(references) if references else b""
-        first = entries[0].index
-        last = entries[-1].index
-        crc = _checksum(first, last, data, value_bytes, encoded)
-        return _Batch(last, first, data, crc, value_bytes, encoded)
-
-    def _cut(self, entry: Entry, references: list[_Reference]) -> Entry:
-        """Returns `entry` without its large values, and appends their references."""
-        data = entry.data
-        view = memoryview(data)
-        rest = []
-        position = 0
-        for start, end in find_large_values(data):
-            value = self._large_values.create(data[start:end])
-            id, _, _ = value
-            self.values.append(value)
-            self._offers.append((entry.index, id, view[start:end]))
-            references.append(_Reference(entry.index, start, id))
-            rest.append(view[position:start])
-            position = end
-        if not rest:
-            return entry
-        return Entry(entry.index, entry.term, entry.kind, b"".join((*rest, view[position:])))
-
-    def write(self, connection: sqlite3.Connection) -> None:
-        """Inserts the batches and their values."""
-        self._large_values.insert(connection, self.values)
-        insert_rows(connection, "log", self.batches)
-
-    def offer_values(self) -> None:
-        """Lets v3 rows refer to the values, once they are committed."""
-        for offer in self._offers:
-            self._large_values.offer(*offer)
 
 
 class LogTable:
@@ -167,7 +80,7 @@ class LogTable:
                 raise ValueError(f"{len(entries)} entries from {first} to {last}")
         if hard_state is not None and hard_state.commit > last:
             raise ValueError(f"commit index {hard_state.commit} is beyond the log's end, {last}")
-        append = _Append(entries, self._values)
+        append = Append(entries, self._values, BATCH_BYTES)
         size = sum([len(batch.entries) for batch in append.batches])
         revisions_due = self._revisions.due
         is_plain = len(append.batches) == 1 and first > self.last_index and hard_state is None
@@ -195,15 +108,16 @@ class LogTable:
     def _truncate(self, connection: sqlite3.Connection, index: int) -> None:
         """Deletes the entries from `index` on. A batch that straddles `index` keeps its head."""
         rows = self._database.query(f"{_SELECT} WHERE last >= ? AND first < ?", (index, index))
-        head = self._whole_entries([*map(_Batch._make, rows)])
+        head = self._whole_entries([*map(Batch._make, rows)])
         self._delete(connection, index, self.last_index)
-        _Append([entry for entry in head if entry.index < index], self._values).write(connection)
+        kept = [entry for entry in head if entry.index < index]
+        Append(kept, self._values, BATCH_BYTES).write(connection)
 
     def _delete(self, connection: sqlite3.Connection, low: int, high: int) -> None:
         """Deletes the batches that end between these indexes, and releases their values."""
         where = "WHERE last BETWEEN ? AND ?"
         rows = self._database.query(f"{_SELECT} {where} AND value_bytes", (low, high))
-        references = self._references([*map(_Batch._make, rows)])
+        references = references_of(self._database.path, [*map(Batch._make, rows)])
         if references:
             indexes = {reference.index for reference in references}
             self._values.withdraw(indexes.__contains__)
@@ -275,8 +189,8 @@ class LogTable:
     def term_at(self, index: int) -> int | None:
         """Returns the term of the entry at `index`, or None if the log does not contain it."""
         rows = self._database.query(f"{_SELECT} WHERE last >= ? AND first <= ?", (index, index))
-        for batch in map(_Batch._make, rows):
-            return self._decode(batch)[index - batch.first].term
+        for batch in map(Batch._make, rows):
+            return decode(self._database.path, batch)[index - batch.first].term
         return None
 
     def read(self, snapshot_index: int) -> list[Entry]:
@@ -291,7 +205,7 @@ class LogTable:
         self._values.withdraw(lambda _: True)
         entries: list[Entry] = []
         sql = f"{_SELECT} WHERE last >= ? ORDER BY last"
-        for batch in map(_Batch._make, self._database.query(sql, (start,))):
+        for batch in map(Batch._make, self._database.query(sql, (start,))):
             if entries and batch.first != entries[-1].index + 1:
                 raise self._damaged(f"entry {entries[-1].index + 1} is missing")
             entries += self._whole_entries([batch], offer_after=snapshot_index)
@@ -304,19 +218,19 @@ class LogTable:
         sizes = query(f"SELECT {_SIZE} FROM log {source}", (first, _MAX_BATCHES_PER_READ))
         count = count_fitting([size for (size,) in sizes], max_bytes)
         rows = query(f"{_SELECT} {source}", (first, count))
-        stored = self._whole_entries([*map(_Batch._make, rows)])
+        stored = self._whole_entries([*map(Batch._make, rows)])
         entries = [entry for entry in stored if entry.index >= first]
         if not entries or entries[-1].index != first + len(entries) - 1:
             raise self._damaged(f"entries from {first} on are missing")
         return entries[: find_batch_end(entries, 0, max_bytes)]
 
-    def _whole_entries(self, rows: Sequence[_Batch], offer_after: int | None = None) -> list[Entry]:
+    def _whole_entries(self, rows: Sequence[Batch], offer_after: int | None = None) -> list[Entry]:
         """Returns the entries of batches with their large values. Raises StorageError.
 
         It offers the values of the entries after the index `offer_after`, unless a row has them.
         """
-        entries = [entry for batch in rows for entry in self._decode(batch)]
-        references = self._references(rows)
+        entries = [entry for batch in rows for entry in decode(self._database.path, batch)]
+        references = references_of(self._database.path, rows)
         if not references:
             return entries
         ids = [reference.id for reference in references]
@@ -324,7 +238,7 @@ class LogTable:
         positions = {entry.index: position for position, entry in enumerate(entries)}
         for index, group in groupby(references, attrgetter("index")):
             entry = entries[positions[index]]
-            data = _put_back(entry.data, [(each.offset, stored[each.id]) for each in group])
+            data = put_back(entry.data, [(each.offset, stored[each.id]) for each in group])
             entries[positions[index]] = Entry(index, entry.term, entry.kind, data)
         if offer_after is not None:
             shared = self._values.shared_among(ids)
@@ -335,45 +249,5 @@ class LogTable:
                     self._values.offer(reference.index, reference.id, view[reference.offset : end])
         return entries
 
-    def _references(self, rows: Sequence[_Batch]) -> list[_Reference]:
-        """Returns the references of batches, in order. Raises StorageError."""
-        references = []
-        for batch in rows:
-            if batch.references:
-                self._verify(batch)
-                references += _decode_references(batch.references)
-        return references
-
-    def _verify(self, batch: _Batch) -> None:
-        last, first, entries, crc, value_bytes, references = batch
-        is_typed = isinstance(value_bytes, int) and isinstance(references, bytes)
-        if not is_typed or _checksum(first, last, entries, value_bytes, references) != crc:
-            raise self._damaged(f"entries {first} to {last} fail their checksum")
-
-    def _decode(self, batch: _Batch) -> list[Entry]:
-        """Verifies a batch and returns its entries, without large values. Raises StorageError."""
-        self._verify(batch)
-        name = f"entries {batch.first} to {batch.last}"
-        try:
-            entries = codec.decode_entries(batch.entries)
-        except (msgspec.DecodeError, RecursionError) as error:
-            raise self._damaged(f"{name} are unreadable ({error})") from error
-        if [entry.index for entry in entries] != list(range(batch.first, batch.last + 1)):
-            raise self._damaged(f"{name} have the wrong indexes")
-        return entries
-
     def _damaged(self, what: str) -> Exception:
         return damaged(self._database.path, what)
-
-
-def _put_back(rest: bytes, cut_values: Sequence[tuple[int, bytes]]) -> bytes:
-    """Returns an entry's data, given what remained of it and its values with their offsets."""
-    parts: list[bytes] = []
-    position = 0
-    size = 0
-    for offset, value in cut_values:
-        end = position + offset - size
-        parts += (rest[position:end], value)
-        position = end
-        size = offset + len(value)
-    return b"".join((*parts, rest[position:]))

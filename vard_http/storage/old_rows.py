@@ -14,8 +14,8 @@ from zlib import crc32
 
 import msgspec
 
-from vard_http.storage.database import Query
 from vard_http.storage.errors import damaged
+from vard_http.storage.sql import Query
 from vard_http.v3.mvcc.rows import Row
 from vard_http.v3.mvcc.stamps import count_fitting
 

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from vard_http.files import fsync_directory
 from vard_http.raft.messages import HardState
-from vard_http.storage import database, files
+from vard_http.storage import drafts, files
 from vard_http.storage.codec import checksum, signed, unsigned
 from vard_http.storage.database import Database
 from vard_http.storage.durable import INSERT_HARD_STATE, Identity, hard_state_row
@@ -97,7 +97,7 @@ def _create(path: Path, identity: Identity, migrations: "Migrations | None") -> 
         (_INSERT_IDENTITY, (*ids, identity.name, crc)),
         (INSERT_HARD_STATE, hard_state_row(HardState())),
     )
-    database.create(path, migrations, rows)
+    drafts.create(path, migrations, rows)
 
 
 def _read_identity(opened: Database) -> Identity:

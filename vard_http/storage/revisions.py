@@ -30,10 +30,11 @@ from zlib import crc32
 
 from msgspec.structs import astuple
 
-from vard_http.storage.database import Database, delete_rows, insert_rows
+from vard_http.storage.database import Database
 from vard_http.storage.errors import StorageFull, damaged
 from vard_http.storage.key_history import SqliteKeyHistory
 from vard_http.storage.row_table import RowTable, StoredRow
+from vard_http.storage.sql import delete_rows, insert_rows
 from vard_http.storage.value_cache import ValueCache
 from vard_http.storage.values import LargeValues
 from vard_http.v3.mvcc.rows import MetadataValue, Row

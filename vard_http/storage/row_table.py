@@ -25,8 +25,10 @@ from msgspec.structs import astuple
 
 from vard_http.storage import codec, old_rows, values
 from vard_http.storage.blobs import BlobTable, id_list
-from vard_http.storage.database import PAGE_SIZE, Database, Query
+from vard_http.storage.database import Database
+from vard_http.storage.drafts import PAGE_SIZE
 from vard_http.storage.errors import damaged
+from vard_http.storage.sql import Query
 from vard_http.storage.value_cache import ValueCache
 from vard_http.storage.values import LargeValues, NewValue
 from vard_http.v3.mvcc.keyvalue import locate_value, with_value

@@ -23,7 +23,8 @@ from typing import Final, NamedTuple
 from google_crc32c import value as crc32c
 
 from vard_http.storage.blobs import IDS, BlobTable, id_list
-from vard_http.storage.database import Database, Query
+from vard_http.storage.database import Database
+from vard_http.storage.sql import Query
 from vard_http.v3.mvcc.stamps import count_fitting
 
 LARGE_VALUE_BYTES = 1100

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.unit.storage.builders import IDENTITY
-from vard_http.storage import Storage, database, open_storage
+from vard_http.storage import Storage, drafts, open_storage
 from vard_http.storage.database import Database
 from vard_http.storage.schema import MIGRATIONS
 
@@ -24,5 +24,5 @@ def storage(tmp_path: Path) -> Iterator[Storage]:
 @pytest.fixture
 def opened(tmp_path: Path) -> Database:
     """Returns an empty database."""
-    database.create(tmp_path / "vard.db", MIGRATIONS, ())
+    drafts.create(tmp_path / "vard.db", MIGRATIONS, ())
     return Database(tmp_path / "vard.db", MIGRATIONS)

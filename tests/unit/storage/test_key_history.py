@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from sqlite_utils import Database as SqliteUtils
 
-from vard_http.storage import StorageFull, database, key_history
+from vard_http.storage import StorageFull, drafts, key_history
 from vard_http.storage.database import Database
 from vard_http.storage.key_history import SqliteKeyHistory
 from vard_http.storage.schema import MIGRATIONS
@@ -23,7 +23,7 @@ def change(index: int, *, at: int = 0, key: bytes = b"/a", api: int = V2, size: 
 
 @pytest.fixture
 def opened(tmp_path: Path) -> Iterator[Database]:
-    database.create(tmp_path / "vard.db", MIGRATIONS, ())
+    drafts.create(tmp_path / "vard.db", MIGRATIONS, ())
     opened = Database(tmp_path / "vard.db", MIGRATIONS)
     yield opened
     opened.close()

@@ -15,7 +15,7 @@ from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.unit.storage.builders import CACHE_BYTES, IDENTITY, row, write
 from tests.unit.storage.full_disk import FillableDisk
 from tests.unit.v3.mvcc.rows import MemoryRows
-from vard_http.storage import StorageError, StorageFull, database, open_storage
+from vard_http.storage import StorageError, StorageFull, drafts, open_storage
 from vard_http.storage.database import Database
 from vard_http.storage.revisions import FLUSH_THRESHOLD_ROWS, SqliteRevisions
 from vard_http.storage.schema import MIGRATIONS
@@ -152,7 +152,7 @@ def test_writing_is_due_by_rows_and_by_bytes(opened: Database) -> None:
 def test_a_crash_between_the_slices_of_a_large_write_loses_nothing(tmp_path, monkeypatch):
     """After each restart, replaying the log leads to the same state."""
     path = tmp_path / "vard.db"
-    database.create(path, MIGRATIONS, ())
+    drafts.create(path, MIGRATIONS, ())
     slice_rows = 256
     monkeypatch.setattr("vard_http.storage.revisions.SLICE_ROWS", slice_rows)
     # Putting and deleting these keys makes a little more than four slices of rows.

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 import pytest
 
 from vard_http.raft import Entry, HardState, SnapshotMeta
-from vard_http.storage import Storage, StorageFailed, database
+from vard_http.storage import Storage, StorageFailed, database, log_batches
 from vard_http.storage import log as storage_log
 from vard_http.storage import snapshots as storage_snapshots
 from vard_http.storage import storage as storage_module
@@ -105,7 +105,7 @@ def replace_what_is_committed(patch: pytest.MonkeyPatch) -> None:
 
 def trust_rows_unchecked(patch: pytest.MonkeyPatch) -> None:
     """The checksums of the log's rows are not compared."""
-    patch.setattr(LogTable, "_verify", lambda log, batch: None)
+    patch.setattr(log_batches, "_verify", lambda path, batch: None)
 
 
 def trust_the_hard_state_unchecked(patch: pytest.MonkeyPatch) -> None:
