@@ -9,7 +9,6 @@ Status 404 comes from a version without this endpoint.
 """
 
 import asyncio
-import importlib
 from collections.abc import Callable
 from http import HTTPStatus
 from ssl import SSLContext
@@ -93,8 +92,6 @@ class PartCollector:
             return await self._local_part(query)
         member = replica.cluster.members.get(query.member)
         urls = () if member is None else member.peer_urls
-        # The client needs aiohttp, whose import must not count toward a peer's timeout.
-        await asyncio.to_thread(importlib.import_module, "aiohttp")
         for url in urls:
             try:
                 async with asyncio.timeout(PEER_TIMEOUT_SECONDS / len(urls)):

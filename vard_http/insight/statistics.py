@@ -53,8 +53,7 @@ _SERVER_FAULT_CODES: Final = (
 
 
 class ApiCounts(NamedTuple):
-    """Holds the requests to one API since the start. `failures` are those that the server
-    caused."""
+    """Counts the requests to one API since the start. The server has caused the `failures`."""
 
     received: Mapping[str, int]
     failures: int
