@@ -138,6 +138,7 @@ class Database:
         self._checkpoint_pages = rng.choice(CHECKPOINT_PAGES)
         self._readers = ReadPool(partial(connect_for_reading, path))
         files.check_files(path)
+        files.prefetch(path)
         self._connection = connect(path)
         try:
             self._configure()
@@ -182,8 +183,7 @@ class Database:
 
     def _check(self, migrations: "Migrations | None") -> None:
         """Checks the file's integrity and schema, and applies pending migrations."""
-        # This takes milliseconds for a log of 100,000 entries, and is the only check of the list of
-        # free pages.
+        # This is the only check of the list of free pages.
         report = self.query("PRAGMA quick_check(1)")
         if report != [("ok",)]:
             raise damaged(self.path, " ".join(str(report[0][0]).split()))

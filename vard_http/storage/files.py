@@ -63,6 +63,8 @@ _WAL_CHECKSUM_OFFSET = 24
 FRAME_HEADER_BYTES = 24
 _FRAME_CHECKSUMMED_BYTES = 8
 
+_PREFETCH_BYTES = 1 << 20
+
 _WORD_BYTES = 4
 _WORD_MASK = 0xFFFFFFFF
 
@@ -109,6 +111,18 @@ def check_files(path: Path) -> None:
         _check_wal(wal, in_use)
     elif in_use:
         raise damaged(path, f"{wal.name}, which holds its latest writes, is missing or empty")
+
+
+def prefetch(path: Path) -> None:
+    """Reads a file from start to end, so that the kernel caches it.
+
+    SQLite's integrity check visits the pages of a table backwards, which defeats the kernel's
+    readahead. On a file that is not cached, it is ten times as slow without this.
+    """
+    buffer = bytearray(_PREFETCH_BYTES)
+    with path.open("rb", buffering=0) as file:
+        while file.readinto(buffer):
+            pass
 
 
 def page_size_of(header: bytes) -> int:
