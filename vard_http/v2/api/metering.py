@@ -29,13 +29,13 @@ class KeysMeter:
     def __init__(self, accounting: Accounting, authorizer: KeysAuthorizer) -> None:
         self.accounting = accounting
         self.slow = accounting.slow
-        self._authorizer = authorizer
+        self.authorizer = authorizer
         self.samplers = {method: accounting.new_sampler() for method in METHODS}
         self._watch_sampler = accounting.new_sampler()
 
     def client_of(self, credentials: Credentials, *, authorized: bool = True) -> Client:
         """Returns the client of a request. The user of a rejected request is only a claim."""
-        user = self._authorizer.user_name(credentials) if authorized else b""
+        user = self.authorizer.user_name(credentials) if authorized else b""
         certificate = credentials.peer_names[0] if credentials.peer_names else b""
         return Client.of(user, certificate, credentials.address, credentials.agent)
 

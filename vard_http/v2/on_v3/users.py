@@ -87,17 +87,12 @@ class UpstreamAuthorizer(KeysAuthorizer):
         The result is None for a wrong password, and for an anonymous client if there is no guest
         role.
         """
-        # The leading NUL keeps certificate names distinct from any Authorization header.
-        presented = credentials.authorization or b"\0".join((b"", *credentials.peer_names))
-        digest = blake2b(presented, key=self._digest_key).digest()
+        digest = self._digest_of(credentials)
         now = time.monotonic()
         until, lookup = self._cache.get(digest, (0.0, None))
         if lookup is None or until < now:
             # An expired entry's token may still be valid, which saves a password check.
-            previous = None
-            if lookup and lookup.done() and not lookup.exception():
-                previous = lookup.result()
-            lookup = asyncio.ensure_future(self._resolve(credentials, previous))
+            lookup = asyncio.ensure_future(self._resolve(credentials, _result_of(lookup)))
             put_bounded(
                 self._cache, digest, (now + IDENTITY_CACHE_SECONDS, lookup), IDENTITY_CACHE_ENTRIES
             )
@@ -106,6 +101,19 @@ class UpstreamAuthorizer(KeysAuthorizer):
         except ClientError:
             self._cache.pop(digest, None)
             raise
+
+    def user_name(self, credentials: Credentials) -> bytes:
+        """Returns the user of an authorized request. The cache knows that of a certificate."""
+        if credentials.authorization or not credentials.peer_names:
+            return super().user_name(credentials)
+        _, lookup = self._cache.get(self._digest_of(credentials), (0.0, None))
+        identity = _result_of(lookup)
+        return b"" if identity is None else identity.name
+
+    def _digest_of(self, credentials: Credentials) -> bytes:
+        # The leading NUL keeps certificate names distinct from any Authorization header.
+        presented = credentials.authorization or b"\0".join((b"", *credentials.peer_names))
+        return blake2b(presented, key=self._digest_key).digest()
 
     async def _resolve(
         self, credentials: Credentials, previous: UpstreamIdentity | None
@@ -224,6 +232,11 @@ class UpstreamAuthorizer(KeysAuthorizer):
         return key[len(prefix) :] + (b"*" if is_prefix else b"")
 
 
+def _result_of(lookup: asyncio.Future[UpstreamIdentity | None] | None) -> UpstreamIdentity | None:
+    """Returns the identity that a lookup has found, or None if it is running or has failed."""
+    return lookup.result() if lookup and lookup.done() and not lookup.exception() else None
+
+
 def _is_valid_v2_name(name: str) -> bool:
     """Returns whether v2, which stores users and roles as files, can represent this name."""
     return "/" not in name
@@ -249,6 +262,7 @@ class GatewayService(Service):
         super().__init__(backend, replica, **options)
         self._keys = keys
         self.authorizer = self.users = UpstreamAuthorizer(keys.upstream, keys.accounts)
+        self.meter.authorizer = self.users
         self.mount(Route(ANY_METHOD, "/v2/auth/*", _handle_auth, max_body=endpoints.MAX_BODY_BYTES))
 
     def _authorize_and_execute(
