@@ -5,6 +5,8 @@ everything is visible. Other users see their own requests, and the keys that the
 """
 
 from bisect import bisect_right
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from http import HTTPStatus
 from typing import Final
 
@@ -74,25 +76,35 @@ async def _v3_visibility(service: Service, request: Request, auth: AuthStore) ->
     return Visibility("all" if ROOT in user.roles else "own", text)
 
 
+@asynccontextmanager
 async def readable_ranges(
     service: Service, request: Request, prefix: bytes
-) -> tuple[list[KeyRange], bool]:
-    """Returns the ranges of v3 keys below `prefix` that the caller may read, in order.
+) -> AsyncIterator[tuple[list[KeyRange], bool]]:
+    """Yields the ranges of v3 keys below `prefix` that the caller may read, in order.
 
-    It also returns whether that is less than the whole prefix. Raises Rejected or StoreError.
+    It also yields whether that is less than the whole prefix. Raises Rejected or StoreError. The
+    store changes while the block reads it, so the permissions are checked again at its end.
     """
     # No key is empty, so a zero byte is the smallest one.
     whole = (prefix or b"\0", end_of(prefix))
     auth = service.replica.v3.store.auth
+    name = await v3_caller(service, request, auth, for_keys=True) if auth.enabled else ""
+    ranges = _readable_within(service, name, whole)
+    yield ranges, ranges != [whole]
+    if _readable_within(service, name, whole) != ranges:
+        raise Rejected(HTTPStatus.SERVICE_UNAVAILABLE, "The permissions have changed: try again")
+
+
+def _readable_within(service: Service, name: str, whole: KeyRange) -> list[KeyRange]:
+    """Returns the parts of `whole` that a user may read now. Raises Rejected."""
+    auth = service.replica.v3.store.auth
     if not auth.enabled:
-        return [whole], False
-    name = await v3_caller(service, request, auth)
+        return [whole]
     if name not in auth.users:
         raise _unauthorized()
     if ROOT in auth.users[name].roles:
-        return [whole], False
-    ranges = auth.permissions_of_user(name).readable_within(*whole)
-    return ranges, ranges != [whole]
+        return [whole]
+    return auth.permissions_of_user(name).readable_within(*whole)
 
 
 def is_within(key: bytes, ranges: list[KeyRange]) -> bool:

@@ -113,16 +113,16 @@ class Insight:
 
     async def _usage(self, request: Request, query: reports.UsageQuery) -> reports.UsageReport:
         await self._catch_up()
-        ranges, partial = await readable_ranges(self._service, request, query.prefix)
         applier = self._replica.v3
         usage = UsageScan(query)
-        async with self._scanning:
-            pause_at = monotonic() + USAGE_SLICE_SECONDS
-            for _ in usage.run(lambda: applier.store.revisions, ranges):
-                if monotonic() >= pause_at:
-                    await asyncio.sleep(0)
-                    pause_at = monotonic() + USAGE_SLICE_SECONDS
-        objects = await self._objects_of([large.key for large in usage.largest])
+        async with readable_ranges(self._service, request, query.prefix) as (ranges, partial):
+            async with self._scanning:
+                pause_at = monotonic() + USAGE_SLICE_SECONDS
+                for _ in usage.run(lambda: applier.store.revisions, ranges):
+                    if monotonic() >= pause_at:
+                        await asyncio.sleep(0)
+                        pause_at = monotonic() + USAGE_SLICE_SECONDS
+            objects = await self._objects_of([large.key for large in usage.largest])
         for large in usage.largest:
             large.object = objects.get(large.key)
         store = applier.store
@@ -138,8 +138,8 @@ class Insight:
 
     async def _search(self, request: Request, query: reports.SearchQuery) -> reports.SearchReport:
         await self._catch_up()
-        ranges, partial = await readable_ranges(self._service, request, query.prefix)
-        async with self._scanning:
+        readable = readable_ranges(self._service, request, query.prefix)
+        async with readable as (ranges, partial), self._scanning:
             search = Search(self._replica.v3.store.revisions, query)
             deadline = monotonic() + SEARCH_PAGE_SECONDS
             async for _ in scan(self._replica, search.run(ranges)):
@@ -151,8 +151,8 @@ class Insight:
         self, request: Request, query: reports.DescribeQuery
     ) -> reports.DescribeReport:
         await self._catch_up()
-        ranges, _ = await readable_ranges(self._service, request, b"")
-        objects = await self._objects_of([key for key in query.keys if is_within(key, ranges)])
+        async with readable_ranges(self._service, request, b"") as (ranges, _):
+            objects = await self._objects_of([key for key in query.keys if is_within(key, ranges)])
         return reports.DescribeReport([objects.get(key) for key in query.keys])
 
     async def _objects_of(self, keys: list[bytes]) -> dict[bytes, StoredObject | None]:

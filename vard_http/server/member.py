@@ -22,6 +22,7 @@ from vard_http.config.urls import UNIX_SCHEMES, address_of, scheme_of
 from vard_http.httpapi.handler import serve_clients
 from vard_http.httpapi.peers import PeerHandler
 from vard_http.insight.endpoints import Insight
+from vard_http.insight.peers import CONFIRM_PATH as INSIGHT_CONFIRM_PATH
 from vard_http.insight.peers import PATH as INSIGHT_PATH
 from vard_http.insight.peers import PartCollector
 from vard_http.insight.statistics import ApiStatistics
@@ -326,6 +327,7 @@ class Member:
         collector = PartCollector(self.service, self.peer_tls.client_context)
         self._cleanup.push_async_callback(collector.aclose)
         self.peers.mount(INSIGHT_PATH, collector.handle)
+        self.peers.mount(INSIGHT_CONFIRM_PATH, collector.confirm)
         insight = Insight(self.service, collector, self.v3.quota_bytes)
 
         ui = None
@@ -474,7 +476,7 @@ def _make_service(
         host_whitelist=config.host_whitelist,
         v2=config.enable_v2,
         client_cert_auth=tls.settings.client_cert_auth,
-        user_of_token=lambda access, token: tokens.caller(access, token)[0],
+        caller_of_token=tokens.caller,
         limits=ClientLimits(
             form_bytes=form_bytes,
             connections=connections,

@@ -52,16 +52,23 @@ async def _check_root(
     return None if allowed else message_response(401, "Insufficient credentials")
 
 
-async def v3_caller(service: Service, request: Request, v3_auth: AuthStore) -> str:
-    """Returns the v3 user that a token, password or client certificate identifies, or ""."""
+async def v3_caller(
+    service: Service, request: Request, v3_auth: AuthStore, *, for_keys: bool = False
+) -> str:
+    """Returns the v3 user that a token, password or client certificate identifies, or "".
+
+    With `for_keys`, as for a Range, a JWT from before a change of users or roles is invalid.
+    """
     credential = request.headers.get(TOKEN_HEADER) or request.credentials.authorization
     if not credential:
         return _text(request.peer_names[0]) if request.peer_names else ""
     if (basic := parse_basic_auth(credential)) is None:
+        token = _text(credential.removeprefix(b"Bearer "))
         try:
-            return service.user_of_token(v3_auth, _text(credential.removeprefix(b"Bearer ")))
+            owner, revision = service.caller_of_token(v3_auth, token)
         except StatusError:
             return ""
+        return "" if for_keys and revision != v3_auth.revision else owner
     name, password = basic
     user = v3_auth.users.get(_text(name))
     # Check an unknown user too, so that timing does not reveal which users exist.

@@ -39,16 +39,16 @@ class Service(KeysService):
         limits: ClientLimits = NO_LIMITS,
         memory: MemoryBudget | None = None,
         accounting: Accounting | None = None,
-        user_of_token: Callable[[AuthStore, str], str] = lambda _auth_store, _token: "",
+        caller_of_token: Callable[[AuthStore, str], tuple[str, int]] = lambda *_: ("", 0),
     ) -> None:
         """`replica` is this member, which metrics, statistics, backups and the web UI need.
 
-        A gateway has no replica and none of those endpoints. `user_of_token` returns the user of a
-        v3 token, or raises StatusError.
+        A gateway has no replica and none of those endpoints. `caller_of_token` returns the user of
+        a v3 token and the auth revision for which the token holds, or raises StatusError.
         """
         super().__init__(backend, limits, accounting or Accounting())
         self._replica = replica
-        self.user_of_token = user_of_token
+        self.caller_of_token = caller_of_token
         self.store = backend.store
         self.health_counts: Counter[bool] = Counter()
         """Counts the healthy (True) and unhealthy (False) responses of /health."""
