@@ -6,6 +6,7 @@ states its access rule. docs/security.md gives the same rules for operators.
 
 from __future__ import annotations
 
+import asyncio
 import enum
 import http.client
 import itertools
@@ -15,6 +16,7 @@ from collections.abc import Iterator
 from contextlib import closing
 from typing import NamedTuple
 
+import aiohttp
 import grpc
 import pytest
 
@@ -297,7 +299,7 @@ def server(setup: Setup) -> Iterator[Server]:
 
 
 def test_every_route_and_rpc_has_an_expectation() -> None:
-    routes, rpcs, json_paths, _ = tables()
+    routes, rpcs, json_paths, *_ = tables()
     assert set(routes) == set(ROUTES)
     for path, methods in routes.items():
         assert {probe.method for probe in ROUTES[path]} >= set(methods), path
@@ -386,7 +388,7 @@ def call(channel: grpc.Channel, rpc: str, request: Message, token: str) -> bytes
 
 
 def test_rpcs_reject_callers_without_permission(server: Server, setup: Setup) -> None:
-    _, rpcs, json_paths, _ = tables()
+    _, rpcs, json_paths, *_ = tables()
     callers = {"": ""}
     if setup.v3_auth:
         callers["v3"] = log_in(server, "norole")
@@ -407,3 +409,27 @@ def test_rpcs_reject_callers_without_permission(server: Server, setup: Setup) ->
                 if is_v3_auth_error(text) == is_allowed(allowed, setup, api)
             ]
     assert mismatches == []
+
+
+async def test_websockets_reject_callers_without_permission(server: Server, setup: Setup) -> None:
+    if not setup.v3_auth:
+        pytest.skip("all RPCs are open without v3 auth")
+    callers = {"": (), "v3": ("Bearer", log_in(server, "norole"))}
+    _, _, json_paths, _, websocket_paths = await asyncio.to_thread(tables)
+    assert websocket_paths
+    async with aiohttp.ClientSession(f"http://127.0.0.1:{server.port}") as session:
+        for path, (api, protocols) in itertools.product(websocket_paths, callers.items()):
+            allowed, request = RPCS[short_name(json_paths[path])]
+            async with session.ws_connect(f"/v3/{path}", protocols=protocols) as socket:
+                await socket.send_bytes(to_json(request))
+                text = await socket.receive_str(timeout=TIMEOUT_SECONDS)
+            assert is_v3_auth_error(text.encode()) != is_allowed(allowed, setup, api), (path, text)
+
+
+def test_the_public_command_line_has_no_passwords() -> None:
+    flags = ["--discovery-user=ann:hidden", "-discovery-password", "hidden", "--bcrypt-cost=4"]
+    with start_server("vard", flags) as server, server.connect() as connection:
+        body = connection.request("GET", "/debug/vars").body
+    assert b"hidden" not in body
+    shown = '"--discovery-user=REDACTED","-discovery-password","REDACTED","--bcrypt-cost=4"'
+    assert shown.encode() in body

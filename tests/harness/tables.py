@@ -23,6 +23,8 @@ class Tables(NamedTuple):
     """By path below /v3/: the RPC that it calls."""
     subtrees: set[str]
     """These paths of `routes` also serve everything below them."""
+    websocket_paths: list[str]
+    """These keys of `json_paths` also accept a WebSocket."""
 
 
 @functools.cache
@@ -40,4 +42,5 @@ async def _read_tables() -> Tables:
             [path.decode().removeprefix("/") for path in member.v3._methods],
             dict(PATHS),
             {route.base for route in routes if route.is_subtree},
+            [path for path in PATHS if member.v3.is_streaming(path)],
         )

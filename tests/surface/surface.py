@@ -27,7 +27,7 @@ def current() -> set[str]:
 
 
 def routes_and_rpcs() -> Iterator[str]:
-    routes, rpcs, json_paths, subtrees = tables()
+    routes, rpcs, json_paths, subtrees, _ = tables()
     for base, methods in routes.items():
         for path in (base, f"{base}/") if base in subtrees else (base,):
             yield f"route {path}"

@@ -119,6 +119,26 @@ VARIABLE_SETTINGS = {
 FLAG_SETTINGS = {**VARIABLE_SETTINGS, **VARD_SETTINGS}
 """Holds the settings that have a flag, by name."""
 
+_REDACTED = "REDACTED"
+
+
+def without_secrets(arguments: Iterable[str]) -> list[str]:
+    """Returns a command line in which the values of the secret flags are replaced."""
+    shown = []
+    follows_secret_flag = False
+    for argument in arguments:
+        flag, equals, _ = argument.partition("=")
+        setting = FLAG_SETTINGS.get(flag.lstrip("-")) if flag.startswith("-") else None
+        if follows_secret_flag:
+            shown.append(_REDACTED)
+            follows_secret_flag = False
+        elif setting is not None and setting.secret:
+            shown.append(f"{flag}={_REDACTED}" if equals else flag)
+            follows_secret_flag = not equals
+        else:
+            shown.append(argument)
+    return shown
+
 
 _HINT_SIMILARITY = 0.7
 

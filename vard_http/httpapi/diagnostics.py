@@ -11,6 +11,7 @@ import orjson
 
 from vard_http.claim import Claim, claim_of
 from vard_http.config.identity import format_id
+from vard_http.config.table import without_secrets
 from vard_http.gocompat.formatting import (
     format_duration,
     format_float,
@@ -84,7 +85,7 @@ def read_level(body: bytes) -> str:
 async def debug_vars(service: Service, _: Request) -> Response:
     """Serves GET /debug/vars, with one variable per line as in Go's expvar."""
     variables = {
-        "cmdline": sys.argv,
+        "cmdline": without_secrets(sys.argv),
         "file_descriptor_limit": resource.getrlimit(resource.RLIMIT_NOFILE)[0],
         "memstats": _memory_stats(),
         "raft.status": raft_status(service.replica.raft),
