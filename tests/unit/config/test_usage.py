@@ -33,7 +33,7 @@ def test_help_text_ends_with_the_manual_page_sections() -> None:
 
 
 def test_differences_from_etcd_are_documented() -> None:
-    for difference in ("etcd 3.4: false; this server exists for v2", "etcd: ${name}.etcd"):
+    for difference in ("Serve the v2 API (etcd 3.4: false)", "etcd: ${name}.etcd"):
         assert difference in usage()
     assert (
         "--pre-vote 'true'\n    Run an additional Raft election phase (etcd 3.4: false)." in usage()
