@@ -18,7 +18,8 @@ from tests.harness.wire import FORM
 ROOT = Path(__file__).parents[2]
 
 _NOT_SOURCE = shutil.ignore_patterns(
-    *(".git", ".venv*", "*cache*", ".hypothesis", "build", "dist", "site", "*.egg-info", "*.vard")
+    *(".git", ".venv*", ".*cache", "__pycache__", ".hypothesis"),
+    *("build", "dist", "site", "*.egg-info", "*.vard"),
 )
 
 

@@ -33,6 +33,9 @@ def routes_and_rpcs() -> Iterator[str]:
             yield f"route {path}"
             yield from (f"route {path} {method}" for method in methods)
     yield from (f"route /v3/{path}" for path in json_paths)
+    if any(path.startswith("kv/") for path in json_paths):
+        # Releases recorded the prefixes of the KV methods as routes of their own.
+        yield from ("route /v3/kv", "route /v3beta/kv")
     yield from (f"rpc {name}" for name in rpcs)
 
 

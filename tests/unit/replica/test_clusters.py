@@ -22,6 +22,7 @@ from tests.unit.replica.support import (
     wait_until_ready,
 )
 from vard_http.raft import (
+    NORMAL,
     AnyMessage,
     AppendEntriesReply,
     Entry,
@@ -33,6 +34,7 @@ from vard_http.raft import (
 )
 from vard_http.raft.messages import NORMAL, RequestVoteReply
 from vard_http.replica import ServerReplica, snapshotter
+from vard_http.statemachine import REQUEST_NUMBER_BYTES
 from vard_http.statemachine.key_history import AuthoredCommand
 from vard_http.storage import SnapshotWriter, Storage, database, open_storage
 from vard_http.v2.store import Delete, Event, encode, event_history
@@ -268,7 +270,10 @@ async def test_a_snapshot_is_sent_faster_than_the_log_grows(tmp_path):
         chunks = [message for _, message in messages if isinstance(message, InstallSnapshot)]
         sizes.append(sum(len(chunk.data) for chunk in chunks))
         if any(chunk.chunk == 2 for chunk in chunks):
-            propose(leader, put(bytes(400_000)))
+            # Proposing in the core puts the entry into the very next Ready.
+            command = leader.machine.encode(put(bytes(400_000)))
+            leader.raft.propose([Proposal(NORMAL, bytes(REQUEST_NUMBER_BYTES) + command)])
+            leader.schedule()
         return send(messages)
 
     leader.transport.send = send_and_write
