@@ -32,7 +32,7 @@ from vard_http.raft import (
     Propose,
     SnapshotMeta,
 )
-from vard_http.raft.messages import NORMAL, RequestVoteReply
+from vard_http.raft.messages import RequestVoteReply
 from vard_http.replica import ServerReplica, snapshotter
 from vard_http.statemachine import REQUEST_NUMBER_BYTES
 from vard_http.statemachine.key_history import AuthoredCommand
