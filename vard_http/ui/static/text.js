@@ -4,16 +4,19 @@
 
 const UTF8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 const CHUNK_BYTES = 1 << 15;
-// This matches a backslash that would read as an escape, one UTF-8 sequence, or any other byte.
+// This matches a backslash, a UTF-8 sequence of several bytes, or any other byte that is not
+// printable ASCII. Skipping the rest keeps large values fast.
 const CHARACTER =
-  /\\(?=x[0-9a-fA-F]{2})|[\x00-\x7f]|[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}|[^]/g;
+  /\\|[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}|[^ -~]/g;
 // This matches invisible characters: control and format characters, and line separators.
 const HIDDEN = /[\p{C}\p{Zl}\p{Zp}]/u;
 
 // Decodes bytes as UTF-8. Returns null if they are not valid UTF-8.
 export function decoded(bytes) {
+  const raw = new Uint8Array(bytes.length);
+  for (let at = 0; at < raw.length; at++) raw[at] = bytes.charCodeAt(at);
   try {
-    return UTF8.decode(Uint8Array.from(bytes, (byte) => byte.charCodeAt(0)));
+    return UTF8.decode(raw);
   } catch {
     return null;
   }
@@ -28,18 +31,20 @@ export function encoded(text) {
   return bytes;
 }
 
+const escapeByte = (byte) => `\\x${byte.charCodeAt(0).toString(16).padStart(2, "0")}`;
+
 // Returns bytes in the form that the user reads and types. The invisible characters in `spared` are
 // not escaped.
 export function escapeBytes(bytes, spared = "") {
   const text = decoded(bytes);
   if (text !== null && !HIDDEN.test(text) && !/\\x[0-9a-f]{2}/i.test(text)) return text;
   return bytes.replace(CHARACTER, (sequence) => {
-    const character = sequence === "\\" ? null : decoded(sequence);
+    // A single byte needs no decoding, whose failure would cost an exception.
+    if (sequence.length === 1) return spared.includes(sequence) ? sequence : escapeByte(sequence);
+    const character = decoded(sequence);
     if (character !== null && (spared.includes(character) || !HIDDEN.test(character)))
       return character;
-    return [...sequence]
-      .map((byte) => `\\x${byte.charCodeAt(0).toString(16).padStart(2, "0")}`)
-      .join("");
+    return [...sequence].map(escapeByte).join("");
   });
 }
 
