@@ -52,7 +52,7 @@ snapshot-count: 100000
 # max-connections: 0
 # max-watchers: 0
 
-# One HTTP/2 connection can have this many streams.
+# One HTTP/2 connection can have this many streams. The default and 0 mean 10000.
 # max-concurrent-streams: 4294967295
 
 # Clear the NOSPACE alarm automatically once there is enough space again.

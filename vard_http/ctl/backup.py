@@ -33,8 +33,8 @@ def backup(
 ) -> None:
     """Back up a cluster to FILE, or copy a data directory.
 
-    With FILE, a running member sends all its data: keys (hidden ones too), users, roles and recent
-    events. `vard-http restore` creates a new cluster from FILE.
+    With FILE, a running member sends all data of both APIs: keys, leases, users, roles and the key
+    history. `vard-http restore` creates a new cluster from FILE.
 
     With --data-dir and --backup-dir, the copy is made offline, as with etcdctl. It starts a new
     one-member cluster. The data of both APIs is in one file, and there is no separate WAL.

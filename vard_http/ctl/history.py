@@ -45,6 +45,7 @@ class HistoryCommand(click.Command):
     "-n",
     "count",
     type=click.IntRange(min=1),
+    metavar="N",
     default=20,
     help="Number of changes to show. [default: 20]",
 )

@@ -79,7 +79,7 @@ def _print_alarms(session: Session, alarms: list[v3.Alarm], verb: str) -> None:
     metavar="N",
     help="Compact all but the last N revisions.",
 )
-@click.option("--physical", is_flag=True, help="Wait until the member has removed the old values.")
+@click.option("--physical", is_flag=True, help="Wait until the member has finished compacting.")
 @yes_option
 @v3_only
 @pass_session
@@ -89,7 +89,9 @@ def compact(
     """Discard the v3 values that were overwritten or deleted up to REVISION.
 
     Earlier revisions can then no longer be read or watched. Without REVISION and --keep, all old
-    values are discarded after a confirmation. The members then free the space by themselves.
+    revisions are compacted after a confirmation. The members then free the space by themselves.
+
+    On vard_http, the old values remain in the key history; `vardctl history purge` erases them.
     """
     if revision is not None and keep is not None:
         raise command_error(ExitCode.BAD_ARGUMENTS, "give either REVISION or --keep")

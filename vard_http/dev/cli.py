@@ -19,12 +19,14 @@ from vard_http.terminal import write
     context_settings={"max_content_width": 100, "help_option_names": ["-h", "--help"]},
     epilog="Ctrl-C, SIGTERM, SIGHUP and `quit` stop all nodes. See docs/tools.md.",
 )
-@click.option("--nodes", type=click.IntRange(1, MAX_NODES), help="Number of nodes (default: 3).")
+@click.option(
+    "--nodes", type=click.IntRange(1, MAX_NODES), metavar="N", help="Number of nodes (default: 3)."
+)
 @click.option(
     "--base-port",
     type=click.IntRange(1, 65535),
     metavar="PORT",
-    help="Client port of node1; its other ports are the three after it (default: free ones).",
+    help="Client port of node1, which also uses the next three (default: 12379, if it is free).",
 )
 @click.option(
     "--port-step",
