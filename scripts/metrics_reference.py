@@ -1,8 +1,7 @@
 """This script writes docs/metrics.md from the definitions of the metrics.
 
 Run `python -m scripts.metrics_reference` after changing vard_http/httpapi/metrics.txt. A test
-checks
-that it was run.
+checks that it was run.
 """
 
 import ast
@@ -17,8 +16,14 @@ _HEAD = """\
 
 <!-- `python -m scripts.metrics_reference` generates this page. -->
 
-Each member serves these metrics at `/metrics`, besides the `process_*` and `python_*` metrics of
+A member serves these metrics at `/metrics`, besides the `process_*` and `python_*` metrics of
 Prometheus's Python client. [Monitoring](monitoring.md) describes the alerts and the dashboard.
+
+- `vard_backup_*` need `--backup-dir`, and `grpc_server_handling_seconds` needs
+  `--metrics=extensive`. Only a v2 proxy serves `etcd_proxy_*`.
+- Metrics with etcd's names have etcd's descriptions, although
+  [some measure something else](compatibility.md#metrics). In particular, `*_db_total_size_*` follow
+  the quota, and the file's size is `vard_database_size_bytes`.
 """
 
 _SECTIONS = (
@@ -29,10 +34,18 @@ _SECTIONS = (
 )
 """A metric belongs to the first section that has a prefix of its name."""
 
+_PROXY_LABELS = {
+    "etcd_proxy_dropped_total": ["method", "proxying_error"],
+    "etcd_proxy_handled_total": ["method", "code"],
+    "etcd_proxy_handling_duration_seconds": ["method"],
+    "etcd_proxy_requests_total": ["method"],
+}
+"""The proxy computes the names of its metrics, so their labels cannot be read from its source."""
+
 
 def _labels() -> dict[str, list[str]]:
     """Returns the label names in the source's calls of `family`, by the name of the metric."""
-    labels = {}
+    labels = dict(_PROXY_LABELS)
     for path in sorted((ROOT / "vard_http").rglob("*.py")):
         source = path.read_text("utf-8")
         if "yield family(" not in source:
