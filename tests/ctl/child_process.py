@@ -119,6 +119,7 @@ class PtyProcess:
             stdout=slave,
             stderr=slave,
             env={**os.environ, "TERM": "xterm", "COLUMNS": "100"},
+            start_new_session=True,  # Otherwise, a password prompt would use pytest's terminal.
         )
         os.close(slave)
         self.output = ""
@@ -130,6 +131,10 @@ class PtyProcess:
         self._process.kill()
         self._process.wait()
         os.close(self._master)
+
+    def type(self, text: str) -> None:
+        """Sends `text` as keyboard input."""
+        os.write(self._master, text.encode())
 
     def wait_for_line(self, pattern: str) -> str:
         """Reads until a line matches `pattern`, and returns that line."""

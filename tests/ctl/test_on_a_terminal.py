@@ -54,3 +54,24 @@ def test_misspelt_command_gets_a_suggestion(server: Server) -> None:
         terminal.wait_for_line(r"Did you mean add\?")
     with vardctl(server, "comletion") as process:
         assert process.end() == (3, "No help topic for 'comletion'\n")
+
+
+@pytest.mark.parametrize("command", ["check", "dump", "dump --v3", "load {file}"])
+def test_no_spinner_overwrites_the_password_prompt(server: Server, tmp_path, command) -> None:
+    file = tmp_path / "dump.json"
+    with Client(server.endpoint.client_url) as client:
+        client.set("/dumped/a", "1")
+    if "{file}" in command:
+        with vardctl(server, "dump", "/dumped", "-o", str(file)) as process:
+            assert process.end()[0] == 0
+    with PtyProcess(server, "--user", "root", *command.format(file=file).split()) as terminal:
+        terminal.wait_for_line(".*Password.*: .*")
+        # A spinner begins with the escape sequence that hides the cursor.
+        assert terminal.output == "Password for root: "
+
+
+def test_password_prompts_name_their_user(server: Server) -> None:
+    with PtyProcess(server, "--user", "root", "user", "add", "shop") as terminal:
+        assert terminal.wait_for_line(".*: ") == "New password for shop: "
+        terminal.type("secret\n")
+        terminal.wait_for_line("Password for root: ")

@@ -83,7 +83,7 @@ def add_user(accounts: Accounts, credentials: str) -> None:
     """Add a user. Prompts for the password if it is omitted."""
     name, colon, password = credentials.partition(":")
     if not colon:
-        password = prompt_password("New password: ")
+        password = prompt_password("New password", name)
     accounts.add_user(name, password)
     echo(f"User {name} created")
 
@@ -102,7 +102,7 @@ def remove_user(accounts: Accounts, name: str) -> None:
 @_pass_accounts
 def change_password(accounts: Accounts, name: str) -> None:
     """Prompt for a user's new password and set it."""
-    accounts.change_password(name, prompt_password("New password: "))
+    accounts.change_password(name, prompt_password("New password", name))
     echo("Password updated")
 
 

@@ -28,6 +28,7 @@ def check(session: Session, output: str | None) -> int:
     seconds and changes nothing. The exit status is 0 if all checks pass, 1 if there are warnings,
     and 2 if a check fails.
     """
+    _ = session.credentials  # The spinner would overwrite a password prompt.
     with spinner("querying all members ..."):
         observation = run_with_prober(
             session, lambda prober: observe_cluster(prober, session.endpoints)

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import click
 
 from vard_http.client import ClientError, ClusterUnavailable, RaftInternal, v3
-from vard_http.terminal import write
+from vard_http.terminal import escape_controls, write
 
 if TYPE_CHECKING:
     from rich.console import Console
@@ -82,11 +82,15 @@ def echo_json(value: object, *, indent: int | None = None, ensure_ascii: bool = 
     echo(json.dumps(value, indent=indent, ensure_ascii=ensure_ascii))
 
 
-def prompt_password(prompt: str) -> str:
-    """Reads a password from the terminal without echoing it, or as a line of standard input."""
+def prompt_password(label: str, user: str) -> str:
+    """Reads a password from the terminal without echoing it, or as a line of standard input.
+
+    On a terminal the prompt names the user, because one command can need two passwords. Otherwise
+    the prompt is part of the output, and is the same as etcdctl's.
+    """
     if sys.stdin.isatty():
-        return getpass.getpass(prompt)
-    echo(prompt, end="")
+        return getpass.getpass(escape_controls(f"{label} for {user}: "))
+    echo(f"{label}: ", end="")
     password = sys.stdin.readline().removesuffix("\n").removesuffix("\r")
     echo()
     return password
@@ -119,7 +123,10 @@ def console(*, stderr: bool = False) -> "Console":
 
 
 def spinner(text: str) -> "Status":
-    """Shows `text` and a spinner during a `with` block, if standard error is a terminal."""
+    """Shows `text` and a spinner during a `with` block, if standard error is a terminal.
+
+    The spinner overwrites prompts, so read `Session.credentials` before the block.
+    """
     from rich.text import Text
 
     # A spinner parses a plain string as markup, regardless of the console's settings.

@@ -12,6 +12,7 @@ from vard_http.ctl.completion import complete_key
 from vard_http.ctl.console import ExitCode, command_error, echo, echo_error, spinner
 from vard_http.ctl.dump_format import FileFormat
 from vard_http.ctl.options import optional_value_option
+from vard_http.ctl.session import Session, pass_session
 from vard_http.ctl.subtree import Source
 from vard_http.ctl.transfer import Transfer
 from vard_http.ctl.v2.transfer import V2Transfer
@@ -50,7 +51,9 @@ from vard_http.files import atomic_write
     help="Include this hidden v2 node when a listing is used. May be repeated.",
 )
 @pass_backend(V2Transfer, V3Transfer)
+@pass_session
 def dump(
+    session: Session,
     transfer: Transfer,
     key: str,
     file_format: FileFormat | None,
@@ -67,6 +70,7 @@ def dump(
     if file_format is None:
         is_yaml = output is not None and output.suffix in (".yaml", ".yml")
         file_format = "yaml" if is_yaml else "json"
+    _ = session.credentials  # The spinner would overwrite a password prompt.
     with spinner(f"reading {printable_path(raw(key)) or 'all keys'}"):
         result = transfer.dump(key, file_format, source, hidden)
     if output is None:

@@ -82,6 +82,7 @@ def load(
         # A v3 dump selects v3 by itself, unless the user has chosen an API.
         uses_v3 = session.options.api == V3 or (not session.options.api and dumped.api == V3_API)
         transfer = V3Transfer(session) if uses_v3 else V2Transfer(session)
+        _ = session.credentials  # The spinner would overwrite a password prompt.
         with spinner("comparing the file with the cluster"):
             planned = transfer.plan_load(dumped, to, mode)
     except DocumentError as error:

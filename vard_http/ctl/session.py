@@ -97,7 +97,7 @@ class Session:
         """Returns the user name and password, and prompts for the password if necessary."""
         name, colon, password = self.options.username.partition(":")
         if name and not colon:
-            password = self.options.password or prompt_password("Password: ")
+            password = self.options.password or prompt_password("Password", name)
         return (name, password) if name else None
 
     @cached_property
