@@ -19,6 +19,7 @@ from tests.packaging.distributions import ROOT
 MACHINES = (1, 2, 3)
 _PORTS = (2379, 2380, 2381)
 _DIRECTORIES = ("/etc/vard-http", "/var/lib/vard-http", "/var/backups/vard-http")
+_DEFINITION = re.compile(r"(?m)^export .*\n|^\w+\(\) \{.*\n(?: .*\n)*\}\n")
 
 
 def section(page, heading):
@@ -39,7 +40,7 @@ class Deployment(ExitStack):
     def __init__(self, directory: Path) -> None:
         super().__init__()
         self.directory = directory
-        self._exports = ""
+        self._definitions = ""
         self._members = {}
         self._addresses = {}
         programs = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
@@ -59,20 +60,20 @@ class Deployment(ExitStack):
             self.callback(self.stop, machine)
 
     def type(self, commands: str, machine: int = 1) -> str:
-        """Runs commands on a machine, and returns their output. Exported variables persist."""
+        """Runs commands on a machine, and returns their output. Exports and functions persist."""
         script = self._localize(commands, machine)
         script = re.sub(r"(?m)^systemctl .*\n", "", script).replace("-g vard-http ", "")
         # These commands would prompt for a password.
         script = re.sub(r"(user add (?:--v3 )?\w+|ETCDCTL_USER=\w+)", r"\1:secret", script)
         result = subprocess.run(
-            ["bash", "-ec", self._exports + script],
+            ["bash", "-ec", self._definitions + script],
             cwd=self.directory,
             env=self._environment,
             capture_output=True,
             text=True,
         )
         assert result.returncode == 0, script + result.stdout + result.stderr
-        self._exports += "".join(re.findall(r"(?m)^export .*\n", script))
+        self._definitions += "".join(re.findall(_DEFINITION, script))
         if re.search(r"(?m)^systemctl (start|enable --now) ", commands):
             self.start(machine)
         return result.stdout

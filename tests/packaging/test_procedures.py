@@ -1,4 +1,4 @@
-"""These tests type the procedures of docs/deploy.md and docs/operations.md, with TLS and auth."""
+"""These tests type the procedures of the manual on three members, with TLS and auth."""
 
 import re
 import shutil
@@ -36,6 +36,23 @@ def test_a_user_has_access_only_to_its_own_keys(cluster):
     for command in ("-u shop:secret put --v3 /other x", "put --v3 /shop/a x", "put /shop/a x"):
         output = cluster.type(f"unset ETCDCTL_USER; ! vardctl {command} 2>&1")
         assert re.search("permission denied|user name is empty|authentication", output), output
+
+
+@pytest.mark.skipif(not shutil.which("etcdctl"), reason="needs etcdctl")
+def test_the_certificates_of_grpc_clients_name_their_users(cluster):
+    _settings, create_user, _kubeadm = command_blocks("kubernetes.md", "An external cluster")
+    cluster.type(create_user)
+    etcdctl = "unset ETCDCTL_USER; ETCDCTL_CERT={0}.pem ETCDCTL_KEY={0}-key.pem etcdctl {1}"
+    assert cluster.type(etcdctl.format("apiserver", "put /registry/a x")) == "OK\n"
+    assert cluster.type(etcdctl.format("shop", "put /shop/a x")) == "OK\n"
+    denied = cluster.type(etcdctl.format("shop", "get /registry/a 2>&1 || true"))
+    assert "permission denied" in denied
+
+
+def test_the_backup_before_an_upgrade_has_the_flags_for_tls_and_auth(cluster):
+    backup, _install = command_blocks("upgrade.md", "Upgrade")
+    cluster.type(backup.replace("--user root", "--user root:secret"))
+    assert (cluster.directory / "before-upgrade.backup").stat().st_size > 0
 
 
 def test_the_cluster_recovers_from_nospace(cluster):
