@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import re
 import shlex
-from contextlib import closing
 
 import pytest
 
@@ -14,22 +13,11 @@ from tests.cluster.clusters import leader_first, stable_cluster
 from tests.cluster.etcd_tools import etcdctl
 from tests.cluster.membership import NO_RECONFIG_CHECK
 from tests.ctl.in_process import run
+from tests.harness.corruption import lose_deletions
 from tests.harness.processes import Server
 from tests.harness.v3 import get, post_v3, put, to_base64
-from vard_http.storage import open_storage
 
 pytestmark = pytest.mark.etcd
-
-
-def lose_deletions(server: Server) -> None:
-    """Drops a stopped member's tombstones but keeps the older rows, as a bug in version 0.5 did."""
-    with closing(open_storage(server.directory / "data", None)) as storage:
-        rows = storage.revisions
-        deletions = {row.number: row.size for row in rows.read(0) if row.deleted}
-        assert deletions
-        rows.drop(deletions)
-        while storage.has_cleanup:
-            storage.clean_up()
 
 
 def data_findings(server: Server) -> list[dict[str, str]]:
@@ -47,7 +35,7 @@ def test_the_corrupt_alarm_names_the_member_and_clears_after_a_rebuild() -> None
         for _ in range(3):
             put(broken, "large", "x" * (1 << 20))  # flushes the earlier rows to disk
         broken.terminate()
-        lose_deletions(broken)
+        lose_deletions(broken.directory / "data")
         broken.start()
         assert (get(healthy, "deleted"), get(broken, "deleted")) == (None, "old")
 

@@ -9,6 +9,7 @@ import asyncio
 import json
 import os
 import re
+import shlex
 import shutil
 import subprocess
 from contextlib import contextmanager
@@ -81,6 +82,12 @@ class Drill:
         with mock.patch.object(rules, "make_finding", wraps=rules.make_finding) as make_finding:
             rules.run_checks(observation)
         return {".".join(call.args[:2]) for call in make_finding.call_args_list}
+
+    def advised_commands(self, check):
+        """Returns the arguments of each vardctl command that the findings of `check` advise."""
+        findings = rules.run_checks(asyncio.run(self._observer.observe()))
+        advice = " ".join(finding.advice for finding in findings if finding.check == check)
+        return [shlex.split(line) for line in re.findall("`vardctl (.*?)`", advice)]
 
     def finds(self, *names):
         eventually(lambda: self.findings() >= set(names), _POLL_SECONDS)

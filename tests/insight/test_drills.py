@@ -3,6 +3,7 @@
 import errno
 import json
 import re
+import shutil
 import time
 import tomllib
 from contextlib import suppress
@@ -11,6 +12,7 @@ from unittest import mock
 
 import pytest
 
+from tests.harness.corruption import lose_deletions
 from tests.insight.drills import ALERTS, Drill
 from tests.insight.support import eventually, report, send, v2_client, v3_client
 from vard_http.backup.directory import BackupDirectory
@@ -20,6 +22,7 @@ from vard_http.health import rules
 from vard_http.insight import statistics
 from vard_http.replica import replica
 from vard_http.storage.log import LogTable
+from vard_http.v3.services import hash_check
 
 each_api = pytest.mark.parametrize("api", ["v2", "v3"])
 
@@ -376,13 +379,99 @@ def test_a_clock_is_wrong(cluster, tmp_path):
     drill.finds("clock.ok")
 
 
-NEEDS_A_BROKEN_CLUSTER = {
-    "data.undecided",
-    "leader.unreachable",
-    "members.duplicate-name",
-    "members.other-cluster",
-}
-"""tests/unit/health checks these on constructed observations."""
+def in_place_of(member, **settings):
+    """Returns a server with the ports and, by default, the name and data of a stopped member."""
+    config = member.config
+    inherited = {
+        "name": member.name,
+        "data_dir": member.data_dir,
+        "listen_client_urls": member.endpoint,
+        "listen_peer_urls": ",".join(config.listen_peer_urls),
+        "initial_advertise_peer_urls": ",".join(config.initial_advertise_peer_urls),
+    }
+    return Server(**inherited | settings)
+
+
+def replacement_for(member, drill, remove, add):
+    """Runs the advised commands for a stopped member, and returns the server to start instead."""
+    drill.vardctl(*remove)
+    member.data_dir.rename(member.data_dir.with_suffix(".old"))
+    printed = re.findall(r'ETCD_(\w+)="(.*)"', drill.vardctl(*add))
+    return in_place_of(member, **{name.lower(): value for name, value in printed})
+
+
+def test_data_differs_while_the_deciding_member_is_down(tmp_path, monkeypatch):
+    monkeypatch.setattr(hash_check, "POLL_INTERVAL_SECONDS", 0.05)
+    with Cluster(strict_reconfig_check=False, enable_v2=False) as cluster:
+        drill = Drill(cluster, tmp_path)
+        broken, absent = cluster.followers
+        with v3_client(broken) as client:
+            client.put("deleted", "old")
+            client.delete("deleted")
+            for _ in range(3):
+                client.put("large", "x" * (1 << 20))  # flushes the earlier rows to disk
+        broken.stop()
+        lose_deletions(broken.data_dir)
+        absent.kill()
+        broken.start()
+        drill.finds("data.undecided")
+
+        absent.start()
+        drill.finds("data.corrupt")
+        assert "data.undecided" not in drill.findings()
+        remove, add, disarm = drill.advised_commands("data")
+        broken.stop()
+        with replacement_for(broken, drill, remove, add):
+            drill.vardctl(*disarm)
+            drill.finds("data.ok", "health.ok")
+
+
+@pytest.mark.parametrize("outcome", ["it dies", "its URL is corrected"])
+def test_the_leader_is_unreachable(outcome, cluster, server, tmp_path):
+    server.stop()
+    hidden = cluster.followers[0]
+    drill = Drill([member for member in cluster if member is not hidden], tmp_path)
+    hidden.stop()
+    with in_place_of(hidden, advertise_client_urls=server.endpoint) as leader:
+        body = json.dumps({"to": json.loads(send(leader, "GET", "/ui/status")[1])["id"]})
+        eventually(
+            lambda: any(
+                send(member, "POST", "/ui/leader", body, headers={"X-Vard-UI": "1"})[0] == 200
+                for member in drill.servers
+            )
+        )
+        drill.finds("leader.unreachable", "health.unreachable")
+        if outcome == "it dies":
+            leader.kill()
+            drill.finds("leader.ok", "health.unreachable")
+    hidden.start()
+    drill.finds("leader.ok", "health.ok")
+
+
+def test_two_members_have_the_same_name(cluster, tmp_path):
+    drill = Drill(cluster, tmp_path)
+    twin, original = cluster.followers
+    twin.stop()
+    with in_place_of(twin, name=original.name):
+        drill.finds("members.duplicate-name")
+    twin.start()
+    drill.finds("members.ok", "health.ok")
+
+
+def test_a_member_is_started_as_a_new_cluster(tmp_path):
+    with Cluster(strict_reconfig_check=False) as cluster:
+        drill = Drill(cluster, tmp_path)
+        for _ in range(3):
+            assert write(cluster.leader, "v3"), "the list with the highest commit index counts"
+        lost = cluster.followers[0]
+        lost.stop()
+        shutil.rmtree(lost.data_dir)
+        # The same peer URL gives it the same member ID, but its cluster has no other members.
+        with in_place_of(lost):
+            drill.finds("members.other-cluster")
+            remove, add = drill.advised_commands("members")
+        with replacement_for(lost, drill, remove, add):
+            drill.finds("members.ok", "health.ok")
 
 
 def test_each_alert_and_each_finding_has_a_test():

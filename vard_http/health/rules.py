@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple
 
 from vard_http.health.clock import largest_skew
 from vard_http.health.metrics import NO_LEADER, BackupStatus, MemberMetrics, p99_between
-from vard_http.health.snapshot import Observation, PollFailure, Sample
+from vard_http.health.snapshot import ClusterSnapshot, Observation, PollFailure, Sample
 from vard_http.health.units import format_age, format_rate, format_seconds, format_size
 
 
@@ -269,8 +269,7 @@ def check_data(observation: Observation) -> Iterator[Finding]:
             yield make_finding("data", "no-majority")
         elif id in snapshot.results:
             name = snapshot.name(id)
-            member = next(member for member in snapshot.members if member.id == id)
-            urls = ",".join(member.peer_urls)
+            urls = _peer_urls(snapshot, id)
             yield make_finding("data", "corrupt", name, id=id, name=name, urls=urls)
         else:
             yield make_finding("data", "removed-member", id=id)
@@ -282,6 +281,11 @@ def check_data(observation: Observation) -> Iterator[Finding]:
         elif equal > 1:  # the count includes the leader itself
             count = len(snapshot.members)
             yield make_finding("data", "ok", equal=equal, count=count, revision=revision)
+
+
+def _peer_urls(snapshot: ClusterSnapshot, id: str) -> str:
+    member = next(member for member in snapshot.members if member.id == id)
+    return ",".join(member.peer_urls)
 
 
 def check_member_lists(observation: Observation) -> Iterator[Finding]:
@@ -304,6 +308,9 @@ def check_member_lists(observation: Observation) -> Iterator[Finding]:
                     name,
                     cluster=listed.cluster_id,
                     majority=majority_id,
+                    id=id,
+                    name=name,
+                    urls=_peer_urls(observation.after, id),
                 )
             )
         elif listed.members != majority_members:
