@@ -20,6 +20,10 @@ const COLUMNS = {
   Changed: (entry) => entry.modifiedIndex,
 };
 
+// Returns a node with the size of its value, which v2's events lack.
+const withSize = (node) =>
+  "bytes" in node ? node : { ...node, bytes: new TextEncoder().encode(node.value ?? "").length };
+
 // A Directory is the table of one directory's entries.
 export class Directory {
   // `api` is V2Keys or V3Keys, and `open(key)` shows an entry.
@@ -92,8 +96,7 @@ export class Directory {
     // The key belongs to a page that has not been read.
     if (this.more && !this.entries.has(key) && key > this.last) return;
     if (["delete", "compareAndDelete", "expire"].includes(action)) this.entries.delete(key);
-    else
-      this.entries.set(key, { bytes: new TextEncoder().encode(node.value ?? "").length, ...node });
+    else this.entries.set(key, withSize(node));
     this.planned ??= setTimeout(() => {
       this.planned = null;
       this.#draw();

@@ -107,5 +107,6 @@ export const masked = (key, value) =>
   value && !revealed.has(key) ? withoutSecrets(key, value) : value;
 
 // Returns the start of a value for display in a list, or the summary of a Kubernetes object.
-export const preview = ({ key, value = "", object }) =>
-  object?.summary ?? masked(key, value.slice(0, PREVIEW_SCAN_LENGTH)).slice(0, PREVIEW_LENGTH);
+export const preview = (node) =>
+  node.object?.summary ??
+  masked(node.key, (node.value ?? "").slice(0, PREVIEW_SCAN_LENGTH)).slice(0, PREVIEW_LENGTH);

@@ -30,12 +30,21 @@ export async function logIn(cluster, { user, password }) {
   return response;
 }
 
-// Returns the fields of a node that describe its value.
-const valueFields = (bytes) => ({
-  ...shownValue(bytes),
-  bytes: bytes.length,
-  object: describeObject(bytes),
-});
+// Returns the fields of a node that describe its value. The text is computed on first use: escaping
+// a page of large Kubernetes objects takes seconds, and lists show only their summaries.
+function valueFields(bytes) {
+  let shown;
+  return {
+    get value() {
+      return (shown ??= shownValue(bytes)).value;
+    },
+    get escaped() {
+      return (shown ??= shownValue(bytes)).escaped;
+    },
+    bytes: bytes.length,
+    object: describeObject(bytes),
+  };
+}
 
 // Converts a KeyValue of the JSON gateway to the shape of a v2 node, which the views use.
 const nodeOf = ({
@@ -45,14 +54,14 @@ const nodeOf = ({
   lease = null,
   mod_revision: modified,
   create_revision: created,
-}) => ({
-  key: atob(key),
-  ...valueFields(atob(value)),
-  version: Number(version),
-  lease,
-  modifiedIndex: Number(modified),
-  createdIndex: Number(created),
-});
+}) =>
+  Object.assign(valueFields(atob(value)), {
+    key: atob(key),
+    version: Number(version),
+    lease,
+    modifiedIndex: Number(modified),
+    createdIndex: Number(created),
+  });
 
 // Returns whether an error means that the token has expired or predates a change of users or roles.
 const isStaleToken = ({ code, message = "" }) =>
