@@ -233,6 +233,22 @@ def test_the_ui_fails_over_when_a_member_hangs(cluster: Cluster, browser: Browse
         expect_healthy(page)
 
 
+LEADERS_WHILE_POLLS_ARE_LATE = """async () => {
+    const cluster = new (await import("/ui/cluster.js")).Cluster();
+    cluster.start();
+    while (!cluster.leader || cluster.respondingMembers.length < 3)
+        await new Promise((resolve) => cluster.addEventListener("change", resolve, { once: true }));
+    return ["missedAt", "lostAt"].map((field) => {
+        for (const member of cluster.list) member[field] = Date.now();
+        return cluster.leader !== null;
+    });
+}"""
+
+
+def test_late_responses_from_all_members_do_not_mean_that_there_is_no_leader(page: Page) -> None:
+    assert page.evaluate(LEADERS_WHILE_POLLS_ARE_LATE) == [True, False]
+
+
 def test_the_loss_of_quorum_is_shown(cluster: Cluster, browser: Browser) -> None:
     first = cluster.leader()
     others = cluster.followers()

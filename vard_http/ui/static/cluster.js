@@ -121,11 +121,12 @@ export class Cluster extends EventTarget {
   }
 
   // Returns the leader according to the members that responded to the last poll. A leader must be
-  // in contact with a quorum, and a follower must have heard from it recently.
+  // in contact with a quorum, and a follower must have heard from it recently. If all responses are
+  // late, the page or its network is probably slow, so the previous ones count until they are lost.
   get leader() {
-    const fresh = this.respondingMembers
-      .filter((member) => !member.missedAt)
-      .sort((a, b) => b.status.term - a.status.term);
+    const responding = this.respondingMembers.sort((a, b) => b.status.term - a.status.term);
+    const punctual = responding.filter((member) => !member.missedAt);
+    const fresh = punctual.length ? punctual : responding;
     const hasContact = ({ role, progress, heard, timeout }) =>
       role === "Leader"
         ? Object.values(progress).filter((follower) => follower.contact < timeout / 2).length >=
