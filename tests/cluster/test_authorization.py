@@ -127,7 +127,11 @@ ROUTES = {
     "/ui/leader": probes("POST", "/ui/leader", Access.ADMINISTRATOR, '{"to": "abc"}'),
     "/ui/v2": [
         *probes("GET PUT POST DELETE", "/ui/v2/keys/k", Access.V2_RIGHTS),
-        *probes("POST PUT DELETE", "/ui/v2/members/abc", Access.ADMINISTRATOR),
+        # The page needs these even while v2 is disabled.
+        *(
+            Probe(method, "/ui/v2/members/abc", Access.ADMINISTRATOR)
+            for method in ("POST", "PUT", "DELETE")
+        ),
     ],
     # Every path below these is tested with its RPC.
     **{

@@ -372,7 +372,7 @@ async def test_without_v2_the_key_endpoints_are_not_found() -> None:
         async with listening(service) as port:
             member = Member(node, port, session)
             assert (await member.request("/ui/status"))[1]["v2"] is False
-            for path in ("v2/keys", "v2/members", "tree", "search?q=a", "events"):
+            for path in ("v2/keys", "tree", "search?q=a", "events"):
                 assert (await member.request(f"/ui/{path}"))[0] == 404, path
 
 

@@ -11,6 +11,7 @@ from playwright.sync_api import Browser, Page, expect
 
 from tests.harness.cluster import Cluster
 from tests.harness.processes import Server
+from tests.insight.support import enable_v3_auth
 from tests.ui.browser import open_page
 from tests.ui.steps import (
     call_v3,
@@ -25,6 +26,7 @@ from tests.ui.steps import (
     row,
     value_v3,
 )
+from vard_http import embed
 
 
 def test_a_change_is_shown_and_restored(cluster: Cluster, page: Page) -> None:
@@ -263,6 +265,26 @@ def test_without_v2_the_page_shows_the_keys_of_v3(browser: Browser) -> None:
             expect(page.get_by_role("button", name="v2", exact=True)).to_have_count(0)
             page.keyboard.press("3")
             expect(page.locator("#view-events .problem")).to_be_hidden()
+
+
+def test_without_v2_root_of_v3_adds_and_removes_a_member(browser: Browser) -> None:
+    settings = {"enable_v2": False, "bcrypt_cost": 4, "strict_reconfig_check": False}
+    with embed.Cluster(2, **settings) as members, embed.Server() as absent:
+        absent.stop()
+        enable_v3_auth(members.leader)
+        with open_page(browser, members.leader.endpoint) as page:
+            dialog = page.get_by_role("dialog")
+            rows = page.locator(".members tbody tr")
+            page.get_by_role("button", name="Add member").click()
+            dialog.get_by_label("Peer URLs").fill(absent.config.listen_peer_urls[0])
+            dialog.get_by_role("button", name="Add member").click()
+            dialog.get_by_label("Password").fill("root")
+            dialog.get_by_role("button", name="Sign in").click()
+            expect(rows).to_have_count(3)
+
+            rows.filter(has_not_text="node").get_by_role("button", name="Remove").click()
+            dialog.get_by_role("button", name="Remove").click()
+            expect(rows).to_have_count(2)
 
 
 def test_v3_events_are_listed_and_link_to_their_keys(cluster: Cluster, page: Page) -> None:

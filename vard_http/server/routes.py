@@ -90,7 +90,7 @@ def ui_routes(ui: WebUi) -> list[Route]:
         ui.route("GET", "/ui/events/*", events, v2=True),
         ui.route("POST", "/ui/history", history),
         ui.route("POST", "/ui/leader", move_leader),
-        ui.route("GET,PUT,POST,DELETE", "/ui/v2/*", relay, v2=True),
+        ui.route("GET,PUT,POST,DELETE", "/ui/v2/*", relay),
         ui.route("POST", "/ui/v3/*", relay),
         ui.route("GET", "/ui/check", lambda *arguments: ui.poller.check(*arguments)),
         ui.route("GET", "/ui/status/*", lambda *arguments: ui.poller.status(*arguments)),

@@ -135,18 +135,19 @@ def _not_allowed(methods: tuple[bytes, ...]) -> Response:
 async def relay(service: Service, request: Request) -> Response:
     """Handles /ui/v2/... and /ui/v3/... like the same path without /ui, except for v2 watches.
 
+    /ui/v2/members also works while v2 is disabled, because the page changes members through it.
     Client certificates are not passed to v3, because its JSON gateway rejects a request that has
     both a certificate and a token.
     """
     path = request.path[len(PREFIX) :]
     relayed = msgspec.structs.replace(request, path=path)
-    if path == KEYS or path.startswith(KEYS + b"/"):
+    if service.v2 and (path == KEYS or path.startswith(KEYS + b"/")):
         response = await service.handle_keys_async(relayed)
         if isinstance(response, Response):
             return response
         return message_response(400, "Use /ui/events to watch")
     is_relayed = path.startswith((b"/v3/", MEMBERS))
-    route = service.routes.find(request.method, path) if is_relayed else None
+    route = service.internal_routes.find(request.method, path) if is_relayed else None
     if route is None:
         return not_found()
     if path.startswith(b"/v3/"):
