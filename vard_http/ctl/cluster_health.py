@@ -1,12 +1,22 @@
 """This module implements etcdctl's `cluster-health`, which queries /health on every member."""
 
 import time
+from collections.abc import Sequence
 from typing import Final
 
 import click
 
 from vard_http.client import ClientError, Member
-from vard_http.ctl.console import CommandError, ExitCode, command_error, echo, interruptible
+from vard_http.client.v3 import maintenance
+from vard_http.ctl.console import (
+    CommandError,
+    ExitCode,
+    command_error,
+    echo,
+    explain,
+    interruptible,
+    is_v2_disabled,
+)
 from vard_http.ctl.goflags import GoCommand
 from vard_http.ctl.options import no_arguments
 from vard_http.ctl.session import Session, pass_session
@@ -22,10 +32,10 @@ def cluster_health(session: Session, forever: bool) -> None:
     """Check the health of every member."""
     with interruptible():
         try:
-            members = session.client.members()
+            members = _list_members(session)
         except ClientError as error:
             echo("cluster may be unhealthy: failed to list members")
-            raise command_error(ExitCode.SERVER_ERROR, error) from error
+            raise command_error(ExitCode.SERVER_ERROR, explain(error)) from error
         while True:
             healthy = [_report_member(session, member) for member in members]
             if all(healthy):
@@ -40,6 +50,16 @@ def cluster_health(session: Session, forever: bool) -> None:
             time.sleep(_CHECK_INTERVAL_SECONDS)
     if not all(healthy):
         raise CommandError(ExitCode.UNHEALTHY)
+
+
+def _list_members(session: Session) -> Sequence[Member]:
+    """Returns the members. v2 is preferred, because it lists them without credentials."""
+    try:
+        return session.client.members()
+    except ClientError as error:
+        if not is_v2_disabled(error):
+            raise
+    return session.v3.call(maintenance.members())
 
 
 def _report_member(session: Session, member: Member) -> bool:

@@ -7,16 +7,19 @@ import sys
 from collections.abc import Iterator
 from enum import IntEnum
 from functools import cache
-from typing import TYPE_CHECKING
+from http import HTTPStatus
+from typing import TYPE_CHECKING, Final
 
 import click
 
-from vard_http.client import ClientError, ClusterUnavailable, RaftInternal, v3
+from vard_http.client import ApiError, ClientError, ClusterUnavailable, RaftInternal, v3
 from vard_http.terminal import escape_controls, write
 
 if TYPE_CHECKING:
     from rich.console import Console
     from rich.status import Status
+
+_UNKNOWN_PATH_MESSAGE: Final = "404 page not found"
 
 
 class ExitCode(IntEnum):
@@ -47,6 +50,21 @@ def from_client_error(
     error: ClientError, unavailable_status: int = ExitCode.BAD_CONNECTION
 ) -> CommandError:
     """Converts a client error. The exit status is `unavailable_status` if no member responded."""
+    status = unavailable_status if isinstance(error, ClusterUnavailable) else ExitCode.SERVER_ERROR
+    return command_error(status, explain(error))
+
+
+def is_v2_disabled(error: BaseException | None) -> bool:
+    """Returns whether a v2 request failed because the server does not know its path."""
+    return (
+        isinstance(error, ApiError)
+        and error.status == HTTPStatus.NOT_FOUND
+        and error.message == _UNKNOWN_PATH_MESSAGE
+    )
+
+
+def explain(error: ClientError) -> str:
+    """Returns an error's text, with advice where the server's message does not suffice."""
     reason = str(error)
     if isinstance(error, RaftInternal) and "space exceeded" in error.cause:
         # The server's message says neither what causes this nor what still works.
@@ -58,8 +76,9 @@ def from_client_error(
         reason += ": `vardctl alarm list` says how to make v3 accept writes again"
     elif isinstance(error, v3.Refused) and "user name is empty" in reason:
         reason += ": v3 has authentication enabled, so give --user NAME before the command"
-    status = unavailable_status if isinstance(error, ClusterUnavailable) else ExitCode.SERVER_ERROR
-    return command_error(status, reason)
+    elif is_v2_disabled(error):
+        reason += ": if the members run with --enable-v2=false, use --v3"
+    return reason
 
 
 def echo(text: str = "", *, end: str = "\n", err: bool = False) -> None:

@@ -12,7 +12,14 @@ from vard_http.client.v3 import V3Missing
 from vard_http.ctl.api import api_flags
 from vard_http.ctl.backends import keyspaces_of
 from vard_http.ctl.completion import complete_key
-from vard_http.ctl.console import CommandError, ExitCode, echo_error, echo_json, from_client_error
+from vard_http.ctl.console import (
+    CommandError,
+    ExitCode,
+    echo_error,
+    echo_json,
+    from_client_error,
+    is_v2_disabled,
+)
 from vard_http.ctl.formatting import ELLIPSIS, encode_field, output_width, shorten
 from vard_http.ctl.objects import binary_object_label
 from vard_http.ctl.session import Session, pass_session
@@ -53,7 +60,8 @@ def find(session: Session, text: str, under: str) -> int:
             continue
         except ClientError as error:
             failures.append(from_client_error(error))
-            echo_error(f"{keyspace.name}: {error}")
+            if not is_v2_disabled(error):
+                echo_error(f"{keyspace.name}: {error}")
     if matches:
         return ExitCode.SUCCESS
     if len(failures) == len(keyspaces):

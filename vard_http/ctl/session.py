@@ -15,7 +15,15 @@ from vard_http.client.base import BaseClient
 from vard_http.client.endpoints import DEFAULT_TLS_ENDPOINT
 from vard_http.client.exchange import Operation
 from vard_http.client.requests import Call
-from vard_http.ctl.console import CommandError, ExitCode, command_error, echo_error, prompt_password
+from vard_http.ctl.console import (
+    CommandError,
+    ExitCode,
+    command_error,
+    echo_error,
+    explain,
+    is_v2_disabled,
+    prompt_password,
+)
 from vard_http.gocompat.govalues import quote
 
 DEFAULT_ENDPOINTS: Final = "http://127.0.0.1:2379,http://127.0.0.1:4001"
@@ -159,8 +167,8 @@ class Session:
         try:
             return self.cluster.call(call)
         except ClientError as error:
-            if not isinstance(error, ApiError):
-                reason = str(error)
+            if not isinstance(error, ApiError) or is_v2_disabled(error):
+                reason = explain(error)
             elif error.status in detailed_statuses:
                 reason = error.message
             else:

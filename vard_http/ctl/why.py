@@ -10,7 +10,7 @@ from vard_http.client.v3 import V3Missing
 from vard_http.ctl.accounts import Accounts, Grant
 from vard_http.ctl.api import api_flags
 from vard_http.ctl.completion import complete_key
-from vard_http.ctl.console import ExitCode, echo
+from vard_http.ctl.console import ExitCode, echo, explain, is_v2_disabled
 from vard_http.ctl.session import Session, pass_session
 from vard_http.ctl.v2.accounts import V2Accounts
 from vard_http.ctl.v3.accounts import V3Accounts
@@ -42,8 +42,9 @@ def why(session: Session, key: str, user: str) -> int:
         try:
             access = accounts.access(user, key)
         except ClientError as error:
-            if not isinstance(error, V3Missing) or len(backends) == 1:
-                echo(f"{accounts.name}  {error}")
+            is_absent = isinstance(error, V3Missing) or is_v2_disabled(error)
+            if not is_absent or len(backends) == 1:
+                echo(f"{accounts.name}  {explain(error)}")
             continue
         for line in [_AUTH_DISABLED] if access is None else _format_verdicts(user, *access):
             echo(f"{accounts.name}  {line}")

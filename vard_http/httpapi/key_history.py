@@ -48,10 +48,12 @@ async def history(service: Service, request: Request) -> Response:
     Keys whose history is excluded or purged are omitted, and "unknown" lists their prefixes. The
     status is 404 if the history does not go back far enough.
     """
-    query = _parse_query(service, request.body)
+    query = _parse_query(request.body)
     if query is None:
         return message_response(400, 'The body must be JSON: {"key": "IN BASE64", "api": 2 or 3}')
     if query.api == V2:
+        if not service.v2:
+            return not_found()
         rejection = await _check_v2_read(service, request, query)
     else:
         rejection = await _check_v3_read(service, request, query)
@@ -67,13 +69,13 @@ async def history(service: Service, request: Request) -> Response:
     return Response(200, _HEADERS, msgspec.json.encode(result), cors=False)
 
 
-def _parse_query(service: Service, body: bytes) -> HistoryQuery | None:
+def _parse_query(body: bytes) -> HistoryQuery | None:
     """Returns the query with a normalized key, or None if it is invalid."""
     try:
         query = msgspec.json.decode(body, type=HistoryQuery)
     except (msgspec.DecodeError, RecursionError, ValueError):
         return None
-    if query.api == V2 and service.v2:
+    if query.api == V2:
         query.key = b"/" + query.key.strip(b"/")
         return query
     return query if query.api == V3 else None

@@ -1,17 +1,21 @@
-"""This module builds the v3 calls for compaction, defragmentation, alarms and the member list."""
+"""This module builds the v3 calls for compaction, defragmentation, alarms and membership."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import re
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple
 
+from vard_http.client.cluster import checked_list
 from vard_http.client.model import Member
 from vard_http.client.requests import Call
 from vard_http.client.v3.messages import rpc_call
 
 _REWRITE_TIMEOUT_SECONDS = 600.0
 """Limits the calls that respond only after the member has worked through its whole database."""
+
+_MEMBER_ID = re.compile(r"[0-9a-fA-F]{1,16}")
 
 
 class Alarm(NamedTuple):
@@ -73,16 +77,52 @@ def disarm(alarm: Alarm) -> Call[None]:
 
 def members() -> Call[list[Member]]:
     """Returns the members of the cluster."""
+    call = rpc_call("cluster/member/list", {})
+    return call.returning(lambda response: [_member(each) for each in response["members"]])
 
-    def read(response: Mapping[str, Any]) -> list[Member]:
-        return [
-            Member(
-                id=f"{int(member['ID']):x}",
-                name=member.get("name", ""),
-                peer_urls=tuple(member.get("peerURLs", ())),
-                client_urls=tuple(member.get("clientURLs", ())),
-            )
-            for member in response["members"]
-        ]
 
-    return rpc_call("cluster/member/list", {}).returning(read)
+def leader_id() -> Call[str | None]:
+    """Returns the ID of the leader that any member follows, or None during an election."""
+
+    def read(response: Mapping[str, Any]) -> str | None:
+        leader = int(response.get("leader", 0))
+        return f"{leader:x}" if leader else None
+
+    return rpc_call("maintenance/status", {}).returning(read)
+
+
+def add_member(peer_urls: Sequence[str]) -> Call[Member]:
+    """Adds a member with these peer URLs, which can then be started."""
+    call = _membership_change("add", {"peerURLs": checked_list(peer_urls, least=1)})
+    return call.returning(lambda response: _member(response["member"]))
+
+
+def update_member(id: str, peer_urls: Sequence[str]) -> Call[None]:
+    """Changes a member's peer URLs. Raises ValueError if `id` is not a member ID."""
+    message = {"ID": _decimal_id(id), "peerURLs": checked_list(peer_urls, least=1)}
+    return _membership_change("update", message).returning(lambda _: None)
+
+
+def remove_member(id: str) -> Call[None]:
+    """Removes a member permanently. Raises ValueError if `id` is not a member ID."""
+    return _membership_change("remove", {"ID": _decimal_id(id)}).returning(lambda _: None)
+
+
+def _membership_change(verb: str, message: Mapping[str, Any]) -> Call[Mapping[str, Any]]:
+    # A rejection for the quorum's sake has a status of 500 or more, but is the cluster's decision.
+    return replace(rpc_call(f"cluster/member/{verb}", message, repeatable=False), final=True)
+
+
+def _decimal_id(id: str) -> str:
+    if not _MEMBER_ID.fullmatch(id):
+        raise ValueError(f"not the id of a member: {id!r}")
+    return str(int(id, 16))
+
+
+def _member(message: Mapping[str, Any]) -> Member:
+    return Member(
+        id=f"{int(message['ID']):x}",
+        name=message.get("name", ""),
+        peer_urls=tuple(message.get("peerURLs", ())),
+        client_urls=tuple(message.get("clientURLs", ())),
+    )

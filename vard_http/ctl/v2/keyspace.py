@@ -11,7 +11,7 @@ from vard_http.client import ApiError, ClientError, KeyNotFound, Result, history
 from vard_http.client.model import raise_for_status, read_result
 from vard_http.client.requests import Call, Request, key_path, raw, with_query
 from vard_http.ctl.api import needs_api
-from vard_http.ctl.console import CommandError, ExitCode, command_error, from_client_error
+from vard_http.ctl.console import CommandError, ExitCode, command_error, explain, from_client_error
 from vard_http.ctl.events import KeyEvent, Node
 from vard_http.ctl.hints import v3_key_hint
 from vard_http.ctl.keyspace import Conditions, Keyspace, KeyState, Moment, Outline, Scope
@@ -35,7 +35,8 @@ def hinting_at_v3(session: Session, key: str) -> Iterator[None]:
     except (KeyNotFound, ApiError) as error:
         if isinstance(error, ApiError) and error.status != HTTPStatus.NOT_FOUND:
             raise
-        reason = f"{error}{v3_key_hint(session, key)}"
+        hint = v3_key_hint(session, key)
+        reason = f"{error}{hint}" if hint else explain(error)
         raise command_error(ExitCode.SERVER_ERROR, reason) from error
 
 
