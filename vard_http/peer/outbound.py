@@ -123,6 +123,7 @@ class Peer:
         self._transports: tuple[asyncio.Transport, asyncio.Transport] | None = None
         """These are the control and the bulk connection. Either both are open, or neither."""
         self._last_error = ""
+        self._seen_alive = asyncio.Event()
         self._task = asyncio.get_running_loop().create_task(self._stay_connected())
 
     def send(self, messages: Sequence[AnyMessage]) -> int:
@@ -167,6 +168,10 @@ class Peer:
         microseconds: int = _ROUND_TRIP.unpack(info)[0]
         return microseconds / 1e6
 
+    def end_backoff(self) -> None:
+        """Shortens the wait before the next connection attempt, as the peer is known to run."""
+        self._seen_alive.set()
+
     async def close(self) -> None:
         """Closes the connections and stops reconnecting."""
         self._task.cancel()
@@ -180,6 +185,7 @@ class Peer:
         while True:
             url = self.urls[attempt % len(self.urls)]
             attempt += 1
+            self._seen_alive.clear()
             try:
                 await self._run_connections(url)
                 delay = MIN_RETRY_SECONDS
@@ -188,7 +194,14 @@ class Peer:
                 if isinstance(error, hs.HandshakeRejected) and error.status == GONE:
                     self.on_removed()
                 delay = min(2 * delay, MAX_RETRY_SECONDS)
-            await asyncio.sleep(delay)
+            await self._back_off(delay)
+
+    async def _back_off(self, seconds: float) -> None:
+        """Waits for `seconds`, or until `end_backoff`, but at least for MIN_RETRY_SECONDS."""
+        await asyncio.sleep(MIN_RETRY_SECONDS)
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(seconds - MIN_RETRY_SECONDS):
+                await self._seen_alive.wait()
 
     async def _run_connections(self, url: str) -> None:
         """Opens both connections, and returns when one of them has closed."""

@@ -103,6 +103,9 @@ class Transport:
         self, source: int, urls: Sequence[str], connection: InboundConnection
     ) -> None:
         """Records a connection from the peer `source`, which claims the peer URLs `urls`."""
+        peer = self.peers.get(source)
+        if peer is not None and peer.active_since is None:
+            peer.end_backoff()
         if self._members.get(source) == urls:
             self._unverified.pop(source, None)
         elif self._unverified.get(source) is not connection:

@@ -8,6 +8,7 @@ import pytest
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.unit.peer.support import CLUSTER, Server
 from vard_http.peer import Handshake, HandshakeRejected, check, codec
+from vard_http.peer.outbound import Peer
 from vard_http.raft.messages import NORMAL, AppendEntries, AppendEntriesReply, Entry, TimeoutNow
 
 PROBE = TimeoutNow(1)
@@ -43,6 +44,24 @@ async def test_a_peer_at_an_unknown_url_gets_replies_on_its_own_connection(pair,
     assert await receiver.received.get() == (1, PROBE)
     receiver.transport.send([(1, REPLY)])
     assert await sender.received.get() == (2, REPLY)
+
+
+async def test_a_message_from_a_restarted_peer_ends_the_backoff(pair, dead_url, monkeypatch):
+    waiting, restarted = pair
+    backing_off = asyncio.Event()
+    back_off = Peer._back_off
+
+    async def back_off_forever(peer, _seconds):
+        backing_off.set()
+        await back_off(peer, 10 * TIMEOUT_SECONDS)
+
+    monkeypatch.setattr(Peer, "_back_off", back_off_forever)
+    waiting.transport.set_peers({2: [dead_url]})
+    await backing_off.wait()
+    for server in pair:
+        server.transport.set_peers({1: [waiting.url], 2: [restarted.url]})
+    await waiting.send_probe(2)
+    assert await restarted.received.get() == (1, PROBE)
 
 
 async def test_a_handshake_with_a_members_id_does_not_redirect_its_entries(pair, dead_url):
