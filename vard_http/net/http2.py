@@ -68,6 +68,8 @@ _RST_STREAM_BYTES: Final = 4
 _WINDOW_UPDATE_BYTES: Final = 4
 _MAX_WINDOW_BYTES: Final = (1 << 31) - 1
 _WINDOW_UPDATE_THRESHOLD_BYTES: Final = http2_frames.DEFAULT_WINDOW_BYTES // 2
+_CONNECTION_UPDATE_THRESHOLD_BYTES: Final = CONNECTION_WINDOW_BYTES // 16
+"""The connection's window is not refilled sooner, because each WINDOW_UPDATE may cost a write."""
 _EXTRA_WINDOW_BYTES: Final = CONNECTION_WINDOW_BYTES - http2_frames.DEFAULT_WINDOW_BYTES
 _VALID_MAX_FRAME_SIZES: Final = range(MAX_FRAME_BYTES, 1 << 24)
 """A client may set SETTINGS_MAX_FRAME_SIZE to these values."""
@@ -212,7 +214,7 @@ class Connection:
             elif (handle := _HANDLERS.get(kind >> 8)) is not None:
                 handle(self, kind & 0xFF, stream_id & _STREAM_ID_MASK, data[start:end])
         self._buffer = data[position:]
-        if self._received >= _WINDOW_UPDATE_THRESHOLD_BYTES:
+        if self._received >= _CONNECTION_UPDATE_THRESHOLD_BYTES:
             self._refill_connection_window()
         self._window_changes = 0
         events = self._events

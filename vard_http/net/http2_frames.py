@@ -55,9 +55,14 @@ FRAME_HEADER: Final = struct.Struct(">IBI")
 """Packs the length (3 bytes) with the type (1 byte), then the flags, then the stream id."""
 
 
+def header(kind: int, flags: int, stream: int, size: int) -> bytes:
+    """Returns the header of a frame of type `kind` whose payload has `size` bytes."""
+    return FRAME_HEADER.pack(size << 8 | kind, flags, stream)
+
+
 def frame(kind: int, flags: int, stream: int, payload: bytes | memoryview) -> bytes:
     """Returns a frame of type `kind` as bytes."""
-    return FRAME_HEADER.pack(len(payload) << 8 | kind, flags, stream) + payload
+    return header(kind, flags, stream, len(payload)) + payload
 
 
 _MAX_CACHED_BLOCK_BYTES: Final = 512

@@ -68,8 +68,8 @@ class Output:
         self._unary_template: tuple[bytes, bytes, bytes, bytes] | None = None
         """Holds the frames of the common headers and trailers, each cut around the stream id."""
         self.window = http2_frames.DEFAULT_WINDOW_BYTES
-        self.frames: list[bytes] = []
-        """Holds the frames that are ready to be written."""
+        self.frames: list[bytes | memoryview] = []
+        """Holds the frames that are ready to be written. A frame may consist of several items."""
         self.pongs: list[bytes] = []
         """Holds the PING acknowledgements that `take` has not released yet."""
         self._blocked: OrderedDict[int, Stream] = OrderedDict()
@@ -116,7 +116,7 @@ class Output:
             self.sent_parts += 1
             self.window -= size
             stream.window -= size
-            self.frames.append(http2_frames.frame(DATA, 0, stream.id, data))
+            self.frames += (http2_frames.header(DATA, 0, stream.id, size), data)
             return
         if not stream.queue:
             rest = self._send_what_fits(stream, data, last)
@@ -250,14 +250,22 @@ class Output:
         self.sent_parts += 1
         self.window -= size
         stream.window -= size
-        start = 0
-        while size - start > MAX_FRAME_BYTES:
-            self.add(DATA, 0, stream.id, data[start : start + MAX_FRAME_BYTES])
-            start += MAX_FRAME_BYTES
-        self.add(DATA, END_STREAM if last else 0, stream.id, data[start:size])
+        view = memoryview(data)
+        self._add_data(stream, view[:size], END_STREAM if last else 0)
         if last:
             self._complete(stream)
-        return memoryview(data)[size:] if size < len(data) else b""
+        return view[size:] if size < len(data) else b""
+
+    def _add_data(self, stream: Stream, data: memoryview, last_flags: int) -> None:
+        """Appends DATA frames. Their payloads are not copied until `take` joins all frames."""
+        start = 0
+        if len(data) > MAX_FRAME_BYTES:
+            full_header = http2_frames.header(DATA, 0, stream.id, MAX_FRAME_BYTES)
+            while len(data) - start > MAX_FRAME_BYTES:
+                self.frames += (full_header, data[start : start + MAX_FRAME_BYTES])
+                start += MAX_FRAME_BYTES
+        rest = data[start:]
+        self.frames += (http2_frames.header(DATA, last_flags, stream.id, len(rest)), rest)
 
     def _complete(self, stream: Stream) -> None:
         """Closes a stream whose response is sent, and tells the client to stop sending on it."""
