@@ -4,6 +4,7 @@ Python's sqlite3 module releases the GIL for every result row, and a thread then
 from the event loop. So a read concatenates its blobs in SQL and gets a single result row.
 """
 
+import io
 import sqlite3
 from collections.abc import Iterable, Sequence
 from pathlib import Path
@@ -18,7 +19,8 @@ from vard_http.storage.sql import Query, insert_rows
 _CRC_MASK: Final = 0xFFFFFFFF
 
 _encode_json: Final = msgspec.json.Encoder().encode
-_decode_layout: Final = msgspec.json.Decoder(list[tuple[int, int, int]]).decode
+_decode_layout: Final = msgspec.json.Decoder(tuple[list[int], list[int], list[int]]).decode
+"""The layout of concatenated blobs consists of their IDs, their checksums and their sizes."""
 
 IDS: Final = "(SELECT value FROM json_each(?))"
 """This is SQL for a set of IDs. Its parameter is the result of `id_list`."""
@@ -53,23 +55,20 @@ class BlobTable:
     def select(self, query: Query, where: str, parameters: Sequence[object]) -> dict[int, bytes]:
         """Returns the blobs that satisfy an SQL condition, by ID. Raises StorageError."""
         sql = (
-            "SELECT json_group_array(json_array(id, crc, length(data))),"
+            "SELECT json_array(json_group_array(id), json_group_array(crc),"
+            " json_group_array(length(data))),"
             f" CAST(group_concat(data, '') AS BLOB) FROM {self._name} WHERE {where}"
         )
         ((layout, joined),) = query(sql, parameters)
         try:
-            entries = _decode_layout(layout)
+            ids, checksums, sizes = _decode_layout(layout)
         except msgspec.DecodeError as error:
             raise damaged(self._path, f"its table {self._name} is unreadable ({error})") from error
-        blobs = {}
-        start = 0
-        for id, crc, size in entries:
-            data = joined[start : start + size] if size else b""
-            start += size
-            if crc != crc32c(data) ^ (id & _CRC_MASK):
+        blobs = [*map(io.BytesIO(joined or b"").read, sizes)]
+        for id, stored, computed in zip(ids, checksums, map(crc32c, blobs), strict=True):
+            if stored ^ computed != id & _CRC_MASK:
                 raise damaged(self._path, f"{self._name} {id} fails its checksum")
-            blobs[id] = data
-        return blobs
+        return dict(zip(ids, blobs, strict=True))
 
     def get(self, query: Query, ids: Sequence[int]) -> dict[int, bytes]:
         """Returns the blobs with these IDs. Raises StorageError, also if one is missing."""

@@ -122,16 +122,25 @@ class SqliteRevisions:
         return self._cache.get(number)
 
     def kv(self, number: int) -> bytes:
-        return self.cached(number) or self.kvs((number,))[0]
+        kv = self.cached(number)
+        if kv is None:
+            (kv,) = self.kvs((number,))
+            self.cache(number, kv)
+        return kv
 
     def kvs(self, numbers: Sequence[int]) -> list[bytes]:
-        cached = [*map(self.cached, numbers)]
+        pending = self._pending
+        cache = self._cache
+        if pending and numbers and max(numbers) >= pending[0].number:
+            cached = [*map(self.cached, numbers)]
+        else:
+            cached = cache.peek_all(numbers)
         missing = [number for number, kv in zip(numbers, cached, strict=True) if kv is None]
-        stored: dict[int, bytes] = {}
-        if missing:
-            stored = self._table.kvs(missing)
-            self._cache.add(stored.items())
+        stored = self._table.kvs(missing, cache) if missing else {}
         return [kv or stored[number] for number, kv in zip(numbers, cached, strict=True)]
+
+    def cache(self, number: int, kv: bytes) -> None:
+        self._cache.add(((number, kv),))
 
     def row(self, number: int) -> Row:
         pending = self._pending

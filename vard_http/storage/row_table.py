@@ -163,22 +163,28 @@ class RowTable:
                 found.update((row.number, StoredRow(*astuple(row))) for row in batch)
         return found
 
-    def kvs(self, numbers: Sequence[int]) -> dict[int, bytes]:
-        """Returns the KeyValues of rows, by number."""
+    def kvs(self, numbers: Sequence[int], small_rows: ValueCache) -> dict[int, bytes]:
+        """Returns the KeyValues of rows, by number.
+
+        Those without a large value are added to `small_rows`, because each has cost a whole page.
+        """
         # A truncation replaces the cache, so that what is read before it cannot be cached after it.
         cache = self._references
-        references = {number: found for number in numbers if (found := cache.get(number))}
+        cached = zip(numbers, cache.peek_all(numbers), strict=True)
+        references = {number: reference for number, reference in cached if reference}
         kvs = {}
-        if unknown := [number for number in numbers if number not in references]:
-            rows = self.get(unknown)
-            kvs = {row.number: row.kv for row in rows}
+        if len(references) < len(numbers):
+            rows = self.get([number for number in numbers if number not in references])
+            kvs = {row.number: row.kv for row in rows if not row.value_id}
+            small_rows.add(kvs.items())
             read = _references_of(rows)
             cache.add(read)
             references.update(read)
         fields = [*map(_REFERENCE.unpack_from, references.values())]
         large = self._values.get(self._database.read, [value_id for value_id, _ in fields])
+        start = _REFERENCE.size
         for (number, reference), (value_id, offset) in zip(references.items(), fields, strict=True):
-            kvs[number] = with_value(reference[_REFERENCE.size :], offset, large[value_id])
+            kvs[number] = with_value(reference[start:], offset, large[value_id])
         return kvs
 
     def whole_rows(self, rows: Sequence[StoredRow]) -> list[Row]:

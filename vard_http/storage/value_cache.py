@@ -7,7 +7,7 @@ Several threads use the cache without a lock. Each operation on a dict is atomic
 changes, so a race can only lose an entry or make the size slightly inexact.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 _ENTRY_OVERHEAD_BYTES: Final = 150
@@ -31,6 +31,12 @@ class ValueCache:
             if kv is not None:
                 self.add(((number, kv),))
         return kv
+
+    def peek_all(self, numbers: Sequence[int]) -> list[bytes | None]:
+        """Works like `get` for many rows, but does not count as a use of their entries."""
+        young = self._young
+        old = self._old
+        return [young.get(number) or old.get(number) for number in numbers]
 
     def add(self, entries: Iterable[tuple[int, bytes]]) -> None:
         """Caches pairs of a row's number and its entry."""

@@ -45,6 +45,17 @@ def test_written_and_pending_rows_read_the_same(opened: Database) -> None:
     assert list(revisions.since(502)) == []
 
 
+def test_a_scan_of_large_values_leaves_the_cache_alone(opened: Database) -> None:
+    stored = SqliteRevisions(opened, CACHE_BYTES)
+    small, large = row(1, 2), row(2, 3, size=5000)
+    stored.add([small, large])
+    write(stored, opened)
+    restarted = SqliteRevisions(opened, 1 << 20)
+    assert restarted.kvs([1, 2]) == [small.kv, large.kv]
+    assert [restarted.cached(1), restarted.cached(2)] == [small.kv, None]
+    assert restarted.kv(2) == restarted.cached(2) == large.kv
+
+
 def test_rows_of_a_whole_snapshot_do_not_pile_up_in_the_wal(
     opened: Database, tmp_path: Path
 ) -> None:

@@ -11,15 +11,12 @@ from typing import Final
 from vard_http.v3.mvcc.readers import Fetch, Pause, Reader
 from vard_http.v3.mvcc.revisions import Revisions
 from vard_http.v3.mvcc.rows import Rows
-from vard_http.v3.mvcc.stamps import count_fitting, number_of, size_of
+from vard_http.v3.mvcc.stamps import count_fitting, numbers_of, sizes_of
 from vard_http.v3.pb.protobuf import varint
 
 # One batch reads at most this many rows and bytes. A larger row is read alone.
 BATCH_ROWS: Final = 256
 BATCH_BYTES: Final = 512 << 10
-
-Selected = int | bytes
-"""A selected KeyValue is the stamp of its row, or its encoding if that differs from the row."""
 
 
 def prefixed_size(size: int) -> int:
@@ -42,52 +39,79 @@ class Deferred(ABC):
 
 
 class DeferredValues(Deferred):
-    """Stands in for KeyValues that were selected from the key index."""
+    """Stands in for KeyValues that were selected from the key index, by the stamps of their
+    rows."""
 
-    def __init__(self, selected: Sequence[Selected] = ()) -> None:
-        self._selected: list[Selected] = []
+    def __init__(self, stamps: Sequence[int] = ()) -> None:
+        self._stamps: list[int] = []
         self._sizes: list[int] = []
-        self.extend(selected)
+        self.extend(stamps)
 
-    def extend(self, selected: Sequence[Selected]) -> None:
-        self._selected += selected
-        self.count += len(selected)
-        sizes = _sizes_of(selected)
+    def extend(self, stamps: Sequence[int]) -> None:
+        sizes = sizes_of(stamps)
+        self._stamps += stamps
         self._sizes += sizes
-        self.size += sum(sizes) + sum(map(len, map(varint, sizes)))
+        self.count += len(sizes)
+        self.size += _total_prefixed_size(sizes)
 
     def batches(self, revisions: Revisions, reader: Reader) -> Iterator[list[bytes] | Pause]:
-        return read_batches(revisions, reader, self._selected, self._sizes)
+        return read_batches(revisions, reader, self._stamps, self._sizes)
+
+
+class EncodedValues(Deferred):
+    """Holds KeyValues that differ from their rows, such as those of `keys_only`."""
+
+    def __init__(self) -> None:
+        self._kvs: list[bytes] = []
+        self._sizes: list[int] = []
+
+    def extend(self, kvs: Sequence[bytes]) -> None:
+        sizes = [*map(len, kvs)]
+        self._kvs += kvs
+        self._sizes += sizes
+        self.count += len(sizes)
+        self.size += _total_prefixed_size(sizes)
+
+    def batches(self, revisions: Revisions, reader: Reader) -> Iterator[list[bytes] | Pause]:
+        for batch in _batch_slices(self._sizes):
+            if batch.start:
+                yield Pause.SLICE
+            yield self._kvs[batch]
 
 
 def read_batches(
-    revisions: Revisions, reader: Reader, selected: Sequence[Selected], sizes: Sequence[int] = ()
+    revisions: Revisions, reader: Reader, stamps: Sequence[int], sizes: Sequence[int] = ()
 ) -> Iterator[list[bytes] | Pause]:
     """Reads KeyValues in order and pauses between batches. Raises StatusError.
 
     Passing their `sizes` saves computing them.
     """
-    sizes = sizes or _sizes_of(selected)
-    start = 0
-    while start < len(selected):
-        if start:
+    rows = revisions.rows
+    sizes = sizes or sizes_of(stamps)
+    for batch in _batch_slices(sizes):
+        if batch.start:
             yield Pause.SLICE
-        stop = start + count_fitting(sizes[start : start + BATCH_ROWS], BATCH_BYTES)
-        batch = selected[start:stop]
-        numbers = [number_of(entry) for entry in batch if isinstance(entry, int)]
+        numbers = numbers_of(stamps[batch])
         reader.check()
-        stored = _all_cached(revisions.rows, numbers)
-        if stored is None:
-            fetch = Fetch(numbers, sum(sizes[start:stop]))
+        kvs = _all_cached(rows, numbers)
+        if kvs is None:
+            fetch = Fetch(numbers, sum(sizes[batch]))
             yield fetch
             reader.check()
-            stored = fetch.kvs or revisions.rows.kvs(numbers)
-        if len(stored) < len(batch):
-            # After reversing, pop() returns the values in the order of their stamps.
-            stored.reverse()
-            stored = [stored.pop() if isinstance(entry, int) else entry for entry in batch]
+            kvs = fetch.kvs or rows.kvs(numbers)
+            if len(kvs) == len(stamps):  # A longer read is a scan, which must not fill the cache.
+                for number, kv in zip(numbers, kvs, strict=True):
+                    rows.cache(number, kv)
+        yield kvs
+
+
+def _batch_slices(sizes: Sequence[int]) -> Iterator[slice]:
+    """Divides messages of these sizes into batches."""
+    start = 0
+    while start < len(sizes):
+        stop = start + count_fitting(sizes[start : start + BATCH_ROWS], BATCH_BYTES)
+        yield slice(start, stop)
         start = stop
-        yield stored
 
 
 def _all_cached(rows: Rows, numbers: Sequence[int]) -> list[bytes] | None:
@@ -101,5 +125,6 @@ def _all_cached(rows: Rows, numbers: Sequence[int]) -> list[bytes] | None:
     return kvs
 
 
-def _sizes_of(selected: Sequence[Selected]) -> list[int]:
-    return [size_of(entry) if isinstance(entry, int) else len(entry) for entry in selected]
+def _total_prefixed_size(sizes: Sequence[int]) -> int:
+    """Returns the sum of `prefixed_size` for all sizes, without a call of it for each."""
+    return sum(sizes) + sum(map(len, map(varint, sizes)))

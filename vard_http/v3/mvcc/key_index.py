@@ -19,7 +19,7 @@ import msgspec
 from vard_http.v3.mvcc.stamps import ABSENT
 
 MAX_CHUNK_KEYS: Final = 1024
-"""A chunk that grows beyond this size is split in two."""
+"""A chunk that would grow beyond this size is split in two."""
 
 _key_of: Final = attrgetter("key")
 _created_of: Final = attrgetter("created")
@@ -151,8 +151,11 @@ class KeyIndex:
                 return chunk.items[index]
         return None
 
-    def get_or_add(self, key: bytes) -> Item:
-        """Returns the item of a key. A new one counts as deleted until `mark_created`."""
+    def get_for_put(self, key: bytes, revision: int) -> Item:
+        """Returns the item of a key, which is added if necessary, for a put at `revision`.
+
+        The key counts as live from now on, so the caller must set `created` if that is 0.
+        """
         if not self._chunks:
             self._firsts.append(key)
             self._chunks.append(_Chunk([], [], 0, 0))
@@ -161,13 +164,19 @@ class KeyIndex:
         keys = chunk.keys
         index = bisect_left(keys, key)
         if index < len(keys) and keys[index] == key:
-            return chunk.items[index]
-        item = Item(key)
-        keys.insert(index, key)
-        chunk.items.insert(index, item)
-        self._firsts[number] = keys[0]
-        if len(keys) > MAX_CHUNK_KEYS:
+            item = chunk.items[index]
+            if item.created:
+                return item
+        elif len(keys) >= MAX_CHUNK_KEYS:
             self._split(number)
+            return self.get_for_put(key, revision)
+        else:
+            item = Item(key)
+            keys.insert(index, key)
+            chunk.items.insert(index, item)
+            self._firsts[number] = keys[0]
+        chunk.live_count += 1
+        chunk.counted_at = revision
         return item
 
     def remove(self, key: bytes) -> None:
@@ -182,12 +191,6 @@ class KeyIndex:
         else:
             del self._chunks[number]
             del self._firsts[number]
-
-    def mark_created(self, key: bytes, revision: int) -> None:
-        """Adds a key that has become live to the live counts."""
-        chunk = self._chunks[bisect_right(self._firsts, key) - 1]
-        chunk.live_count += 1
-        chunk.counted_at = revision
 
     def mark_deleted(self, items: Sequence[Item], revision: int) -> None:
         """Subtracts deleted `items`, which must be sorted by key, from the live counts."""

@@ -8,6 +8,7 @@ The parsers read only what this module has encoded, so they can rely on the orde
 An empty value and a zero lease are omitted. A deletion has only the key. Every tag has one byte.
 """
 
+import re
 from typing import Final, NamedTuple
 
 from vard_http.v3.pb.protobuf import read_varint, varint
@@ -24,6 +25,12 @@ _MASK64: Final = (1 << 64) - 1
 _INT64_MAX: Final = (1 << 63) - 1
 
 _VALUE_TAG: Final = ord(KV_VALUE)
+
+_THREE_NUMBERS: Final = re.compile(rb".[\x80-\xff]*." * 3, re.DOTALL)
+"""This matches the two revisions and the version.
+
+Each is a tag and a varint, in which every byte but the last is 0x80 or more.
+"""
 
 
 def encode_kv(
@@ -140,13 +147,9 @@ def parse_index_fields(kv: bytes, modified: int) -> tuple[bytes, int, int, int]:
 def locate_value(kv: bytes) -> tuple[int, int, int]:
     """Returns where a put's value field starts, and where the value in it starts and ends."""
     key_size, position = read_varint(kv, 1)
-    position += key_size
-    for _ in (KV_CREATE_REVISION, KV_MOD_REVISION, KV_VERSION):
-        # Skip the tag and the varint, whose last byte is 0x7F or less.
-        position += 1
-        while kv[position] > 0x7F:
-            position += 1
-        position += 1
+    numbers = _THREE_NUMBERS.match(kv, position + key_size)
+    assert numbers is not None
+    position = numbers.end()
     if position == len(kv) or kv[position] != _VALUE_TAG:
         return position, position, position
     size, start = read_varint(kv, position + 1)

@@ -17,10 +17,10 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple, TypeVar
 
 from vard_http.v3.mvcc.deferred import Deferred, DeferredValues
-from vard_http.v3.mvcc.ranges import Selection, is_single_key_read
-from vard_http.v3.mvcc.readers import Pause, Reader
+from vard_http.v3.mvcc.ranges import Selection
+from vard_http.v3.mvcc.readers import Fetch, Pause, Reader
 from vard_http.v3.mvcc.revisions import Revisions
-from vard_http.v3.mvcc.stamps import start_of
+from vard_http.v3.mvcc.stamps import number_of, size_of, start_of
 from vard_http.v3.pb import messages as pb
 from vard_http.v3.pb.protobuf import Message
 
@@ -31,6 +31,29 @@ MAX_IMMEDIATE_BYTES: Final = 4 << 10
 """A response takes this many bytes of single keys straight from memory. Deferring costs more."""
 
 M = TypeVar("M", bound=Message)
+
+
+class UncachedKey(Fetch):
+    """Stands for a response that lacks only the KeyValue of its single key.
+
+    This is the fast path for the most common read from the disk, at half the cost of a
+    PendingResponse. It opens no reader, so the row may be gone by the time that it is fetched.
+    """
+
+    __slots__ = ("_response", "_revisions")
+
+    def __init__(self, revisions: Revisions, stamp: int, response: pb.RangeResponse) -> None:
+        super().__init__((number_of(stamp),), size_of(stamp))
+        self._revisions = revisions
+        self._response = response
+
+    def finish(self, current: Revisions) -> pb.RangeResponse | None:
+        """Returns the whole response, or None if the fetch failed or the store was replaced."""
+        if self.kvs is None or current is not self._revisions:
+            return None
+        current.rows.cache(self.numbers[0], self.kvs[0])
+        self._response.kvs = self.kvs
+        return self._response
 
 
 class _Range(NamedTuple):
@@ -76,11 +99,15 @@ class PendingResponse:
         if request.revision > 0:
             self._revision = min(self._revision, request.revision)
             bound = start_of(request.revision + 1)
-        response = pb.RangeResponse(header=pb.ResponseHeader(revision=revision))
-        if not is_single_key_read(request) or bound < self._revisions.end:
-            self._ranges.append(_Range(request, bound, response))
-        elif (item := self._revisions.get_live(request.key)) is not None:
-            # The current value of a single key needs no selection: the index has its stamp.
+        response = pb.RangeResponse(pb.ResponseHeader(revision=revision))
+        self._ranges.append(_Range(request, bound, response))
+        return response
+
+    def add_key(self, key: bytes, revision: int) -> pb.RangeResponse:
+        """Works like `add_range` for the newest value of one key, which needs no selection."""
+        response = pb.RangeResponse(pb.ResponseHeader(revision=revision))
+        item = self._revisions.get_live(key)
+        if item is not None:
             response.count = 1
             kv = self._revisions.cached(item.last)
             if kv is not None and len(kv) <= self._spare_bytes:

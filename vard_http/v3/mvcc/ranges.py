@@ -9,11 +9,11 @@ A row is the stored form of one change of one v3 key (rows.py).
 
 from collections.abc import Callable, Generator, Iterator
 from heapq import merge
-from itertools import chain, islice
+from itertools import chain, compress, islice
 from operator import itemgetter
 from typing import Any, Final
 
-from vard_http.v3.mvcc.deferred import DeferredValues, Selected, read_batches
+from vard_http.v3.mvcc.deferred import DeferredValues, EncodedValues, read_batches
 from vard_http.v3.mvcc.key_index import Item, bounds
 from vard_http.v3.mvcc.keyvalue import encode_kv, fields_of
 from vard_http.v3.mvcc.readers import Pause, Reader
@@ -46,13 +46,23 @@ _SORT_KEYS: Final[dict[int, _SortKey]] = {
 }
 
 _Run = list[Any]
-"""A run is the sorted result of one slice. Its entries are Selected, or (sort key, Selected)."""
+"""A run is the sorted result of one slice.
+
+It has a stamp for each key, or with `keys_only` an encoded KeyValue. If the order is not that of
+the
+keys, each is the second item of a pair whose first is the sort key.
+"""
 
 
 def is_single_key_read(request: pb.RangeRequest) -> bool:
     """Returns whether a request reads the current value of one key, without other options."""
-    special = request.range_end or request.revision > 0 or request.count_only or request.keys_only
-    return not (special or _is_filtered(request))
+    return not (
+        request.range_end
+        or request.revision > 0
+        or request.count_only
+        or request.keys_only
+        or _is_filtered(request)
+    )
 
 
 class Selection:
@@ -75,7 +85,7 @@ class Selection:
         self.count = 0
         """This is the number of keys in the range, regardless of filters and limit."""
         self.more = False
-        self.values = DeferredValues()
+        self.values = EncodedValues() if request.keys_only else DeferredValues()
 
     def run(self) -> Iterator[Pause]:
         """Computes `count`, `more` and `values`. Raises StatusError."""
@@ -121,17 +131,18 @@ class Selection:
             # After a slice with deleted keys, small slices could take very many pauses.
             limit = KEYS_PER_SLICE if runs else min(KEYS_PER_SLICE, needed)
             items, next_key = self._revisions.visit(next_key, end, self._bound, limit)
-            found = self._existing(items)[:needed]
-            needed -= len(found)
-            run = yield from self._run_of(found)
+            items, stamps = self._existing(items, needed)
+            needed -= len(stamps)
+            run = yield from self._run_of(items, stamps)
             runs.append(run)
         return runs
 
-    def _existing(self, items: list[Item]) -> list[tuple[Item, int]]:
-        """Returns the keys that exist below the bound, each with the stamp of its row there."""
+    def _existing(self, items: list[Item], limit: int) -> tuple[list[Item], list[int]]:
+        """Returns up to `limit` keys that exist below the bound, and the stamps of their rows."""
         bound = self._bound
         stamps = [item.last if item.last < bound else item.before(bound) for item in items]
-        return [pair for pair in zip(items, stamps, strict=True) if not pair[1] & DELETION]
+        exists = [not stamp & DELETION for stamp in stamps]
+        return [*compress(items, exists)][:limit], [*compress(stamps, exists)][:limit]
 
     def _keys_needed(self) -> int:
         """Returns how many of the range's first keys determine the response."""
@@ -143,14 +154,13 @@ class Selection:
             return min(self.count, self._limit + 1)
         return self.count
 
-    def _run_of(self, found: list[tuple[Item, int]]) -> Generator[Pause, None, _Run]:
+    def _run_of(self, items: list[Item], stamps: list[int]) -> Generator[Pause, None, _Run]:
         """Filters and sorts the keys of one slice."""
-        run: _Run
+        run: _Run = stamps
         if self._filtered or self._sort_key or self._request.keys_only:
-            described = yield from self._describe(found)
-            run = self._examine(found, described)
+            described = yield from self._describe(items, stamps)
+            run = self._examine(items, stamps, described)
         else:
-            run = [stamp for _, stamp in found]
             self._reserve(_STAMP_BYTES * len(run))
         if self._sort_key is not None:
             run.sort(key=itemgetter(0), reverse=self._descending)
@@ -158,17 +168,19 @@ class Selection:
             run.reverse()
         return run
 
-    def _describe(self, found: list[tuple[Item, int]]) -> Generator[Pause, None, list[_Described]]:
+    def _describe(
+        self, items: list[Item], stamps: list[int]
+    ) -> Generator[Pause, None, list[_Described]]:
         """Returns the fields of the keys. The value is included only if it is the sort key."""
         # The index is read before the first pause, after which it may show later writes.
         described = [
             (item.created, stamp >> REVISION_SHIFT, item.version, b"", item.lease)
-            for item, stamp in found
+            for item, stamp in zip(items, stamps, strict=True)
         ]
         needs_value = self._sort_key is _SORT_KEYS[pb.SortTarget.VALUE]
-        unknown = [n for n, (item, stamp) in enumerate(found) if needs_value or stamp != item.last]
+        unknown = [n for n, item in enumerate(items) if needs_value or item.last != stamps[n]]
         positions = iter(unknown)
-        for batch in read_batches(self._revisions, self._reader, [found[n][1] for n in unknown]):
+        for batch in read_batches(self._revisions, self._reader, [stamps[n] for n in unknown]):
             if isinstance(batch, Pause):
                 yield batch
                 continue
@@ -180,28 +192,32 @@ class Selection:
                 self._reserve(sum(map(len, batch)))
         return described
 
-    def _examine(self, found: list[tuple[Item, int]], described: list[_Described]) -> _Run:
+    def _examine(self, items: list[Item], stamps: list[int], described: list[_Described]) -> _Run:
         """Returns the run entries of the keys that pass the filters. Values are read later."""
         request = self._request
-        sort_key = self._sort_key
-        run: _Run = []
-        memory = 0
-        for (item, stamp), fields in zip(found, described, strict=True):
-            created, modified, version, _, lease = fields
-            if self._filtered and not _passes_filters(created, modified, request):
-                continue
-            selected: Selected = stamp
-            if request.keys_only:
-                selected = encode_kv(item.key, created, modified, version, b"", lease)
-                memory += len(selected)
-            run.append(selected if sort_key is None else (sort_key(fields), selected))
-        self._reserve(memory + _EXAMINED_KEY_BYTES * len(run))
-        return run
+        if self._filtered:
+            passes = [_passes_filters(fields, request) for fields in described]
+            items = [*compress(items, passes)]
+            stamps = [*compress(stamps, passes)]
+            described = [*compress(described, passes)]
+        run: _Run = stamps
+        memory = _EXAMINED_KEY_BYTES * len(run)
+        if request.keys_only:
+            pairs = zip(items, described, strict=True)
+            run = [
+                encode_kv(item.key, created, modified, version, b"", lease)
+                for item, (created, modified, version, _, lease) in pairs
+            ]
+            memory += sum(map(len, run))
+        self._reserve(memory)
+        if self._sort_key is None:
+            return run
+        return [*zip(map(self._sort_key, described), run, strict=True)]
 
     def _reserve(self, size: int) -> None:
         self._reader.reserve(size, self._revisions.size)
 
-    def _merged(self, runs: list[_Run]) -> Iterator[Selected]:
+    def _merged(self, runs: list[_Run]) -> Iterator[Any]:
         """Merges the runs into the order of the response."""
         if self._sort_key is not None:
             return map(itemgetter(1), merge(*runs, key=itemgetter(0), reverse=self._descending))
@@ -217,7 +233,8 @@ def _is_filtered(request: pb.RangeRequest) -> bool:
     )
 
 
-def _passes_filters(created: int, modified: int, request: pb.RangeRequest) -> bool:
+def _passes_filters(fields: _Described, request: pb.RangeRequest) -> bool:
+    created, modified, _, _, _ = fields
     return (
         (not request.max_mod_revision or modified <= request.max_mod_revision)
         and (not request.min_mod_revision or modified >= request.min_mod_revision)

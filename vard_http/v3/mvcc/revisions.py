@@ -280,27 +280,29 @@ class Revisions:
 
     # Writing.
 
-    def put(self, key: bytes, value: bytes, lease: int, item: Item | None = None) -> None:
-        """Sets a key. Lease 0 means no lease. Passing the result of `get_live` saves a lookup."""
-        item = item or self._index.get_or_add(key)
+    def put(self, key: bytes, value: bytes, lease: int) -> int:
+        """Sets a key, and returns the lease that it had. Lease 0 means no lease."""
         uncommitted = self._uncommitted
         # To save memory, all rows of a write share one int object for their revision.
         revision = uncommitted[0].revision if uncommitted else self.revision + 1
+        item = self._index.get_for_put(key, revision)
         if item.created:
             self.obsolete.supersede(item, revision)
         else:
             item.created = revision
-            self._index.mark_created(key, revision)
+        previous_lease = item.lease
         item.version += 1
         item.lease = lease
         kv = encode_kv(key, item.created, revision, item.version, value, lease)
+        size = len(kv)
         number = self.next_number
-        item.add_stamp(stamp_of(revision, number, len(kv)))
+        item.add_stamp(stamp_of(revision, number, size))
         row = Row(number, revision, len(uncommitted), False, kv, self.at, self.by)
         self.next_number = number + 1
-        self.size += len(kv)
+        self.size += size
         uncommitted.append(row)
         self.rows.add((row,))
+        return previous_lease
 
     def delete(self, items: Sequence[Item]) -> None:
         """Deletes live keys, which must be sorted."""

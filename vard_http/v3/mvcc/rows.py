@@ -90,7 +90,13 @@ class Rows(Protocol):
         """Returns the encoded KeyValue of a row."""
 
     def kvs(self, numbers: Sequence[int]) -> list[bytes]:
-        """Works like `kv` for many rows, at a fraction of the cost for each."""
+        """Works like `kv` for many rows, at a fraction of the cost for each.
+
+        It does not cache large values, because a scan would evict all rows that are in regular use.
+        """
+
+    def cache(self, number: int, kv: bytes) -> None:
+        """Keeps a result of `kvs` in memory for a while."""
 
     def row(self, number: int) -> Row:
         """Returns a whole row."""

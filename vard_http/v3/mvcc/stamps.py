@@ -49,6 +49,11 @@ def number_of(stamp: int) -> int:
     return stamp >> NUMBER_SHIFT & _NUMBER_MASK
 
 
+def numbers_of(stamps: Iterable[int]) -> list[int]:
+    """Applies `number_of` to many stamps, without a call for each."""
+    return [stamp >> NUMBER_SHIFT & _NUMBER_MASK for stamp in stamps]
+
+
 def size_of(stamp: int) -> int:
     return stamp >> _SIZE_SHIFT & _SIZE_MASK
 

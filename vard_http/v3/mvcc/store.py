@@ -23,11 +23,11 @@ from vard_http.v3.mvcc.errors import KEY_NOT_FOUND
 from vard_http.v3.mvcc.key_index import Item
 from vard_http.v3.mvcc.keyvalue import fields_of
 from vard_http.v3.mvcc.leases import Lease, Leases
-from vard_http.v3.mvcc.pending import PendingResponse
+from vard_http.v3.mvcc.pending import PendingResponse, UncachedKey
 from vard_http.v3.mvcc.ranges import is_single_key_read
 from vard_http.v3.mvcc.revisions import FIRST_REVISION, NEVER_COMPACTED, Revisions, WriteInProgress
 from vard_http.v3.mvcc.rows import Row, Rows
-from vard_http.v3.mvcc.stamps import count_fitting, start_of
+from vard_http.v3.mvcc.stamps import count_fitting, size_of, start_of
 from vard_http.v3.mvcc.transactions import (
     MAX_KEYS,
     ChosenBranch,
@@ -198,27 +198,33 @@ class MvccStore:
         revisions.check(request.revision)
         self.counters.ranges += 1
         pending = self._pending()
+        if is_single_key_read(request) and not revisions.is_writing:
+            return pending.wrap(pending.add_key(request.key, revisions.revision))
         bound = start_of(revisions.revision + 1) if revisions.is_writing else revisions.end
         return pending.wrap(pending.add_range(request, bound, revisions.revision))
 
-    def try_read_key(self, request: pb.RangeRequest, max_bytes: int) -> pb.RangeResponse | None:
-        """Executes a Range of one key's current value at once, if that has at most `max_bytes`.
+    def try_read_key(
+        self, request: pb.RangeRequest, max_bytes: int
+    ) -> pb.RangeResponse | UncachedKey | None:
+        """Executes a Range of one key's current value, if that has at most `max_bytes`.
 
-        Returns None for any other Range, or if the value has to be read from the disk. `range` then
-        has to handle it.
+        Returns None for any other Range, which `range` then has to handle.
         """
         revisions = self.revisions
         if not is_single_key_read(request) or revisions.is_writing:
             return None
-        response = pb.RangeResponse(pb.ResponseHeader(revision=revisions.revision))
         item = revisions.get_live(request.key)
-        if item is not None:
-            kv = revisions.cached(item.last)
-            if kv is None or len(kv) > max_bytes:
-                return None
-            response.kvs = (kv,)
-            response.count = 1
+        if item is not None and size_of(item.last) > max_bytes:
+            return None
         self.counters.ranges += 1
+        response = pb.RangeResponse(pb.ResponseHeader(revision=revisions.revision))
+        if item is None:
+            return response
+        response.count = 1
+        kv = revisions.cached(item.last)
+        if kv is None:
+            return UncachedKey(revisions, item.last, response)
+        response.kvs = (kv,)
         return response
 
     def put(self, request: pb.PutRequest) -> pb.PutResponse | PendingResponse:
@@ -362,23 +368,30 @@ class MvccStore:
     def _put(self, request: pb.PutRequest, pending: PendingResponse | None) -> pb.PutResponse:
         self.counters.puts += 1
         revisions = self.revisions
-        item = revisions.get_live(request.key)
         value = request.value
         lease = request.lease
-        response = pb.PutResponse()
-        if request.prev_kv and item is not None and pending is not None:
-            pending.defer(response, "prev_kv", DeferredValues((item.last,)))
-        # With ignore_value, the key is missing only if the same transaction has just deleted it.
-        if item is not None and request.ignore_value:
-            value = fields_of(revisions.newest(item)).value
-        old_lease = 0 if item is None else item.lease
-        if request.ignore_lease:
-            lease = old_lease
-        if old_lease != lease:
-            self.leases.move(request.key, old_lease, lease)
-        revisions.put(request.key, value, lease, item)
-        response.header = pb.ResponseHeader(revision=revisions.revision + 1)
+        response = pb.PutResponse(pb.ResponseHeader(revision=revisions.revision + 1))
+        if request.prev_kv or request.ignore_value or request.ignore_lease:
+            # With `ignore_*`, the key is missing only if the same transaction has just deleted it.
+            item = revisions.get_live(request.key)
+            if item is not None and request.prev_kv and pending is not None:
+                pending.defer(response, "prev_kv", DeferredValues((item.last,)))
+            if item is not None and request.ignore_value:
+                value = fields_of(revisions.newest(item)).value
+            if request.ignore_lease:
+                lease = 0 if item is None else item.lease
+        previous_lease = revisions.put(request.key, value, lease)
+        if previous_lease != lease:
+            self.leases.move(request.key, previous_lease, lease)
         return response
+
+    def _range(self, request: pb.RangeRequest, pending: PendingResponse) -> pb.RangeResponse:
+        """Executes a Range of a transaction, which sees the operations before it."""
+        self.counters.ranges += 1
+        revisions = self.revisions
+        if is_single_key_read(request):
+            return pending.add_key(request.key, revisions.current)
+        return pending.add_range(request, revisions.end, revisions.current)
 
     def _delete_range(
         self, request: pb.DeleteRangeRequest, pending: PendingResponse
@@ -401,14 +414,12 @@ class MvccStore:
 
     def _execute_branch(self, branch: ChosenBranch, pending: PendingResponse) -> pb.TxnResponse:
         """Executes a branch's operations in order. Each sees the effects of those before it."""
-        revisions = self.revisions
         responses = []
         for index, operation in enumerate(branch.operations):
             if operation.request_put is not None:
                 response = pb.ResponseOp(response_put=self._put(operation.request_put, pending))
             elif operation.request_range is not None:
-                self.counters.ranges += 1
-                read = pending.add_range(operation.request_range, revisions.end, revisions.current)
+                read = self._range(operation.request_range, pending)
                 response = pb.ResponseOp(response_range=read)
             elif operation.request_delete_range is not None:
                 deleted = self._delete_range(operation.request_delete_range, pending)

@@ -67,17 +67,22 @@ def check_ranges(revisions: Revisions, request: pb.TxnRequest, budget: int) -> i
     Raises StatusError if the budget is exceeded. Only live keys count, because their number is the
     same on all members, however many compacted rows each has deleted so far.
     """
-    ranges: list[pb.Compare | pb.RangeRequest | pb.DeleteRangeRequest | None] = [*request.compare]
+    for compare in request.compare:
+        if compare.range_end:
+            budget = _subtract_keys(revisions, compare.key, compare.range_end, budget)
     for operation in (*request.success, *request.failure):
-        if operation.request_txn is not None:
-            budget = check_ranges(revisions, operation.request_txn, budget)
-        else:
-            ranges.append(operation.request_range or operation.request_delete_range)
-    for key_range in ranges:
+        key_range = operation.request_range or operation.request_delete_range
         if key_range is not None and key_range.range_end:
-            budget -= revisions.count(key_range.key, key_range.range_end)
-            if budget < 0:
-                raise TOO_MANY_KEYS.error()
+            budget = _subtract_keys(revisions, key_range.key, key_range.range_end, budget)
+        elif operation.request_txn is not None:
+            budget = check_ranges(revisions, operation.request_txn, budget)
+    return budget
+
+
+def _subtract_keys(revisions: Revisions, key: bytes, range_end: bytes, budget: int) -> int:
+    budget -= revisions.count(key, range_end)
+    if budget < 0:
+        raise TOO_MANY_KEYS.error()
     return budget
 
 

@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 from vard_http.v3.mvcc.deferred import Deferred
 from vard_http.v3.mvcc.errors import RESOURCE_EXHAUSTED, StatusError
 from vard_http.v3.mvcc.pending import PendingResponse
-from vard_http.v3.mvcc.readers import Pause
+from vard_http.v3.mvcc.readers import Fetch, Pause
 from vard_http.v3.pb.jsonpb import to_json
 from vard_http.v3.pb.protobuf import Field, Message, decode, encode, fields, is_message, varint
 from vard_http.v3.rpc.slices import SliceScheduler
@@ -80,6 +80,9 @@ class LargeResponse:
         """Yields `parts`, and adds the time that they take to `read_seconds`."""
         resumed_at = monotonic()
         for part in parts:
+            if isinstance(part, Fetch):
+                yield part  # The wait for the disk is part of reading.
+                continue
             self.read_seconds += monotonic() - resumed_at
             yield part
             resumed_at = monotonic()
@@ -156,7 +159,11 @@ def _lay_out_protobuf(message: Message, layout: _Layout) -> int:
 
 
 def _render_protobuf(tag: bytes, values: list[bytes]) -> bytes:
-    return b"".join([part for value in values for part in (tag, varint(len(value)), value)])
+    """Returns the tag, the length and the bytes of each value."""
+    parts = [tag] * (3 * len(values))
+    parts[1::3] = map(varint, map(len, values))
+    parts[2::3] = values
+    return b"".join(parts)
 
 
 def _lay_out_json(message: Message, layout: _Layout) -> None:

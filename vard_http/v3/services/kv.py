@@ -8,6 +8,7 @@ from time import monotonic
 
 from vard_http.v3.mvcc import validation
 from vard_http.v3.mvcc.errors import StatusError
+from vard_http.v3.mvcc.pending import UncachedKey
 from vard_http.v3.pb import messages as pb
 from vard_http.v3.pb.protobuf import Message
 from vard_http.v3.rpc.calls import Call, Methods, Unary, service_methods
@@ -59,11 +60,29 @@ class KvService:
     ) -> None:
         """Responds immediately if the result is small, and otherwise reads it in slices."""
         call.trace.decided_at = monotonic()
+        response = None
         if error is None and self._authorizer.rejection(call, request) is None and not call.busy:
             response = self._member.applier.store.try_read_key(request, SMALL_RESPONSE_BYTES)
-            if response is not None:
-                self._member.respond(call, response)
-                return
+        if response is None:
+            self._read_in_slices(call, request, error)
+        elif type(response) is UncachedKey:
+            self._member.slices.schedule(partial(self._fetched, call, request, response), response)
+        else:
+            self._member.respond(call, response)
+
+    def _fetched(self, call: Call, request: pb.RangeRequest, key: UncachedKey) -> None:
+        """Responds with a key that was read from the disk, or else starts the read again."""
+        if call.closed:
+            return
+        response = key.finish(self._member.store.revisions)
+        if response is None or call.busy:
+            self._read_in_slices(call, request, None)
+        else:
+            self._member.respond(call, response)
+
+    def _read_in_slices(
+        self, call: Call, request: pb.RangeRequest, error: StatusError | None
+    ) -> None:
         self._executor.finish_read(call, request, lambda store: store.range(request), error)
 
     def put(self, call: Call, request: pb.PutRequest) -> None:

@@ -38,6 +38,9 @@ class MemoryRows:
     def kvs(self, numbers: Sequence[int]) -> list[bytes]:
         return [self.kv(number) for number in numbers]
 
+    def cache(self, number: int, kv: bytes) -> None:
+        assert self.kv(number) == kv
+
     def row(self, number: int) -> Row:
         return self._rows[number]
 
