@@ -38,6 +38,7 @@ from vard_http.replica.free_space import keep_file_small
 from vard_http.replica.history_erasure import HistoryEraser
 from vard_http.replica.join import SslContextFactory
 from vard_http.replica.log_gap import close_log_gap
+from vard_http.replica.scrub import scrub
 from vard_http.server.backups import ScheduledBackups
 from vard_http.server.discovery import discover_cluster
 from vard_http.server.process import max_connections
@@ -312,6 +313,7 @@ class Member:
 
         self._jobs.append(partial(close_log_gap, self.replica))
         self._jobs.append(partial(keep_file_small, self.replica))
+        self._jobs.append(partial(scrub, self.replica))
 
         if self.config.backup_dir:
             backups = ScheduledBackups(self.replica, self.config)

@@ -20,7 +20,7 @@ class StorageError(Exception):
 
 
 class StorageFailed(StorageError):
-    """A write or a checkpoint failed. The state of the disk is unknown, so the process must stop.
+    """A write has failed, or the file is damaged. The disk cannot be trusted, so the process stops.
 
     A failed fsync is never retried: the kernel may have dropped the pages it could not write, and a
     second fsync would then succeed without them.

@@ -8,6 +8,8 @@ from collections.abc import Sequence
 from itertools import groupby
 from operator import attrgetter
 
+from msgspec.structs import astuple
+
 from vard_http.raft.log import find_batch_end
 from vard_http.raft.messages import Entry, HardState, SnapshotMeta
 from vard_http.storage.database import Database
@@ -15,7 +17,7 @@ from vard_http.storage.durable import INSERT_HARD_STATE, hard_state_row, read_ha
 from vard_http.storage.errors import damaged
 from vard_http.storage.log_batches import Append, Batch, decode, put_back, references_of
 from vard_http.storage.revisions import SqliteRevisions
-from vard_http.storage.values import LargeValues
+from vard_http.storage.values import LargeValues, Offer
 from vard_http.v3.mvcc.stamps import count_fitting
 
 BATCH_BYTES = 1 << 20
@@ -25,7 +27,8 @@ SQLite limits a row to 1e9 bytes. Compaction drops whole rows, so this is also i
 """
 
 # At startup, at most this much of the log before the snapshot is loaded into memory.
-STARTUP_BYTES = 32 << 20
+# Only this much of the log before the snapshot is loaded. A leader sends the rest from the disk.
+STARTUP_BYTES = 2 << 20
 _MAX_STARTUP_ENTRIES = 5000
 
 _MAX_BATCHES_PER_READ = 512
@@ -197,8 +200,7 @@ class LogTable:
         """Returns the entries. Raises StorageError if one is missing or damaged.
 
         Those after `snapshot_index` may be applied again, so their values are offered to the rows.
-        A log that was retained for a follower is returned only from STARTUP_BYTES before that
-        index.
+        The result starts at most STARTUP_BYTES before that index.
         """
         before = self.entries_within(STARTUP_BYTES, snapshot_index, _MAX_STARTUP_ENTRIES)
         start = snapshot_index - before + 1 if snapshot_index else 0
@@ -242,11 +244,12 @@ class LogTable:
             entries[positions[index]] = Entry(index, entry.term, entry.kind, data)
         if offer_after is not None:
             shared = self._values.shared_among(ids)
-            for reference in references:
-                if reference.index > offer_after and reference.id not in shared:
-                    view = memoryview(entries[positions[reference.index]].data)
-                    end = reference.offset + len(stored[reference.id])
-                    self._values.offer(reference.index, reference.id, view[reference.offset : end])
+            offers = []
+            for index, start, id in map(astuple, references):
+                if index > offer_after and id not in shared:
+                    data = entries[positions[index]].data
+                    offers.append(Offer(index, id, data, start, start + len(stored[id])))
+            self._values.offer(offers)
         return entries
 
     def _damaged(self, what: str) -> Exception:

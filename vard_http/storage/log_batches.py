@@ -18,7 +18,7 @@ from vard_http.raft.messages import Entry
 from vard_http.storage import codec, values
 from vard_http.storage.errors import damaged
 from vard_http.storage.sql import insert_rows
-from vard_http.storage.values import LargeValues, NewValue, find_large_values
+from vard_http.storage.values import LargeValues, NewValue, Offer, find_large_values
 
 
 class Reference(msgspec.Struct, array_like=True, gc=False):
@@ -55,7 +55,7 @@ class Append:
         """Splits `entries` into batches of at most `max_bytes`, or of one larger entry."""
         self._large_values = large_values
         self.values: list[NewValue] = []
-        self._offers: list[tuple[int, int, memoryview]] = []
+        self._offers: list[Offer] = []
         self.batches = [self._encode(batch) for batch in batches(entries, max_bytes)]
 
     def _encode(self, entries: Sequence[Entry]) -> Batch:
@@ -85,7 +85,7 @@ class Append:
             value = self._large_values.create(data[start:end])
             id, _, _ = value
             self.values.append(value)
-            self._offers.append((entry.index, id, view[start:end]))
+            self._offers.append(Offer(entry.index, id, data, start, end))
             references.append(Reference(entry.index, start, id))
             rest.append(view[position:start])
             position = end
@@ -100,8 +100,7 @@ class Append:
 
     def offer_values(self) -> None:
         """Lets v3 rows refer to the values, once they are committed."""
-        for offer in self._offers:
-            self._large_values.offer(*offer)
+        self._large_values.offer(self._offers)
 
 
 def references_of(path: Path, rows: Sequence[Batch]) -> list[Reference]:

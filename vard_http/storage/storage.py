@@ -29,6 +29,9 @@ from vard_http.v3.mvcc.rows import Rows
 CACHE_BYTES = 32 << 20
 """This is the size of the cache of v3 values."""
 
+STARTUP_VERIFY_SLICES = 16
+"""A member checks this many slices of its large values, at most 16 MiB, before it starts."""
+
 CLOSE_TIMEOUT_SECONDS = 5.0
 """`close` waits this long for the disk to finish the remaining work."""
 
@@ -99,6 +102,7 @@ class Storage:
         self._lock: DirectoryLock | None = lock
         self._snapshots = Snapshots(database)
         self._values = LargeValues(database)
+        self._verification: Iterator[bool] = iter(())
         self.history = SqliteKeyHistory(database)
         self._revisions = SqliteRevisions(database, CACHE_BYTES, self._values, self.history)
         self.revisions: Rows = self._revisions
@@ -117,12 +121,16 @@ class Storage:
     def recover(self) -> Durable:
         """Reads back the durable Raft state. It must be called before anything is written.
 
-        Raises StorageError if the log has a gap, an entry, a value or the hard state is damaged, or
-        the snapshot lacks a chunk. The content of the chunks is checked when they are read.
+        Raises StorageError if the log has a gap, an entry or the hard state is damaged, or the
+        snapshot lacks a chunk. The content of the chunks is checked when they are read. So is every
+        large value; this method checks the first of them, and `verify_slice` the rest.
         """
         self._snapshots.check()
         hard_state = read_hard_state(self._database)
-        self._values.verify()
+        self._verification = self._values.verify()
+        for _ in range(STARTUP_VERIFY_SLICES):
+            if not self.verify_slice():
+                break
         snapshot_index = self._snapshot_index
         entries = self._log.read(snapshot_index)
         if entries and not entries[0].index - 1 <= snapshot_index <= entries[-1].index:
@@ -267,6 +275,13 @@ class Storage:
     def clean_up(self) -> None:
         """Deletes a slice of the dropped v3 rows, after migrating those of an earlier version."""
         self._reclaim(self._revisions.clean_up)
+
+    def verify_slice(self) -> bool:
+        """Checks a slice of the large values, and returns whether more may remain.
+
+        Raises StorageError if one is damaged.
+        """
+        return next(self._verification, False)
 
     def request_history_flush(self) -> bool:
         """Requests that the key history is written soon. Returns whether all of it is on disk."""

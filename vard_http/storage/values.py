@@ -15,11 +15,10 @@ log *withdraws* the remaining offers before it deletes their entries.
 
 import re
 import sqlite3
-from collections import deque
-from collections.abc import Callable, Iterator, Sequence
-from itertools import islice
-from typing import Final, NamedTuple
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Final
 
+import msgspec
 from google_crc32c import value as crc32c
 
 from vard_http.storage.blobs import IDS, BlobTable, id_list
@@ -35,7 +34,7 @@ LARGE_VALUE_BYTES = 1100
 _VALUE_HEADER: Final = re.compile(rb"\xa5value(?:\xc5..|\xc6....)", re.DOTALL)
 _LENGTH_OFFSET: Final = len(b"\xa5value\xc5")
 
-# One step of `verify` reads at most this many values and bytes.
+# One slice of `verify` reads at most this many values and bytes.
 _VERIFY_VALUES: Final = 256
 _VERIFY_BYTES: Final = 1 << 20
 
@@ -43,7 +42,7 @@ NewValue = tuple[int, int, bytes]
 """A value that is to be inserted consists of its ID, its CRC-32C and its bytes."""
 
 
-_SAMPLE_BYTES: Final = 32
+_SAMPLE_BYTES: Final = 16
 
 _Sample = tuple[int, bytes]
 
@@ -51,18 +50,23 @@ _MAX_COMPARED_OFFERS: Final = 64
 """A row is compared with at most this many offered values that have the same sample."""
 
 
-class _Offer(NamedTuple):
-    """Describes a value of a log entry that no row refers to yet."""
+class Offer(msgspec.Struct, gc=False):
+    """Describes the value `id`, which is `data[start:end]` of a log entry.
+
+    The Raft core holds `data` in memory anyway.
+    """
 
     entry_index: int
     id: int
-    data: memoryview
-    """This is a view of the entry, which the Raft core holds in memory anyway."""
+    data: bytes
+    start: int
+    end: int
 
 
-def _sample(value: memoryview) -> _Sample:
+def _sample(data: bytes, start: int, end: int) -> _Sample:
     """Returns a value's size and a few evenly spaced bytes, which is cheaper than a hash."""
-    return len(value), value[:: 1 + len(value) // _SAMPLE_BYTES].tobytes()
+    size = end - start
+    return size, data[start : end : 1 + size // _SAMPLE_BYTES]
 
 
 def find_large_values(data: bytes) -> Iterator[tuple[int, int]]:
@@ -87,22 +91,27 @@ class LargeValues:
         self._database = database
         self._table = BlobTable("value", database.path)
         self._last_id: int = database.query("SELECT ifnull(max(id), 0) FROM value")[0][0]
-        self._offers: dict[_Sample, deque[_Offer]] = {}
+        self._offers: dict[_Sample, list[Offer]] = {}
         """This holds the offered values by their `_sample`, oldest first."""
 
     def get(self, query: Query, ids: Sequence[int]) -> dict[int, bytes]:
         """Returns the values with these IDs. Raises StorageError."""
         return self._table.get(query, ids) if ids else {}
 
-    def verify(self) -> None:
-        """Reads all values. Raises StorageError if one is damaged."""
+    def verify(self) -> Iterator[bool]:
+        """Reads the values that exist now. Raises StorageError if one is damaged.
+
+        It yields True after each slice, and writes may happen there.
+        """
         query = self._database.query
-        sql = "SELECT id, length(data) FROM value WHERE id > ? ORDER BY id LIMIT ?"
+        ((end,),) = query("SELECT max(id) FROM value")
+        sql = "SELECT id, length(data) FROM value WHERE id > ? AND id <= ? ORDER BY id LIMIT ?"
         last = 0
-        while listed := query(sql, (last, _VERIFY_VALUES)):
+        while listed := query(sql, (last, end, _VERIFY_VALUES)):
             listed = listed[: count_fitting([size or 0 for _, size in listed], _VERIFY_BYTES)]
             self._table.get(query, [id for id, _ in listed])
             last, _ = listed[-1]
+            yield True
 
     def create(self, data: bytes) -> NewValue:
         """Assigns an ID to a value that is going to be inserted."""
@@ -114,9 +123,10 @@ class LargeValues:
         self._table.insert(connection, values)
         self._database.count_rows_written([len(data) for _, _, data in values])
 
-    def offer(self, index: int, id: int, data: memoryview) -> None:
-        """Lets a row claim a value of log entry `index`, whose append must be committed."""
-        self._offers.setdefault(_sample(data), deque()).append(_Offer(index, id, data))
+    def offer(self, offers: Iterable[Offer]) -> None:
+        """Lets rows claim values of log entries whose append is committed."""
+        for offer in offers:
+            self._offers.setdefault(_sample(offer.data, offer.start, offer.end), []).append(offer)
 
     def withdraw(self, applies_to: Callable[[int], bool]) -> None:
         """Ends the offers of the entries whose index satisfies `applies_to`.
@@ -125,7 +135,7 @@ class LargeValues:
         a second time, so neither this nor `claim` has to be undone after a rollback.
         """
         for sample, offers in list(self._offers.items()):
-            remaining = deque(offer for offer in offers if not applies_to(offer.entry_index))
+            remaining = [offer for offer in offers if not applies_to(offer.entry_index)]
             if remaining:
                 self._offers[sample] = remaining
             else:
@@ -133,14 +143,13 @@ class LargeValues:
 
     def claim(self, kv: bytes, start: int, end: int) -> int | None:
         """Returns the ID of an offered value that equals `kv[start:end]`. `share` must follow."""
-        sample = _sample(memoryview(kv)[start:end])
-        offers = self._offers.get(sample, deque())
-        for position, offer in enumerate(islice(offers, _MAX_COMPARED_OFFERS)):
+        sample = _sample(kv, start, end)
+        offers = self._offers.get(sample, [])
+        for position, offer in enumerate(offers[:_MAX_COMPARED_OFFERS]):
             # `startswith` compares with memcmp and copies nothing.
-            if kv.startswith(offer.data, start):
+            if kv.startswith(memoryview(offer.data)[offer.start : offer.end], start):
                 # Rows come in the order of the log, so the earlier offers were never put.
-                for _ in range(position + 1):
-                    offers.popleft()
+                del offers[: position + 1]
                 if not offers:
                     del self._offers[sample]
                 return offer.id
