@@ -19,6 +19,8 @@ Raft.v is the formally verified Raft of the Verdi project. "Thesis" is Diego Ong
 on Raft.
 """
 
+from bisect import bisect_right
+
 from vard_http.raft import messages as msg
 from vard_http.raft.configuration import quorum_value
 from vard_http.raft.log import data_bytes
@@ -91,8 +93,19 @@ def handle_append_rejected(state: State, progress: Progress, m: AppendEntriesRep
         return
     if progress.mode == "probe" and m.index != progress.next_index - 1:
         return
-    index, _ = state.log.conflict_hint(m.hint_index, m.hint_term)
+    index = _last_possible_match(state, m.hint_index, m.hint_term)
     progress.become_probe(min(m.index, index + 1))
+
+
+def _last_possible_match(state: State, index: int, term: int) -> int:
+    """Returns the index of `Log.conflict_hint`, but continues the search in the archive."""
+    index, _ = state.log.conflict_hint(index, term)
+    archive = state.archive
+    if archive is None or not archive.first_index <= index < state.log.offset:
+        return index
+    archived = range(archive.first_index, index + 1)
+    count = bisect_right(archived, term, key=lambda each: archive.term_at(each) or 0)
+    return archived.start + count - 1
 
 
 def advance_commit_index(state: State) -> None:

@@ -23,6 +23,7 @@ from vard_http.raft import (
     SnapshotMeta,
     encode_data,
 )
+from vard_http.raft.log import Archive
 from vard_http.raft.messages import RequestVote, RequestVoteReply
 
 M = TypeVar("M")
@@ -36,6 +37,20 @@ class ShortestTimeout:
 
     def randrange(self, start: int, stop: int) -> int:
         return start
+
+
+class ListArchive:
+    """Implements Archive with a list of entries."""
+
+    def __init__(self, stored: Sequence[Entry]) -> None:
+        self._stored = stored
+        self.first_index = stored[0].index
+
+    def term_at(self, index: int) -> int | None:
+        return next((entry.term for entry in self._stored if entry.index == index), None)
+
+    def entries(self, first: int, max_bytes: int) -> list[Entry]:
+        return [entry for entry in self._stored if entry.index >= first]
 
 
 def entries(*terms: int, start: int = 1) -> list[Entry]:
@@ -59,11 +74,12 @@ def server(
     snapshot: SnapshotMeta | None = None,
     settings: Settings = SETTINGS,
     now: int = 0,
+    archive: Archive | None = None,
 ) -> Raft:
     """Returns a server that has just started with this durable state."""
     meta = snapshot or SnapshotMeta(0, 0, configuration)
     recovered = Recovered(HardState(term, vote, commit), meta, log)
-    return Raft(me, recovered, settings, ShortestTimeout(), now)
+    return Raft(me, recovered, settings, ShortestTimeout(), now, archive)
 
 
 def drain_ready(raft: Raft) -> list[Ready]:

@@ -7,6 +7,8 @@ from msgspec import structs
 
 from tests.unit.raft.support import (
     SETTINGS,
+    THREE,
+    ListArchive,
     drain_ready,
     elect,
     entries,
@@ -17,7 +19,7 @@ from tests.unit.raft.support import (
     sent_to,
     server,
 )
-from vard_http.raft import NORMAL, Configuration, Entry, HardState, Proposal, Raft
+from vard_http.raft import NORMAL, Configuration, Entry, HardState, Proposal, Raft, SnapshotMeta
 from vard_http.raft.messages import AppendEntries, AppendEntriesReply, CommitIndex, Propose
 from vard_http.raft.progress import MAX_INFLIGHT_MESSAGES
 from vard_http.raft.replication import MAX_PROBE_BYTES
@@ -218,6 +220,24 @@ def test_a_rejection_moves_the_probe_back(hint: tuple[int, int], next_previous: 
     """Thesis 3.5; the leader's log has terms 1 1 3 3 3, then its no-op."""
     raft = leader(term=3, log=entries(1, 1, 3, 3, 3))
     raft.step(2, AppendEntriesReply(raft.term, False, 5, *hint))
+    (message,) = sent_to(raft, 2, AppendEntries)
+    assert message.prev_log_index == next_previous
+
+
+@pytest.mark.parametrize("in_memory", [0, 2])
+@pytest.mark.parametrize(("hint", "next_previous"), [((7, 2), 3), ((5, 2), 3), ((5, 3), 5)])
+def test_a_rejection_skips_a_whole_term_of_the_archive(
+    in_memory: int, hint: tuple[int, int], next_previous: int
+) -> None:
+    stored = entries(1, 1, 1, 3, 3, 3, 3, 3)
+    raft = leader(
+        term=3,
+        commit=8,
+        snapshot=SnapshotMeta(8, 3, THREE),
+        log=stored[len(stored) - in_memory :],
+        archive=ListArchive(stored),
+    )
+    raft.step(2, AppendEntriesReply(raft.term, False, 8, *hint))
     (message,) = sent_to(raft, 2, AppendEntries)
     assert message.prev_log_index == next_previous
 
