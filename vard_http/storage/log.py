@@ -26,7 +26,6 @@ BATCH_BYTES = 1 << 20
 SQLite limits a row to 1e9 bytes. Compaction drops whole rows, so this is also its slice size.
 """
 
-# At startup, at most this much of the log before the snapshot is loaded into memory.
 # Only this much of the log before the snapshot is loaded. A leader sends the rest from the disk.
 STARTUP_BYTES = 2 << 20
 _MAX_STARTUP_ENTRIES = 5000
@@ -191,9 +190,11 @@ class LogTable:
 
     def term_at(self, index: int) -> int | None:
         """Returns the term of the entry at `index`, or None if the log does not contain it."""
-        rows = self._database.query(f"{_SELECT} WHERE last >= ? AND first <= ?", (index, index))
+        # A condition on `first`, which has no index, would make SQLite scan the rest of the log.
+        rows = self._database.query(f"{_SELECT} WHERE last >= ? ORDER BY last LIMIT 1", (index,))
         for batch in map(Batch._make, rows):
-            return decode(self._database.path, batch)[index - batch.first].term
+            if batch.first <= index:
+                return decode(self._database.path, batch)[index - batch.first].term
         return None
 
     def read(self, snapshot_index: int) -> list[Entry]:

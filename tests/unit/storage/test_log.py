@@ -156,3 +156,24 @@ def test_entries_within_counts_the_entries_that_fit_a_size(
         batch = [Entry(index, 1, NORMAL, bytes(100)) for index in range(first, first + 5)]
         storage.append(batch, None)
     assert storage.entries_within(size, up_to, limit) == count
+
+
+def test_looking_up_a_term_does_not_scan_the_rest_of_the_log(storage: Storage) -> None:
+    def count_sqlite_steps() -> int:
+        steps: list[None] = []
+        connection = storage._database._connection
+        connection.set_progress_handler(lambda: steps.append(None), 1)
+        assert storage.term_at(1) == 1
+        connection.set_progress_handler(None, 0)
+        return len(steps)
+
+    storage.append([entry(1)], None)
+    with_one_batch = count_sqlite_steps()
+    for index in range(2, 40):
+        storage.append([entry(index)], None)
+    assert count_sqlite_steps() < 2 * with_one_batch
+
+
+def test_an_entry_outside_the_log_has_no_term(storage: Storage) -> None:
+    storage.append(entries(1, 3), None)
+    assert [storage.term_at(index) for index in range(5)] == [None, 1, 1, 1, None]
