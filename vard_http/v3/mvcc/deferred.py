@@ -39,8 +39,7 @@ class Deferred(ABC):
 
 
 class DeferredValues(Deferred):
-    """Stands in for KeyValues that were selected from the key index, by the stamps of their
-    rows."""
+    """Stands in for KeyValues that were selected from the key index. It holds their stamps."""
 
     def __init__(self, stamps: Sequence[int] = ()) -> None:
         self._stamps: list[int] = []

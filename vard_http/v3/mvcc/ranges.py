@@ -49,8 +49,7 @@ _Run = list[Any]
 """A run is the sorted result of one slice.
 
 It has a stamp for each key, or with `keys_only` an encoded KeyValue. If the order is not that of
-the
-keys, each is the second item of a pair whose first is the sort key.
+the keys, each is the second item of a pair whose first is the sort key.
 """
 
 
