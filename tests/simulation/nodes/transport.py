@@ -98,6 +98,9 @@ class SimulatedPeer(Peer):
             buffer.flush()
         return size
 
+    def end_backoff(self) -> None:
+        """Does nothing, because the simulation decides when a connection opens."""
+
     async def close(self) -> None:
         """Does nothing, because there are no sockets."""
 
