@@ -351,6 +351,10 @@ class SimulatedStorage(Storage):
     def write_slice(self) -> None:
         self._revisions.write_slice()
 
+    def verify_slice(self) -> bool:
+        """Returns False, because the simulated disk does not damage values."""
+        return False
+
     def request_history_flush(self) -> bool:
         """Returns True, because there is no key history to write."""
         return True
