@@ -167,7 +167,9 @@ class Snapshotter:
                 self._metrics.backend_commit.observe(time.perf_counter() - started)
             if self._jobs:
                 self._run_job()
-            elif self._postponed_until is None:
+            # Under load, a paced task has a job ready in every slice. If jobs had priority, the
+            # log and the unwritten rows would grow until that task ends.
+            if self._postponed_until is None:
                 self._advance()
         except StorageFull:
             self._postpone()

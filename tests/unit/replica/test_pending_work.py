@@ -52,3 +52,19 @@ async def test_no_snapshot_is_due_before_any_entry_is_applied(storage):
     storage.appended_bytes = 2 * RETAINED_LOG_BYTES
     assert not make_snapshotter(replica, replica.quota).due
     await replica.stop()
+
+
+async def test_storage_jobs_do_not_postpone_a_snapshot(storage):
+    replica = make_replica(storage)
+    replica.start()
+    await wait_until_ready(replica)
+    snapshotter = make_snapshotter(replica, replica.quota, snapshot_count=1)
+
+    def run_slices_with_a_job_each():
+        for _ in range(20):
+            snapshotter.submit(lambda: None, lambda outcome: None)
+            snapshotter.run_slice()
+
+    await replica.run_storage_job(run_slices_with_a_job_each)
+    assert replica.raft.state.snapshot.index == replica.raft.state.last_applied
+    await replica.stop()
