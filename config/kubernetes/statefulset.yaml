@@ -123,7 +123,8 @@ spec:
             httpGet: {port: metrics, path: /livez}
             periodSeconds: 10
             timeoutSeconds: 10
-            failureThreshold: 6
+            # A member does not respond while it loads a large snapshot from the leader.
+            failureThreshold: 30
           readinessProbe:
             httpGet: {port: metrics, path: /readyz}
             periodSeconds: 2
