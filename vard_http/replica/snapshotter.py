@@ -45,6 +45,21 @@ _MAX_FLUSH_SLICES: Final = 64
 _MIN_DROP_SLICES: Final = 8
 """This many slices of the log are deleted after a snapshot, even if the next one is due."""
 
+_LOG_BYTES_PER_DROP_SLICE: Final = 512 << 10
+"""One more is deleted for each this much log that the snapshot has newly covered.
+
+A slice deletes about twice that, so the log on disk shrinks even if a snapshot is always due.
+"""
+
+_LOG_BYTES_PER_EXTRA_SLICE: Final = 128 << 10
+"""A cycle is followed by one more slice for each this much that it has appended to the log.
+
+With a single slice per cycle, large writes would fill the log faster than it is compacted.
+"""
+
+_MAX_EXTRA_SLICES: Final = 32
+"""This limits the pause, because a leader sends no heartbeats during it."""
+
 Job = Callable[[], object]
 JobCallback = Callable[[object], object]
 """A JobCallback receives the result of a job, or the StorageError that the job raised."""
@@ -85,6 +100,8 @@ class Snapshotter:
         self._is_from_leader = self._has_persistent_chunks()
         """A leader's snapshot duplicates the v3 rows, so a smaller local one replaces it."""
         self._disk_checked_at_bytes = 0
+        self._paced_bytes = storage.appended_bytes
+        """This is the value that `Storage.appended_bytes` had at the last `run_slice`."""
         self.requested_index = 0
         """A snapshot is due once this entry is applied, unless the last snapshot covers it."""
         self._jobs: deque[tuple[Job, JobCallback]] = deque()
@@ -157,23 +174,38 @@ class Snapshotter:
         return excess >= 0 and excess >= self._machine.own_snapshot_bytes
 
     def run_slice(self) -> None:
-        """Runs one slice of work. After StorageFull, the work is postponed and later restarted."""
+        """Runs one slice of work, or several after a large write.
+
+        After StorageFull, the work is postponed and later restarted.
+        """
+        appended = self._storage.appended_bytes - self._paced_bytes
+        self._paced_bytes += appended
+        # The bytes may be those of many cycles, unless work was in progress.
+        extra_slices = 0 if self._work is None else appended // _LOG_BYTES_PER_EXTRA_SLICE
         try:
-            if self._storage.checkpoint_due:
-                # A snapshot in progress also fills the write-ahead log. Postponing the checkpoint
-                # until its end would cause one long pause.
-                started = time.perf_counter()
-                self._storage.checkpoint()
-                self._metrics.backend_commit.observe(time.perf_counter() - started)
+            self._checkpoint_if_due()
             if self._jobs:
                 self._run_job()
             # Under load, a paced task has a job ready in every slice. If jobs had priority, the
             # log and the unwritten rows would grow until that task ends.
             if self._postponed_until is None:
                 self._advance()
+            for _ in range(min(extra_slices, _MAX_EXTRA_SLICES)):
+                if self._work is None or self._postponed_until is not None:
+                    break
+                self._checkpoint_if_due()
+                self._advance()
         except StorageFull:
             self._postpone()
             raise
+
+    def _checkpoint_if_due(self) -> None:
+        # A snapshot in progress also fills the write-ahead log. Postponing the checkpoint until its
+        # end would cause one long pause.
+        if self._storage.checkpoint_due:
+            started = time.perf_counter()
+            self._storage.checkpoint()
+            self._metrics.backend_commit.observe(time.perf_counter() - started)
 
     def _run_job(self) -> None:
         job, done = self._jobs.popleft()
@@ -253,6 +285,7 @@ class Snapshotter:
         self._writer.commit()
         self._writer = None
         self._is_from_leader = False
+        extra_drop_slices = (appended - self._covered_bytes) // _LOG_BYTES_PER_DROP_SLICE
         self._covered_bytes = appended
         is_low = self._quota.low_on_space
         self._retained_bytes = LOW_SPACE_LOG_BYTES if is_low else RETAINED_LOG_BYTES
@@ -263,7 +296,7 @@ class Snapshotter:
         self._metrics.snapshot_save.observe(time.perf_counter() - started)
         log.info("snapshot taken", index=meta.index)
         yield
-        yield from self._drop_log(keep)
+        yield from self._drop_log(keep, _MIN_DROP_SLICES + extra_drop_slices)
         yield from self._release()
         self._quota.refresh()
         self._quota.snapshot_written = 0
@@ -282,7 +315,7 @@ class Snapshotter:
             return 0
         return self.sender.entries_needed(self._raft, self._raft.state.snapshot.index)
 
-    def _drop_log(self, keep: int) -> Iterator[None]:
+    def _drop_log(self, keep: int, min_slices: int = _MIN_DROP_SLICES) -> Iterator[None]:
         """Deletes the log before the snapshot, except for at least `keep` entries."""
         index = self._raft.state.snapshot.index
         for slices in count(1):
@@ -293,7 +326,7 @@ class Snapshotter:
                 return
             # The next snapshot also deletes the rest. Trimming the log in memory must not wait
             # for deletions on disk.
-            if slices >= _MIN_DROP_SLICES and self._snapshot_due():
+            if slices >= min_slices and self._snapshot_due():
                 return
             yield
 

@@ -1,17 +1,21 @@
 """These tests check that storage maintenance follows from the stored state, without new writes."""
 
+import asyncio
+
 import pytest
 
 from tests.unit.replica.support import (
     make_replica,
     make_snapshotter,
     propose,
+    put,
     until,
     wait_until_ready,
 )
 from vard_http.replica import loop
 from vard_http.replica.snapshotter import RETAINED_LOG_BYTES
 from vard_http.storage import open_storage
+from vard_http.v2.store import Update
 
 
 @pytest.fixture(autouse=True)
@@ -68,3 +72,20 @@ async def test_storage_jobs_do_not_postpone_a_snapshot(storage):
     await replica.run_storage_job(run_slices_with_a_job_each)
     assert replica.raft.state.snapshot.index == replica.raft.state.last_applied
     await replica.stop()
+
+
+@pytest.mark.parametrize("stored_keys", [0, 200])
+async def test_the_log_stays_small_while_every_cycle_appends_megabytes(storage, stored_keys):
+    replica = make_replica(storage)
+    replica.start()
+    await wait_until_ready(replica)
+    for number in range(stored_keys):
+        await propose(replica, put(b"v" * (32 << 10), b"/1/%d" % number))
+    # This fails, so it enlarges the log but not the snapshot.
+    large = Update(put().now, b"/1/missing", b"v" * (256 << 10))
+    for _ in range(50):
+        await asyncio.gather(*(propose(replica, large) for _ in range(16)))
+    sql = "SELECT sum(length(entries) + value_bytes) FROM log"
+    ((log_bytes,),) = await replica.run_storage_job(lambda: storage._database.query(sql))
+    await replica.stop()
+    assert log_bytes < 4 * RETAINED_LOG_BYTES
