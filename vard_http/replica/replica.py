@@ -83,6 +83,7 @@ class Replica(Generic[M]):
         self._writer = StorageWriter(storage, self.metrics)
         self._snapshotter = Snapshotter(
             settings=settings,
+            clock=clock,
             raft=raft,
             machine=machine,
             storage=storage,

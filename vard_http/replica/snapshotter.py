@@ -13,6 +13,7 @@ from typing import Final
 
 from vard_http.logger import Logger
 from vard_http.raft import Raft
+from vard_http.replica.clock import Clock
 from vard_http.replica.metrics import Metrics
 from vard_http.replica.quota import Quota
 from vard_http.replica.settings import ReplicaSettings
@@ -46,19 +47,19 @@ _MIN_DROP_SLICES: Final = 8
 """This many slices of the log are deleted after a snapshot, even if the next one is due."""
 
 _LOG_BYTES_PER_DROP_SLICE: Final = 512 << 10
-"""One more is deleted for each this much log that the snapshot has newly covered.
+"""The new part of a snapshot's log, divided by this, gives the number of further slices.
 
-A slice deletes about twice that, so the log on disk shrinks even if a snapshot is always due.
+A slice deletes about twice this much, so the stored log shrinks even if a snapshot is always due.
 """
 
 _LOG_BYTES_PER_EXTRA_SLICE: Final = 128 << 10
-"""A cycle is followed by one more slice for each this much that it has appended to the log.
+"""The bytes that a cycle has appended, divided by this, give the number of its extra slices.
 
 With a single slice per cycle, large writes would fill the log faster than it is compacted.
 """
 
-_MAX_EXTRA_SLICES: Final = 32
-"""This limits the pause, because a leader sends no heartbeats during it."""
+MAX_PAUSE_FRACTION: Final = 0.25
+"""Extra slices stop after this fraction of the election timeout, as they delay heartbeats."""
 
 Job = Callable[[], object]
 JobCallback = Callable[[object], object]
@@ -77,12 +78,14 @@ class Snapshotter:
         self,
         *,
         settings: ReplicaSettings,
+        clock: Clock,
         raft: Raft,
         machine: Machine,
         storage: Storage,
         quota: Quota,
         metrics: Metrics,
     ) -> None:
+        self._clock = clock
         self._raft = raft
         self._machine = machine
         self._storage = storage
@@ -90,6 +93,7 @@ class Snapshotter:
         self._metrics = metrics
         self._snapshot_count = settings.snapshot_count
         self._catch_up_entries = settings.catch_up_entries
+        self._max_pause_seconds = settings.election_timeout * MAX_PAUSE_FRACTION
         self.sender = SnapshotSender(storage, machine)
         self._covered_bytes = 0
         """This is the value that `Storage.appended_bytes` had at the last snapshot."""
@@ -190,8 +194,10 @@ class Snapshotter:
             # log and the unwritten rows would grow until that task ends.
             if self._postponed_until is None:
                 self._advance()
-            for _ in range(min(extra_slices, _MAX_EXTRA_SLICES)):
-                if self._work is None or self._postponed_until is not None:
+            deadline = self._clock.monotonic() + self._max_pause_seconds
+            for _ in range(extra_slices):
+                is_in_progress = self._work is not None and self._postponed_until is None
+                if not is_in_progress or self._clock.monotonic() >= deadline:
                     break
                 self._checkpoint_if_due()
                 self._advance()

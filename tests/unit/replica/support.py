@@ -177,6 +177,7 @@ def make_snapshotter(replica: ServerReplica, quota: Quota, **settings: int) -> S
     """Returns a second snapshotter for `replica`, with `quota` and the changed `settings`."""
     return Snapshotter(
         settings=replace(replica.settings, **settings),
+        clock=time,
         raft=replica.raft,
         machine=replica.machine,
         storage=replica.storage,

@@ -1,6 +1,7 @@
 """These tests check that storage maintenance follows from the stored state, without new writes."""
 
 import asyncio
+import math
 
 import pytest
 
@@ -75,7 +76,11 @@ async def test_storage_jobs_do_not_postpone_a_snapshot(storage):
 
 
 @pytest.mark.parametrize("stored_keys", [0, 200])
-async def test_the_log_stays_small_while_every_cycle_appends_megabytes(storage, stored_keys):
+async def test_the_log_stays_small_while_every_cycle_appends_megabytes(
+    storage, stored_keys, monkeypatch
+):
+    # The result must not depend on the machine's speed.
+    monkeypatch.setattr("vard_http.replica.snapshotter.MAX_PAUSE_FRACTION", math.inf)
     replica = make_replica(storage)
     replica.start()
     await wait_until_ready(replica)
