@@ -137,7 +137,7 @@ class Raft:
             return False
         if not state.is_leader:
             for batch in batches(proposals, state.settings.max_append_bytes):
-                state.send(state.leader_id, Propose(tuple(batch)))
+                state.send_early(state.leader_id, Propose(tuple(batch)))
             return True
         for proposal in proposals:
             if proposal.kind == CONFIGURATION:
@@ -167,7 +167,7 @@ class Raft:
         if state.is_leader:
             handle_read_index(state, state.me, msg.ReadIndex(context))
         elif state.leader_id != NOBODY:
-            state.send(state.leader_id, msg.ReadIndex(context, state.current_term))
+            state.send_early(state.leader_id, msg.ReadIndex(context, state.current_term))
         return state.leader_id != NOBODY
 
     def transfer_leadership(self, to: int | None = None) -> int:
@@ -256,6 +256,9 @@ class Raft:
             # the same term again with different entries.
             outbox = appends if term_is_durable else state.messages
             outbox.extend(do_leader(state))
+        if state.early_messages:
+            appends += state.early_messages
+            state.early_messages = []
         entries = state.log.unstable()
         hard_state = None
         if entries or not term_is_durable:

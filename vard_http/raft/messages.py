@@ -232,11 +232,14 @@ class Ready(msgspec.Struct):
     """Holds the outstanding work that the caller must perform, in this order.
 
     1. Send `appends`. A leader may replicate before its own write is durable (thesis 10.2.1).
+       Forwarded proposals and the ReadIndex messages are among them, as they need no write either.
     2. Persist `chunk`, and install the snapshot if it is the last one. Then persist `entries`
        together with `hard_state`. The entries replace the stored log from their first index on.
     3. Call `Raft.persisted`.
     4. Send `messages`, which depend on step 2 being durable.
-    5. Apply `committed` and serve `reads`.
+    5. Apply `committed`.
+
+    Each of `reads` may be served as soon as its index is applied, even before the write.
     """
 
     appends: list[tuple[int, AnyMessage]]

@@ -57,7 +57,7 @@ def respond_to_read(state: State, read: PendingRead) -> None:
     if read.node == state.me:
         state.read_states.append(ReadState(read.context, read.commit))
     else:
-        state.send(read.node, ReadIndexReply(read.context, read.commit))
+        state.send_early(read.node, ReadIndexReply(read.context, read.commit))
 
 
 def handle_read_index_reply(state: State, m: ReadIndexReply) -> None:

@@ -114,6 +114,7 @@ class State:
         self.durable_commit = self.commit_index
         # These outputs accumulate until the next Ready.
         self.messages: list[tuple[int, AnyMessage]] = []
+        self.early_messages: list[tuple[int, AnyMessage]] = []
         self.read_states: list[msg.ReadState] = []
         self.chunk: msg.Chunk | None = None
         self.queued_chunks: deque[tuple[int, msg.InstallSnapshot]] = deque()
@@ -156,6 +157,16 @@ class State:
     def send(self, to: int, message: AnyMessage) -> None:
         """Queues a message to be sent once all earlier state changes are durable."""
         self.messages.append((to, message))
+
+    def send_early(
+        self, to: int, message: msg.Propose | msg.ReadIndex | msg.ReadIndexReply
+    ) -> None:
+        """Queues a message that need not wait for a write, as it promises nothing about this disk.
+
+        A proposal is only a request, and a read index is committed already. The term in a ReadIndex
+        says that this server has promised nothing in a later one, which no crash can make false.
+        """
+        self.early_messages.append((to, message))
 
     def reset_election_deadline(self) -> None:
         """Restarts the election timer with a random 1.1 to 1.7 election timeouts.

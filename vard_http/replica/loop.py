@@ -224,6 +224,8 @@ class RaftLoop:
                 self._scheduler.schedule()
                 break
         if self._writer.busy:
+            if self._reads:
+                self._serve_reads()
             # Requests must time out even if the write hangs.
             self._timer.set_if_idle(TIMEOUT_CHECK_INTERVAL_SECONDS)
         else:
@@ -250,6 +252,11 @@ class RaftLoop:
             self._fail(failure)
         self._scheduler.start_if_idle()
 
+    def _serve_reads(self) -> None:
+        """Serves the linearizable reads that are confirmed, and whose index is applied."""
+        for read in list(self._reads.pop_ready(self._handler.applied)):
+            run_callback(read.done, None)
+
     def _end_cycle(self) -> None:
         """Serves reads, records a leader change, starts background work and sets the timer."""
         scheduler = self._scheduler
@@ -258,8 +265,7 @@ class RaftLoop:
         if state.log.configuration.learners and self._reconfiguration.auto_promote():
             scheduler.schedule()
         if reads:
-            for read in list(reads.pop_ready(self._handler.applied)):
-                run_callback(read.done, None)
+            self._serve_reads()
             if reads.due(self._cycle_started):
                 scheduler.schedule()
         if state.leader_id != self._leadership.leader:

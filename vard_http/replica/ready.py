@@ -2,14 +2,16 @@
 
 | step | action | reason for its position |
 | --- | --- | --- |
-| 1 | send AppendEntries | followers write in parallel; it promises nothing about this disk |
+| 1 | send entries, proposals and reads; confirm reads | none of this depends on this disk |
 | 2 | persist entries, term and vote | they must be durable before they are acknowledged |
 | 3 | call `Raft.persisted` | only now does this member count toward a quorum |
 | 4 | send votes and acknowledgements | they promise that step 2 is done |
-| 5 | install a snapshot, apply entries, confirm reads | in log order, and each entry once |
+| 5 | install a snapshot, apply entries | in log order, and each entry once |
 
-A leader applies entries that earlier cycles made durable right after step 1. Their clients then do
-not wait for an unrelated write, and their next requests are read while the disk is busy.
+Followers thus write in parallel with the leader. Committed entries that earlier cycles made durable
+are applied right after step 1. Their clients then do not wait for an unrelated write, and their
+next
+requests are read while the disk is busy.
 
 Two rules must hold. Nothing is acknowledged, to a client or a peer, before it is durable here or on
 a quorum. And a member never continues after an error between two steps, because the Raft core, the
@@ -30,7 +32,7 @@ class ReadyHandler(Protocol):
     """A ReadyHandler performs the steps of the cycle. An exception in a step ends the cycle."""
 
     def replicate(self, appends: Sequence[tuple[int, AnyMessage]]) -> None:
-        """Sends AppendEntries, given as (member id, message) pairs (step 1)."""
+        """Sends the messages that need no write, as (member id, message) pairs (step 1)."""
 
     def write(self, ready: Ready) -> bool:
         """Persists `ready`, and returns True if it is durable now (step 2).
@@ -49,7 +51,7 @@ class ReadyHandler(Protocol):
         """Applies committed entries to the state machine (step 5)."""
 
     def confirm(self, state: ReadState) -> None:
-        """Records that a read may be served once `state.index` is applied (step 5)."""
+        """Records that a read may be served once `state.index` is applied (step 1)."""
 
 
 def process_ready(raft: Raft, handler: ReadyHandler) -> Iterator[None]:
@@ -60,18 +62,27 @@ def process_ready(raft: Raft, handler: ReadyHandler) -> Iterator[None]:
     while (ready := raft.ready()) is not None:
         if ready.appends:
             handler.replicate(ready.appends)
-            committed = ready.committed
-            entries = ready.entries
-            if committed and entries and committed[-1].index < entries[0].index:
-                # All committed entries precede the new ones, so they are durable already.
-                ready.committed = []
-                handler.apply(committed)
+        for state in ready.reads:
+            handler.confirm(state)
+        if durable := _take_durable(ready):
+            handler.apply(durable)
         if not handler.write(ready):
             return
         finish_ready(raft, ready, handler)
         if not ready.more:
             return
         yield
+
+
+def _take_durable(ready: Ready) -> list[Entry]:
+    """Removes and returns the committed entries that precede those which `ready` has to write."""
+    committed = ready.committed
+    # The entries after a received snapshot have to wait until that is installed.
+    if not (committed and ready.entries) or ready.chunk is not None:
+        return []
+    count = max(0, ready.entries[0].index - committed[0].index)
+    ready.committed = committed[count:]
+    return committed[:count]
 
 
 def finish_ready(raft: Raft, ready: Ready, handler: ReadyHandler) -> None:
@@ -83,5 +94,3 @@ def finish_ready(raft: Raft, ready: Ready, handler: ReadyHandler) -> None:
         handler.install(ready.chunk.meta)
     if ready.committed:
         handler.apply(ready.committed)
-    for state in ready.reads:
-        handler.confirm(state)

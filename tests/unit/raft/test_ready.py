@@ -5,7 +5,13 @@ from __future__ import annotations
 from tests.unit.raft.support import drain_ready, entries, leader, propose, server, time_out
 from vard_http.raft import Change, Configuration, HardState, SnapshotMeta
 from vard_http.raft.core import MAX_COMMIT_LAG_ENTRIES
-from vard_http.raft.messages import AppendEntries, AppendEntriesReply
+from vard_http.raft.messages import (
+    AppendEntries,
+    AppendEntriesReply,
+    Propose,
+    ReadIndex,
+    ReadIndexReply,
+)
 
 ONE_AND_LEARNER = Configuration((1,), (2,))
 
@@ -24,6 +30,29 @@ def test_a_leader_replicates_before_its_own_write() -> None:
     assert ready is not None
     assert [to for to, _ in ready.appends] == [2]
     assert ready.messages == []
+
+
+def test_a_follower_forwards_proposals_and_reads_before_its_own_write() -> None:
+    raft = server(term=1)
+    raft.step(2, AppendEntries(1, 0, 0, tuple(entries(1)), 0))
+    propose(raft, b"a")
+    assert raft.read_index(7)
+    (ready,) = drain_ready(raft)
+    assert ready.entries == entries(1)
+    assert [(to, type(message)) for to, message in ready.appends] == [(2, Propose), (2, ReadIndex)]
+    assert ready.messages == [(2, AppendEntriesReply(1, True, 1))]
+
+
+def test_a_leader_replies_to_a_read_before_its_own_write() -> None:
+    raft = leader()
+    raft.step(2, AppendEntriesReply(1, True, 1))
+    drain_ready(raft)
+    propose(raft, b"a")
+    raft.step(2, ReadIndex(7, term=1))
+    ready = raft.ready()
+    assert ready is not None
+    assert [entry.index for entry in ready.entries] == [2]
+    assert (2, ReadIndexReply(7, 1)) in ready.appends
 
 
 def test_a_sole_voter_sends_only_after_its_term_is_durable() -> None:

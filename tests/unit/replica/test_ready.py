@@ -138,8 +138,9 @@ async def test_while_the_disk_hangs_requests_time_out_and_the_replica_can_stop(
     disk = DiskSpy(storage, monkeypatch)
     monkeypatch.setattr(storage_module, "CLOSE_TIMEOUT_SECONDS", 0.05)
     disk.gate.clear()
-    requests = asyncio.gather(propose(replica), propose(replica), read(replica))
+    writes = [propose(replica), propose(replica)]
     await until(lambda: bool(disk.threads))
+    requests = asyncio.gather(*writes, read(replica))
     clock.ahead += replica.settings.request_timeout
     outcomes = await asyncio.wait_for(requests, TIMEOUT_SECONDS)
     assert [type(outcome) for outcome in outcomes] == [ReplicaError] * 3
@@ -147,6 +148,48 @@ async def test_while_the_disk_hangs_requests_time_out_and_the_replica_can_stop(
         await asyncio.wait_for(replica.stop(), TIMEOUT_SECONDS)
     assert [line["event"] for line in lines] == ["storage unresponsive; exiting"]
     disk.gate.set()
+
+
+async def test_a_read_does_not_wait_for_the_write_of_its_cycle(
+    replica: ServerReplica, disk: DiskSpy
+) -> None:
+    disk.gate.clear()
+    write = propose(replica)
+    assert await asyncio.wait_for(read(replica), TIMEOUT_SECONDS / 2) is None
+    assert not write.done()
+    disk.gate.set()
+    assert isinstance(await write, Event)
+
+
+async def test_a_follower_forwards_and_applies_before_it_writes_later_entries(
+    trio: list[ServerReplica], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    leader, follower, _ = trio
+    await propose(follower)
+    started: list[Sequence[Entry]] = []
+    permits = threading.Semaphore(0)
+    append = follower.storage.append
+
+    def append_when_permitted(entries: Sequence[Entry], hard_state: HardState | None) -> None:
+        started.append(entries)
+        permits.acquire()
+        append(entries, hard_state)
+
+    monkeypatch.setattr(follower.storage, "append", append_when_permitted)
+    try:
+        first = propose(follower, put(key=b"/1/first"))
+        await until(lambda: len(started) == 1 and leader.store.peek(b"/1/first") is not None)
+        # The follower's next cycle gets a new entry, the commit of the first one, and a proposal.
+        await propose(leader)
+        await until(lambda: leader.raft.state.progress[follower.me].next_index > leader.applied)
+        propose(follower, put(key=b"/1/second"))
+        permits.release()
+        await until(lambda: len(started) == 2)
+        assert first.done()
+        await until(lambda: leader.store.peek(b"/1/second") is not None)
+    finally:
+        monkeypatch.undo()
+        permits.release()
 
 
 async def test_proposals_that_arrive_during_a_write_form_the_next_batch(

@@ -168,6 +168,7 @@ def state(s: State, names: Names) -> Form:
         (s.durable_term_vote[0], names[s.durable_term_vote[1]]),
         s.durable_commit,
         tuple((names[to], message(m, names)) for to, m in s.messages),
+        tuple((names[to], message(m, names)) for to, m in s.early_messages),
         tuple((r.context, r.index) for r in s.read_states),
         s.chunk and (meta(s.chunk.meta, names), s.chunk.number, s.chunk.data, s.chunk.last),
         tuple((names[leader], message(m, names)) for leader, m in s.queued_chunks),
