@@ -21,12 +21,11 @@ from tests.unit.backup.support import sample_content
 from tests.unit.storage.builders import entries
 from vard_http.backup import TransferError
 from vard_http.backup.archive import ArchiveReader, write_archive
-from vard_http.statemachine import ServerMachine
+from vard_http.statemachine import ServerMachine, UnknownCommand
 from vard_http.statemachine.vard_sessions import ClientRequest
 from vard_http.storage.codec import decode_configuration, decode_entries
 from vard_http.storage.codec import encode as encode_entries
 from vard_http.v2.store import (
-    CommandError,
     CompareAndDelete,
     CompareAndSwap,
     Create,
@@ -80,7 +79,7 @@ def check_commands(log: list[bytes]) -> None:
         before = machine.digest()
         try:
             command = machine.decode(data)
-        except CommandError:
+        except (UnknownCommand, ValueError):
             assert machine.digest() == before
             continue
         outcome = machine.apply(1, command)
