@@ -247,7 +247,8 @@ SNAPSHOTS = (
     caught(snapshots.install_without_truncating, model("snapshot", "commit_index_in_log")),
     caught(snapshots.install_what_is_old, core("snapshot", "commit_index_monotonic", first=20)),
     caught(
-        snapshots.forget_more_than_the_snapshot_holds, core("snapshot", "applied_entries_monotonic")
+        snapshots.forget_more_than_the_snapshot_holds,
+        core("snapshot", "applied_entries_monotonic", "liveness"),
     ),
     caught(snapshots.append_after_the_compaction, core("snapshot", "liveness")),
 )
