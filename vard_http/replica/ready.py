@@ -10,8 +10,7 @@
 
 Followers thus write in parallel with the leader. Committed entries that earlier cycles made durable
 are applied right after step 1. Their clients then do not wait for an unrelated write, and their
-next
-requests are read while the disk is busy.
+next requests are read while the disk is busy.
 
 Two rules must hold. Nothing is acknowledged, to a client or a peer, before it is durable here or on
 a quorum. And a member never continues after an error between two steps, because the Raft core, the

@@ -1,0 +1,52 @@
+"""These tests check which entries a follower applies before its write, and which after it."""
+
+from __future__ import annotations
+
+from tests.unit.raft.support import THREE, entries, server
+from vard_http.raft import AppendEntries, InstallSnapshot, SnapshotMeta
+from vard_http.replica.ready import process_ready
+
+
+class RecordingHandler:
+    """This ReadyHandler records its writes, installations and applied entries, in order."""
+
+    def __init__(self):
+        self.steps = []
+
+    def write(self, ready):
+        self.steps.append(("write", [entry.index for entry in ready.entries]))
+        return True
+
+    def install(self, meta):
+        self.steps.append(("install", meta.index))
+
+    def apply(self, committed):
+        self.steps.append(("apply", [entry.index for entry in committed]))
+
+    def send(self, messages):
+        """Drops the messages."""
+
+
+def steps_of(raft):
+    handler = RecordingHandler()
+    list(process_ready(raft, handler))
+    return handler.steps
+
+
+def test_only_durable_entries_are_applied_before_the_write():
+    raft = server(term=1, log=entries(1, 1))
+    raft.step(2, AppendEntries(1, 2, 1, tuple(entries(1, 1, start=3)), 3))
+    assert steps_of(raft) == [("apply", [1, 2]), ("write", [3, 4]), ("apply", [3])]
+
+
+def test_an_entry_that_replaces_a_durable_one_is_written_first():
+    raft = server(term=2, log=entries(1, 1, 1))
+    raft.step(2, AppendEntries(2, 1, 1, tuple(entries(2, start=2)), 2))
+    assert steps_of(raft) == [("apply", [1]), ("write", [2]), ("apply", [2])]
+
+
+def test_entries_after_a_received_snapshot_wait_for_its_installation():
+    raft = server(term=1)
+    raft.step(2, InstallSnapshot(1, SnapshotMeta(5, 1, THREE), 0, b"state", True))
+    raft.step(2, AppendEntries(1, 5, 1, tuple(entries(1, start=6)), 6))
+    assert steps_of(raft) == [("write", [6]), ("install", 5), ("apply", [6])]
