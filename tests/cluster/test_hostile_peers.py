@@ -167,6 +167,7 @@ def test_a_member_without_a_quorum_at_startup_serves_peers_but_not_clients() -> 
         add_absent_peer(alone, unused.getsockname()[1])
         alone.spawn()
         wait_until(lambda: is_listening(peer_port(alone)), "the peer port is open")
+        wait_until(lambda: is_listening(alone.port), "the client port is open")
         with alone.connect() as client, Connection(peer_port(alone)) as peer:
             client.send(request_bytes("GET", "/v2/keys"))
             version = json.loads(peer.request("GET", "/version").body)
