@@ -115,6 +115,7 @@ class State:
         # These outputs accumulate until the next Ready.
         self.messages: list[tuple[int, AnyMessage]] = []
         self.early_messages: list[tuple[int, AnyMessage]] = []
+        """These go into `Ready.appends`, which is sent before the write."""
         self.read_states: list[msg.ReadState] = []
         self.chunk: msg.Chunk | None = None
         self.queued_chunks: deque[tuple[int, msg.InstallSnapshot]] = deque()

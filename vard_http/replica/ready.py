@@ -8,9 +8,9 @@
 | 4 | send votes and acknowledgements | they promise that step 2 is done |
 | 5 | install a snapshot, apply entries | in log order, and each entry once |
 
-Followers thus write in parallel with the leader. Committed entries that earlier cycles made durable
-are applied right after step 1. Their clients then do not wait for an unrelated write, and their
-next requests are read while the disk is busy.
+Step 1 lets followers write in parallel with the leader. Right after it, a member applies the
+committed entries that earlier cycles made durable. Their clients then do not wait for an unrelated
+write, and their next requests are read while the disk is busy.
 
 Two rules must hold. Nothing is acknowledged, to a client or a peer, before it is durable here or on
 a quorum. And a member never continues after an error between two steps, because the Raft core, the
@@ -47,7 +47,7 @@ class ReadyHandler(Protocol):
         """Replaces the state machine's state with the received snapshot (step 5)."""
 
     def apply(self, entries: Sequence[Entry]) -> None:
-        """Applies committed entries to the state machine (step 5)."""
+        """Applies committed entries to the state machine (step 5, or right after step 1)."""
 
     def confirm(self, state: ReadState) -> None:
         """Records that a read may be served once `state.index` is applied (step 1)."""

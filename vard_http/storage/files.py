@@ -255,6 +255,7 @@ def _checksum(data: bytes, seed: tuple[int, int], order: str) -> tuple[int, int]
     first, second = seed
     words = iter(struct.unpack(f"{order}{len(data) // _WORD_BYTES}I", data))
     # A start after a crash sums megabytes. Masking only the result saves a third of that time.
+    # Both arguments of `zip` are one iterator, so it yields consecutive pairs.
     for even, odd in zip(words, words, strict=True):
         first += even + second
         second += odd + first
