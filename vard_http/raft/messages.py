@@ -237,7 +237,7 @@ class Ready(msgspec.Struct):
        together with `hard_state`. The entries replace the stored log from their first index on.
     3. Call `Raft.persisted`.
     4. Send `messages`, which depend on step 2 being durable.
-    5. Apply `committed`. Without a `chunk`, those that precede `entries` may be applied earlier.
+    5. Apply `committed`. Those that precede `entries` are durable, and may be applied earlier.
 
     Each of `reads` may be served as soon as its index is applied, even before the write.
     """

@@ -76,9 +76,9 @@ def process_ready(raft: Raft, handler: ReadyHandler) -> Iterator[None]:
 def _take_durable(ready: Ready) -> list[Entry]:
     """Removes and returns the committed entries that precede those which `ready` has to write."""
     committed = ready.committed
-    # The entries after a received snapshot have to wait until that is installed.
-    if not (committed and ready.entries) or ready.chunk is not None:
+    if not (committed and ready.entries):
         return []
+    # A received snapshot replaces the whole log, so no entry is taken before it is installed.
     count = max(0, ready.entries[0].index - committed[0].index)
     ready.committed = committed[count:]
     return committed[:count]
