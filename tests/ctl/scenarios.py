@@ -6,6 +6,7 @@ test_scenarios.py checks the output, and scripts/terminal_images.py renders it f
 from __future__ import annotations
 
 import contextlib
+import os
 import re
 import subprocess
 import sys
@@ -49,6 +50,8 @@ class Terminal:
             "PROMPT_COMMAND": ready,
             "EDITOR": "sed -i s/.*/45/",
             "HOME": str(folder),
+            # The shell exits after tmux, and would write its history while `folder` is removed.
+            "HISTFILE": os.devnull,
             "LANG": "C.UTF-8",
             "VARDCTL_ENDPOINTS": server.endpoint.client_url,
             "VARDCTL_USERNAME": "ann:pw",
