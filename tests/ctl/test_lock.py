@@ -141,6 +141,18 @@ def test_descendants_exit_before_the_lock_is_released(server: Server, tmp_path: 
             assert second.line() == "done"
 
 
+def test_a_command_can_wait_for_its_daemon_to_disappear(server: Server) -> None:
+    # `pg_ctl stop` waits like this. `kill -0` succeeds until the parent has reaped the process.
+    script = """
+        daemon=$(sh -c 'sleep 1000 >/dev/null & echo $!')
+        kill $daemon
+        while kill -0 $daemon 2>/dev/null; do sleep 0.05; done
+        exit 7
+    """
+    with vardctl(server, "lock", "daemon", "--", "sh", "-c", script) as process:
+        assert process.end() == (7, "")
+
+
 def test_command_is_terminated_when_the_lock_is_lost(server: Server, client: Client) -> None:
     with vardctl(
         server, "lock", "--ttl", "1", "f", "--", "sh", "-c", _PRINT_INDEX_AND_PID

@@ -40,6 +40,7 @@ class ChildProcess:
     """Runs a command that the kernel kills when this process dies, for whatever reason.
 
     This process becomes a subreaper, so orphaned descendants of the command can still be found.
+    It must have no other children, because it reaps all that exit.
     """
 
     def __init__(self, command: Sequence[str], environment: Mapping[str, str]) -> None:
@@ -65,9 +66,18 @@ class ChildProcess:
         # Short waits let Python run the handler of a signal that another thread received.
         while (status := self._process.poll()) is None:
             _wait_for_exit([self._pidfd], SIGNAL_CHECK_INTERVAL_SECONDS)
+            self._reap_orphans()
         _wait_for_exit(self._signalled_pidfds, grace)
         # Popen reports death by a signal as the negated signal number.
         return status if status >= 0 else _SIGNAL_EXIT_BASE - status
+
+    def _reap_orphans(self) -> None:
+        """Reaps adopted processes that have exited. As zombies, they would seem to be running."""
+        # WNOWAIT only looks, so that the command's own exit status is left for Popen.
+        while exited := os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT):
+            if exited.si_pid == self._process.pid:
+                return
+            os.waitpid(exited.si_pid, 0)
 
     def forward_signal(self, number: int) -> None:
         """Sends the command a signal that this process has received."""

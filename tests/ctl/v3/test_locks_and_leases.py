@@ -9,6 +9,8 @@ import subprocess
 
 import pytest
 
+from tests.ctl import child_process
+
 
 @contextlib.contextmanager
 def etcdctl(server, *arguments):
@@ -39,7 +41,9 @@ def test_a_lock_of_etcdctl_excludes_vardctl_until_it_is_revoked(vardctl, server,
         in_v2 = vardctl("lock --who /job")
         assert in_v2.err.startswith("In v3, the lock /job is held: use --v3\n")
         assert vardctl("lock --revoke --v3 --yes /job").status == 0
-        assert vardctl("lock --v3 /job -- true").status == 0
+        # In this process, running a command would make the test runner adopt every later orphan.
+        with child_process.vardctl(server, "lock", "--v3", "/job", "--", "true") as process:
+            assert process.end() == (0, "")
 
 
 def test_who_shows_the_holder_since_the_handover_and_the_waiters(vardctl, server, client):
