@@ -17,6 +17,17 @@ RECORD_TEXTS = """(element) => {
         .observe(element, { childList: true, characterData: true, subtree: true });
 }"""
 
+# This holds back the response to the page's next write, until `window.release()` is called.
+DELAY_NEXT_WRITE = """() => {
+    const original = window.fetch;
+    const released = new Promise((resolve) => { window.release = resolve; });
+    window.fetch = async (url, options) => {
+        const response = await original(url, options);
+        if (options?.method === "PUT") await released;
+        return response;
+    };
+}"""
+
 
 @pytest.fixture(scope="module")
 def many_keys(cluster: Cluster) -> None:
@@ -38,6 +49,40 @@ def test_a_conflict_is_shown_and_nothing_is_lost(cluster: Cluster, page: Page) -
     page.get_by_role("button", name="Overwrite with mine").click()
     expect(page.locator(".message")).to_contain_text("Saved")
     assert value(server, "/conflict") == "mine"
+
+
+def test_a_conflict_offers_no_choice_while_a_write_is_pending(cluster: Cluster, page: Page) -> None:
+    server = cluster.servers[0]
+    put(server, "/pending", "first")
+    expect(open_key(page, "/pending")).to_have_value("first")
+    edit(page, "mine")
+    put(server, "/pending", "theirs")
+    overwrite = page.get_by_role("button", name="Overwrite with mine")
+    expect(overwrite).to_be_enabled()
+    page.evaluate(DELAY_NEXT_WRITE)
+    page.get_by_role("button", name="Save", exact=True).click()
+    expect(overwrite).to_be_disabled()
+    expect(page.get_by_role("button", name="Use their value")).to_be_disabled()
+    expect(page.get_by_role("button", name="Cancel")).to_be_disabled()
+    page.evaluate("window.release()")
+    overwrite.click()
+    expect(page.locator(".message")).to_contain_text("Saved")
+    assert value(server, "/pending") == "mine"
+
+
+def test_a_change_that_arrives_during_a_write_is_shown(cluster: Cluster, page: Page) -> None:
+    server = cluster.servers[0]
+    put(server, "/overtaken", "first")
+    field = open_key(page, "/overtaken")
+    expect(field).to_have_value("first")
+    edit(page, "mine")
+    page.evaluate(DELAY_NEXT_WRITE)
+    page.get_by_role("button", name="Save", exact=True).click()
+    expect(node(page, "overtaken")).to_contain_text("mine")
+    put(server, "/overtaken", "later")
+    expect(node(page, "overtaken")).to_contain_text("later")
+    page.evaluate("window.release()")
+    expect(field).to_have_value("later")
 
 
 def test_an_edit_survives_the_deletion_of_its_key(cluster: Cluster, page: Page) -> None:

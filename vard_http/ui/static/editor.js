@@ -16,7 +16,9 @@ export class Editor {
   // `api` is V2Keys or V3Keys. `go(key)` opens another key, and `leave(key)` returns to the tree,
   // at `key` unless that is null.
   constructor(root, api, { go, leave, create }) {
-    Object.assign(this, { root, api, go, leave, create, node: null });
+    Object.assign(this, { root, api, go, leave, create, node: null, saving: false });
+    // This holds the events that arrive during a write. Only its response tells which is its own.
+    this.deferred = [];
     this.#build();
     setInterval(() => this.#updateCountdown(), 500);
   }
@@ -35,6 +37,7 @@ export class Editor {
       oninput: () => this.#updateControls(),
     });
     this.editButton = button("Edit", "primary writes", () => this.edit(), { title: "e" });
+    this.cancelButton = button("Cancel", "quiet", () => this.#cancelEdit());
     this.saveButton = button("Save", "primary writes", () => this.save(), { title: "Ctrl Enter" });
     this.message = h("div", { class: "message", role: "status" });
     this.conflict = h("div", { class: "conflict", role: "alert", hidden: true });
@@ -56,12 +59,7 @@ export class Editor {
         this.ttl,
         h("span", { class: "dim" }, "0: none"),
       ),
-      h(
-        "div",
-        { class: "buttons" },
-        button("Cancel", "quiet", () => this.#cancelEdit()),
-        this.saveButton,
-      ),
+      h("div", { class: "buttons" }, this.cancelButton, this.saveButton),
     );
     this.form = h(
       "div",
@@ -271,7 +269,10 @@ export class Editor {
   }
 
   #updateControls() {
-    this.saveButton.disabled = !this.dirty && !this.gone;
+    this.saveButton.disabled = this.saving || (!this.dirty && !this.gone);
+    // The response to a pending write would undo any choice that is made before it.
+    for (const choice of [this.cancelButton, ...this.conflict.querySelectorAll("button")])
+      choice.disabled = this.saving;
     this.viewing.hidden = this.value.editing;
     this.editing.hidden = !this.value.editing;
     this.history.draw();
@@ -282,9 +283,14 @@ export class Editor {
     this.message.className = `message ${kind}`;
   }
 
-  // Handles a change event. The editor shows the new value unless that would lose an edit.
-  event({ action, node }) {
-    this.table.apply({ action, node });
+  // Handles a change event.
+  event(event) {
+    this.table.apply(event);
+    this.#applyChange(event);
+  }
+
+  // Shows a change of the open key, or a conflict if the change would lose an edit.
+  #applyChange({ action, node }) {
     if (
       !this.node ||
       !this.isDeletable ||
@@ -292,7 +298,12 @@ export class Editor {
         !(this.api.parent(this.node.key) && this.node.key.startsWith(`${node.key}/`)))
     )
       return;
-    if (this.saving || node.modifiedIndex <= this.node.modifiedIndex) return;
+    if (this.saving) {
+      this.deferred.push({ action, node });
+      return;
+    }
+    const isShown = (shown) => shown && node.modifiedIndex <= shown.modifiedIndex;
+    if (isShown(this.node) || isShown(this.theirs)) return;
     const removed = ["delete", "compareAndDelete", "expire"].includes(action);
     if (node.key !== this.node.key && !removed) return;
     if (this.node.dir) {
@@ -402,14 +413,13 @@ export class Editor {
   }
 
   async #write(wanted) {
-    this.saving = true;
-    this.saveButton.disabled = true;
+    this.#setSaving(true);
     const submitted = this.value.field.value;
     try {
       const saved = await (this.gone
         ? this.api.create(this.node.key, wanted)
         : this.api.write(this.node, wanted));
-      this.saving = false;
+      this.#setSaving(false);
       if (saved.is !== "ok") return await this.#handleRejection(saved);
       this.offset = saved.offset;
       this.#hideConflict();
@@ -418,14 +428,19 @@ export class Editor {
       this.#show(saved.node);
       this.#showMessage(`Saved: ${this.api.counter} ${integer(saved.node.modifiedIndex)}.`, "good");
     } catch (error) {
-      this.saving = false;
+      this.#setSaving(false);
       if (!(error instanceof Unreachable)) throw error;
       await this.#resolveUnknownOutcome(wanted.value);
     } finally {
-      this.saving = false;
-      this.#updateControls();
+      this.#setSaving(false);
+      for (const event of this.deferred.splice(0)) this.#applyChange(event);
     }
     return undefined;
+  }
+
+  #setSaving(saving) {
+    this.saving = saving;
+    this.#updateControls();
   }
 
   async #handleRejection({ is, node, text }) {
