@@ -30,6 +30,12 @@ GOLDEN_FILE = Path(__file__).parent / "data" / "etcd-v2-golden.jsonl"
 WATCH_QUIET_SECONDS = 0.05
 """After its expected events, a watch is observed this long for unexpected ones."""
 
+REAL_TIME_ATTEMPTS = 3
+"""A scenario in which keys expire may be replayed this often, each time on a fresh server.
+
+Its record holds only for one timing. For example, a key with `ttl=0` is read before the leader's
+next tick removes it, and in etcd too that tick may come first.
+"""
 
 _CREATED = re.compile(r',"createdIndex":\d+')
 
@@ -90,6 +96,11 @@ class Scenario:
     def flags(self) -> tuple[str, ...]:
         """Returns the server's flags except --enable-v2, which the harness always passes."""
         return tuple(flag for flag in self.steps[0].flags if flag != "--enable-v2")
+
+    @property
+    def attempts(self) -> int:
+        """Returns how many replays a server gets to match the record as a whole."""
+        return REAL_TIME_ATTEMPTS if any(step.delay_ms for step in self.steps) else 1
 
 
 @dataclass(frozen=True)

@@ -44,11 +44,15 @@ def with_http(scenarios: Mapping[str, Sequence[v3golden.Step]]) -> list[str]:
 @pytest.mark.parametrize("name", with_smoke_marks(golden.load()))
 async def test_v2_responds_as_recorded(name: str, aiohttp_client: AiohttpClient) -> None:
     scenario = golden.load()[name]
-    async with running_member(scenario.flags) as (member, server):
-        client = BlockingClient(await aiohttp_client(create_app(member)))
-        mismatches = await asyncio.to_thread(V2Replay(scenario, server, client).mismatches)
-    differing = {mismatch.step.step for mismatch in mismatches}
-    assert differing == set(V2_DIFFERENCES.get(name, ())), "\n".join(map(str, mismatches))
+    expected = set(V2_DIFFERENCES.get(name, ()))
+    for _ in range(scenario.attempts):
+        async with running_member(scenario.flags) as (member, server):
+            client = BlockingClient(await aiohttp_client(create_app(member)))
+            mismatches = await asyncio.to_thread(V2Replay(scenario, server, client).mismatches)
+        differing = {mismatch.step.step for mismatch in mismatches}
+        if differing == expected:
+            break
+    assert differing == expected, "\n".join(map(str, mismatches))
 
 
 @pytest.mark.parametrize("name", with_smoke_marks(with_http(V3)))

@@ -53,15 +53,18 @@ def _changes_users(request: Request) -> bool:
 @pytest.mark.etcd
 @pytest.mark.parametrize("name", sorted(load()))
 def test_a_gateway_responds_as_recorded(name: str) -> None:
-    mismatches = replay_through_gateway(load()[name], UPSTREAM)
-    changes = {step.step for step in load()[name].steps if _changes_users(step.request)}
-    rejected = {
-        mismatch.step.step
-        for mismatch in mismatches
-        if re.search("got 403$|belong to the v3 API", mismatch.what)
-    }
-    assert rejected == changes
-    unexpected = (
-        {mismatch.step.step for mismatch in mismatches} - rejected
-    ) ^ KNOWN_DIFFERENCES.get(name, set())
-    assert not unexpected, "\n".join(str(mismatch) for mismatch in mismatches)
+    scenario = load()[name]
+    changes = {step.step for step in scenario.steps if _changes_users(step.request)}
+    expected = KNOWN_DIFFERENCES.get(name, set())
+    for _ in range(scenario.attempts):
+        mismatches = replay_through_gateway(scenario, UPSTREAM)
+        rejected = {
+            mismatch.step.step
+            for mismatch in mismatches
+            if re.search("got 403$|belong to the v3 API", mismatch.what)
+        }
+        assert rejected == changes
+        differing = {mismatch.step.step for mismatch in mismatches} - rejected
+        if differing == expected:
+            break
+    assert differing == expected, "\n".join(str(mismatch) for mismatch in mismatches)

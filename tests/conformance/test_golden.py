@@ -32,6 +32,9 @@ def test_etcd_still_responds_as_recorded(name: str) -> None:
 
 def _assert_responds_as_recorded(kind: Kind, name: str) -> None:
     scenario = load()[name]
-    with start_server(kind, scenario.flags) as server:
-        mismatches = replay(scenario, server)
+    for _ in range(scenario.attempts):
+        with start_server(kind, scenario.flags) as server:
+            mismatches = replay(scenario, server)
+        if not mismatches:
+            break
     assert not mismatches, "\n".join(str(mismatch) for mismatch in mismatches)
