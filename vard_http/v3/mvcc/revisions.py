@@ -349,10 +349,15 @@ class Revisions:
             raise FUTURE_REVISION.error()
         self.compacted = revision
 
+    @property
+    def size_includes_compacted(self) -> bool:
+        """Returns whether `release_compacted` has rows left to subtract from `size`."""
+        return self.obsolete.has_readable(self.compacted)
+
     def release_compacted(self, limit: int) -> bool:
         """Subtracts up to `limit` compacted rows from `size`, and returns whether more remain."""
         self.size -= self.obsolete.retain(self.compacted, limit)
-        return self.obsolete.has_readable(self.compacted)
+        return self.size_includes_compacted
 
     def sweep(self, limit: int, rules: HistoryRules = NO_HISTORY) -> bool:
         """Examines up to `limit` compacted rows, and drops those that are not to stay as history.

@@ -2,12 +2,15 @@
 
 A member that exceeds its quota raises the NOSPACE alarm. The alarm goes through the Raft log, so it
 stops writes on all members. With --auto-disarm-nospace, it also disarms the alarm again.
+
+The alarm stays until it is disarmed, so an outdated size must not raise it. A member's size is
+outdated while it lags behind the leader, and until it has subtracted what a compaction has freed.
 """
 
 import contextlib
 from typing import Final
 
-from vard_http.replica import ServerReplica
+from vard_http.replica import ReplicaError, ServerReplica
 from vard_http.v3.mvcc import errors
 from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.mvcc.validation import added_bytes
@@ -28,6 +31,9 @@ class SpaceQuota:
         self._quota_bytes = quota_bytes
         self._alarm_in_flight = False
         self._last_size = replica.v3.store.size
+        self._has_grown = False
+        """This is true from when the store grows beyond the quota until that has been checked."""
+        self._read_in_flight = False
         self._rejected_bytes = 0
         """The alarm stays until a write of this size, like the one that raised it, would fit."""
 
@@ -39,21 +45,33 @@ class SpaceQuota:
         if self._replica.quota.rejects(size):
             # The replica has its own limits, such as free disk space. They raise no alarm.
             raise errors.NO_SPACE.error()
-        if self._replica.v3.store.size + size > self._quota_bytes:
-            # A write that can never fit must not keep the alarm raised forever.
-            self._rejected_bytes = min(size, self._quota_bytes // 2)
-            self._raise_alarm()
+        store = self._replica.v3.store
+        if store.size + size > self._quota_bytes:
+            if not store.revisions.size_includes_compacted:
+                # A write that can never fit must not keep the alarm raised forever.
+                self._rejected_bytes = min(size, self._quota_bytes // 2)
+                self._raise_alarm()
             raise errors.NO_SPACE.error()
 
     def check_growth(self) -> None:
-        """Raises the alarm if the store is over the quota and has grown since the last call.
+        """Raises the alarm if the store has grown beyond the quota, once its size is up to date.
 
         This catches writes that entered the log through other members.
         """
         size = self._replica.v3.store.size
-        has_grown = size > self._last_size
+        self._has_grown = size > self._quota_bytes and (self._has_grown or size > self._last_size)
         self._last_size = size
-        if has_grown and size > self._quota_bytes:
+        if self._has_grown and not self._read_in_flight:
+            self._read_in_flight = True
+            self._replica.read(self._on_caught_up)
+
+    def _on_caught_up(self, error: ReplicaError | None) -> None:
+        self._read_in_flight = False
+        store = self._replica.v3.store
+        if error is not None or store.revisions.size_includes_compacted:
+            return  # The next `check_growth` tries again.
+        self._has_grown = False
+        if store.size > self._quota_bytes:
             self._raise_alarm()
 
     def disarm_if_possible(self) -> None:

@@ -1,0 +1,106 @@
+"""These tests check that only the cluster's current size raises the NOSPACE alarm."""
+
+import contextlib
+
+import pytest
+
+from tests.unit.replica.support import (
+    SLOW_ELECTIONS,
+    Network,
+    make_replica,
+    new_storage,
+    start_with_first_as_leader,
+    until,
+)
+from tests.unit.v3.replicas import put, write
+from vard_http.net.memory import MemoryBudget
+from vard_http.v3.mvcc.errors import StatusError
+from vard_http.v3.pb import messages as pb
+from vard_http.v3.services.proposals import Proposer
+from vard_http.v3.services.quota import SpaceQuota
+
+QUOTA_BYTES = 10_000
+VALUE = bytes(6000)
+"""One such value fits into the quota, and two do not."""
+
+
+class Members:
+    """Holds a cluster in which only `follower` checks its quota, and nothing sweeps by itself."""
+
+    def __init__(self, network, replicas):
+        self.network = network
+        self.leader, _, self.follower = replicas
+        proposer = Proposer(self.follower, QUOTA_BYTES, MemoryBudget(limit=1 << 20))
+        self.quota = SpaceQuota(self.follower, proposer, QUOTA_BYTES)
+
+    async def put_twice(self):
+        """Exceeds the quota with two revisions of one key, and returns the second."""
+        await put(self.leader, b"k", VALUE)
+        revision = await put(self.leader, b"k", VALUE)
+        await self.follower.read_barrier()
+        return revision
+
+    async def compact(self, revision):
+        await write(self.leader, pb.CompactionRequest(revision))
+
+    async def alarms(self):
+        """Returns the alarms, once all that the follower has read or proposed is finished."""
+        await self.follower.read_barrier()
+        return (await write(self.follower, pb.AlarmRequest())).alarms
+
+    async def sweep(self):
+        await until(lambda: not self.follower.is_writing)
+        assert not self.follower.v3.sweep()
+
+
+@pytest.fixture
+async def members(tmp_path):
+    network = Network()
+    replicas = [
+        make_replica(new_storage(tmp_path / str(me), me, 3), network, settings=SLOW_ELECTIONS)
+        for me in (1, 2, 3)
+    ]
+    async with contextlib.AsyncExitStack() as stack:
+        for replica in replicas:
+            stack.push_async_callback(replica.stop)
+        await start_with_first_as_leader(replicas)
+        yield Members(network, replicas)
+
+
+async def test_writes_through_another_member_raise_the_alarm(members):
+    await members.put_twice()
+    members.quota.check_growth()
+    assert await members.alarms() == [pb.AlarmMember(members.follower.me, pb.AlarmType.NOSPACE)]
+
+
+async def test_a_member_that_lags_behind_raises_no_alarm_for_a_past_size(members):
+    revision = await members.put_twice()
+    members.network.cut.add(members.follower.me)
+    await members.compact(revision)
+    members.quota.check_growth()
+    members.network.cut.clear()
+    assert await members.alarms() == []
+
+
+async def test_compacted_revisions_raise_no_alarm_before_they_are_swept(members):
+    await members.compact(await members.put_twice())
+    await members.follower.read_barrier()
+    members.quota.check_growth()
+    with pytest.raises(StatusError, match="database space exceeded"):
+        members.quota.check_request(pb.PutRequest(b"small"))
+    assert await members.alarms() == []
+    await members.sweep()
+    members.quota.check_growth()
+    members.quota.check_request(pb.PutRequest(b"small"))
+    assert await members.alarms() == []
+
+
+async def test_the_alarm_follows_a_compaction_that_has_freed_too_little(members):
+    await put(members.leader, b"other", VALUE)
+    await members.compact(await members.put_twice())
+    await members.follower.read_barrier()
+    members.quota.check_growth()
+    assert await members.alarms() == []
+    await members.sweep()
+    members.quota.check_growth()
+    assert await members.alarms() == [pb.AlarmMember(members.follower.me, pb.AlarmType.NOSPACE)]
