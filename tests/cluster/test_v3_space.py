@@ -115,6 +115,20 @@ def exceed_the_quota(rpc):
     assert 7 * MIB <= status(rpc).dbSize <= 8 * MIB
 
 
+def test_a_follower_that_missed_a_compaction_accepts_a_write_and_raises_no_alarm():
+    with stable_cluster(QUOTA) as cluster:
+        follower = cluster.followers()[0]
+        with Rpc(cluster.leader()) as leader_rpc, Rpc(follower) as follower_rpc:
+            fill(follower_rpc, 7)
+            follower.pause()
+            delete_and_compact(leader_rpc)
+            request = pb.PutRequest(key=b"late", value=bytes(MIB))
+            late_put = follower_rpc.start("KV/Put", request)
+            follower.resume()
+            late_put.result()
+            assert not alarms(follower_rpc)
+
+
 def test_nospace_stays_by_default_and_clears_itself_with_the_flag():
     with (
         start_server("vard", [QUOTA]) as default_server,

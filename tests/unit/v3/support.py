@@ -51,8 +51,9 @@ class FakeMember(MemberHost):
     def is_learner(self):
         return False
 
-    def check_space(self, request):
+    def has_space(self, request):
         """Accepts every request, because there is no quota."""
+        return True
 
     def propose(self, request, peer, done, user=""):
         self._loop.call_soon(self._apply, encode_command(request, 1, peer), done)

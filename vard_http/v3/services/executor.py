@@ -15,7 +15,7 @@ from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.mvcc.revisions import WriteInProgress
 from vard_http.v3.mvcc.store import MvccStore
 from vard_http.v3.pb.protobuf import Message
-from vard_http.v3.rpc.calls import Call
+from vard_http.v3.rpc.calls import Call, status_of
 from vard_http.v3.services.authorizer import Authorizer
 from vard_http.v3.services.member import MemberHost
 
@@ -66,6 +66,25 @@ class RequestExecutor:
         return self._member.store
 
     # Writes.
+
+    def retry_if_space(
+        self, call: Call, request: Message, handler: Callable[[Call, Any], None]
+    ) -> None:
+        """Handles a write that exceeds the quota by the local size, which may be outdated.
+
+        It calls `handler` again if the write fits after all, and otherwise ends the call.
+        """
+
+        def decided(rejection: StatusError | None) -> None:
+            try:
+                if rejection is not None:
+                    raise rejection
+                if not call.closed:
+                    handler(call, request)
+            except Exception as error:
+                call.end(status_of(error))
+
+        self._member.confirm_space(request, decided)
 
     def propose(self, call: Call, request: Message) -> None:
         """Authorizes and proposes `request`, and responds once it is applied."""

@@ -86,7 +86,9 @@ class KvService:
         self._executor.finish_read(call, request, lambda store: store.range(request), error)
 
     def put(self, call: Call, request: pb.PutRequest) -> None:
-        self._member.check_space(request)
+        if not self._member.has_space(request):
+            self._executor.retry_if_space(call, request, self.put)
+            return
         validation.check_put(request)
         self._executor.propose(call, request)
 
@@ -96,7 +98,9 @@ class KvService:
 
     def txn(self, call: Call, request: pb.TxnRequest) -> None:
         """Proposes a Txn, unless it consists of Ranges only and can be served as a read."""
-        self._member.check_space(request)
+        if not self._member.has_space(request):
+            self._executor.retry_if_space(call, request, self.txn)
+            return
         validation.check_txn(request, self._limits.txn_ops)
         if self._member.claim.rejects_unknown_sort_order:
             validation.check_sort_orders(request)

@@ -57,7 +57,9 @@ class LeaseService:
 
     def grant(self, call: Call, request: pb.LeaseGrantRequest) -> None:
         """Proposes a lease. Its id and TTL are fixed here, so that all members apply the same."""
-        self._member.check_space(request)
+        if not self._member.has_space(request):
+            self._executor.retry_if_space(call, request, self.grant)
+            return
         request.ID = request.ID or self._new_id()
         request.TTL = max(request.TTL, self._min_ttl_seconds)
         self._lessor.prepare_grant()

@@ -70,7 +70,8 @@ class MemberHost:
 
         # These are bound methods rather than wrappers, which saves a call for each request.
         self.propose = proposer.propose
-        self.check_space = self._quota.check_request
+        self.has_space = self._quota.has_space
+        self.confirm_space = self._quota.confirm_space
         self.catch_up = WatcherSyncer(self.applier, self.slices, replica.when_free).wake
 
         self.applier.set_work_listener(self._wake_background_work)

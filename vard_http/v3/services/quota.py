@@ -3,20 +3,27 @@
 A member that exceeds its quota raises the NOSPACE alarm. The alarm goes through the Raft log, so it
 stops writes on all members. With --auto-disarm-nospace, it also disarms the alarm again.
 
-The alarm stays until it is disarmed, so an outdated size must not raise it. A member's size is
-outdated while it lags behind the leader, and until it has subtracted what a compaction has freed.
+The alarm stays until it is disarmed, so only an up-to-date size may raise it or reject a write. A
+member's size is outdated while it lags behind the leader, and until it has subtracted what a
+compaction has freed.
 """
 
 import contextlib
+from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from vard_http.replica import ReplicaError, ServerReplica
+from vard_http.replica.callbacks import run_callback
+from vard_http.replica.reads import ReadCallback
 from vard_http.v3.mvcc import errors
+from vard_http.v3.mvcc.apply import SWEEP_SLICE_ROWS
 from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.mvcc.validation import added_bytes
 from vard_http.v3.pb.messages import AlarmAction, AlarmRequest, AlarmType
 from vard_http.v3.pb.protobuf import Message
 from vard_http.v3.services.proposals import Proposer
+from vard_http.v3.services.write_errors import status_of_failed_write
 
 DISARM_BELOW_FRACTION: Final = 0.9
 """The alarm is disarmed only below this share of the quota, so that it does not flap."""
@@ -33,46 +40,77 @@ class SpaceQuota:
         self._last_size = replica.v3.store.size
         self._has_grown = False
         """This is true from when the store grows beyond the quota until that has been checked."""
-        self._read_in_flight = False
+        self._is_checking_growth = False
         self._rejected_bytes = 0
         """The alarm stays until a write of this size, like the one that raised it, would fit."""
 
-    def check_request(self, request: Message) -> None:
-        """Raises StatusError if there is no space for what `request` would add."""
+    def has_space(self, request: Message) -> bool:
+        """Returns whether `request` fits by the local size. If not, `confirm_space` must decide.
+
+        Raises StatusError if it exceeds the replica's own limits, such as free disk space. These
+        raise no alarm.
+        """
         size = added_bytes(request)
         if not size:
-            return
+            return True
         if self._replica.quota.rejects(size):
-            # The replica has its own limits, such as free disk space. They raise no alarm.
             raise errors.NO_SPACE.error()
-        store = self._replica.v3.store
-        if store.size + size > self._quota_bytes:
-            if not store.revisions.size_includes_compacted:
+        return self._replica.v3.store.size + size <= self._quota_bytes
+
+    def confirm_space(self, request: Message, done: Callable[[StatusError | None], None]) -> None:
+        """Calls `done` with None if `request` fits by the up-to-date size, or else with an error.
+
+        A request that does not fit raises the alarm.
+        """
+
+        def decide(error: ReplicaError | None) -> None:
+            size = added_bytes(request)
+            if error is not None:
+                done(status_of_failed_write(self._replica, error))
+            elif self._replica.v3.store.size + size <= self._quota_bytes:
+                done(None)
+            else:
                 # A write that can never fit must not keep the alarm raised forever.
                 self._rejected_bytes = min(size, self._quota_bytes // 2)
                 self._raise_alarm()
-            raise errors.NO_SPACE.error()
+                done(errors.NO_SPACE.error())
+
+        self._update_size(decide)
 
     def check_growth(self) -> None:
-        """Raises the alarm if the store has grown beyond the quota, once its size is up to date.
+        """Raises the alarm if the store has grown beyond the quota, by the up-to-date size.
 
         This catches writes that entered the log through other members.
         """
         size = self._replica.v3.store.size
         self._has_grown = size > self._quota_bytes and (self._has_grown or size > self._last_size)
         self._last_size = size
-        if self._has_grown and not self._read_in_flight:
-            self._read_in_flight = True
-            self._replica.read(self._on_caught_up)
+        if self._has_grown and not self._is_checking_growth:
+            self._is_checking_growth = True
+            self._update_size(self._finish_growth_check)
 
-    def _on_caught_up(self, error: ReplicaError | None) -> None:
-        self._read_in_flight = False
-        store = self._replica.v3.store
-        if error is not None or store.revisions.size_includes_compacted:
+    def _finish_growth_check(self, error: ReplicaError | None) -> None:
+        self._is_checking_growth = False
+        if error is not None:
             return  # The next `check_growth` tries again.
         self._has_grown = False
-        if store.size > self._quota_bytes:
+        if self._replica.v3.store.size > self._quota_bytes:
             self._raise_alarm()
+
+    def _update_size(self, done: ReadCallback) -> None:
+        """Calls `done` with None once the store's size is up to date, or with an error."""
+        self._replica.read(partial(self._subtract_compacted, done))
+
+    def _subtract_compacted(self, done: ReadCallback, error: ReplicaError | None) -> None:
+        """Subtracts compacted rows in slices, because the compactor may be busy deleting others."""
+        replica = self._replica
+        revisions = replica.v3.store.revisions
+        if error is None and revisions.size_includes_compacted:
+            if not replica.is_writing:
+                revisions.release_compacted(SWEEP_SLICE_ROWS)
+            replica.when_free(partial(self._subtract_compacted, done))
+        else:
+            run_callback(done, error)
 
     def disarm_if_possible(self) -> None:
         """With --auto-disarm-nospace, disarms this member's alarm once it has space again.

@@ -14,6 +14,7 @@ from tests.unit.replica.support import (
 )
 from tests.unit.v3.replicas import put, write
 from vard_http.net.memory import MemoryBudget
+from vard_http.replica import await_callback
 from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.pb import messages as pb
 from vard_http.v3.services.proposals import Proposer
@@ -43,14 +44,16 @@ class Members:
     async def compact(self, revision):
         await write(self.leader, pb.CompactionRequest(revision))
 
+    async def confirm_space(self, request):
+        """Returns if the follower accepts `request`. Raises StatusError."""
+        await await_callback(lambda done: self.quota.confirm_space(request, done))
+
     async def alarms(self):
-        """Returns the alarms, once all that the follower has read or proposed is finished."""
+        """Returns the alarms, once the follower has finished its earlier checks."""
+        await self.follower.read_barrier()
+        await until(lambda: not self.follower.v3.store.revisions.size_includes_compacted)
         await self.follower.read_barrier()
         return (await write(self.follower, pb.AlarmRequest())).alarms
-
-    async def sweep(self):
-        await until(lambda: not self.follower.is_writing)
-        assert not self.follower.v3.sweep()
 
 
 @pytest.fixture
@@ -82,16 +85,29 @@ async def test_a_member_that_lags_behind_raises_no_alarm_for_a_past_size(members
     assert await members.alarms() == []
 
 
+async def test_a_member_that_lags_behind_accepts_a_write_that_fits_by_now(members):
+    revision = await members.put_twice()
+    members.network.cut.add(members.follower.me)
+    await members.compact(revision)
+    request = pb.PutRequest(b"small")
+    assert not members.quota.has_space(request)
+    members.network.cut.clear()
+    await members.confirm_space(request)
+    assert members.quota.has_space(request)
+    assert await members.alarms() == []
+
+
+async def test_a_write_that_does_not_fit_is_rejected_and_raises_the_alarm(members):
+    await put(members.leader, b"k", VALUE)
+    with pytest.raises(StatusError, match="database space exceeded"):
+        await members.confirm_space(pb.PutRequest(b"k", VALUE))
+    assert await members.alarms() == [pb.AlarmMember(members.follower.me, pb.AlarmType.NOSPACE)]
+
+
 async def test_compacted_revisions_raise_no_alarm_before_they_are_swept(members):
     await members.compact(await members.put_twice())
     await members.follower.read_barrier()
     members.quota.check_growth()
-    with pytest.raises(StatusError, match="database space exceeded"):
-        members.quota.check_request(pb.PutRequest(b"small"))
-    assert await members.alarms() == []
-    await members.sweep()
-    members.quota.check_growth()
-    members.quota.check_request(pb.PutRequest(b"small"))
     assert await members.alarms() == []
 
 
@@ -99,8 +115,5 @@ async def test_the_alarm_follows_a_compaction_that_has_freed_too_little(members)
     await put(members.leader, b"other", VALUE)
     await members.compact(await members.put_twice())
     await members.follower.read_barrier()
-    members.quota.check_growth()
-    assert await members.alarms() == []
-    await members.sweep()
     members.quota.check_growth()
     assert await members.alarms() == [pb.AlarmMember(members.follower.me, pb.AlarmType.NOSPACE)]
