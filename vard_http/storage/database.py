@@ -328,7 +328,7 @@ class Database:
             return self._wal_pages >= MAX_CHECKPOINT_PAGES
         return self._wal_pages >= self._checkpoint_pages
 
-    def checkpoint(self, mode: str = "PASSIVE") -> int:
+    def checkpoint(self) -> int:
         """Merges the WAL into the main file and returns the number of frames that the WAL had.
 
         The merge carries the IN_USE mark into the main file, and the next transaction in the WAL
@@ -340,14 +340,14 @@ class Database:
             # The WAL might have space for setting the mark but not for clearing it. Merging it then
             # would leave a file that is rejected at startup. A merged WAL is reused from its start,
             # so merging first makes space for both.
-            self._merge_wal(mode)
+            self._merge_wal("PASSIVE")
         try:
             self._set_mark(files.IN_USE)
         except StorageFull:
-            self._merge_wal(mode)
+            self._merge_wal("PASSIVE")
             self._set_mark(files.IN_USE)
         try:
-            frames = self._merge_wal(mode)
+            frames = self._merge_wal("PASSIVE")
         except StorageFull:
             self._set_mark(files.AT_REST)
             raise
@@ -358,6 +358,15 @@ class Database:
         self._commits = 0
         self._checkpoint_pages = rng.choice(CHECKPOINT_PAGES)
         return frames
+
+    def truncate_wal(self) -> None:
+        """Works like `checkpoint`, and also returns the WAL's space to the file system."""
+        # A file that is marked IN_USE is rejected at startup if its WAL is empty. So the merge that
+        # empties the WAL must carry AT_REST, which a checkpoint leaves there.
+        self.checkpoint()
+        self._merge_wal("TRUNCATE")
+        # This marks the file IN_USE again, so that a loss of the WAL is detected.
+        self.checkpoint()
 
     def _merge_wal(self, mode: str) -> int:
         for _ in range(_MAX_MERGE_ATTEMPTS):

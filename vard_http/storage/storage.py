@@ -305,7 +305,10 @@ class Storage:
 
     def checkpoint(self, *, truncate: bool = False) -> None:
         """Merges the write-ahead log into the database file. `truncate` also frees its space."""
-        self._database.checkpoint("TRUNCATE" if truncate else "PASSIVE")
+        if truncate:
+            self._database.truncate_wal()
+        else:
+            self._database.checkpoint()
 
     def vacuum(self, pages: int) -> bool:
         """Removes up to `pages` free pages, and returns whether more remain."""

@@ -384,9 +384,7 @@ async def test_a_large_snapshot_is_checkpointed_in_small_steps(
     replica = make_replica(storage, snapshot_count=20, catch_up_entries=5)
     frames: list[int] = []
     checkpoint = storage._database.checkpoint
-    monkeypatch.setattr(
-        storage._database, "checkpoint", lambda mode: frames.append(checkpoint(mode))
-    )
+    monkeypatch.setattr(storage._database, "checkpoint", lambda: frames.append(checkpoint()))
     replica.start()
     await wait_until_ready(replica)
     for number in range(20):

@@ -150,10 +150,10 @@ def test_two_power_losses_in_a_row_are_not_mistaken_for_damage(
     )
     checkpoint = Database.checkpoint
 
-    def at_the_first_checkpoint(database: Database, mode: str = "PASSIVE") -> int:
+    def at_the_first_checkpoint(database: Database) -> int:
         if not twice.exists():
             shutil.copytree(once, twice)
-        return checkpoint(database, mode)
+        return checkpoint(database)
 
     monkeypatch.setattr(Database, "checkpoint", at_the_first_checkpoint)
     read_all(once)

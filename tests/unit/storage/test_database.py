@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 
 import pytest
@@ -49,6 +50,31 @@ def vacuum(storage):
     while storage.vacuum(100):
         pass
     storage.checkpoint(truncate=True)
+
+
+@pytest.mark.parametrize("maintain", [vacuum, Storage.checkpoint, Storage.rewrite, Storage.close])
+def test_a_crash_before_any_statement_of_maintenance_loses_nothing(storage, tmp_path, maintain):
+    written = [entry(1), entry(2)]
+    storage.append(written, None)
+    copies = []
+
+    def copy_files(_statement):
+        copies.append(shutil.copytree(tmp_path / "data", tmp_path / f"crash{len(copies)}"))
+
+    storage._database._connection.set_trace_callback(copy_files)
+    maintain(storage)
+    assert copies
+    for copy in copies:
+        assert list(read_all(copy)[1].entries) == written
+
+
+def test_the_loss_of_a_wal_that_was_truncated_is_detected(storage, tmp_path):
+    storage.checkpoint(truncate=True)
+    storage.append([entry(1)], None)
+    copy = shutil.copytree(tmp_path / "data", tmp_path / "copy")
+    (copy / "vard.db-wal").unlink()
+    with pytest.raises(StorageError, match="which holds its latest writes, is missing"):
+        read_all(copy)
 
 
 @pytest.mark.parametrize("shrink", [vacuum, Storage.rewrite])
