@@ -81,7 +81,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: vard-http
-          image: registry.example.com/vard-http:0.7.0
+          image: registry.example.com/vard-http:0.8.0
           command:
             - etcd
             - --name=$(POD_NAME)
