@@ -185,6 +185,48 @@ def test_the_writes_of_a_batch_share_one_budget(large_store):
     assert [outcome is TOO_COSTLY for outcome in outcomes] == [False] * 4 + [True] * 2
 
 
+# The numbers in the next four tests are part of the log format, so they are literals. Each test
+# has the largest write that fits the budget, and the smallest that does not.
+
+
+def is_applied(request, puts):
+    member = WatchedMember()
+    store = member.applier.store
+    store.grant(pb.LeaseGrantRequest(60, 7))
+    for put in puts:
+        store.put(put)
+    store.changes = ()
+    return member.apply_batch(batch_of(request)) != [TOO_COSTLY]
+
+
+def leased_keys(count):
+    return [pb.PutRequest(number.to_bytes(2), lease=7) for number in range(count)]
+
+
+@pytest.mark.parametrize(("keys", "applied"), [(4991, True), (4992, False)])
+def test_the_budget_is_5000_keys(keys, applied):
+    # The bytes of these keys cost as much as 9 more keys.
+    assert is_applied(pb.LeaseRevokeRequest(7), leased_keys(keys)) == applied
+
+
+@pytest.mark.parametrize(("keys", "applied"), [(4975, True), (4976, False)])
+def test_a_deleted_range_costs_16_keys_more(keys, applied):
+    assert is_applied(pb.DeleteRangeRequest(b"\0", b"\0"), leased_keys(keys)) == applied
+
+
+@pytest.mark.parametrize(("ranges", "applied"), [(312, True), (313, False)])
+def test_a_range_that_is_read_costs_16_keys(ranges, applied):
+    read = pb.RequestOp(request_range=pb.RangeRequest(b"a", b"b"))
+    assert is_applied(pb.TxnRequest(success=[read] * ranges), []) == applied
+
+
+@pytest.mark.parametrize(("size", "applied"), [(5_119_985, True), (5_119_986, False)])
+def test_1024_copied_bytes_cost_one_key(size, applied):
+    # The KeyValue has 14 bytes more than its value.
+    copy = pb.PutRequest(b"k", ignore_value=True)
+    assert is_applied(copy, [pb.PutRequest(b"k", bytes(size))]) == applied
+
+
 def nested(depth):
     txn = pb.TxnRequest()
     for _ in range(depth):
