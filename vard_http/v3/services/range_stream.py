@@ -36,7 +36,7 @@ def range_stream_methods(member: MemberHost, authorizer: Authorizer) -> Methods:
 
 
 def _validate(request: pb.RangeRequest) -> None:
-    """Raises StatusError unless the request is a valid Range in key order, without filters."""
+    """Raises StatusError unless the request is a valid Range without a custom order or filter."""
     validation.check_range(request)
     validation.check_sort_orders(request)
     is_by_key = (request.sort_order, request.sort_target) == (
@@ -80,9 +80,6 @@ class RangeStreamCall:
         if not request.serializable and self._member.is_learner():
             raise errors.NOT_FOR_LEARNERS.error_with_code(self._member.claim.unsupported_code)
         _validate(request)
-        # Without an order, a Range sorts by its target but a stream does not.
-        request.sort_order = pb.SortOrder.NONE
-        request.sort_target = pb.SortTarget.KEY
         if request.serializable:
             self._confirmed(request, None)
         else:

@@ -3,10 +3,11 @@ reads."""
 
 import pytest
 
+from tests.unit.v3.mvcc.outcomes import finished
 from tests.unit.v3.rpc.test_large_responses import H2Client, read_until
 from tests.unit.v3.support import FakeMember, methods_of, run_loop
 from vard_http.net.limits import ConnectionLimiter
-from vard_http.v3.mvcc.keyvalue import fields_of
+from vard_http.v3.mvcc.keyvalue import fields_of, key_of
 from vard_http.v3.pb import messages as pb
 from vard_http.v3.rpc.grpc import GrpcLimits, GrpcServer
 
@@ -77,3 +78,14 @@ async def test_a_cancelled_stream_does_not_hold_back_compaction(member, client):
     client.h2.reset_stream(stream)
     client.grpc.data_received(client.h2.data_to_send())
     assert readers.oldest(later) == later
+
+
+@pytest.mark.parametrize("limit", [0, 30])
+@pytest.mark.parametrize("target", [pb.SortTarget.VERSION, pb.SortTarget.MOD, pb.SortTarget.VALUE])
+async def test_a_sort_target_without_an_order_sorts_as_in_a_range(member, client, target, limit):
+    member.store.put(pb.PutRequest(key=KEYS[0], value=b"sorts last"))
+    request = pb.RangeRequest(ALL.key, ALL.range_end, limit, sort_target=target, keys_only=True)
+    pieces = await pieces_of(client, client.open("KV/RangeStream", request))
+    kvs = [kv for piece in pieces for kv in piece.kvs]
+    assert key_of(kvs[0]) == KEYS[1]
+    assert kvs == finished(member.store.range(request)).kvs
