@@ -17,6 +17,7 @@ from vard_http.v3.mvcc.apply import V3Applier
 from vard_http.v3.mvcc.batches import KIND_BATCH, WRITE_TYPES
 from vard_http.v3.mvcc.commands import KIND_V3, encode_command
 from vard_http.v3.mvcc.old_batches import KIND_PUTS, KIND_SWAPS
+from vard_http.v3.mvcc.sliced_txn import KIND_TXN
 from vard_http.v3.mvcc.store import MvccStore
 from vard_http.v3.pb.messages import (
     CompactionRequest,
@@ -93,6 +94,7 @@ _bodies = st.one_of(
         for kind, bodies in (
             (KIND_V3, _commands),
             (KIND_BATCH, _batch_bodies),
+            (KIND_TXN, _writes.map(batch_of)),
             (KIND_PUTS, _put_bodies),
             (KIND_SWAPS, _swap_bodies),
         )

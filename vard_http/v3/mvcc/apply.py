@@ -33,6 +33,8 @@ from vard_http.v3.mvcc.key_history import HistoryRules, KeyHistory
 from vard_http.v3.mvcc.old_batches import KIND_PUTS, KIND_SWAPS, decode_old_batch
 from vard_http.v3.mvcc.revisions import NO_HISTORY, WriteInProgress
 from vard_http.v3.mvcc.rows import Row, Rows
+from vard_http.v3.mvcc.slice_budget import Sliced
+from vard_http.v3.mvcc.sliced_txn import KIND_TXN, apply_sliced_txn, check_sliced_txn
 from vard_http.v3.mvcc.store import MvccStore, compacted_at, empty_metadata, stored_revision
 from vard_http.v3.mvcc.watch_hub import WatchHub
 from vard_http.v3.pb.messages import CompactionResponse
@@ -95,6 +97,7 @@ class V3Applier:
         KIND_BOUNDED,
         KIND_BATCH,
         KIND_CHECKPOINTS,
+        KIND_TXN,
     )
 
     def __init__(self, rows: Rows, history: KeyHistory | None = None) -> None:
@@ -104,6 +107,8 @@ class V3Applier:
         self.hub = WatchHub(self.store.revisions)
         self._on_work: Callable[[], None] = lambda: None
         self._on_login: LoginListener | None = None
+        self._txn: Sliced[object] | None = None
+        """This has the remaining slices of a half-applied KIND_TXN command."""
         self._sweep_holds = 0
         """This counts the snapshots and hashes in progress, during which no row may be dropped."""
 
@@ -135,6 +140,8 @@ class V3Applier:
             check_batch(decode_old_batch(body, kind))
         elif kind == KIND_CHECKPOINTS:
             decode_checkpoints(body)
+        elif kind == KIND_TXN:
+            check_sliced_txn(body)
         else:
             check_command(body, kind)
 
@@ -157,7 +164,11 @@ class V3Applier:
             outcome = apply_batch(store, decode_old_batch(body, kind), self._publish, bounded=False)
         elif kind == KIND_CHECKPOINTS:
             outcome = store.checkpoint(decode_checkpoints(body))
-        elif (outcome := apply_command(store, body, kind)) is None:
+        elif kind == KIND_TXN:
+            outcome = self._apply_txn_slice(body)
+        else:
+            outcome = apply_command(store, body, kind)
+        if outcome is None:
             return None
         store.applied = index
         store.persist_state()
@@ -166,6 +177,14 @@ class V3Applier:
         elif type(outcome) is CompactionResponse:
             self._on_work()
         return outcome
+
+    def _apply_txn_slice(self, body: bytes) -> object:
+        self._txn = self._txn or apply_sliced_txn(self.store, body)
+        try:
+            return next(self._txn)
+        except StopIteration as end:
+            self._txn = None
+            return end.value
 
     def _publish(self) -> None:
         """Sends the rows of the last write to the watchers."""
@@ -259,6 +278,7 @@ class V3Applier:
         rows = self.store.revisions.rows
         self.store.revisions.readers.close_before(self.store.revisions.current + 1)
         rows.clear()
+        self._txn = None
         for chunk in chunks:
             rows.add(_decode_rows(chunk))
             rows.flush_excess()

@@ -10,8 +10,8 @@ permissions, succeeds or fails by itself, and gets its own revision.
 A batch is applied in one step, so the store is never persisted or hashed in the middle of one. To
 keep that step short, a write whose cost depends on the stored data, such as the deletion of a
 range, is applied only while the batch has work budget left. Otherwise it changes nothing and gets
-the outcome TOO_COSTLY, and its member proposes it again in an entry of its own (commands.py). All
-members compute the cost from the replicated state, so they decide alike.
+the outcome TOO_COSTLY, and its member proposes it again in an entry of its own (commands.py,
+sliced_txn.py). All members compute the cost from the replicated state, so they decide alike.
 """
 
 from collections.abc import Callable, Collection, Sequence

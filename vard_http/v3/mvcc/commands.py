@@ -17,9 +17,9 @@ import struct
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple, cast
 
-from vard_http.v3.mvcc import validation
+from vard_http.v3.mvcc import old_limits, validation
 from vard_http.v3.mvcc.auth_store import AUTH_WRITE_REQUESTS
-from vard_http.v3.mvcc.errors import CORRUPT, NO_SPACE, StatusError
+from vard_http.v3.mvcc.errors import CORRUPT, NO_SPACE, TOO_MANY_OPERATIONS, StatusError
 from vard_http.v3.mvcc.pending import PendingResponse
 from vard_http.v3.mvcc.store import MvccStore
 from vard_http.v3.pb import messages as pb
@@ -60,7 +60,13 @@ class _Operation(NamedTuple):
 
 def _check_txn(request: pb.TxnRequest) -> None:
     """Checks a Txn without --max-txn-ops, which only the member that received it enforces."""
-    validation.check_txn(request, validation.MAX_NESTED_OPERATIONS)
+    if validation.check_txn(request, old_limits.MAX_OPERATIONS) > old_limits.MAX_OPERATIONS:
+        raise TOO_MANY_OPERATIONS.error()
+
+
+def _apply_txn(store: MvccStore, request: pb.TxnRequest) -> Response:
+    old_limits.check_ranges(store.revisions, request, old_limits.MAX_KEYS)
+    return store.txn(request)
 
 
 def _no_check(_: Message) -> None:
@@ -71,7 +77,7 @@ def _no_check(_: Message) -> None:
 _OPERATIONS: Final = (
     _Operation(1, pb.PutRequest, MvccStore.put, validation.check_put),
     _Operation(2, pb.DeleteRangeRequest, MvccStore.delete_range, validation.check_delete),
-    _Operation(3, pb.TxnRequest, MvccStore.txn, _check_txn),
+    _Operation(3, pb.TxnRequest, _apply_txn, _check_txn),
     _Operation(4, pb.CompactionRequest, MvccStore.compact, _no_check),
     _Operation(5, pb.LeaseGrantRequest, MvccStore.grant, validation.check_grant),
     _Operation(6, pb.LeaseRevokeRequest, MvccStore.revoke, _no_check),
@@ -173,7 +179,7 @@ def apply_command(store: MvccStore, body: bytes, kind: str = KIND_V3) -> Outcome
         if user:
             revisions.by = f"{user}@{address}"
         if kind == KIND_BOUNDED and isinstance(request, pb.TxnRequest):
-            store.check_txn(request)
+            old_limits.check_values(store.revisions, request)
         return operation.apply(store, request)
     except StatusError as error:
         return error
@@ -202,4 +208,5 @@ def _decode(body: bytes) -> tuple[_Operation, Message]:
     operation = _BY_NUMBER.get(number)
     if operation is None:
         raise DecodeError(f"unknown operation {number}")
-    return operation, decode(operation.request, body[_HEADER.size + address_length :])
+    encoded = body[_HEADER.size + address_length :]
+    return operation, decode(operation.request, encoded, old_limits.MAX_FIELDS)

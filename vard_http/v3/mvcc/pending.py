@@ -13,7 +13,7 @@ A row is the stored form of one change of a key (rows.py), and its stamp gives i
 history (stamps.py).
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple, TypeVar
 
 from vard_http.v3.mvcc.deferred import Deferred, DeferredValues
@@ -21,6 +21,7 @@ from vard_http.v3.mvcc.ranges import Selection
 from vard_http.v3.mvcc.readers import Fetch, Pause, Reader
 from vard_http.v3.mvcc.revisions import Revisions
 from vard_http.v3.mvcc.stamps import number_of, size_of, start_of
+from vard_http.v3.mvcc.validation import LARGE_TXN_OPERATIONS, OPERATION_MEMORY_BYTES
 from vard_http.v3.pb import messages as pb
 from vard_http.v3.pb.protobuf import Message
 
@@ -81,8 +82,17 @@ class PendingResponse:
     _reader: Reader
     """`open` sets this."""
 
-    def __init__(self, revisions: Revisions, revision: int) -> None:
-        """Creates a response that needs no revision before `revision`, unless a range says so."""
+    prepare: "Callable[[PendingResponse], Iterator[None]] | None" = None
+    """A read-only Txn sets this, to evaluate its comparisons and add its ranges in slices."""
+
+    def __init__(self, revisions: Revisions, revision: int, operations: int = 0) -> None:
+        """Creates a response that needs no revision before `revision`, unless a range says so.
+
+        `operations` is the size of a Txn that may be large.
+        """
+        self.is_large_txn = operations > LARGE_TXN_OPERATIONS
+        """If this is true, even a message without values has to be encoded in slices."""
+        self._operations = operations
         self._revisions = revisions
         self._revision = revision
         self._spare_bytes = MAX_IMMEDIATE_BYTES
@@ -126,16 +136,21 @@ class PendingResponse:
     def wrap(self, message: M) -> "M | PendingResponse":
         """Sets the whole response. Returns `message` if nothing is left to read, or else self."""
         self.message = message
-        return self if self._ranges or self._fields else message
+        return self if self._ranges or self._fields or self.is_large_txn else message
 
     # These methods are called on the member that serves the client. Reads may raise StatusError.
 
     def open(self) -> None:
         """Prevents the rows that the response needs from being dropped."""
         self._reader = self._revisions.readers.open(self._revision)
+        self._reader.memory_bytes = self._operations * OPERATION_MEMORY_BYTES
 
     def select(self) -> Iterator[Pause]:
         """Selects the keys of all recorded ranges."""
+        if self.prepare is not None:
+            for _ in self.prepare(self):
+                yield Pause.SLICE
+                self._reader.check()
         for index, (request, bound, response) in enumerate(self._ranges):
             if index and index % _RANGES_PER_SLICE == 0:
                 yield Pause.SLICE

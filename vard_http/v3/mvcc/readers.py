@@ -88,6 +88,11 @@ class Readers:
         """Opens a reader at `revision`, which must still be readable."""
         return Reader(revision, self._open)
 
+    @property
+    def is_full(self) -> bool:
+        """Returns whether a request whose response needs much memory has to be rejected."""
+        return sum(reader.memory_bytes for reader in self._open) > MAX_MEMORY_BYTES
+
     def oldest(self, default: int) -> int:
         """Returns the lowest revision of an open reader, or `default` if that is lower."""
         return min([default, *(reader.revision for reader in self._open)])

@@ -114,6 +114,13 @@ class Revisions:
         """Returns a bound above the stamps of all existing rows and below those of future rows."""
         return stamp_of(self.current, self.next_number)
 
+    @property
+    def committed_end(self) -> int:
+        """Works like `end`, but excludes the rows of a write in progress."""
+        if self._uncommitted:
+            return start_of(self.revision + 1)
+        return stamp_of(self.revision, self.next_number)
+
     def state(self) -> tuple[int, int, int]:
         """Returns the arguments for `load`, as of the last committed write."""
         return self.revision, self.compacted, self.next_number - len(self._uncommitted)
@@ -166,13 +173,19 @@ class Revisions:
 
     # Reading.
 
+    def get(self, key: bytes) -> Item | None:
+        """Returns the item of a key that has a stored row, even if that is a deletion."""
+        return self._index.get(key)
+
     def get_live(self, key: bytes) -> Item | None:
         """Returns the item of a key that currently exists, or None."""
         item = self._index.get(key)
         return item if item is not None and item.created else None
 
     def first_live(self, key: bytes, range_end: bytes, limit: int) -> list[Item]:
-        """Returns the first `limit` items of `live_in_range`."""
+        """Returns the first `limit` items of the keys in a range that currently exist."""
+        if not range_end:
+            return self.live_in_range(key, range_end)[:limit]
         return list(islice(self._index.live_between(*bounds(key, range_end)), limit))
 
     def live_in_range(self, key: bytes, range_end: bytes) -> list[Item]:

@@ -10,6 +10,7 @@ response that contains values is returned as a PendingResponse, which reads them
 import hashlib
 import struct
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from heapq import heapify, heappop
 from typing import Final
 
@@ -25,18 +26,18 @@ from vard_http.v3.mvcc.keyvalue import fields_of
 from vard_http.v3.mvcc.leases import Lease, Leases
 from vard_http.v3.mvcc.pending import PendingResponse, UncachedKey
 from vard_http.v3.mvcc.ranges import is_single_key_read
-from vard_http.v3.mvcc.revisions import FIRST_REVISION, NEVER_COMPACTED, Revisions, WriteInProgress
+from vard_http.v3.mvcc.revisions import FIRST_REVISION, NEVER_COMPACTED, Revisions
 from vard_http.v3.mvcc.rows import Row, Rows
-from vard_http.v3.mvcc.stamps import count_fitting, size_of, start_of
-from vard_http.v3.mvcc.transactions import (
-    MAX_KEYS,
-    ChosenBranch,
-    check_branch,
-    check_ranges,
-    check_values,
-    choose_branch,
-    value_ranges,
+from vard_http.v3.mvcc.slice_budget import (
+    OPERATION_KEYS,
+    ROW_READ_KEYS,
+    SliceBudget,
+    Sliced,
+    run_all,
 )
+from vard_http.v3.mvcc.stamps import count_fitting, size_of
+from vard_http.v3.mvcc.transactions import ChosenBranch, Evaluation
+from vard_http.v3.mvcc.validation import count_operations
 from vard_http.v3.pb import messages as pb
 from vard_http.v3.pb.administration import Headed
 from vard_http.v3.pb.protobuf import Message
@@ -200,8 +201,7 @@ class MvccStore:
         pending = self._pending()
         if is_single_key_read(request) and not revisions.is_writing:
             return pending.wrap(pending.add_key(request.key, revisions.revision))
-        bound = start_of(revisions.revision + 1) if revisions.is_writing else revisions.end
-        return pending.wrap(pending.add_range(request, bound, revisions.revision))
+        return pending.wrap(pending.add_range(request, revisions.committed_end, revisions.revision))
 
     def try_read_key(
         self, request: pb.RangeRequest, max_bytes: int
@@ -252,13 +252,7 @@ class MvccStore:
         write.
         """
         revisions = self.revisions
-        candidates = revisions.first_live(request.key, request.range_end, DELETE_SLICE_KEYS)
-        key_sizes = [len(item.key) for item in candidates]
-        items = candidates[: count_fitting(key_sizes, DELETE_SLICE_BYTES)]
-        if request.prev_kv:
-            self._deleted.extend([item.last for item in items])
-        self._delete(items)
-        if len(items) < len(candidates) or len(candidates) == DELETE_SLICE_KEYS:
+        if self._delete_slice(request, self._deleted):
             return None
         self.counters.deletes += 1
         prev_kvs = self._deleted
@@ -270,32 +264,68 @@ class MvccStore:
         return pending.wrap(response)
 
     def txn(self, request: pb.TxnRequest) -> pb.TxnResponse | PendingResponse:
-        """Executes a Txn. Raises StatusError if an operation of the chosen branch would fail."""
-        check_ranges(self.revisions, request, MAX_KEYS)
-        branch = choose_branch(self.revisions, request)
-        check_branch(self.revisions, self.leases, branch)
-        pending = self._pending()
-        response = self._execute_branch(branch, pending)
+        """Executes a Txn in one step, so the caller must have bounded its work."""
+        return run_all(self.txn_in_slices(request))
+
+    def txn_in_slices(
+        self, request: pb.TxnRequest, operations: int = 0
+    ) -> Sliced[pb.TxnResponse | PendingResponse]:
+        """Executes a Txn. No other write may run between its slices.
+
+        `operations` is passed to the PendingResponse. Raises StatusError if an operation of the
+        chosen branch would fail.
+        """
+        revisions = self.revisions
+        budget = SliceBudget()
+        branch = yield from Evaluation(revisions, self.leases, budget).choose_branch(request)
+        pending = PendingResponse(revisions, revisions.revision, operations)
+        response = yield from self._execute_branch(branch, pending, budget)
         # etcd's metric counts only transactions with several operations.
         if len(response.responses) > 1:
             self.counters.txns += 1
         response.header = self._header()
-        self.changes = self.revisions.commit()
+        self.changes = revisions.commit()
         return pending.wrap(response)
 
-    def check_txn(self, request: pb.TxnRequest) -> None:
-        """Raises StatusError if applying the transaction would read too many bytes of values."""
-        if any(value_ranges(request)):
-            # Limiting the number of keys first bounds the work of `check_values`.
-            check_ranges(self.revisions, request, MAX_KEYS)
-            check_values(self.revisions, request)
+    def read_only_txn(self, request: pb.TxnRequest) -> PendingResponse:
+        """Prepares a Txn that has only Ranges, which runs outside the log like a long Range."""
+        revisions = self.revisions
+        operations = (*request.success, *request.failure)
+        past = [read.revision for op in operations if (read := op.request_range) and read.revision]
+        oldest = max(revisions.compacted, min([revisions.revision, *past]))
+        pending = PendingResponse(revisions, oldest, count_operations(request))
+        response = pb.TxnResponse(pb.ResponseHeader(revision=revisions.revision))
+        budget = SliceBudget()
+        evaluation = Evaluation(revisions, self.leases, budget)
+        pending.message = response
+        pending.prepare = partial(self._read_branch, request, response, evaluation, budget)
+        return pending
 
-    def read_only_txn(self, request: pb.TxnRequest) -> pb.TxnResponse | PendingResponse:
-        """Executes a Txn without writes, outside the log. Raises StatusError or WriteInProgress."""
-        if self.revisions.is_writing:
-            raise WriteInProgress
-        self.check_txn(request)
-        return self.txn(request)
+    def _read_branch(
+        self,
+        request: pb.TxnRequest,
+        response: pb.TxnResponse,
+        evaluation: Evaluation,
+        budget: SliceBudget,
+        pending: PendingResponse,
+    ) -> Sliced[None]:
+        branch = yield from evaluation.choose_branch(request)
+        responses = []
+        for operation in branch.operations:
+            read = operation.request_range
+            assert read is not None
+            if is_single_key_read(read) and evaluation.bound == self.revisions.end:
+                result = pending.add_key(read.key, evaluation.revision)
+            else:
+                result = pending.add_range(read, evaluation.bound, evaluation.revision)
+            responses.append(pb.ResponseOp(response_range=result))
+            if budget.ends_slice(OPERATION_KEYS):
+                yield
+        self.counters.ranges += len(responses)
+        if len(responses) > 1:
+            self.counters.txns += 1
+        response.succeeded = branch.succeeded
+        response.responses = responses
 
     def compact(self, request: pb.CompactionRequest) -> pb.CompactionResponse:
         """Executes a Compact. Raises StatusError for a compacted or a future revision."""
@@ -394,17 +424,31 @@ class MvccStore:
         return pending.add_range(request, revisions.end, revisions.current)
 
     def _delete_range(
-        self, request: pb.DeleteRangeRequest, pending: PendingResponse
-    ) -> pb.DeleteRangeResponse:
-        """Executes a DeleteRange of a transaction. MAX_KEYS bounds it, so it needs no slices."""
+        self, request: pb.DeleteRangeRequest, pending: PendingResponse, budget: SliceBudget
+    ) -> Sliced[pb.DeleteRangeResponse]:
+        """Executes a DeleteRange of a transaction."""
         self.counters.deletes += 1
-        items = self.revisions.live_in_range(request.key, request.range_end)
-        response = pb.DeleteRangeResponse(deleted=len(items))
-        if request.prev_kv:
-            pending.defer(response, "prev_kvs", DeferredValues([item.last for item in items]))
-        self._delete(items)
-        response.header = self._header()
+        revisions = self.revisions
+        changed_before = revisions.changed
+        prev_kvs = DeferredValues()
+        while self._delete_slice(request, prev_kvs):
+            yield
+        response = pb.DeleteRangeResponse(self._header(), revisions.changed - changed_before)
+        pending.defer(response, "prev_kvs", prev_kvs)
+        budget.spend(response.deleted)
+        if request.range_end:
+            budget.spend_on_search(revisions.chunks)
         return response
+
+    def _delete_slice(self, request: pb.DeleteRangeRequest, prev_kvs: DeferredValues) -> bool:
+        """Deletes the first keys of a range, and returns whether more may remain."""
+        candidates = self.revisions.first_live(request.key, request.range_end, DELETE_SLICE_KEYS)
+        key_sizes = [len(item.key) for item in candidates]
+        items = candidates[: count_fitting(key_sizes, DELETE_SLICE_BYTES)]
+        if request.prev_kv:
+            prev_kvs.extend([item.last for item in items])
+        self._delete(items)
+        return len(items) < len(candidates) or len(candidates) == DELETE_SLICE_KEYS
 
     def _delete(self, items: Sequence[Item]) -> None:
         for item in items:
@@ -412,23 +456,35 @@ class MvccStore:
                 self.leases.move(item.key, item.lease, 0)
         self.revisions.delete(items)
 
-    def _execute_branch(self, branch: ChosenBranch, pending: PendingResponse) -> pb.TxnResponse:
+    def _execute_branch(
+        self, branch: ChosenBranch, pending: PendingResponse, budget: SliceBudget
+    ) -> Sliced[pb.TxnResponse]:
         """Executes a branch's operations in order. Each sees the effects of those before it."""
+        revisions = self.revisions
         responses = []
         for index, operation in enumerate(branch.operations):
+            size_before = revisions.size
             if operation.request_put is not None:
                 response = pb.ResponseOp(response_put=self._put(operation.request_put, pending))
+                if operation.request_put.ignore_value:
+                    budget.spend(ROW_READ_KEYS)
             elif operation.request_range is not None:
                 read = self._range(operation.request_range, pending)
                 response = pb.ResponseOp(response_range=read)
             elif operation.request_delete_range is not None:
-                deleted = self._delete_range(operation.request_delete_range, pending)
+                deleted = yield from self._delete_range(
+                    operation.request_delete_range, pending, budget
+                )
                 response = pb.ResponseOp(response_delete_range=deleted)
             else:
-                nested = self._execute_branch(branch.nested[index], pending)
+                nested = yield from self._execute_branch(branch.nested[index], pending, budget)
                 nested.header = pb.ResponseHeader()
                 response = pb.ResponseOp(response_txn=nested)
             responses.append(response)
+            # The size shrinks if compacted rows are subtracted between two slices.
+            budget.spend(OPERATION_KEYS, max(0, revisions.size - size_before))
+            if budget.ends_slice():
+                yield
         return pb.TxnResponse(succeeded=branch.succeeded, responses=responses)
 
 

@@ -1,35 +1,24 @@
 """This module evaluates a Txn's comparisons and checks the chosen branch (v3 contract 3.6).
 
 All comparisons, including those of nested transactions, see the state before the outermost one.
-
-A member does nothing else while it applies a transaction, so there are two limits that etcd does
-not have. Its ranges may cover at most MAX_KEYS keys in total; a larger range can be read or deleted
-outside a transaction. The values that it compares, or copies for `ignore_value`, may total at most
-MAX_VALUE_BYTES. No other value is read while it is applied.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from operator import attrgetter, eq, gt, lt, ne
 from typing import Any, Final
 
 import msgspec
 
-from vard_http.v3.mvcc.errors import (
-    COMPACTED,
-    FUTURE_REVISION,
-    KEY_NOT_FOUND,
-    TOO_MANY_KEYS,
-    TOO_MANY_VALUES,
-)
-from vard_http.v3.mvcc.key_index import Item
+from vard_http.v3.mvcc.errors import COMPACTED, FUTURE_REVISION, KEY_NOT_FOUND, Status
+from vard_http.v3.mvcc.key_index import Item, bounds
 from vard_http.v3.mvcc.keyvalue import fields_of
 from vard_http.v3.mvcc.leases import Leases
 from vard_http.v3.mvcc.revisions import Revisions, mod_revision_of
-from vard_http.v3.mvcc.stamps import size_of
+from vard_http.v3.mvcc.slice_budget import ROW_READ_KEYS, SliceBudget, Sliced
+from vard_http.v3.mvcc.stamps import DELETION
 from vard_http.v3.pb import messages as pb
 
-MAX_KEYS: Final = 100_000
-MAX_VALUE_BYTES: Final = 64 << 20
+_KEYS_PER_VISIT: Final = 512
 
 VALUE_TARGET: Final = pb.CompareTarget.VALUE.value
 """This is a plain integer, because looking up a member of an enum is slow."""
@@ -61,115 +50,96 @@ class ChosenBranch(msgspec.Struct, gc=False):
     nested: "dict[int, ChosenBranch]"
 
 
-def check_ranges(revisions: Revisions, request: pb.TxnRequest, budget: int) -> int:
-    """Subtracts the keys in a Txn's ranges from `budget` and returns the rest.
+class Evaluation:
+    """Decides a Txn against the revision that was the last committed one at its construction.
 
-    Raises StatusError if the budget is exceeded. Only live keys count, because their number is the
-    same on all members, however many compacted rows each has deleted so far.
+    Writes may be applied between the slices of a read-only Txn, whose reader keeps the rows.
     """
-    for compare in request.compare:
-        if compare.range_end:
-            budget = _subtract_keys(revisions, compare.key, compare.range_end, budget)
-    for operation in (*request.success, *request.failure):
-        key_range = operation.request_range or operation.request_delete_range
-        if key_range is not None and key_range.range_end:
-            budget = _subtract_keys(revisions, key_range.key, key_range.range_end, budget)
-        elif operation.request_txn is not None:
-            budget = check_ranges(revisions, operation.request_txn, budget)
-    return budget
+
+    def __init__(self, revisions: Revisions, leases: Leases, budget: SliceBudget) -> None:
+        self.revision = revisions.revision
+        self.bound = revisions.committed_end
+        self._compacted = revisions.compacted
+        self._revisions = revisions
+        self._leases = leases
+        self._budget = budget
+        self._range_error: Status | None = None
+
+    def choose_branch(self, request: pb.TxnRequest, nested: bool = False) -> Sliced[ChosenBranch]:
+        """Raises StatusError if an operation would fail, so that the Txn is rejected whole."""
+        budget = self._budget
+        succeeded = True
+        for compare in request.compare:
+            if compare.range_end:
+                holds = yield from self._holds_in_range(compare)
+            else:
+                holds = self._holds_for(self._revisions.get(compare.key) or _MISSING, compare)
+            if holds is None:
+                # An empty range counts as one key whose numbers are zero, and that has no value.
+                holds = compare.target != VALUE_TARGET and _compare_item(_MISSING, b"", compare)
+            if not holds:
+                succeeded = False
+                break
+            if budget.ends_slice(1):
+                yield
+        branch = ChosenBranch(succeeded, request.success if succeeded else request.failure, {})
+        for index, operation in enumerate(branch.operations):
+            if operation.request_put is not None:
+                self._check_put(operation.request_put)
+            elif operation.request_range is not None:
+                self._range_error = self._range_error or self._error_of(operation.request_range)
+            elif operation.request_txn is not None:
+                inner = yield from self.choose_branch(operation.request_txn, nested=True)
+                branch.nested[index] = inner
+            if budget.ends_slice(1):
+                yield
+        # The error of any Put takes precedence over that of a Range.
+        if self._range_error is not None and not nested:
+            raise self._range_error.error()
+        return branch
+
+    def _check_put(self, put: pb.PutRequest) -> None:
+        if (put.ignore_value or put.ignore_lease) and self._revisions.get_live(put.key) is None:
+            raise KEY_NOT_FOUND.error()
+        if put.lease:
+            self._leases.find(put.lease)  # raises if the lease does not exist
+
+    def _error_of(self, read: pb.RangeRequest) -> Status | None:
+        if read.revision > self.revision:
+            return FUTURE_REVISION
+        return COMPACTED if read.revision and read.revision < self._compacted else None
+
+    def _holds_in_range(self, compare: pb.Compare) -> Sliced[bool | None]:
+        """Returns whether the comparison holds for every key, or None if there is no key."""
+        self._budget.spend_on_search(self._revisions.chunks)
+        result = None
+        next_key: bytes | None
+        next_key, end = bounds(compare.key, compare.range_end)
+        while next_key is not None:
+            items, next_key = self._revisions.visit(next_key, end, self.bound, _KEYS_PER_VISIT)
+            for item in items:
+                holds = self._holds_for(item, compare)
+                if holds is False:
+                    return False
+                result = result or holds
+                if self._budget.ends_slice(1):
+                    yield
+        return result
+
+    def _holds_for(self, item: Item, compare: pb.Compare) -> bool | None:
+        """Returns None if the key does not exist at this revision."""
+        stamp = item.before(self.bound)
+        if stamp & DELETION:
+            return None
+        if stamp == item.last and compare.target != VALUE_TARGET:
+            return _compare_item(item, b"", compare)
+        kv = self._revisions.kv(stamp)
+        self._budget.spend(ROW_READ_KEYS, len(kv))
+        created, _, version, value, lease = fields_of(kv)
+        return _compare_item(Item(item.key, stamp, (), created, version, lease), value, compare)
 
 
-def _subtract_keys(revisions: Revisions, key: bytes, range_end: bytes, budget: int) -> int:
-    budget -= revisions.count(key, range_end)
-    if budget < 0:
-        raise TOO_MANY_KEYS.error()
-    return budget
-
-
-def value_ranges(request: pb.TxnRequest) -> Iterator[tuple[bytes, bytes]]:
-    """Yields the key and range end of each range whose values applying the Txn may read."""
-    stack = [request]
-    while stack:
-        txn = stack.pop()
-        for compare in txn.compare:
-            if compare.target == VALUE_TARGET:
-                yield compare.key, compare.range_end
-        for operation in (*txn.success, *txn.failure):
-            if operation.request_txn is not None:
-                stack.append(operation.request_txn)
-            elif operation.request_put is not None and operation.request_put.ignore_value:
-                yield operation.request_put.key, b""
-
-
-def check_values(revisions: Revisions, request: pb.TxnRequest) -> None:
-    """Raises StatusError if the values in `value_ranges` exceed MAX_VALUE_BYTES.
-
-    The sizes come from the index, so no row is read and all members decide alike.
-    """
-    budget = MAX_VALUE_BYTES
-    for key, range_end in value_ranges(request):
-        budget -= sum(size_of(item.last) for item in revisions.live_in_range(key, range_end))
-        if budget < 0:
-            raise TOO_MANY_VALUES.error()
-
-
-def choose_branch(revisions: Revisions, request: pb.TxnRequest) -> ChosenBranch:
-    """Evaluates the comparisons of a Txn and of the Txns nested in its chosen branch."""
-    succeeded = True
-    for compare in request.compare:
-        if not compare_holds(revisions, compare):
-            succeeded = False
-            break
-    operations = request.success if succeeded else request.failure
-    nested = {}
-    for index, operation in enumerate(operations):
-        if operation.request_txn is not None:
-            nested[index] = choose_branch(revisions, operation.request_txn)
-    return ChosenBranch(succeeded, operations, nested)
-
-
-def check_branch(revisions: Revisions, leases: Leases, branch: ChosenBranch) -> None:
-    """Raises StatusError if any operation would fail, so that the Txn can be rejected whole."""
-    operations = list(_flatten(branch)) if branch.nested else branch.operations
-    # The error of a Put takes precedence over that of a Range.
-    for operation in operations:
-        put = operation.request_put
-        if put is not None:
-            if (put.ignore_value or put.ignore_lease) and revisions.get_live(put.key) is None:
-                raise KEY_NOT_FOUND.error()
-            if put.lease:
-                leases.find(put.lease)  # raises if the lease does not exist
-    for operation in operations:
-        read = operation.request_range
-        if read is not None and read.revision:
-            if read.revision > revisions.revision:
-                raise FUTURE_REVISION.error()
-            if read.revision < revisions.compacted:
-                raise COMPACTED.error()
-
-
-def _flatten(branch: ChosenBranch) -> Iterator[pb.RequestOp]:
-    for index, operation in enumerate(branch.operations):
-        if index in branch.nested:
-            yield from _flatten(branch.nested[index])
-        else:
-            yield operation
-
-
-def compare_holds(revisions: Revisions, compare: pb.Compare) -> bool:
-    """Returns whether the comparison holds for every key in its range.
-
-    An empty range counts as one key whose numbers are zero. A comparison of its value always fails.
-    """
-    if not compare.range_end:
-        if (item := revisions.get_live(compare.key)) is not None:
-            return _compare_item(revisions, item, compare)
-    elif items := revisions.live_in_range(compare.key, compare.range_end):
-        return all(_compare_item(revisions, item, compare) for item in items)
-    return compare.target != VALUE_TARGET and _compare_item(revisions, _MISSING, compare)
-
-
-def _compare_item(revisions: Revisions, item: Item, compare: pb.Compare) -> bool:
+def _compare_item(item: Item, value: bytes, compare: pb.Compare) -> bool:
     """Evaluates a comparison for one key.
 
     A missing operand is zero, an unknown target compares as equal, and an unknown operator holds.
@@ -181,6 +151,6 @@ def _compare_item(revisions: Revisions, item: Item, compare: pb.Compare) -> bool
         actual = get_number(item)
         operand = getattr(compare, operand_field) or 0
     elif compare.target == VALUE_TARGET:
-        actual = fields_of(revisions.newest(item)).value
+        actual = value
         operand = compare.value or b""
     return compare.result not in _OPERATORS or _OPERATORS[compare.result](actual, operand)

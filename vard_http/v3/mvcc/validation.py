@@ -15,8 +15,11 @@ from vard_http.v3.pb.protobuf import MAX_DEPTH
 MAX_TXN_OPERATIONS: Final = 128
 """This is etcd's default of --max-txn-ops."""
 
-MAX_NESTED_OPERATIONS: Final = 16_384
-"""This limits the operations of a Txn including nested ones. etcd has no such limit."""
+LARGE_TXN_OPERATIONS: Final = 1024
+"""A Txn with a higher `count_operations` takes too long to validate, apply or encode in one go."""
+
+OPERATION_MEMORY_BYTES: Final = 512
+"""The objects of an operation and of its response take about this much memory."""
 
 _MAX_TXN_DEPTH: Final = MAX_DEPTH // 2
 """Txns can nest this deep in protobuf, where each level takes a TxnRequest and a RequestOp."""
@@ -86,17 +89,28 @@ def _branch_added_bytes(branch: Sequence[pb.RequestOp]) -> int:
     return size
 
 
-def check_txn(request: pb.TxnRequest, limit: int = MAX_TXN_OPERATIONS) -> None:
-    """Checks a Txn. `limit` applies to its comparisons and to each branch separately."""
-    if _check_fields(request, limit, _MAX_TXN_DEPTH) > MAX_NESTED_OPERATIONS:
-        raise errors.TOO_MANY_OPERATIONS.error()
+def count_operations(request: pb.TxnRequest) -> int:
+    """Counts the comparisons and the operations of both branches, including nested ones."""
+    count = len(request.compare)
+    for operation in (*request.success, *request.failure):
+        count += 1 if operation.request_txn is None else 1 + count_operations(operation.request_txn)
+    return count
+
+
+def check_txn(request: pb.TxnRequest, limit: int = MAX_TXN_OPERATIONS) -> int:
+    """Checks a Txn. `limit` applies to its comparisons and to each branch separately.
+
+    Returns the number of its operations, including nested ones.
+    """
+    count = check_txn_fields(request, limit)
     for branch in (request.success, request.failure):
         # A single operation cannot conflict with itself, unless it is a nested Txn.
         if len(branch) > 1 or (branch and branch[0].request_txn is not None):
             _collect_writes(branch)
+    return count
 
 
-def _check_fields(request: pb.TxnRequest, limit: int, depth: int) -> int:
+def check_txn_fields(request: pb.TxnRequest, limit: int, depth: int = _MAX_TXN_DEPTH) -> int:
     """Checks each comparison and operation. Returns the operation count, including nested ones."""
     count = len(request.success) + len(request.failure)
     longest = max(len(request.compare), len(request.success), len(request.failure))
@@ -121,7 +135,7 @@ def _check_fields(request: pb.TxnRequest, limit: int, depth: int) -> int:
         elif delete is not None:
             check_delete(delete)
         elif txn is not None:
-            count += _check_fields(txn, limit - longest, depth - 1)
+            count += check_txn_fields(txn, limit - longest, depth - 1)
     return count
 
 

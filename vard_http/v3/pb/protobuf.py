@@ -33,13 +33,6 @@ UINT32: Final = "uint32"
 MAX_DEPTH: Final = 300
 """Messages may nest this deep. etcd accepts 127 nested transactions of two messages each."""
 
-MAX_FIELDS: Final = 200_000
-"""A message may have this many fields, including nested ones.
-
-A field can be as small as two bytes but takes a microsecond to decode, so a limit on the size of
-the input does not bound the decoding time well enough.
-"""
-
 _MIN_FIELD_BYTES: Final = 2
 
 # Wire types. They are the low three bits of a tag; the field number is in the bits above them.
@@ -61,6 +54,10 @@ _MASK64: Final = (1 << 64) - 1
 
 class DecodeError(ValueError):
     """The bytes are not a valid encoding of the expected message."""
+
+
+class TooManyFields(DecodeError):
+    """The input may be valid, but decoding it takes longer than the caller allows."""
 
 
 class Message(msgspec.Struct, gc=False, kw_only=True, omit_defaults=True):
@@ -239,10 +236,14 @@ _encoders: Final = _Generated(_encoder_source)
 M = TypeVar("M", bound=Message)
 
 
-def decode(message: type[M], data: bytes) -> M:
-    """Decodes `data` and skips unknown fields. Raises DecodeError."""
+def decode(message: type[M], data: bytes, max_fields: int = 0) -> M:
+    """Decodes `data` and skips unknown fields. Raises DecodeError.
+
+    `max_fields` includes nested fields, and 0 means no limit. A field can be as small as two bytes
+    but takes a microsecond, so a limit on the input's size does not bound the time well enough.
+    """
     # Short input cannot exceed the limit, so its fields need not be counted.
-    budget = None if len(data) <= _MIN_FIELD_BYTES * MAX_FIELDS else _FieldBudget()
+    budget = _FieldBudget(max_fields) if len(data) > _MIN_FIELD_BYTES * max_fields > 0 else None
     if budget is None:
         try:
             decoded: M = _ordered_decoders[message](data, 0, len(data), MAX_DEPTH)
@@ -320,16 +321,16 @@ _ordered_decoders: Final = _Generated(_ordered_decoder_source)
 
 
 class _FieldBudget:
-    """Counts decoded fields to enforce MAX_FIELDS."""
+    """Counts decoded fields to enforce a limit."""
 
-    def __init__(self) -> None:
-        self._remaining = MAX_FIELDS
+    def __init__(self, limit: int) -> None:
+        self._remaining = limit
 
     def take(self) -> None:
         """Counts one field. Raises DecodeError if there are too many."""
         self._remaining -= 1
         if self._remaining < 0:
-            raise DecodeError("proto: too many fields")
+            raise TooManyFields("proto: too many fields")
 
 
 def _decode(

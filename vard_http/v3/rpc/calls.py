@@ -143,11 +143,17 @@ class StreamHandler(Protocol):
         """Releases the handler's resources when the call closes."""
 
 
+Offload = Callable[[Call, Callable[[], Message], Callable[[Call, Any], None]], None]
+"""This is the type of `request_worker.RequestWorker.run`."""
+
+
 class Unary(NamedTuple):
     """Describes a method with one request and one response. `handle` may raise StatusError."""
 
     request_type: type[Message]
     handle: Callable[[Call, Any], None]
+    offload: Offload | None = None
+    """This decodes a request with very many fields. Without it, such a request is rejected."""
 
 
 class Streaming(NamedTuple):

@@ -6,6 +6,7 @@ responses, applies backpressure in both directions, and finally sends the status
 
 import itertools
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from time import monotonic
 from typing import Final, Protocol
 
@@ -23,7 +24,7 @@ from vard_http.v3.mvcc.errors import (
     TOO_MANY_REQUESTS,
     StatusError,
 )
-from vard_http.v3.pb.protobuf import DecodeError, Message, decode, encode
+from vard_http.v3.pb.protobuf import DecodeError, Message, TooManyFields, decode, encode
 from vard_http.v3.rpc.calls import (
     NO_SUFFIXES,
     CallTrace,
@@ -48,6 +49,9 @@ from vard_http.v3.rpc.streaming import LargeResponse
 
 MAX_MESSAGES_PER_BURST: Final = 32
 """After this many messages a stream yields to its connection, which checks its time budget."""
+
+MAX_FIELDS: Final = 32_768
+"""Decoding this many fields takes about 30 ms. Only a Txn has a use for more."""
 
 LARGE_MESSAGE_BYTES: Final = 64 << 10
 """A larger message is sent only if the memory budget of all clients allows it."""
@@ -372,7 +376,7 @@ class GrpcCall(msgspec.Struct, eq=False):
             self._message = message
             return
         try:
-            self._handler.receive(decode(self._handler.request_type, message))
+            self._handler.receive(decode(self._handler.request_type, message, MAX_FIELDS))
         except Exception as error:
             self._fail(error)
 
@@ -403,9 +407,16 @@ class GrpcCall(msgspec.Struct, eq=False):
                 assert type(method) is Unary
                 trace = self.trace
                 trace.started_at = monotonic()
-                trace.request = decode(method.request_type, message)
                 self._message = None
-                method.handle(self, trace.request)
+                try:
+                    trace.request = decode(method.request_type, message, MAX_FIELDS)
+                except TooManyFields:
+                    if method.offload is None:
+                        raise
+                    work = partial(_decode_unlimited, method.request_type, message)
+                    method.offload(self, work, method.handle)
+                else:
+                    method.handle(self, trace.request)
         except Exception as error:
             self._fail(error)
 
@@ -430,5 +441,16 @@ class GrpcCall(msgspec.Struct, eq=False):
     def _fail(self, error: Exception) -> None:
         """Ends the call with the status for an exception from the decoder or the method."""
         if isinstance(error, DecodeError):
-            error = StatusError(INTERNAL, f"grpc: error unmarshalling request: {error}")
+            error = _undecodable(error)
         self.end(status_of(error))
+
+
+def _decode_unlimited(request_type: type[Message], message: bytes) -> Message:
+    try:
+        return decode(request_type, message)
+    except DecodeError as error:
+        raise _undecodable(error) from None
+
+
+def _undecodable(error: DecodeError) -> StatusError:
+    return StatusError(INTERNAL, f"grpc: error unmarshalling request: {error}")

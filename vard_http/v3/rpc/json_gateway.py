@@ -9,6 +9,7 @@ import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import aclosing
+from functools import partial
 from itertools import islice
 from time import monotonic
 from typing import Final
@@ -29,6 +30,7 @@ from vard_http.v3.rpc.calls import (
     CallTrace,
     LocalCall,
     Method,
+    Offload,
     Streaming,
     parse_grpc_timeout,
 )
@@ -39,6 +41,9 @@ from vard_http.v3.rpc.streaming import LargeResponse
 
 MAX_COMMAS_PER_REQUEST: Final = 50_000
 """Counting commas cheaply limits the number of JSON values, which cost more than their bytes."""
+
+_OFFLOADED_VALUES: Final = 8192
+"""A Txn has no such limit. With more commas and braces than this, it is parsed in a thread."""
 
 _MAX_UNREAD_BYTES: Final = 256 << 10
 """A stream is busy while this many response bytes wait for the client."""
@@ -73,8 +78,9 @@ async def handle_request(
     names would. `memory` is the budget of all clients. A caller in this process omits it, and then
     receives even a large response in one piece. `certificate_names` only describe the client.
     """
+    offload = _offload_for(method, body)
     try:
-        text = request_text(body)
+        text = "" if offload else request_text(body)
     except StatusError as error:
         return gateway_error(claim, error)
     metadata = metadata_of(headers)
@@ -103,7 +109,10 @@ async def handle_request(
     code = errors.CANCELED
     is_streamed = False
     try:
-        method.handle(call, request)
+        if offload is None:
+            method.handle(call, request)
+        else:
+            offload(call, partial(_parse_body, claim, method.request_type, body), method.handle)
         if timeout is None:  # Skipping asyncio.timeout saves time in the common case.
             message = await call.response
         else:
@@ -198,6 +207,21 @@ def _timeout_seconds(headers: Mapping[bytes, bytes]) -> float | None:
         return None if text is None else parse_grpc_timeout(text)
     except ValueError as error:
         raise GoJsonError(str(error)) from None
+
+
+def _offload_for(method: Method, body: bytes) -> Offload | None:
+    """Returns how to parse `body` outside the event loop, if that is needed and possible."""
+    if isinstance(method, Streaming) or method.offload is None:
+        return None
+    return method.offload if body.count(b",") + body.count(b"{") > _OFFLOADED_VALUES else None
+
+
+def _parse_body(claim: Claim, request_type: type[Message], body: bytes) -> Message:
+    try:
+        request, _ = parse_request(claim, request_type, body.decode("utf-8", "surrogateescape"))
+    except GoJsonError as error:
+        raise StatusError(errors.INVALID_ARGUMENT, str(error)) from None
+    return request
 
 
 def request_text(body: bytes) -> str:

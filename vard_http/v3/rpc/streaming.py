@@ -5,8 +5,9 @@ the store (`mvcc.deferred`). The sizes of the gaps are known, so gRPC can send t
 first. Only one batch of values is in memory at a time.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from functools import partial
+from itertools import chain
 from time import monotonic
 from typing import Any, Final, NamedTuple
 
@@ -14,6 +15,7 @@ from vard_http.v3.mvcc.deferred import Deferred
 from vard_http.v3.mvcc.errors import RESOURCE_EXHAUSTED, StatusError
 from vard_http.v3.mvcc.pending import PendingResponse
 from vard_http.v3.mvcc.readers import Fetch, Pause
+from vard_http.v3.mvcc.slice_budget import OPERATION_KEYS, SliceBudget, Sliced, run_all
 from vard_http.v3.pb.jsonpb import to_json
 from vard_http.v3.pb.protobuf import Field, Message, decode, encode, fields, is_message, varint
 from vard_http.v3.rpc.slices import SliceScheduler
@@ -36,17 +38,34 @@ class _Gap(NamedTuple):
 _Layout = list[bytes | _Gap]
 
 
+def lay_out_in_slices(message: Message) -> Generator[Pause, None, tuple[_Layout, int]]:
+    """Returns the layout and the size of a message with too many fields for one step."""
+    layout: _Layout = []
+    slices = _lay_out_protobuf(message, layout, SliceBudget())
+    while True:
+        try:
+            next(slices)
+        except StopIteration as end:
+            return layout, end.value
+        yield Pause.SLICE
+
+
 class LargeResponse:
     """Streams an open PendingResponse whose keys have been selected. Its owner must close it."""
 
-    def __init__(self, pending: PendingResponse, slices: SliceScheduler) -> None:
+    def __init__(
+        self,
+        pending: PendingResponse,
+        slices: SliceScheduler,
+        laid_out: tuple[_Layout, int] | None = None,
+    ) -> None:
         """Raises StatusError, and closes `pending`, if the message is too large for gRPC."""
         self.slices = slices
         self._pending = pending
-        self._layout: _Layout = []
         self.read_seconds = 0.0
         """Reading and encoding the parts has taken this long so far."""
-        self.size = _lay_out_protobuf(pending.message, self._layout)
+        self._layout, size = laid_out or run_all(lay_out_in_slices(pending.message))
+        self.size = size
         """The message has this many bytes as protobuf."""
         if self.size > MAX_MESSAGE_BYTES:
             pending.close()
@@ -56,13 +75,12 @@ class LargeResponse:
 
     def protobuf(self, prefix: bytes) -> Iterator[bytes | Pause]:
         """Yields `prefix` and the encoded message in parts. Raises StatusError."""
-        return self._timed(self._parts([prefix, *self._layout]))
+        return self._timed(self._parts(chain([prefix], self._layout)))
 
     def json(self, prefix: bytes = b"", suffix: bytes = b"") -> Iterator[bytes | Pause]:
         """Yields the message as JSON, between `prefix` and `suffix`. Raises StatusError."""
-        layout: _Layout = [prefix]
-        _lay_out_json(self._pending.message, layout)
-        return self._timed(self._parts([*layout, suffix]))
+        layout = _lay_out_json(self._pending.message)
+        return self._timed(self._parts(chain([prefix], layout, [suffix])))
 
     async def read_all(self) -> Any:
         """Returns the complete message and closes the response. Raises StatusError."""
@@ -87,7 +105,7 @@ class LargeResponse:
             yield part
             resumed_at = monotonic()
 
-    def _parts(self, layout: _Layout) -> Iterator[bytes | Pause]:
+    def _parts(self, layout: Iterable[bytes | _Gap]) -> Iterator[bytes | Pause]:
         """Yields the pieces of `layout`, joined into parts of about PART_BYTES."""
         joined: list[bytes] = []
         size = 0
@@ -105,7 +123,7 @@ class LargeResponse:
         if size:
             yield b"".join(joined)
 
-    def _pieces(self, layout: _Layout) -> Iterator[bytes | Pause]:
+    def _pieces(self, layout: Iterable[bytes | _Gap]) -> Iterator[bytes | Pause]:
         """Yields the bytes of `layout`, filling each gap from the store."""
         for item in layout:
             if isinstance(item, bytes):
@@ -134,7 +152,7 @@ def _with_single_field(message: Message, field: Field, value: object) -> Message
     return type(message)(**{field.name: value})
 
 
-def _lay_out_protobuf(message: Message, layout: _Layout) -> int:
+def _lay_out_protobuf(message: Message, layout: _Layout, budget: SliceBudget) -> Sliced[int]:
     """Appends `message` to `layout`, and returns its encoded size."""
     size = 0
     for field, value in _present_fields(message):
@@ -147,10 +165,12 @@ def _lay_out_protobuf(message: Message, layout: _Layout) -> int:
                 # The length precedes the message but is known only afterwards, so it gets a slot.
                 position = len(layout)
                 layout.append(b"")
-                inner_size = _lay_out_protobuf(inner, layout)
+                inner_size = yield from _lay_out_protobuf(inner, layout, budget)
                 head = tag + varint(inner_size)
                 layout[position] = head
                 size += len(head) + inner_size
+                if budget.ends_slice(OPERATION_KEYS):
+                    yield
         else:
             encoded = encode(_with_single_field(message, field, value))
             layout.append(encoded)
@@ -166,27 +186,27 @@ def _render_protobuf(tag: bytes, values: list[bytes]) -> bytes:
     return b"".join(parts)
 
 
-def _lay_out_json(message: Message, layout: _Layout) -> None:
-    """Appends `message` to `layout`, exactly as `jsonpb.to_json` would write it."""
-    layout.append(b"{")
+def _lay_out_json(message: Message) -> Iterator[bytes | _Gap]:
+    """Yields the layout of `message`, exactly as `jsonpb.to_json` would write it."""
+    yield b"{"
     for number, (field, value) in enumerate(_present_fields(message)):
         if number:
-            layout.append(b",")
+            yield b","
         if not (isinstance(value, Deferred) or is_message(field.kind)):
             as_object = to_json(_with_single_field(message, field, value))
-            layout.append(as_object[1:-1])  # The slice removes the braces.
+            yield as_object[1:-1]  # The slice removes the braces.
             continue
         opening, closing = (b"[", b"]") if field.repeated else (b"", b"")
-        layout.append(b'"%b":%b' % (field.name.encode(), opening))
+        yield b'"%b":%b' % (field.name.encode(), opening)
         if isinstance(value, Deferred):
-            layout.append(_Gap(value, partial(_render_json, field.kind.kind), b","))
+            yield _Gap(value, partial(_render_json, field.kind.kind), b",")
         else:
             for position, inner in enumerate(value if field.repeated else (value,)):
                 if position:
-                    layout.append(b",")
-                _lay_out_json(inner, layout)
-        layout.append(closing)
-    layout.append(b"}")
+                    yield b","
+                yield from _lay_out_json(inner)
+        yield closing
+    yield b"}"
 
 
 def _render_json(kind: type[Message], values: list[bytes]) -> bytes:

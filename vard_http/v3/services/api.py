@@ -57,7 +57,7 @@ from vard_http.v3.services.lease_forwarding import (
     encode_results,
 )
 from vard_http.v3.services.lessor import Lessor
-from vard_http.v3.services.limits import GRPC_OVERHEAD_BYTES, ServiceLimits
+from vard_http.v3.services.limits import GRPC_OVERHEAD_BYTES, ServiceLimits, max_json_bytes
 from vard_http.v3.services.locks import LockService
 from vard_http.v3.services.maintenance import MaintenanceService
 from vard_http.v3.services.member import MemberHost
@@ -131,8 +131,7 @@ class V3Api:
             for path, name in PATHS.items()
         }
         """This maps the paths of the JSON gateway to gRPC paths."""
-        self.max_body = 2 * config.max_request_bytes + GRPC_OVERHEAD_BYTES
-        """A JSON body may have this many bytes. Base64 alone makes a request a third longer."""
+        self.max_body = max_json_bytes(config.max_request_bytes, config.max_txn_ops)
 
     def _build_methods(
         self,

@@ -14,7 +14,7 @@ from vard_http.v3.mvcc.pending import PendingResponse
 from vard_http.v3.mvcc.readers import Pause
 from vard_http.v3.rpc.calls import Call, status_of
 from vard_http.v3.rpc.slices import SliceScheduler
-from vard_http.v3.rpc.streaming import LargeResponse
+from vard_http.v3.rpc.streaming import LargeResponse, lay_out_in_slices
 
 SMALL_RESPONSE_BYTES: Final = 64 << 10
 SMALL_RESPONSE_VALUES: Final = 128
@@ -47,7 +47,11 @@ def _step(
 def _steps(call: Call, pending: PendingResponse, slices: SliceScheduler) -> Iterator[Pause]:
     """Produces and sends the response, yielding between slices."""
     yield from pending.select()
-    if pending.size <= SMALL_RESPONSE_BYTES and pending.count <= SMALL_RESPONSE_VALUES:
+    if (
+        not pending.is_large_txn
+        and pending.size <= SMALL_RESPONSE_BYTES
+        and pending.count <= SMALL_RESPONSE_VALUES
+    ):
         # Small responses add up too, so under backpressure even these are streamed.
         reading = pending.read()
         while not call.busy:
@@ -57,4 +61,5 @@ def _steps(call: Call, pending: PendingResponse, slices: SliceScheduler) -> Iter
                 call.respond(pending.message)
                 return
             yield pause
-    call.send_large(LargeResponse(pending, slices), last=True)
+    laid_out = yield from lay_out_in_slices(pending.message)
+    call.send_large(LargeResponse(pending, slices, laid_out), last=True)

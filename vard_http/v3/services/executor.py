@@ -12,7 +12,6 @@ from typing import Any
 from vard_http.replica import await_callback
 from vard_http.v3.mvcc.commands import Response
 from vard_http.v3.mvcc.errors import StatusError
-from vard_http.v3.mvcc.revisions import WriteInProgress
 from vard_http.v3.mvcc.store import MvccStore
 from vard_http.v3.pb.protobuf import Message
 from vard_http.v3.rpc.calls import Call, status_of
@@ -20,7 +19,7 @@ from vard_http.v3.services.authorizer import Authorizer
 from vard_http.v3.services.member import MemberHost
 
 Query = Callable[[MvccStore], Response]
-"""A Query computes a response from the store. It may raise WriteInProgress or StatusError."""
+"""A Query computes a response from the store. It may raise StatusError."""
 
 
 class RequestExecutor:
@@ -45,20 +44,13 @@ class RequestExecutor:
         """Continues a read that needs no further confirmation, or ends it with `error`."""
         call.trace.decided_at = call.trace.decided_at or monotonic()
         if error is None:
-            self._authorizer.admit(call, request, partial(self._run_query, call, request, query))
+            self._authorizer.admit(call, request, partial(self._run_query, call, query))
         else:
             call.end(error)
 
-    def _run_query(self, call: Call, request: Message, query: Query) -> None:
-        if call.closed:
-            return
-        try:
-            response = query(self._member.store)
-        except WriteInProgress:
-            # The retry authorizes again, because permissions must hold in the state that is read.
-            self._member.when_free(partial(self.finish_read, call, request, query))
-        else:
-            self._member.respond(call, response)
+    def _run_query(self, call: Call, query: Query) -> None:
+        if not call.closed:
+            self._member.respond(call, query(self._member.store))
 
     async def current_store(self) -> MvccStore:
         """Returns the store once it has every acknowledged write. Raises StatusError."""

@@ -57,7 +57,7 @@ def intercept(
                     check(call, is_learner_method or getattr(request, "serializable", False))
                 inner_handle(call, request)
 
-            return Unary(method.request_type, handle)
+            return method._replace(handle=handle)
 
         def open_stream(call: Call) -> StreamHandler:
             requires_leader = check(call, is_learner_method)

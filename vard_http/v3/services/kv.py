@@ -7,16 +7,19 @@ from functools import partial
 from time import monotonic
 
 from vard_http.v3.mvcc import validation
-from vard_http.v3.mvcc.errors import StatusError
+from vard_http.v3.mvcc.errors import TOO_LARGE, TOO_MANY_REQUESTS, StatusError
 from vard_http.v3.mvcc.pending import UncachedKey
+from vard_http.v3.mvcc.sliced_txn import parts_of
 from vard_http.v3.pb import messages as pb
-from vard_http.v3.pb.protobuf import Message
+from vard_http.v3.pb.protobuf import Message, encode
 from vard_http.v3.rpc.calls import Call, Methods, Unary, service_methods
+from vard_http.v3.rpc.request_worker import RequestWorker
 from vard_http.v3.services.authorizer import Authorizer
 from vard_http.v3.services.deferred_responses import SMALL_RESPONSE_BYTES
 from vard_http.v3.services.executor import RequestExecutor
 from vard_http.v3.services.limits import ServiceLimits
 from vard_http.v3.services.member import MemberHost
+from vard_http.v3.services.proposals import ETCD_PROPOSAL_OVERHEAD_BYTES
 
 
 class KvService:
@@ -33,6 +36,7 @@ class KvService:
         self._authorizer = authorizer
         self._executor = executor
         self._limits = limits
+        self._worker = RequestWorker()
 
     def methods(self) -> Methods:
         return service_methods(
@@ -41,7 +45,7 @@ class KvService:
                 "Range": Unary(pb.RangeRequest, self.range),
                 "Put": Unary(pb.PutRequest, self.put),
                 "DeleteRange": Unary(pb.DeleteRangeRequest, self.delete_range),
-                "Txn": Unary(pb.TxnRequest, self.txn),
+                "Txn": Unary(pb.TxnRequest, self.txn, self._worker.run),
                 "Compact": Unary(pb.CompactionRequest, self.compact),
             },
         )
@@ -98,19 +102,48 @@ class KvService:
 
     def txn(self, call: Call, request: pb.TxnRequest) -> None:
         """Proposes a Txn, unless it consists of Ranges only and can be served as a read."""
+        if validation.count_operations(request) > validation.LARGE_TXN_OPERATIONS:
+            self._worker.run(call, partial(self._check_large_txn, request), self._execute_large_txn)
+            return
         if not self._member.has_space(request):
             self._executor.retry_if_space(call, request, self.txn)
             return
+        self._check_txn(request)
+        if _is_read_only(request):
+            self._read_txn(call, request)
+        else:
+            self._executor.propose(call, request)
+
+    def _check_txn(self, request: pb.TxnRequest) -> None:
         validation.check_txn(request, self._limits.txn_ops)
         if self._member.claim.rejects_unknown_sort_order:
             validation.check_sort_orders(request)
-        operations = [*request.success, *request.failure]
-        ranges = [op.request_range for op in operations if op.request_range is not None]
-        if len(ranges) < len(operations):
-            self._executor.propose(call, request)
-            return
+
+    def _check_large_txn(self, request: pb.TxnRequest) -> pb.TxnRequest:
+        """Runs in the worker's thread, so it must not use the store."""
+        self._check_txn(request)
+        limit = self._limits.request_bytes - ETCD_PROPOSAL_OVERHEAD_BYTES
+        if not _is_read_only(request) and len(encode(request)) > limit:
+            raise TOO_LARGE.error()
+        return request
+
+    def _execute_large_txn(self, call: Call, request: pb.TxnRequest) -> None:
+        if self._member.store.revisions.readers.is_full:
+            raise TOO_MANY_REQUESTS.error()
+        if _is_read_only(request):
+            self._read_txn(call, request)
+        elif self._member.has_space(request):
+            applied = partial(self._executor.respond, call)
+            propose = partial(self._executor.propose_authorized, call, request, applied)
+            # All parts are authorized when the entry is applied, which happens in slices.
+            self._authorizer.admit(call, next(parts_of(request)), propose)
+        else:
+            self._executor.retry_if_space(call, request, self._execute_large_txn)
+
+    def _read_txn(self, call: Call, request: pb.TxnRequest) -> None:
+        ranges = (operation.request_range for operation in (*request.success, *request.failure))
         # A Txn that only compares has no Ranges, so it counts as serializable too.
-        serializable = all(range_request.serializable for range_request in ranges)
+        serializable = all(read is not None and read.serializable for read in ranges)
         self._executor.read(
             call, request, lambda store: store.read_only_txn(request), serializable=serializable
         )
@@ -126,3 +159,7 @@ class KvService:
 
         propose = partial(self._executor.propose_authorized, call, request, applied)
         self._authorizer.admit(call, request, propose)
+
+
+def _is_read_only(request: pb.TxnRequest) -> bool:
+    return all(op.request_range is not None for op in (*request.success, *request.failure))

@@ -137,7 +137,7 @@ class MemberHost:
             run_callback(done, None if status is None else status.error())
 
     def when_free(self, callback: Callable[[None], None]) -> None:
-        """Calls `callback` when a read that raised WriteInProgress may be retried."""
+        """Calls `callback` when a read that has found a write half applied may be retried."""
         self._replica.when_free(callback)
 
     # Responses.

@@ -2,15 +2,15 @@
 
 Clients' writes of keys and leases that arrive between two Ready cycles share a batch
 (`mvcc.batches`), which spreads the cost of an entry over all of them. A request gets an entry of
-its own (`mvcc.commands`) in these cases:
+its own (`mvcc.commands`, or `mvcc.sliced_txn` for a Txn) in these cases:
 
 - It is administrative: a compaction, an alarm, or a change of users and roles.
 - It has no client, because the cluster itself makes it.
+- It is a Txn with very many operations.
 - It was too costly to be applied in its batch.
 - A member runs a version that cannot apply batches.
 """
 
-import contextlib
 from collections import deque
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -22,9 +22,9 @@ from vard_http.net.memory import MemoryBudget, Reservation
 from vard_http.replica import ReplicaError, ServerReplica
 from vard_http.replica.callbacks import Callback, run_callback
 from vard_http.statemachine import ApplierCommand, Cluster, UnsupportedByCluster
-from vard_http.v3.mvcc import batches, commands, errors
+from vard_http.v3.mvcc import batches, commands, errors, old_limits, validation
 from vard_http.v3.mvcc.errors import StatusError
-from vard_http.v3.mvcc.transactions import value_ranges
+from vard_http.v3.mvcc.sliced_txn import KIND_TXN
 from vard_http.v3.pb import messages as pb
 from vard_http.v3.pb.protobuf import Message, encode
 from vard_http.v3.services.write_errors import not_capable, status_of_failed_write
@@ -40,6 +40,9 @@ Clients can observe the exact limit, so it is reproduced here.
 
 _MAX_PROTOBUF_EXPANSION: Final = 2
 """A request is less than this many times as large in protobuf as in a batch."""
+
+_DECODED_OPERATION_BYTES: Final = 128
+"""The objects of one operation of a Txn take about this much memory."""
 
 ResponseCallback = Callable[[commands.Response | StatusError], None]
 
@@ -77,13 +80,17 @@ class Proposer:
         """Proposes `request`, and calls `done` with its response or an error.
 
         `peer` is the client's address. It is empty for the cluster's own requests, which need no
-        permission. Raises StatusError if the request must not enter the log.
+        permission. Raises StatusError if the request must not enter the log. The caller checks the
+        size of a large Txn, because that takes too long for the event loop.
         """
         if not (peer and type(request) in batches.WRITE_TYPES and self._supports_batches()):
             self._propose_alone(request, peer, done, user)
             return
         record = batches.encode_write(request, peer, user)
         size = len(record)
+        if size > LARGE_REQUEST_BYTES and _operations_of(request) > validation.LARGE_TXN_OPERATIONS:
+            self._propose_alone(request, peer, done, user)
+            return
         limit = self._max_request_bytes
         if size * _MAX_PROTOBUF_EXPANSION > limit and len(encode(request)) > limit:
             raise errors.TOO_LARGE.error()
@@ -110,11 +117,15 @@ class Proposer:
         # A Cluster is immutable, so the same object means the same members.
         if machine.cluster is not self._checked_cluster:
             self._checked_cluster = machine.cluster
-            self._batches_supported = False
-            with contextlib.suppress(UnsupportedByCluster):
-                machine.require_supported(batches.KIND_BATCH)
-                self._batches_supported = True
+            self._batches_supported = self._supports(batches.KIND_BATCH)
         return self._batches_supported
+
+    def _supports(self, kind: str) -> bool:
+        try:
+            self._replica.machine.require_supported(kind)
+        except UnsupportedByCluster:
+            return False
+        return True
 
     def _take_batches(self) -> Iterator[tuple[ApplierCommand, Callback]]:
         """Yields the command of each waiting batch, with the callback for its outcome."""
@@ -136,7 +147,12 @@ class Proposer:
             outcome = status_of_failed_write(self._replica, outcome)
         results = outcome if type(outcome) is list else [outcome] * len(batch.requests)
         for (request, peer, done, user), result in zip(batch.requests, results, strict=True):
-            if result is not batches.TOO_COSTLY:
+            exceeds_old_limit = (
+                type(result) is StatusError and result.status == errors.TOO_MANY_KEYS
+            )
+            if not (
+                result is batches.TOO_COSTLY or (exceeds_old_limit and self._supports(KIND_TXN))
+            ):
                 run_callback(done, result)
                 continue
             try:
@@ -148,10 +164,9 @@ class Proposer:
         self, request: Message, peer: str, done: ResponseCallback, user: str
     ) -> None:
         """Works like `propose`, with an entry for this request alone."""
-        body = commands.encode_command(request, self._replica.clock.time_ns(), peer)
-        if commands.request_size(body) > self._max_request_bytes:
-            raise errors.TOO_LARGE.error()
-        reservation = Reservation() if len(body) > LARGE_REQUEST_BYTES else None
+        command = self._command_of(request, peer, user)
+        size = len(command.body) + _operations_of(request) * _DECODED_OPERATION_BYTES
+        reservation = Reservation() if size > LARGE_REQUEST_BYTES else None
         if reservation is not None and self._memory.under_pressure:
             raise errors.TOO_MANY_REQUESTS.error()
 
@@ -163,24 +178,38 @@ class Proposer:
             done(outcome)
 
         try:
-            self._replica.propose(self._command_of(request, body, peer, user), applied)
+            self._replica.propose(command, applied)
         except UnsupportedByCluster:
             raise not_capable(self._replica) from None
         if reservation is not None:
-            self._memory.reserve(reservation, len(body), None, server_bytes=len(body))
+            self._memory.reserve(reservation, size, None, server_bytes=size)
 
-    def _command_of(self, request: Message, body: bytes, peer: str, user: str) -> ApplierCommand:
+    def _command_of(self, request: Message, peer: str, user: str) -> ApplierCommand:
         """Chooses the kind of command for a single request. Raises StatusError."""
+        now = self._replica.clock.time_ns()
+        if isinstance(request, pb.TxnRequest) and self._supports(KIND_TXN):
+            record = batches.encode_write(request, peer, user)
+            return ApplierCommand(KIND_TXN, batches.encode_batch([record], now))
+        body = commands.encode_command(request, now, peer)
+        if commands.request_size(body) > self._max_request_bytes:
+            raise errors.TOO_LARGE.error()
+        if _operations_of(request) > validation.LARGE_TXN_OPERATIONS:
+            try:
+                commands.check_command(body)
+            except ValueError:
+                raise errors.TOO_MANY_OPERATIONS.error() from None
         store = self._replica.v3.store
-        if isinstance(request, pb.TxnRequest) and any(value_ranges(request)):
-            # A Txn may read only a bounded amount of values. Older members cannot enforce that
-            # when they apply it, so it is also checked here.
-            store.check_txn(request)
-            with contextlib.suppress(UnsupportedByCluster):
-                self._replica.machine.require_supported(commands.KIND_BOUNDED)
+        if isinstance(request, pb.TxnRequest) and any(old_limits.value_ranges(request)):
+            # Members before 0.6 cannot enforce this limit when they apply the Txn.
+            old_limits.check_values(store.revisions, request)
+            if self._supports(commands.KIND_BOUNDED):
                 user_body = commands.encode_user_command(user, body)
                 return ApplierCommand(commands.KIND_BOUNDED, user_body)
         if (peer and store.auth.enabled) or type(request) in commands.AUTH_AND_ALARM_REQUESTS:
             # The entry names the user, whose permissions are checked again when it is applied.
             return ApplierCommand(commands.KIND_ACCESS, commands.encode_user_command(user, body))
         return ApplierCommand(commands.KIND_V3, body)
+
+
+def _operations_of(request: Message) -> int:
+    return validation.count_operations(request) if isinstance(request, pb.TxnRequest) else 0

@@ -6,10 +6,16 @@ import pytest
 
 from tests.unit.v3.mvcc.outcomes import finished, steps_of
 from tests.unit.v3.mvcc.rows import MemoryRows
-from vard_http.v3.mvcc import ranges, readers, transactions
+from vard_http.v3.mvcc import old_limits, ranges, readers
 from vard_http.v3.mvcc import store as store_module
 from vard_http.v3.mvcc.apply import V3Applier
-from vard_http.v3.mvcc.commands import KIND_BOUNDED, KIND_V3, encode_command, encode_user_command
+from vard_http.v3.mvcc.commands import (
+    KIND_BOUNDED,
+    KIND_V3,
+    apply_command,
+    encode_command,
+    encode_user_command,
+)
 from vard_http.v3.mvcc.errors import (
     REVISION_GONE,
     TOO_MANY_KEYS,
@@ -17,7 +23,6 @@ from vard_http.v3.mvcc.errors import (
     TOO_MANY_VALUES,
     StatusError,
 )
-from vard_http.v3.mvcc.revisions import WriteInProgress
 from vard_http.v3.mvcc.store import MvccStore
 from vard_http.v3.pb.messages import (
     CompactionRequest,
@@ -71,14 +76,12 @@ DELETE = RequestOp(request_delete_range=DeleteRangeRequest(key=ALL, range_end=AL
         nested(nested(TxnRequest(compare=[ONE], success=[DELETE]))),
     ],
 )
-def test_a_transaction_whose_ranges_have_too_many_keys_changes_nothing(
+def test_an_old_entry_whose_ranges_have_too_many_keys_changes_nothing(
     request_: TxnRequest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(store_module, "MAX_KEYS", 150)
+    monkeypatch.setattr(old_limits, "MAX_KEYS", 150)
     store = store_of(100, MemoryRows())
-    with pytest.raises(StatusError) as raised:
-        store.txn(request_)
-    assert raised.value.status == TOO_MANY_KEYS
+    assert apply_command(store, encode_command(request_, 1, "")).status == TOO_MANY_KEYS
     assert store.revisions.count(ALL, ALL) == 100
 
 
@@ -213,7 +216,7 @@ COPIES = [RequestOp(request_put=PutRequest(key=b"%d" % n, ignore_value=True)) fo
     "request_", [nested(TxnRequest(compare=[BY_VALUE])), nested(TxnRequest(success=COPIES))]
 )
 def test_the_values_that_a_transaction_compares_or_copies_are_bounded(request_, monkeypatch):
-    monkeypatch.setattr(transactions, "MAX_VALUE_BYTES", 3500)
+    monkeypatch.setattr(old_limits, "MAX_VALUE_BYTES", 3500)
     rejecting = V3Applier(UnreadRows())
     replaying = V3Applier(MemoryRows())
     for applier in (rejecting, replaying):
@@ -261,8 +264,8 @@ def test_a_sliced_delete_is_invisible_until_its_last_slice(
         assert "".join(applier.digest()) == before
         seen = finished(store.range(RangeRequest(key=ALL, range_end=ALL, limit=30)))
         assert (seen.header.revision, seen.count, len(seen.kvs)) == (revision, 35, 30)
-        with pytest.raises(WriteInProgress):
-            store.read_only_txn(TxnRequest(success=[READ]))
+        read = finished(store.read_only_txn(TxnRequest([ONE], [READ])))
+        assert read.responses[0].response_range.count == 35
     assert slices == 3
     assert store.revisions.revision == revision + 1
     assert finished(store.range(RangeRequest(key=ALL, range_end=ALL))).count == 0

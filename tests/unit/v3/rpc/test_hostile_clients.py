@@ -23,7 +23,7 @@ from vard_http.v3.pb.messages import (
     WatchRequest,
 )
 from vard_http.v3.pb.protobuf import DecodeError, decode
-from vard_http.v3.rpc.grpc_call import MAX_MESSAGES_PER_BURST
+from vard_http.v3.rpc.grpc_call import MAX_FIELDS, MAX_MESSAGES_PER_BURST
 from vard_http.v3.rpc.grpc_wire import MESSAGE_PREFIX_BYTES
 
 CREATE_WATCH = message(WatchRequest(create_request=WatchCreateRequest(key=b"a")))
@@ -118,9 +118,9 @@ async def test_messages_after_a_rejected_one_are_not_executed(client, invalid):
         pytest.param(b"\x0a\x00", id="empty comparisons"),
     ],
 )
-def test_a_megabyte_of_tiny_fields_is_rejected_while_decoding(field):
+def test_decoding_a_megabyte_of_tiny_fields_stops_at_the_limit(field):
     with pytest.raises(DecodeError, match="too many fields"):
-        decode(TxnRequest, field * (1_000_000 // len(field)))
+        decode(TxnRequest, field * (1_000_000 // len(field)), MAX_FIELDS)
 
 
 def nested_deletes(widths):

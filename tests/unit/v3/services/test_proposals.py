@@ -4,13 +4,21 @@ import pytest
 
 from tests.unit.httpapi.support import running_replica
 from tests.unit.replica.support import until
+from tests.unit.v3.mvcc.outcomes import finished
 from tests.unit.v3.services.support import drop_batch_support
 from vard_http.net.memory import MemoryBudget
 from vard_http.statemachine import REQUEST_NUMBER_BYTES, appliers
-from vard_http.v3.mvcc import batches
+from vard_http.v3.mvcc import batches, old_limits
 from vard_http.v3.mvcc.batches import KIND_BATCH
 from vard_http.v3.mvcc.commands import KIND_V3
-from vard_http.v3.mvcc.errors import LEASE_NOT_FOUND, TOO_LARGE, TOO_MANY_REQUESTS, StatusError
+from vard_http.v3.mvcc.errors import (
+    LEASE_NOT_FOUND,
+    TOO_LARGE,
+    TOO_MANY_OPERATIONS,
+    TOO_MANY_REQUESTS,
+    StatusError,
+)
+from vard_http.v3.mvcc.sliced_txn import KIND_TXN
 from vard_http.v3.pb import messages as pb
 from vard_http.v3.pb.protobuf import encode
 from vard_http.v3.services.proposals import Proposer
@@ -121,3 +129,24 @@ async def test_large_requests_hold_memory_until_they_are_applied(writer, batched
     writer.propose(SMALL_PUT)
     await writer.outcomes()
     assert writer.memory.used_bytes == 0
+
+
+async def test_a_txn_beyond_the_old_limit_on_keys_is_proposed_again_and_applied_once(
+    writer, monkeypatch
+):
+    monkeypatch.setattr(old_limits, "MAX_KEYS", 0)
+    read = pb.RequestOp(request_range=pb.RangeRequest(b"a", b"z"))
+    writer.propose(SMALL_PUT, pb.TxnRequest(success=[pb.RequestOp(request_put=SMALL_PUT), read]))
+    assert finished(await writer.outcomes())[1].header.revision == 3
+    assert writer.kinds() == [KIND_BATCH, KIND_TXN]
+
+
+async def test_a_txn_that_an_older_member_would_reject_stays_out_of_the_log(writer):
+    operation = pb.RequestOp(request_txn=pb.TxnRequest())
+    drop_batch_support(writer.replica)
+    with pytest.raises(StatusError) as raised:
+        writer.propose(pb.TxnRequest(success=[operation] * 16_385))
+    assert raised.value.status == TOO_MANY_OPERATIONS
+    writer.propose(pb.TxnRequest(success=[operation] * 16_384))
+    await writer.outcomes()
+    assert writer.kinds() == [KIND_V3]

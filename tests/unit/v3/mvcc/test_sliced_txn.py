@@ -1,0 +1,115 @@
+"""A Txn has the same result however it is sliced, and nobody sees a part of it."""
+
+import random
+
+import pytest
+
+from tests.unit.v3.mvcc.outcomes import finished, steps_of
+from tests.unit.v3.mvcc.support import batch_of
+from tests.unit.v3.mvcc.test_batches import WatchedMember, random_compare, random_request, visible
+from vard_http.v3.mvcc import errors, old_limits, slice_budget, sliced_txn
+from vard_http.v3.mvcc import store as store_module
+from vard_http.v3.mvcc.sliced_txn import KIND_TXN
+from vard_http.v3.pb import administration as auth
+from vard_http.v3.pb import messages as pb
+
+ALL = pb.RangeRequest(b"a", b"z")
+READS = [pb.RequestOp(request_range=read) for read in (ALL, pb.RangeRequest(b"a"))]
+
+
+@pytest.fixture(autouse=True)
+def _smallest_slices(monkeypatch):
+    monkeypatch.setattr(slice_budget, "SLICE_KEYS", 1)
+    monkeypatch.setattr(sliced_txn, "_PART_OPERATIONS", 1)
+
+
+def puts(*keys):
+    return [pb.RequestOp(request_put=pb.PutRequest(key)) for key in keys]
+
+
+def apply_in_slices(member, request, user=""):
+    """Returns the outcome, and checks between the slices that reads see the earlier state."""
+    applier = member.applier
+
+    def observe():
+        return finished(applier.store.range(ALL)), "".join(applier.digest())
+
+    before = observe()
+    body = batch_of(request, user=user)
+    applier.check(KIND_TXN, body)
+    member._index += 1
+    while (outcome := applier.apply(member._index, KIND_TXN, body)) is None:
+        assert observe() == before
+    return visible(outcome)
+
+
+def test_the_limits_of_old_entries_are_fixed():
+    assert (old_limits.MAX_KEYS, old_limits.MAX_VALUE_BYTES) == (100_000, 67_108_864)
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_a_sliced_txn_has_the_responses_rows_and_events_of_a_batched_one(seed, monkeypatch):
+    monkeypatch.setattr(store_module, "DELETE_SLICE_KEYS", 2)
+    rng = random.Random(seed)
+    sliced, batched = WatchedMember(), WatchedMember()
+    for _ in range(100):
+        request = random_request(rng)
+        if isinstance(request, pb.TxnRequest):
+            request.compare[0].range_end = rng.choice((b"", b"z"))
+            outcomes = [apply_in_slices(sliced, request)]
+        else:
+            outcomes = sliced.apply_batch(batch_of(request))
+        assert outcomes == batched.apply_batch(batch_of(request))
+    sliced.applier.store.counters.ranges = batched.applier.store.counters.ranges
+    assert sliced.state() == batched.state()
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_writes_and_compactions_between_its_slices_do_not_change_a_read_only_txn(seed):
+    rng = random.Random(seed)
+    member = WatchedMember()
+    store = member.applier.store
+    for _ in range(30):
+        compares = [random_compare(rng) for _ in range(2)]
+        compares[0].range_end = b"z"
+        request = pb.TxnRequest(compares, READS, READS[::-1])
+        expected = finished(store.txn(request))
+        pending = store.read_only_txn(request)
+        for _ in steps_of(pending):
+            member.apply(random_request(rng))
+            member.apply(pb.CompactionRequest(revision=store.revisions.revision))
+            member.applier.sweep()
+        assert pending.message == expected
+
+
+def test_a_forbidden_operation_in_any_part_rejects_the_whole_txn():
+    member = WatchedMember()
+    permission = auth.Permission(permType=auth.PermissionType.WRITE, key=b"a", range_end=b"c")
+    for request in (
+        auth.AuthUserAddRequest(name="root"),
+        auth.AuthUserGrantRoleRequest(user="root", role="root"),
+        auth.AuthUserAddRequest(name="u"),
+        auth.AuthRoleAddRequest(name="r"),
+        auth.AuthRoleGrantPermissionRequest(name="r", perm=permission),
+        auth.AuthUserGrantRoleRequest(user="u", role="r"),
+        auth.AuthEnableRequest(),
+    ):
+        member.apply(request, "")
+    allowed = puts(b"a", b"b")
+    for forbidden in (pb.TxnRequest(failure=puts(b"c")), pb.TxnRequest([pb.Compare(key=b"a")])):
+        request = pb.TxnRequest([], allowed, [pb.RequestOp(request_txn=forbidden)])
+        assert apply_in_slices(member, request, "u") == errors.DENIED
+    assert apply_in_slices(member, pb.TxnRequest([], allowed), "u").header.revision == 2
+
+
+def test_a_snapshot_replaces_a_half_applied_txn():
+    leader, follower = WatchedMember(), WatchedMember()
+    first = pb.TxnRequest(success=puts(b"a", b"b"))
+    apply_in_slices(leader, first)
+    while not follower.applier.store.revisions.is_writing:
+        assert follower.applier.apply(1, KIND_TXN, batch_of(first)) is None
+    follower.applier.restore(leader.applier.freeze())
+    follower._index = 1
+    for member in (leader, follower):
+        apply_in_slices(member, pb.TxnRequest(success=puts(b"c")))
+    assert "".join(follower.applier.digest()) == "".join(leader.applier.digest())
