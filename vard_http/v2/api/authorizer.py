@@ -10,6 +10,7 @@ from vard_http.v2.api.basic_auth import parse_basic_auth
 from vard_http.v2.api.passwords import NO_HASH, PasswordChecker
 from vard_http.v2.store.auth_model import GUEST, ROOT, User, allows
 from vard_http.v2.store.auth_store import Accounts
+from vard_http.v3.mvcc.key_history import author_of
 
 DecisionCallback = Callable[[bool], None]
 
@@ -72,9 +73,7 @@ class KeysAuthorizer:
 
     def author(self, credentials: Credentials) -> str:
         """Names the client of an authorized request for the history: USER@ADDRESS, or ADDRESS."""
-        address = credentials.address
-        name = self.user_name(credentials)
-        return f"{name.decode('utf-8', 'replace')}@{address}" if name else address
+        return author_of(self.user_name(credentials), credentials.address)
 
     def user_name(self, credentials: Credentials) -> bytes:
         """Returns the user of an authorized request, or an empty name. It checks no password."""

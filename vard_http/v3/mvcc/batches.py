@@ -21,6 +21,7 @@ import msgspec
 
 from vard_http.v3.mvcc import commands
 from vard_http.v3.mvcc.errors import StatusError
+from vard_http.v3.mvcc.key_history import author_of
 from vard_http.v3.mvcc.stamps import size_of
 from vard_http.v3.mvcc.store import MvccStore
 from vard_http.v3.mvcc.transactions import VALUE_TARGET
@@ -150,7 +151,7 @@ def apply_batch(
                 continue
             budget -= cost
         user = write.user.decode("utf-8", "surrogateescape") if write.user else ""
-        revisions.by = f"{user}@{write.client}" if user else write.client
+        revisions.by = author_of(write.user, write.client) if user else write.client
         try:
             if restricted:
                 commands.check_alarms_and_auth(store, user, request)

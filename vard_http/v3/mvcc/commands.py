@@ -20,6 +20,7 @@ from typing import Any, Final, NamedTuple, cast
 from vard_http.v3.mvcc import old_limits, validation
 from vard_http.v3.mvcc.auth_store import AUTH_WRITE_REQUESTS
 from vard_http.v3.mvcc.errors import CORRUPT, NO_SPACE, TOO_MANY_OPERATIONS, StatusError
+from vard_http.v3.mvcc.key_history import author_of
 from vard_http.v3.mvcc.pending import PendingResponse
 from vard_http.v3.mvcc.store import MvccStore
 from vard_http.v3.pb import messages as pb
@@ -177,7 +178,7 @@ def apply_command(store: MvccStore, body: bytes, kind: str = KIND_V3) -> Outcome
         if address:
             check_alarms_and_auth(store, user, request)
         if user:
-            revisions.by = f"{user}@{address}"
+            revisions.by = author_of(user.encode("utf-8", "surrogateescape"), address)
         if kind == KIND_BOUNDED and isinstance(request, pb.TxnRequest):
             old_limits.check_values(store.revisions, request)
         return operation.apply(store, request)

@@ -20,6 +20,16 @@ V3: Final = 3
 DEFAULT_EXCLUDED_PREFIXES: Final = (b"/registry/secrets/",)
 """This is the default of --history-exclude. Kubernetes stores its Secrets there."""
 
+MAX_AUTHOR_NAME_BYTES: Final = 256
+"""Every change repeats its author, and no quota counts that, so a longer name is cut off."""
+
+
+def author_of(user: bytes, address: str) -> str:
+    """Returns USER@ADDRESS, or the address alone. A name is any bytes, but the result is text."""
+    if not user:
+        return address
+    return f"{user[:MAX_AUTHOR_NAME_BYTES].decode('utf-8', 'backslashreplace')}@{address}"
+
 
 class Change(msgspec.Struct, array_like=True, frozen=True, gc=False):
     """Records a change of `key`, which had held the value `before` since revision `since`.
