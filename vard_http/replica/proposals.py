@@ -30,6 +30,7 @@ class PendingProposal(msgspec.Struct, gc=False):
     command: Any
     done: Callback
     started: float
+    size: int
 
 
 class _LeaderProposal(msgspec.Struct):
@@ -58,13 +59,16 @@ class PendingProposals(dict[bytes, PendingProposal]):
         self._prefix = (me & _MEMBER_ID_MASK) << COUNTER_BITS
         self._next = first
 
-    def add(self, command: Any, done: Callback, now: float) -> bytes:
+    def add(self, command: Any, done: Callback, now: float, size: int = 0) -> bytes:
         """Registers a proposal and returns its request number."""
         counter = (self._next + 1) & _COUNTER_MASK
         self._next = counter
         number = (self._prefix | counter).to_bytes(REQUEST_NUMBER_BYTES, "big")
-        self[number] = PendingProposal(command, done, now)
+        self[number] = PendingProposal(command, done, now, size)
         return number
+
+    def total_bytes(self) -> int:
+        return sum([proposal.size for proposal in self.values()])
 
     def pop_expired(self, before: float) -> Iterator[PendingProposal]:
         """Removes and yields the proposals that started no later than `before`."""
@@ -82,15 +86,14 @@ class Proposals:
     def __init__(
         self,
         *,
-        me: int,
-        first_number: int,
+        pending: PendingProposals,
         clock: Clock,
         raft: Raft,
         machine: Machine,
         leadership: Leadership,
         schedule: Callable[[], None],
     ) -> None:
-        self.pending = PendingProposals(me, first_number)
+        self.pending = pending
         self.queued: list[Proposal] = []
         """These proposals have not been passed to the Raft core yet."""
         self._leader_only: list[_LeaderProposal] = []
@@ -156,7 +159,7 @@ class Proposals:
     def _register(self, command: Any, done: Callback) -> Proposal:
         """Adds `command` to `pending`, and returns it encoded behind its request number."""
         data = self._machine.encode(command)
-        number = self.pending.add(command, done, self._clock.monotonic())
+        number = self.pending.add(command, done, self._clock.monotonic(), len(data))
         return Proposal(NORMAL, number + data)
 
     def _flush_leader_only(self) -> None:

@@ -43,11 +43,16 @@ class Quota:
     possible.
 
     `free` returns the free bytes of the disk. `space` returns how much the storage can write into
-    the files that it already has.
+    the files that it already has. `in_flight` returns the size of this member's unapplied writes.
     """
 
     def __init__(
-        self, machine: Machine, limit: int, free: Callable[[], int], space: Callable[[], FreeSpace]
+        self,
+        machine: Machine,
+        limit: int,
+        free: Callable[[], int],
+        space: Callable[[], FreeSpace],
+        in_flight: Callable[[], int] = lambda: 0,
     ) -> None:
         self.limit = limit
         self.low_on_space = False
@@ -59,11 +64,16 @@ class Quota:
         """The database had this much unused space at the last `refresh`."""
         self._machine = machine
         self._space = space
+        self._in_flight = in_flight
+        self.disk_room_bytes = 0
+        """Writes could add this many bytes to the disk when that was last calculated."""
+        self._disk_credit_bytes = 0
+        """Later writes may add this many bytes without a new calculation of the free space."""
+        self._limit_credit_bytes = 0
         self.snapshot_written = 0
         """The snapshot in progress has already used this many of the bytes reserved for it."""
-        self._last_rejected_bytes = 0
-        self._credit_bytes = 0
-        """Later writes may add this many bytes without a new calculation of the free space."""
+        self._rejected_for_disk_bytes = 0
+        self._rejected_for_limit_bytes = 0
         self._rejected_since_refresh = False
         self._warned = False
         self.refresh()
@@ -74,6 +84,9 @@ class Quota:
         self.free_page_bytes = pages
         self._wal_space_bytes = self.free_bytes() + log_bytes
         self._total_space_bytes = self._wal_space_bytes + pages
+        self._accepted_bytes = self._in_flight()
+        """The measured space may not reflect this much data yet."""
+        self.disk_room_bytes = self._available_bytes()
         self.low_on_space = (
             self._total_space_bytes - self._machine.snapshot_bytes < 2 * RESERVE_BYTES
         )
@@ -81,43 +94,59 @@ class Quota:
             self._warned = False
             log.info("space is available again: accepting writes", **self._log_fields())
         self._rejected_since_refresh = False
-        self._credit_bytes = 0
+        self._disk_credit_bytes = 0
+        self._limit_credit_bytes = 0
 
     def rejects(self, size: int) -> bool:
         """Returns whether a write that adds up to `size` bytes must be rejected. 0 always fits."""
+        if size <= self._limit_credit_bytes:
+            self._limit_credit_bytes -= size
+        elif self.limit:
+            available = self.limit - self._machine.stored_bytes - self._in_flight()
+            if size > available:
+                self._limit_credit_bytes = 0
+                self._rejected_for_limit_bytes = size
+                self._note_rejection()
+                return True
+            self._rejected_for_limit_bytes = 0
+            self._limit_credit_bytes = (available - size) // CREDIT_DIVISOR
+        return self.rejects_for_disk(size)
+
+    def rejects_for_disk(self, size: int) -> bool:
+        """Works like `rejects` for data that `limit` does not count, because it has its own."""
         if self.disk_full:
             return size > 0
-        if size <= self._credit_bytes:
-            self._credit_bytes -= size
+        if size <= self._disk_credit_bytes:
+            self._disk_credit_bytes -= size
             return False
-        available = self._available_bytes()
-        if size <= available:
-            self._last_rejected_bytes = 0
-            reserved = size + (available - size) // CREDIT_DIVISOR
-            self._wal_space_bytes -= _DISK_COPIES * reserved
-            self._total_space_bytes -= _DISK_COPIES * reserved
-            self._credit_bytes = reserved - size
-            return False
-        self._last_rejected_bytes = size
-        self._credit_bytes = 0
+        self.disk_room_bytes = self._available_bytes()
+        if size > self.disk_room_bytes:
+            self._disk_credit_bytes = 0
+            self._rejected_for_disk_bytes = size
+            self._note_rejection()
+            return True
+        self._rejected_for_disk_bytes = 0
+        self._disk_credit_bytes = (self.disk_room_bytes - size) // CREDIT_DIVISOR
+        self._accepted_bytes += size + self._disk_credit_bytes
+        return False
+
+    def _note_rejection(self) -> None:
         self._rejected_since_refresh = True
         if not self._warned:
             self._warned = True
             log.warning("out of space: rejecting writes, except deletes", **self._log_fields())
-        return True
 
     @property
     def alarm(self) -> bool:
         """Returns whether the disk is full, or the last rejected write still would not fit."""
-        return self.disk_full or (
-            bool(self._last_rejected_bytes) and self._last_rejected_bytes > self._available_bytes()
-        )
+        lacks_disk = self._rejected_for_disk_bytes > max(0, self._available_bytes())
+        return self.disk_full or lacks_disk or self.is_at_limit
 
     @property
     def is_at_limit(self) -> bool:
         """Returns whether `limit`, rather than the disk, is the cause of the alarm."""
         remaining = self.limit - self._machine.stored_bytes
-        return self.alarm and self.limit > 0 and self._last_rejected_bytes > max(0, remaining)
+        return self.limit > 0 and self._rejected_for_limit_bytes > max(0, remaining)
 
     @property
     def fits_snapshot(self) -> bool:
@@ -125,14 +154,13 @@ class Quota:
         return self._total_space_bytes >= self._machine.own_snapshot_bytes
 
     def _available_bytes(self) -> int:
-        """Returns how many bytes a write may add. The result can be negative."""
+        """Returns how many bytes a write may add to the disk. The result can be negative."""
         snapshot = max(0, self._machine.snapshot_bytes - self.snapshot_written)
         available = min(
             self._wal_space_bytes - WAL_RESERVE_BYTES,
             self._total_space_bytes - RESERVE_BYTES - snapshot,
         )
-        available //= _DISK_COPIES
-        return min(available, self.limit - self._machine.stored_bytes) if self.limit else available
+        return available // _DISK_COPIES - self._accepted_bytes
 
     def _log_fields(self) -> dict[str, int]:
         return {

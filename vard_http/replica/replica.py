@@ -24,7 +24,7 @@ from vard_http.replica.leadership import Leadership
 from vard_http.replica.loop import RaftLoop
 from vard_http.replica.metrics import Metrics, Traffic
 from vard_http.replica.presence import Presence
-from vard_http.replica.proposals import COUNTER_BITS, Proposals
+from vard_http.replica.proposals import COUNTER_BITS, PendingProposals, Proposals
 from vard_http.replica.quota import Quota, free_bytes
 from vard_http.replica.reads import LinearizableReads, ReadCallback
 from vard_http.replica.ready_handler import ReplicaReadyHandler
@@ -79,7 +79,10 @@ class Replica(Generic[M]):
 
         # These components use the disk.
         free_disk_bytes = functools.partial(free_bytes, settings.data_dir)
-        self.quota = Quota(machine, settings.quota_bytes, free_disk_bytes, storage.space)
+        pending = PendingProposals(self.me, rng.getrandbits(COUNTER_BITS))
+        self.quota = Quota(
+            machine, settings.quota_bytes, free_disk_bytes, storage.space, pending.total_bytes
+        )
         self._writer = StorageWriter(storage, self.metrics)
         self._snapshotter = Snapshotter(
             settings=settings,
@@ -103,8 +106,7 @@ class Replica(Generic[M]):
             election_timeout=settings.election_timeout,
         )
         self.proposals = Proposals(
-            me=self.me,
-            first_number=rng.getrandbits(COUNTER_BITS),
+            pending=pending,
             clock=clock,
             raft=raft,
             machine=machine,

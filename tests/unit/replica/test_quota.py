@@ -194,3 +194,14 @@ def test_the_alarm_ends_with_a_write_that_fits() -> None:
     assert limited.rejects(added_bytes(Set(NOW, b"/1/k", b"v" * 2000)))
     assert not limited.rejects(added_bytes(GROWING[0]))
     assert not limited.alarm
+
+
+@pytest.mark.parametrize(("limit", "free"), [(3 * MB, AMPLE_BYTES), (0, RESERVE_BYTES + 6 * MB)])
+def test_writes_in_flight_count_even_after_a_refresh(limit, free):
+    limited = Quota(ServerMachine(), limit, lambda: free, lambda: NO_FREE_SPACE, lambda: 2 * MB)
+    limited.refresh()
+    assert [limited.rejects(size) for size in (2 * MB, MB // 2)] == [True, False]
+
+
+def test_data_with_a_quota_of_its_own_is_not_held_to_the_limit():
+    assert not quota(ServerMachine(), 1).rejects_for_disk(MB)

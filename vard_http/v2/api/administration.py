@@ -7,6 +7,7 @@ from typing import Final
 
 from vard_http.logger import Logger
 from vard_http.replica import ReplicaError, await_callback
+from vard_http.sizes import MAX_ACCOUNT_BYTES
 from vard_http.v2.api.backend import Backend
 from vard_http.v2.api.passwords import PasswordChecker
 from vard_http.v2.store import (
@@ -139,6 +140,10 @@ class AuthAdministration:
         As in etcd, the first write after a start creates the auth directories and the `enabled`
         key.
         """
+        if sum(map(len, fields)) > MAX_ACCOUNT_BYTES:
+            raise AuthError(
+                400, b"auth: A user or role may have %d MiB." % (MAX_ACCOUNT_BYTES >> 20)
+            )
         if not self._directories_created:
             now = time.time_ns()
             for path in (auth_store.AUTH_PATH, auth_store.USERS_PATH, auth_store.ROLES_PATH):

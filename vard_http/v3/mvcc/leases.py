@@ -13,6 +13,9 @@ from vard_http.v3.mvcc.errors import LEASE_EXISTS, LEASE_NOT_FOUND, LEASE_TTL_TO
 
 MAX_TTL_SECONDS: Final = 9_000_000_000
 
+LEASE_BYTES: Final = 64
+"""As in etcd, the quota charges this much for a lease."""
+
 
 class Lease(msgspec.Struct, gc=False):
     """Holds a lease's ID, its granted TTL in seconds, and the keys attached to it."""
@@ -36,6 +39,7 @@ class Leases:
 
     def __init__(self) -> None:
         self._leases: dict[int, Lease] = {}
+        self.size = 0
         self._on_grant: LeaseListener = _ignore
         self._on_end: LeaseListener = _ignore
 
@@ -72,12 +76,14 @@ class Leases:
             raise LEASE_EXISTS.error()
         lease = Lease(lease_id, ttl)
         self._leases[lease_id] = lease
+        self.size += LEASE_BYTES
         self._on_grant(lease)
         return lease
 
     def end(self, lease: Lease) -> None:
         """Removes a lease whose keys have been deleted."""
         del self._leases[lease.id]
+        self.size -= LEASE_BYTES
         self._on_end(lease)
 
     def move(self, key: bytes, old: int, new: int) -> None:

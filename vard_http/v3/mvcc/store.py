@@ -174,11 +174,11 @@ class MvccStore:
 
     @property
     def size(self) -> int:
-        """Returns the size in bytes of all keys and values, as the quota counts it.
+        """Returns the size in bytes of all keys, values and leases, as the quota counts it.
 
         It includes past revisions until they are compacted.
         """
-        return self.revisions.size
+        return self.revisions.size + self.leases.size
 
     @property
     def size_in_use(self) -> int:

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from vard_http.v3.mvcc import errors
+from vard_http.v3.mvcc.leases import LEASE_BYTES
 from vard_http.v3.pb import messages as pb
 from vard_http.v3.pb.protobuf import MAX_DEPTH
 
@@ -28,9 +29,8 @@ _SORT_TARGETS: Final = frozenset(map(int, pb.SortTarget))
 
 _INT64_RANGE: Final = range(-(1 << 63), 1 << 63)
 
-# etcd's quota charges these fixed sizes for a Put and for a lease.
+# etcd's quota charges this much for a Put, in addition to its key and value.
 _PUT_OVERHEAD_BYTES: Final = 256
-_LEASE_OVERHEAD_BYTES: Final = 64
 
 
 def check_range(request: pb.RangeRequest) -> None:
@@ -76,7 +76,7 @@ def added_bytes(request: object) -> int:
         return _PUT_OVERHEAD_BYTES + len(request.key) + len(request.value)
     if type(request) is pb.TxnRequest:
         return max(_branch_added_bytes(request.success), _branch_added_bytes(request.failure))
-    return _LEASE_OVERHEAD_BYTES if type(request) is pb.LeaseGrantRequest else 0
+    return LEASE_BYTES if type(request) is pb.LeaseGrantRequest else 0
 
 
 def _branch_added_bytes(branch: Sequence[pb.RequestOp]) -> int:

@@ -62,7 +62,7 @@ class RequestExecutor:
     def retry_if_space(
         self, call: Call, request: Message, handler: Callable[[Call, Any], None]
     ) -> None:
-        """Handles a write that exceeds the quota by the local size, which may be outdated.
+        """Handles a write that has to wait for the quota's decision.
 
         It calls `handler` again if the write fits after all, and otherwise ends the call.
         """
@@ -76,7 +76,8 @@ class RequestExecutor:
             except Exception as error:
                 call.end(status_of(error))
 
-        self._member.confirm_space(request, decided)
+        # Only a client that may write can raise the alarm.
+        self._authorizer.admit(call, request, partial(self._member.confirm_space, request, decided))
 
     def propose(self, call: Call, request: Message) -> None:
         """Authorizes and proposes `request`, and responds once it is applied."""

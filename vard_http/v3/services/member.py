@@ -64,12 +64,12 @@ class MemberHost:
 
         request_limit = max_request_bytes - ETCD_PROPOSAL_OVERHEAD_BYTES
         proposer = Proposer(replica, request_limit, memory)
-        self._quota = SpaceQuota(replica, proposer, quota_bytes)
+        self._quota = SpaceQuota(replica, proposer, quota_bytes, request_limit)
         self._compactor = Compactor(replica, self.applier)
         self.compaction_hasher = CompactionHasher(replica, self._compactor.wake)
 
         # These are bound methods rather than wrappers, which saves a call for each request.
-        self.propose = proposer.propose
+        self.propose = self._quota.propose
         self.has_space = self._quota.has_space
         self.confirm_space = self._quota.confirm_space
         self.catch_up = WatcherSyncer(self.applier, self.slices, replica.when_free).wake

@@ -1,5 +1,6 @@
 """These tests check that only the cluster's current size raises the NOSPACE alarm."""
 
+import asyncio
 import contextlib
 
 import pytest
@@ -16,6 +17,7 @@ from tests.unit.v3.replicas import put, write
 from vard_http.net.memory import MemoryBudget
 from vard_http.replica import await_callback
 from vard_http.v3.mvcc.errors import StatusError
+from vard_http.v3.pb import administration as admin
 from vard_http.v3.pb import messages as pb
 from vard_http.v3.services.proposals import Proposer
 from vard_http.v3.services.quota import SpaceQuota
@@ -32,7 +34,7 @@ class Members:
         self.network = network
         self.leader, _, self.follower = replicas
         proposer = Proposer(self.follower, QUOTA_BYTES, MemoryBudget(limit=1 << 20))
-        self.quota = SpaceQuota(self.follower, proposer, QUOTA_BYTES)
+        self.quota = SpaceQuota(self.follower, proposer, QUOTA_BYTES, QUOTA_BYTES)
 
     async def put_twice(self):
         """Exceeds the quota with two revisions of one key, and returns the second."""
@@ -47,6 +49,19 @@ class Members:
     async def confirm_space(self, request):
         """Returns if the follower accepts `request`. Raises StatusError."""
         await await_callback(lambda done: self.quota.confirm_space(request, done))
+
+    async def write(self, request):
+        """Takes the path of a client's write through the follower. Raises StatusError."""
+
+        def start(done):
+            if self.quota.has_space(request):
+                self.quota.propose(request, "client", done)
+            else:
+                self.quota.confirm_space(
+                    request, lambda error: done(error) if error else start(done)
+                )
+
+        await await_callback(start)
 
     async def alarms(self):
         """Returns the alarms, once the follower has finished its earlier checks."""
@@ -92,8 +107,7 @@ async def test_a_member_that_lags_behind_accepts_a_write_that_fits_by_now(member
     request = pb.PutRequest(b"small")
     assert not members.quota.has_space(request)
     members.network.cut.clear()
-    await members.confirm_space(request)
-    assert members.quota.has_space(request)
+    await members.write(request)
     assert await members.alarms() == []
 
 
@@ -117,3 +131,41 @@ async def test_the_alarm_follows_a_compaction_that_has_freed_too_little(members)
     await members.follower.read_barrier()
     members.quota.check_growth()
     assert await members.alarms() == [pb.AlarmMember(members.follower.me, pb.AlarmType.NOSPACE)]
+
+
+COPY = pb.PutRequest(b"k", ignore_value=True)
+NESTED_COPY = pb.RequestOp(request_txn=pb.TxnRequest(success=[pb.RequestOp(request_put=COPY)]))
+
+
+@pytest.mark.parametrize(
+    "make_request",
+    [
+        lambda _: COPY,
+        lambda _: pb.TxnRequest(success=[NESTED_COPY]),
+        lambda number: pb.PutRequest(b"%d" % number, bytes(100)),
+        lambda number: pb.LeaseGrantRequest(60, number),
+    ],
+    ids=["ignore_value", "nested ignore_value", "put", "lease"],
+)
+async def test_concurrent_writes_fill_the_quota_without_exceeding_it(members, make_request):
+    await members.write(pb.PutRequest(b"k"))
+    # The value grows only after the copies have arrived.
+    requests = [pb.PutRequest(b"k", bytes(1000)), *map(make_request, range(1, 200))]
+    await asyncio.gather(*map(members.write, requests), return_exceptions=True)
+    assert QUOTA_BYTES - 1500 < members.follower.v3.store.size <= QUOTA_BYTES
+    assert await members.alarms()
+
+
+async def test_writes_that_add_less_than_they_might_are_all_accepted(members):
+    await members.write(pb.PutRequest(b"k"))
+    await asyncio.gather(*(members.write(COPY) for _ in range(50)))
+    assert await members.alarms() == []
+
+
+async def test_a_role_cannot_outgrow_its_record(members, monkeypatch):
+    monkeypatch.setattr("vard_http.v3.services.quota.MAX_ACCOUNT_BYTES", QUOTA_BYTES)
+    await members.write(admin.AuthRoleAddRequest("r"))
+    await members.write(admin.AuthRoleGrantPermissionRequest("r", admin.Permission(key=VALUE)))
+    another = admin.Permission(key=b"k", range_end=VALUE)
+    with pytest.raises(StatusError, match="a user or role may have"):
+        await members.write(admin.AuthRoleGrantPermissionRequest("r", another))
