@@ -5,7 +5,7 @@ knows when a lease expires; see lease_expiry.py.
 """
 
 from collections.abc import Callable, Iterator
-from typing import Final
+from typing import Final, Protocol
 
 import msgspec
 
@@ -16,6 +16,18 @@ MAX_TTL_SECONDS: Final = 9_000_000_000
 LEASE_BYTES: Final = 64
 """As in etcd, the quota charges this much for a lease."""
 
+MAX_REMEMBERED_CHECKS: Final = 64
+"""Attaching a key to a lease takes a lookup for each of its remembered checks."""
+
+_SMALL_LEASE_KEYS: Final = 8
+"""Checking this many keys is fast enough not to spend memory on the result."""
+
+
+class KeyRanges(Protocol):
+    """The keys that a user may read, or may write. An instance can grow, but never shrinks."""
+
+    def covers(self, key: bytes, range_end: bytes) -> bool: ...
+
 
 class Lease(msgspec.Struct, gc=False):
     """Holds a lease's ID, its granted TTL in seconds, and the keys attached to it."""
@@ -25,6 +37,38 @@ class Lease(msgspec.Struct, gc=False):
     keys: set[bytes] = msgspec.field(default_factory=set)
     checkpoint: int = 0
     """Unless it is 0, a new leader gives the lease this many seconds instead of its TTL."""
+    _checks: dict[KeyRanges, bytes | None] | None = None
+    """Maps ranges to None while they cover all keys, or else to a key that they did not cover."""
+
+    def attach(self, key: bytes) -> None:
+        self.keys.add(key)
+        if self._checks:
+            for ranges, outside in self._checks.items():
+                if outside is None and not ranges.covers(key, b""):
+                    self._checks[ranges] = key
+
+    def is_within(self, ranges: KeyRanges) -> bool:
+        """Returns whether `ranges` cover all keys. Every keepalive asks, so it is remembered."""
+        checks = self._checks or {}
+        if ranges in checks:
+            outside = checks[ranges]
+            if outside is None:
+                return True
+            if outside in self.keys and not ranges.covers(outside, b""):
+                return False
+        outside = self._find_key_outside(ranges)
+        if len(self.keys) > _SMALL_LEASE_KEYS:
+            checks[ranges] = outside
+            if len(checks) > MAX_REMEMBERED_CHECKS:
+                del checks[next(iter(checks))]
+            self._checks = checks
+        return outside is None
+
+    def _find_key_outside(self, ranges: KeyRanges) -> bytes | None:
+        # One permission typically covers all keys. Appending a zero byte gives the next key.
+        if not self.keys or ranges.covers(min(self.keys), max(self.keys) + b"\0"):
+            return None
+        return next((key for key in self.keys if not ranges.covers(key, b"")), None)
 
 
 LeaseListener = Callable[[Lease], None]
@@ -91,4 +135,4 @@ class Leases:
         if old and (lease := self._leases.get(old)) is not None:
             lease.keys.discard(key)
         if new:
-            self._leases[new].keys.add(key)
+            self._leases[new].attach(key)

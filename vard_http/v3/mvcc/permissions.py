@@ -6,20 +6,19 @@ the entry is applied, so a lagging member cannot let a write use a revoked permi
 """
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 from typing import Final
 
 import msgspec
 
 from vard_http.v3.mvcc.key_index import KeyRange
-from vard_http.v3.mvcc.leases import Leases
+from vard_http.v3.mvcc.leases import Lease, Leases
 from vard_http.v3.pb import administration as pb
 from vard_http.v3.pb import messages
 from vard_http.v3.pb.protobuf import Message
 
 UNRESTRICTED_REQUESTS: Final = (
     messages.LeaseGrantRequest,
-    messages.LeaseLeasesRequest,
     messages.MemberListRequest,
     messages.StatusRequest,
 )
@@ -50,7 +49,7 @@ class LeaseAccess(msgspec.Struct, gc=False):
     """Describes a lease's keys, at least one, all of which a request needs to read or write."""
 
     write: bool
-    keys: Collection[bytes]
+    lease: Lease
 
 
 Access = RangeAccess | LeaseAccess
@@ -74,6 +73,8 @@ def required_access(request: Message, leases: Leases) -> list[Access] | None:
         case messages.LeaseTimeToLiveRequest():
             # Only listing the keys needs a permission. No lease has the ID 0.
             return _lease_access(request.ID if request.keys else 0, leases, write=False)
+        case messages.LeaseLeasesRequest():
+            return [LeaseAccess(False, lease) for lease in leases if lease.keys]
         case messages.AlarmRequest(action=messages.AlarmAction.GET):
             return []
     return [] if isinstance(request, UNRESTRICTED_REQUESTS) else None
@@ -81,7 +82,7 @@ def required_access(request: Message, leases: Leases) -> list[Access] | None:
 
 def _lease_access(lease_id: int, leases: Leases, *, write: bool) -> list[Access]:
     lease = leases.get(lease_id)
-    return [LeaseAccess(write, lease.keys)] if lease is not None and lease.keys else []
+    return [LeaseAccess(write, lease)] if lease is not None and lease.keys else []
 
 
 def _add_key_access(
@@ -196,7 +197,4 @@ class UserPermissions:
         allowed = self._write if access.write else self._read
         if isinstance(access, RangeAccess):
             return allowed.covers(access.key, access.range_end)
-        # One permission typically covers all keys of a lease, and a single lookup shows that.
-        if allowed.covers(min(access.keys), max(access.keys) + b"\0"):
-            return True
-        return all(allowed.covers(key, b"") for key in access.keys)
+        return access.lease.is_within(allowed)

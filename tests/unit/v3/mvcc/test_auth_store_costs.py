@@ -15,7 +15,13 @@ from tests.unit.v3.mvcc.support import READ, READWRITE, WRITE, Member
 from vard_http.v3.mvcc.apply import V3Applier
 from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.pb import administration as pb
-from vard_http.v3.pb.messages import LeaseGrantRequest, PutRequest, RangeRequest
+from vard_http.v3.pb.messages import (
+    LeaseGrantRequest,
+    LeaseKeepAliveRequest,
+    LeaseLeasesRequest,
+    PutRequest,
+    RangeRequest,
+)
 
 
 def member_with_auth() -> Member:
@@ -143,3 +149,51 @@ def test_a_forbidden_key_between_allowed_ones_protects_its_lease() -> None:
         apply_ok(member, PutRequest(key=key, lease=1), "u")
     apply_ok(member, PutRequest(key=b"m", lease=1))
     assert not is_allowed(member.applier, PutRequest(key=b"k", lease=1))
+
+
+def test_listing_leases_needs_permission_to_read_every_leased_key():
+    member = member_with_auth()
+    apply_ok(member, PutRequest(key=b"k", lease=1))
+    assert is_allowed(member.applier, LeaseLeasesRequest())
+    apply_ok(member, LeaseGrantRequest(ID=2, TTL=60))
+    apply_ok(member, PutRequest(key=b"z", lease=2))
+    apply_ok(member, grant(b"z", kind=WRITE))
+    assert not is_allowed(member.applier, LeaseLeasesRequest())
+    apply_ok(member, grant(b"z", kind=READ))
+    assert is_allowed(member.applier, LeaseLeasesRequest())
+
+
+class UnlistableKeys(set):
+    def __iter__(self):
+        raise AssertionError("the lease's keys were visited")
+
+
+def test_using_a_large_lease_again_visits_none_of_its_keys():
+    member = member_with_auth()
+    for number in range(50):
+        attach_key_to_lease(member, number)
+    lease = member.applier.store.leases.find(1)
+    lease.keys = UnlistableKeys(lease.keys)
+    attach_key_to_lease(member, 50)
+    assert is_allowed(member.applier, LeaseKeepAliveRequest(1))
+    apply_ok(member, PutRequest(key=b"z", lease=1))
+    assert not is_allowed(member.applier, LeaseKeepAliveRequest(1))
+
+
+def test_a_lease_may_be_used_exactly_while_each_of_its_keys_may_be_written():
+    rng = random.Random(1)
+    member = member_with_auth()
+    for number in range(20):
+        attach_key_to_lease(member, number)
+    keys = member.applier.store.leases.find(1).keys
+    for _ in range(1000):
+        key = rng.choice((b"a", b"m", b"z"))
+        changes = (
+            PutRequest(key=key, lease=1),
+            PutRequest(key=key),
+            grant(key, kind=rng.choice((READ, WRITE))),
+            pb.AuthRoleRevokePermissionRequest(role="r", key=key),
+        )
+        member.apply(rng.choice(changes), "root")
+        expected = all(is_allowed(member.applier, PutRequest(key=each)) for each in keys)
+        assert is_allowed(member.applier, LeaseKeepAliveRequest(1)) == expected
