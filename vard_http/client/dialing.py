@@ -6,6 +6,7 @@ address that drops packets, such as an IPv6 address without a route back.
 
 import asyncio
 import contextlib
+import errno
 import itertools
 import os
 import socket
@@ -14,6 +15,7 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final, TypeAlias, TypeVar
+from urllib.parse import SplitResult, urlsplit
 
 FALLBACK_DELAY_SECONDS: Final = 0.3
 """The next address is tried after this long, or as soon as an attempt has failed."""
@@ -44,6 +46,19 @@ async def create_connection(
     )
 
 
+def split_url(url: str) -> SplitResult:
+    """Parses a member's URL. Raises OSError, like a failed connection, if it cannot be dialed.
+
+    The member list holds what Go's parser accepts, which is more than Python's does.
+    """
+    try:
+        parts = urlsplit(url)
+        _ = parts.port  # This checks its range.
+    except ValueError as error:
+        raise OSError(errno.EINVAL, f"invalid URL: {error}") from None
+    return parts
+
+
 async def connect(host: str, port: int) -> socket.socket:
     """Returns a connected, non-blocking socket. Raises the OSError of the first address."""
     return await _connect_to_any(await _resolve(host, port))
@@ -68,6 +83,10 @@ def connect_blocking(host: str, port: int, timeout: float) -> socket.socket:
 
 
 async def _resolve(host: str, port: int) -> Iterable[_AddressInfo]:
+    try:
+        host.encode("idna")  # The resolver does the same, but its error is not an OSError.
+    except UnicodeError:
+        raise socket.gaierror(socket.EAI_NONAME, "invalid host name") from None
     with contextlib.suppress(socket.gaierror):  # An IP address needs no resolver thread.
         return socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
     return await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Sequence
 from urllib.parse import quote as percent_encode
 
 from vard_http.gocompat.govalues import quote
+from vard_http.sizes import MAX_PEER_URLS_BYTES
 
 MAX_PORT = 65535
 
@@ -32,6 +33,20 @@ def parse_urls(texts: Iterable[str], schemes: Sequence[str] = _DEFAULT_SCHEMES) 
     if not urls:
         raise ValueError("no valid URLs given")
     return urls
+
+
+def parse_peer_urls(texts: Sequence[str]) -> tuple[str, ...]:
+    """Works like `parse_urls` for URLs that enter the member list and the peers' handshake."""
+    try:
+        size = len(",".join(texts).encode())
+    except UnicodeEncodeError:
+        raise ValueError("peer URLs must be UTF-8") from None
+    if size <= MAX_PEER_URLS_BYTES:
+        urls = parse_urls(texts)
+        # Escaping can make a host longer.
+        if len(",".join(urls).encode()) <= MAX_PEER_URLS_BYTES:
+            return urls
+    raise ValueError(f"the peer URLs of a member may have {MAX_PEER_URLS_BYTES} bytes together")
 
 
 def parse_client_urls(texts: Iterable[str]) -> tuple[str, ...]:

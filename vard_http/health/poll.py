@@ -86,7 +86,7 @@ class Prober:
         if members.status == HTTPStatus.NOT_FOUND:  # the v2 API is disabled
             other = await self.get(address, "/vard/members")
             members = members if isinstance(other, PollFailure) else other
-        if sum(len(response.body) for response in (status, metrics, members)) > MAX_SAMPLE_BYTES:
+        if len(status.body) + len(metrics.body) > MAX_SAMPLE_BYTES:
             return PollFailure("response too large")
         # The member list may be missing, as on etcd without the v2 API.
         for path, response in (("/debug/vars", status), ("/metrics", metrics)):

@@ -14,9 +14,8 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import cast
-from urllib.parse import urlsplit
 
-from vard_http.client.dialing import create_connection
+from vard_http.client.dialing import create_connection, split_url
 from vard_http.logger import Logger
 from vard_http.peer import handshake as hs
 from vard_http.peer.codec import FrameDecoder, FrameError, encode_frame
@@ -230,7 +229,7 @@ class Peer:
         self, url: str, opened: contextlib.AsyncExitStack
     ) -> tuple[asyncio.Transport, asyncio.Future[None]]:
         """Opens a connection that `opened` will abort. Returns it with a future for its closing."""
-        parts = urlsplit(url)
+        parts = split_url(url)
         request = hs.encode_request(self.make_handshake(self.member_id), parts.netloc)
         transport, protocol = await create_connection(
             lambda: _Connection(request, self.on_message),

@@ -150,7 +150,7 @@ def resolve_address(address: str) -> str:
     host, _, port = address.rpartition(":")
     try:
         results = socket.getaddrinfo(host.strip("[]"), port, type=socket.SOCK_STREAM)
-    except OSError:
+    except (OSError, UnicodeError):
         return address
     *_, socket_address = min(results, key=lambda result: result[0] != socket.AF_INET)
     return f"{socket_address[0]}:{port}"

@@ -8,7 +8,7 @@ import msgspec
 import orjson
 
 from vard_http.config.identity import format_id
-from vard_http.config.urls import parse_urls
+from vard_http.config.urls import parse_peer_urls
 from vard_http.gocompat.gojson import read_peer_urls
 from vard_http.logger import Logger
 from vard_http.replica import MemberConflict, MemberRemoved, MembershipError, MemberUnknown
@@ -71,7 +71,7 @@ async def _change_membership(service: Service, request: Request, member: int) ->
                 415, b"Bad Content-Type %b, accept application/json" % media_type
             )
         try:
-            peer_urls = parse_urls(read_peer_urls(request.body))
+            peer_urls = parse_peer_urls(read_peer_urls(request.body))
         except ValueError as error:
             return message_response(400, str(error))
     try:

@@ -3,10 +3,10 @@
 A change responds with the list of all members once it has been applied on this member.
 """
 
-from collections.abc import Awaitable, Iterable
+from collections.abc import Awaitable, Sequence
 from typing import Final, TypeVar
 
-from vard_http.config.urls import parse_urls
+from vard_http.config.urls import parse_peer_urls
 from vard_http.replica import MembershipError, ServerReplica
 from vard_http.statemachine import UnsupportedByCluster
 from vard_http.v3.mvcc import errors
@@ -98,9 +98,10 @@ class ClusterService:
 
     async def update(self, call: Call, request: pb.MemberUpdateRequest) -> pb.MembersResponse:
         await self._authorizer.authorize(call, request)
-        # The URLs are only validated, because etcd keeps their order. (It crashes on invalid ones.)
-        _parse_peer_urls(request.peerURLs)
-        change = self._replica.reconfiguration.update(request.ID, tuple(request.peerURLs))
+        _parse_peer_urls(request.peerURLs)  # etcd crashes on invalid ones.
+        # They are normalized one by one, because etcd keeps their order.
+        urls = tuple(_parse_peer_urls([url])[0] for url in request.peerURLs)
+        change = self._replica.reconfiguration.update(request.ID, urls)
         return await self._members_after(change)
 
     async def promote(self, call: Call, request: pb.MemberPromoteRequest) -> pb.MembersResponse:
@@ -131,9 +132,9 @@ class ClusterService:
         return header
 
 
-def _parse_peer_urls(urls: Iterable[str]) -> tuple[str, ...]:
+def _parse_peer_urls(urls: Sequence[str]) -> tuple[str, ...]:
     try:
-        return parse_urls(urls)
+        return parse_peer_urls(urls)
     except ValueError:
         raise StatusError(INVALID_ARGUMENT, "etcdserver: given member URLs are invalid") from None
 

@@ -10,9 +10,9 @@ import re
 from collections.abc import Callable
 from ssl import SSLContext
 from typing import Final, NamedTuple
-from urllib.parse import SplitResult, urlsplit
+from urllib.parse import SplitResult
 
-from vard_http.client.dialing import create_connection
+from vard_http.client.dialing import create_connection, split_url
 
 CONNECT_TIMEOUT_SECONDS: Final = 5.0
 
@@ -59,7 +59,7 @@ class PeerHttpClient:
 
         Raises OSError, also for a body of more than `max_bytes`.
         """
-        parts = urlsplit(url)
+        parts = split_url(url)
         request = _REQUEST % (parts.path.encode(), parts.netloc.encode(), len(body), body)
         idle = self._idle.setdefault((parts.scheme, parts.netloc), [])
         if idle:
