@@ -1,7 +1,7 @@
 """This module writes the output of the command-line tools.
 
 Keys, values and names come from other users and must not be able to control the terminal, so
-control characters are escaped there. A pipe or a file gets the bytes unchanged.
+control characters are escaped there. A pipe or a file gets keys and values unchanged.
 """
 
 import re
@@ -30,6 +30,11 @@ class Styled(NamedTuple):
 def escape_controls(text: str) -> str:
     r"""Replaces terminal control characters with escapes such as `\x1b` or `\u009b`."""
     return _UNSAFE.sub(_escape, text)
+
+
+def escape_name(name: str) -> str:
+    """Also escapes line breaks and tabs, with which a name could pass for several in a list."""
+    return re.sub(r"[\t\n\r]", _escape, escape_controls(name))
 
 
 def _escape(match: re.Match[str]) -> str:

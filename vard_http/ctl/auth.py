@@ -11,6 +11,7 @@ from vard_http.ctl.goflags import GoGroup
 from vard_http.ctl.options import exact_arguments, no_arguments, positional
 from vard_http.ctl.v2.accounts import V2Accounts
 from vard_http.ctl.v3.accounts import V3Accounts
+from vard_http.terminal import escape_name
 
 _pass_accounts = pass_backend(V2Accounts, V3Accounts)
 _parse_user_name = exact_arguments("Please provide a username")
@@ -65,7 +66,7 @@ def auth_status(accounts: Accounts) -> None:
 def list_users(accounts: Accounts) -> None:
     """List the users."""
     for name in accounts.users():
-        echo(name)
+        echo(escape_name(name))
 
 
 @user.command("get")
@@ -73,7 +74,8 @@ def list_users(accounts: Accounts) -> None:
 @_pass_accounts
 def get_user(accounts: Accounts, name: str) -> None:
     """Show a user's roles."""
-    echo(f"User: {name}\nRoles: {' '.join(accounts.roles_of(name))}")
+    roles = " ".join(map(escape_name, accounts.roles_of(name)))
+    echo(f"User: {escape_name(name)}\nRoles: {roles}")
 
 
 @user.command("add")
@@ -141,7 +143,7 @@ def _change_roles(
 def list_roles(accounts: Accounts) -> None:
     """List the roles."""
     for name in accounts.roles():
-        echo(name)
+        echo(escape_name(name))
 
 
 @role.command("get")
@@ -150,9 +152,9 @@ def list_roles(accounts: Accounts) -> None:
 def get_role(accounts: Accounts, name: str) -> None:
     """Show a role's permissions."""
     details = accounts.role(name)
-    echo(f"Role: {details.name}")
-    echo("\n\t".join(["KV Read:", *details.read]))
-    echo("\n\t".join(["KV Write:", *details.write]))
+    echo(f"Role: {escape_name(details.name)}")
+    echo("\n\t".join(["KV Read:", *map(escape_name, details.read)]))
+    echo("\n\t".join(["KV Write:", *map(escape_name, details.write)]))
 
 
 @role.command("add")
