@@ -15,7 +15,7 @@ The name of a kind is stored in the log and ends with the version that introduce
 
 import struct
 from collections.abc import Callable
-from typing import Any, Final, NamedTuple, cast
+from typing import Any, Final, NamedTuple
 
 from vard_http.v3.mvcc import old_limits, validation
 from vard_http.v3.mvcc.auth_store import AUTH_WRITE_REQUESTS
@@ -128,17 +128,18 @@ def request_size(body: bytes) -> int:
     return len(body) - _HEADER.size - address_length
 
 
-def lease_change(body: bytes, kind: str) -> pb.LeaseGrantRequest | pb.LeaseRevokeRequest | None:
-    """Returns the request of a command that grants or revokes a lease, without decoding others."""
+def lease_or_alarm_request(body: bytes, kind: str) -> Message | None:
+    """Returns the request of a command that changes leases or alarms, without decoding others."""
     if kind == KIND_ACCESS:
         _, body = split_user_command(body)
     elif kind != KIND_V3:
         return None
     operation_number = body[0]
-    if _BY_NUMBER[operation_number].request not in (pb.LeaseGrantRequest, pb.LeaseRevokeRequest):
+    wanted = (pb.LeaseGrantRequest, pb.LeaseRevokeRequest, pb.AlarmRequest)
+    if _BY_NUMBER[operation_number].request not in wanted:
         return None
     _, request = _decode(body)
-    return cast(pb.LeaseGrantRequest | pb.LeaseRevokeRequest, request)
+    return request
 
 
 def check_command(body: bytes, kind: str = KIND_V3) -> None:

@@ -221,14 +221,25 @@ class Lessor:
             # Keepalives that arrived after this round began are still waiting for their own round.
             cutoff = min(began, term.clock.advance(self._monotonic_ns()))
             leases = self._replica.v3.store.leases
-            for lease_id in term.deadlines.due(cutoff):
-                self._expire(term, leases.find(lease_id), cutoff)
+            if not self._replica.v3.store.alarms.has(pb.AlarmType.CORRUPT):
+                for lease_id in term.deadlines.due(cutoff):
+                    self._expire(term, leases.find(lease_id), cutoff)
             if self._writes_checkpoints:
                 term.checkpointer.write_due(term.clock.read(self._monotonic_ns()))
         if compact_to:
             with contextlib.suppress(UnsupportedByCluster):
                 command = self._command(pb.CompactionRequest(revision=compact_to))
-                self._replica.propose_as_leader(command, lambda _: None)
+                self._replica.propose_as_leader(
+                    command, lambda _: None, partial(self._may_change_data, term)
+                )
+
+    def _may_change_data(self, term: _Term) -> bool:
+        """Returns False if an entry that is appended now could be applied under a CORRUPT alarm.
+
+        The cluster's own commands bypass alarms when they are applied, so this is the only check.
+        """
+        corrupt = pb.AlarmType.CORRUPT
+        return not (self._replica.v3.store.alarms.has(corrupt) or term.unapplied.raises(corrupt))
 
     def _expire(self, term: _Term, lease: Lease, cutoff: int) -> None:
         """Proposes to revoke a lease. If that fails, a later check finds the lease again."""
@@ -240,6 +251,7 @@ class Lessor:
                 store.leases.get(lease.id) is lease
                 and term.deadlines.is_expired(lease, cutoff)
                 and not term.unapplied.revokes(lease.id)
+                and self._may_change_data(term)
             )
 
         def done(outcome: object) -> None:

@@ -1,7 +1,7 @@
 """This module finds lease grants and revocations in the unapplied part of the leader's log.
 
 The leader (lessor.py) must not renew or report on a lease whose state such an entry is about to
-change.
+change. Nor may it let a lease expire behind an entry that raises the CORRUPT alarm.
 """
 
 from collections import deque
@@ -10,11 +10,17 @@ from vard_http.raft import NORMAL, Entry
 from vard_http.replica import ServerReplica
 from vard_http.statemachine import REQUEST_NUMBER_BYTES, appliers
 from vard_http.v3.mvcc.batches import KIND_BATCH, decode_batch
-from vard_http.v3.mvcc.commands import lease_change
-from vard_http.v3.pb.messages import LeaseGrantRequest, LeaseRevokeRequest
+from vard_http.v3.mvcc.commands import lease_or_alarm_request
+from vard_http.v3.pb.messages import (
+    AlarmAction,
+    AlarmRequest,
+    AlarmType,
+    LeaseGrantRequest,
+    LeaseRevokeRequest,
+)
 
 _Change = tuple[type, int]
-"""A _Change has the type of the request and the id of the lease."""
+"""A _Change has the type of the request and the id of the lease, or the type of the alarm."""
 
 
 class UnappliedLeaseChanges:
@@ -39,6 +45,11 @@ class UnappliedLeaseChanges:
         """Returns whether an unapplied entry would revoke this lease."""
         self._update()
         return (LeaseRevokeRequest, lease) in self._last_index
+
+    def raises(self, alarm: AlarmType) -> bool:
+        """Returns whether an unapplied entry would raise this alarm."""
+        self._update()
+        return (AlarmRequest, alarm) in self._last_index
 
     def _update(self) -> None:
         """Forgets the entries that have been applied, and reads those that have been appended."""
@@ -68,7 +79,10 @@ def _changes_in(entry: Entry) -> list[_Change]:
     if command.kind == KIND_BATCH:
         requests = [write.request for write in decode_batch(command.body).writes]
     else:
-        requests = [lease_change(command.body, command.kind)]
+        requests = [lease_or_alarm_request(command.body, command.kind)]
+    match requests:
+        case [AlarmRequest(action=AlarmAction.ACTIVATE, alarm=alarm)]:
+            return [(AlarmRequest, alarm)]
     return [
         (type(request), request.ID)
         for request in requests

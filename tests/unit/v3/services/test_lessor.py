@@ -374,3 +374,21 @@ async def test_a_lagging_follower_does_not_report_a_live_lease_as_missing(tmp_pa
         await allow_lease_checks(5)
         follower.slow = False
         assert (await response).grantedTTL == 600
+
+
+@pytest.mark.parametrize("is_applied", [True, False])
+async def test_no_lease_expires_under_a_corrupt_alarm(tmp_path, is_applied):
+    async with cluster(tmp_path) as (_, leader, _, _):
+        await leader.grant(7, 100)
+        raised = leader.propose(pb.AlarmRequest(pb.AlarmAction.ACTIVATE, 1, pb.AlarmType.CORRUPT))
+        if is_applied:
+            await raised
+        leader.age_leases(200)
+        # A check ends before the next Ready cycle.
+        leader.lessor._decide(leader.lessor._current_term(), 200 * 10**9, 1, is_leader=True)
+        await raised
+        await allow_lease_checks(5)
+        assert leader.has(7)
+        assert leader.host.store.revisions.compacted < 1
+        leader.propose(pb.AlarmRequest(pb.AlarmAction.DEACTIVATE, 1, pb.AlarmType.CORRUPT))
+        await until(lambda: not leader.has(7))
