@@ -17,7 +17,7 @@ from vard_http.gocompat.encoding import KEYS_PREFIX
 from vard_http.httpapi.scans import read_when_storage_idle
 from vard_http.replica import ServerReplica
 from vard_http.v2.api.service import Service
-from vard_http.v2.store import Node
+from vard_http.v2.store import Event, Node
 from vard_http.v3.mvcc.deferred import read_batches
 from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.mvcc.key_history import V2, V3, Change, HistoryRules
@@ -285,6 +285,9 @@ async def _v3_values_at(
 
 async def _require_history_from(replica: ServerReplica, query: HistoryQuery, time_ns: int) -> None:
     """Raises HistoryUnavailable unless the history goes back to `query.then`, or else `time_ns`."""
+    expired = _last_expired_event(replica) if query.api == V2 else None
+    if expired and (expired.now > time_ns if query.then is None else expired.index > query.then):
+        raise HistoryUnavailable(_BEGINS_AT.format(expired.index))
     oldest = await _oldest_change(replica, query.api)
     if oldest is None and query.api == V3:
         start = replica.v3.store.revisions.obsolete.history_start
@@ -294,6 +297,16 @@ async def _require_history_from(replica: ServerReplica, query: HistoryQuery, tim
     has_gap = oldest.at > time_ns if query.then is None else oldest.revision > query.then + 1
     if has_gap:
         raise HistoryUnavailable(_BEGINS_AT.format(oldest.revision))
+
+
+def _last_expired_event(replica: ServerReplica) -> Event | None:
+    """Returns the last v2 change that is too old. An empty table cannot show that there was one."""
+    expired_before = replica.storage.history.expired_before
+    last = None
+    for event in replica.store.history.since(0):
+        if event.now < expired_before and event.path.startswith(KEYS_PREFIX) and not event.refresh:
+            last = event
+    return last
 
 
 async def _oldest_change(replica: ServerReplica, api: int) -> Change | None:

@@ -126,7 +126,7 @@ class SqliteKeyHistory:
         self._database = database
         self._row_bytes = 0
         """The history in the v3 rows has this size; see `share_limits`."""
-        self._last_v3_write_at = 0
+        self._now = 0
         self.excluded: tuple[bytes, ...] = DEFAULT_EXCLUDED_PREFIXES
         """Changes of keys with these prefixes are not recorded."""
         self.purges: Sequence[Purge] = ()
@@ -140,7 +140,7 @@ class SqliteKeyHistory:
         """This records how far writing and adding had come at the last `check_idle`."""
         self._idle = False
         self._expiry_due = False
-        """This is True if writes of v3 keys have pushed the oldest span beyond a limit."""
+        """This is True if time or writes of v3 keys have pushed the oldest span beyond a limit."""
         self._max_bytes = HISTORY_BYTES
         self._max_age_ns = HISTORY_AGE_NANOSECONDS
         self.is_enabled = True
@@ -184,7 +184,7 @@ class SqliteKeyHistory:
                     size = 0
 
     def set_limits(self, size: int, age: int) -> None:
-        """Retains at most `size` bytes, and no change `age` nanoseconds older than the latest one.
+        """Retains at most `size` bytes, and no change that is older than `age` nanoseconds.
 
         If either limit is 0, the history is disabled and deleted.
         """
@@ -208,9 +208,9 @@ class SqliteKeyHistory:
         row_bytes = self._max_bytes - min(self.size, self._max_bytes // 2)
         return HistoryRules(row_bytes, self._max_age_ns, self.excluded, self.purges)
 
-    def share_limits(self, row_bytes: int, last_write_at: int) -> None:
+    def share_limits(self, row_bytes: int, now: int) -> None:
         self._row_bytes = row_bytes
-        self._last_v3_write_at = last_write_at
+        self._now = now
 
     @property
     def _table_limit_bytes(self) -> int:
@@ -218,14 +218,20 @@ class SqliteKeyHistory:
         return self._max_bytes - min(self._row_bytes, self._max_bytes // 2)
 
     def _is_expired(self, now: int) -> bool:
-        """Returns whether the oldest span is beyond a limit. `now` is the time of a change."""
+        """Returns whether the oldest span is beyond a limit at the time `now`."""
         if not self._spans:
             return False
         return self.size > self._table_limit_bytes or self._spans[0].at < now - self._max_age_ns
 
+    @property
+    def expired_before(self) -> int:
+        """Returns the time before which changes are too old, in nanoseconds since 1970."""
+        return self._now - self._max_age_ns
+
     def _is_hidden(self, change: Change) -> bool:
-        """Returns whether a change is of an excluded key or has been purged."""
-        if change.key.startswith(self.excluded):
+        """Returns whether a change is of an excluded key, too old or purged."""
+        # A span is deleted only when its last change is too old.
+        if change.key.startswith(self.excluded) or change.at < self.expired_before:
             return True
         return bool(self.purges) and any(purge.covers(change) for purge in self.purges)
 
@@ -400,7 +406,7 @@ class SqliteKeyHistory:
             progress = (self._next, self._open_batch.count)
         self._idle = progress is not None and progress == self._last_idle_check
         self._last_idle_check = progress
-        self._expiry_due = self._is_expired(self._last_v3_write_at)
+        self._expiry_due = self._is_expired(self._now)
 
     def write(self, connection: sqlite3.Connection) -> None:
         """Writes up to _BATCHES_PER_WRITE pending batches in the caller's transaction."""
@@ -418,8 +424,8 @@ class SqliteKeyHistory:
                 remaining -= 1
         self._has_leftover = bool(self._pending)
         if self._expiry_due:
-            self._expire(connection, self._last_v3_write_at)
-            self._expiry_due = self._is_expired(self._last_v3_write_at)
+            self._expire(connection, self._now)
+            self._expiry_due = self._is_expired(self._now)
 
     def _insert(self, connection: sqlite3.Connection, batch: _Batch) -> None:
         if not batch.count:
@@ -440,7 +446,7 @@ class SqliteKeyHistory:
         self._expire(connection, batch.at)
 
     def _expire(self, connection: sqlite3.Connection, now: int) -> None:
-        """Deletes some of the spans that are beyond the limits. `now` is the time of a change."""
+        """Deletes some of the spans that are beyond the limits at the time `now`."""
         self._restore_counters_on_rollback()
         last = 0
         for _ in range(_SPANS_PER_EXPIRY):

@@ -193,20 +193,21 @@ class V3Applier:
         if self.hub.is_watched and self.hub.publish(changes):
             self._on_work()
 
-    def sweep(self) -> bool:
+    def sweep(self, now: int = 0) -> bool:
         """Does a slice of the work that follows a compaction, and returns whether more remains.
 
-        It changes what the storage will write, so it must not run during a write.
+        It changes what the storage will write, so it must not run during a write. The key history
+        ages by `now`, in nanoseconds since 1970.
         """
         revisions = self.store.revisions
         is_ahead = revisions.rows.pending_drops >= MAX_PENDING_DROPS
         if self._sweep_holds or revisions.is_writing or is_ahead:
             return revisions.release_compacted(SWEEP_SLICE_ROWS)
-        more = revisions.sweep(SWEEP_SLICE_ROWS, self.history_rules)
+        more = revisions.sweep(SWEEP_SLICE_ROWS, self.history_rules, now)
         if revisions.rows.pending_drops:
             self.store.persist_history()
         if self._history is not None and not more:
-            self._history.share_limits(revisions.obsolete.retained_bytes, revisions.at)
+            self._history.share_limits(revisions.obsolete.retained_bytes, now)
         return more
 
     def has_swept(self, compacted: int) -> bool:

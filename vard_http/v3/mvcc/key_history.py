@@ -110,11 +110,8 @@ class KeyHistory(Protocol):
     def rules(self) -> HistoryRules:
         """Returns the rules for the v3 rows. Their share of the size limit is at least half."""
 
-    def share_limits(self, row_bytes: int, last_write_at: int) -> None:
-        """Reports the size of the v3 rows' history and the time of the last v3 write.
-
-        The limits apply to both APIs together, so either can make records expire.
-        """
+    def share_limits(self, row_bytes: int, now: int) -> None:
+        """Reports the size of the v3 rows' history and the time. Either can make records expire."""
 
     @property
     def is_enabled(self) -> bool:

@@ -47,6 +47,10 @@ NEVER_COMPACTED: Final = -1
 
 NO_HISTORY: Final = HistoryRules()
 
+# Finding the rows that are too old for the history reads from the disk, so not every sweep does it.
+_AGE_CHECKS_PER_RETENTION: Final = 100
+_MAX_AGE_CHECK_INTERVAL_NS: Final = 60 * 10**9
+
 # One slice of a fingerprint covers at most this many keys and bytes.
 _HASH_SLICE_KEYS: Final = 500
 _HASH_SLICE_BYTES: Final = 1 << 20
@@ -96,8 +100,8 @@ class Revisions:
         self.obsolete = ObsoleteRows()
         self.swept_to = NEVER_COMPACTED
         """Every row that a compaction at this revision frees is dropped or part of the history."""
-        self._expiry = (NEVER_COMPACTED, 0)
-        """This is a compaction revision, and the revision that was too old for the history then."""
+        self._expiry = (0, 0)
+        """This is a time, and the revision that was too old for the history then."""
 
     @property
     def is_writing(self) -> bool:
@@ -372,16 +376,17 @@ class Revisions:
         self.size -= self.obsolete.retain(self.compacted, limit)
         return self.size_includes_compacted
 
-    def sweep(self, limit: int, rules: HistoryRules = NO_HISTORY) -> bool:
+    def sweep(self, limit: int, rules: HistoryRules = NO_HISTORY, now: int = 0) -> bool:
         """Examines up to `limit` compacted rows, and drops those that are not to stay as history.
 
-        Returns whether more may remain.
+        `now` is in nanoseconds since 1970. Returns whether more may remain.
         """
         if not self.obsolete.has_checked(rules):
             self.swept_to = NEVER_COMPACTED
         has_readable = self.release_compacted(limit)
         boundary = self.readers.oldest(self.compacted)
-        rows, more = self.obsolete.take_droppable(rules, boundary, self._expired(rules), limit)
+        expired = self._expired(rules, now)
+        rows, more = self.obsolete.take_droppable(rules, boundary, expired, limit)
         sizes = {}
         for row in rows:
             item = row.item
@@ -396,14 +401,16 @@ class Revisions:
         self.swept_to = max(self.swept_to, boundary)
         return False
 
-    def _expired(self, rules: HistoryRules) -> int:
-        """Returns the last revision that is too old for the history, as of the last compaction."""
+    def _expired(self, rules: HistoryRules, now: int) -> int:
+        """Returns the last revision that is too old for the history."""
         if not rules.max_row_bytes:
             return self.compacted
-        compacted, expired = self._expiry
-        if compacted != self.compacted and self.at:
-            expired = self.revision_at(self.at - rules.max_age_ns)
-            self._expiry = (self.compacted, expired)
+        searched_at, expired = self._expiry
+        interval = min(rules.max_age_ns // _AGE_CHECKS_PER_RETENTION, _MAX_AGE_CHECK_INTERVAL_NS)
+        # The clock may also have been set back.
+        if expired < self.compacted and abs(now - searched_at) > interval:
+            expired = self.revision_at(now - rules.max_age_ns)
+            self._expiry = (now, expired)
         return expired
 
     def is_hidden(self, row: Row, compacted: int, rules: HistoryRules) -> bool:

@@ -66,7 +66,7 @@ class Compactor:
             replica.when_free(self._work)
             return
         self._end_slow_readers()
-        if self._applier.sweep():
+        if self._applier.sweep(replica.clock.time_ns()):
             self._loop.call_soon(self._work)
             return
         self._notify()

@@ -126,7 +126,7 @@ def overwritten(rows, keys, times):
 
 
 def sweep_all(revisions, rules):
-    while revisions.sweep(3, rules):
+    while revisions.sweep(3, rules, revisions.at):
         pass
     return [row.revision for row in revisions.rows.read(0)]
 
