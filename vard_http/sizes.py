@@ -10,7 +10,7 @@ MAX_PEER_URLS_BYTES: Final = 4096
 """A member sends all its peer URLs in the handshake, whose head is limited to 8 KiB."""
 
 MAX_ACCOUNT_BYTES: Final = 128 << 20
-"""A user or role is one record, which grows with each grant. A v2 event holds it twice."""
+"""A user or role is one record, which grows with each grant. A snapshot can hold it three times."""
 
 MAX_REQUEST_BYTES_CEILING: Final = 256 << 20
 """A higher --max-request-bytes counts as this."""

@@ -19,17 +19,18 @@ import msgspec
 from vard_http.backup.errors import TransferError
 from vard_http.files import atomic_write
 from vard_http.gocompat.encoding import KEYS_PREFIX
+from vard_http.sizes import MAX_MESSAGE_BYTES
 from vard_http.statemachine import ServerMachine
 from vard_http.statemachine.appliers import chunk_kind, decode_chunk
 from vard_http.v2.store import Directory, Node, Store, StoreSnapshotError, encode_store_snapshot
-from vard_http.v3.mvcc.apply import V3Applier, snapshot_applied_index
+from vard_http.v3.mvcc.apply import V3Applier
+from vard_http.v3.mvcc.snapshot import snapshot_applied_index
 
 MAGIC: Final = b"vard-http backup\n"
 VERSIONS: Final = (1, 2)
 """Version 2 also holds the state of the appliers, such as the v3 store (statemachine/appliers.py).
 """
 
-_MAX_FRAME_BYTES: Final = 1 << 28
 _LENGTH_BYTES: Final = 4
 
 
@@ -99,7 +100,7 @@ class ArchiveReader:
 
     def _read_frame(self) -> bytes:
         length = int.from_bytes(self._read_exactly(_LENGTH_BYTES), "big")
-        if length > _MAX_FRAME_BYTES:
+        if length > MAX_MESSAGE_BYTES:
             raise self._damaged(f"it declares a part of {length} bytes")
         return self._read_exactly(length)
 

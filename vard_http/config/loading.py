@@ -29,6 +29,7 @@ from vard_http.config.table import ETCD_SETTINGS
 from vard_http.config.validation import collect_warnings, may_be_proxy, validate
 from vard_http.config.vard_flags import translate_vard_flags
 from vard_http.gocompat.govalues import parse_bool, quote
+from vard_http.sizes import MAX_REQUEST_BYTES_CEILING
 
 _DEFAULTS = Config()
 
@@ -190,6 +191,7 @@ def _finalize(config: Config, raw_values: RawValues, warnings: list[str]) -> Con
         data_dir=f"{config.name}.vard" if uses_default_directory else config.data_dir,
         snapshot_count=config.snapshot_count or _DEFAULTS.snapshot_count,
         self_signed_cert_validity=config.self_signed_cert_validity or 1,
+        max_request_bytes=min(config.max_request_bytes, MAX_REQUEST_BYTES_CEILING),
         bcrypt_cost=config.bcrypt_cost or _DEFAULTS.bcrypt_cost,
         log_outputs=config.log_outputs or _DEFAULTS.log_outputs,
         warnings=(*warnings, *_no_effect_warnings(raw_values), *collect_warnings(config)),

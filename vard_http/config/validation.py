@@ -19,6 +19,7 @@ from vard_http.config.urls import (
     split_host_port,
 )
 from vard_http.gocompat.govalues import quote
+from vard_http.sizes import MAX_REQUEST_BYTES_CEILING
 
 MAX_ELECTION_TIMEOUT_MS = 50_000
 """etcd rejects longer election timeouts."""
@@ -83,6 +84,11 @@ def collect_warnings(config: Config) -> Iterator[str]:
         yield "a proxy does not speak vard's protocol: --listen-vard-urls has no effect on it"
     if config.logger != "zap" and config.log_format != "json":
         yield "--log-format has no effect with --logger=capnslog"
+    if config.max_request_bytes > MAX_REQUEST_BYTES_CEILING:
+        yield (
+            f"--max-request-bytes counts as {MAX_REQUEST_BYTES_CEILING}:"
+            " a larger request could not be replicated"
+        )
     if config.metrics not in ("basic", "extensive"):
         yield f"--metrics takes basic or extensive: {quote(config.metrics)} counts as basic"
     for listen_flag, advertise_flag in _ADVERTISE_FLAGS.items():

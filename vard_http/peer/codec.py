@@ -8,13 +8,10 @@ from collections.abc import Iterator, Sequence
 import msgspec
 
 from vard_http.raft import CONFIGURATION, AnyMessage, AppendEntries, InstallSnapshot, decode_data
+from vard_http.sizes import MAX_MESSAGE_BYTES
 
-MAX_FRAME_BYTES = 64 << 20
-"""This limit leaves space for the largest message, which always gets a frame of its own.
-
-The largest form body makes an entry of about 10 MiB, and a snapshot chunk may hold an event with
-two such values.
-"""
+MAX_FRAME_BYTES = MAX_MESSAGE_BYTES
+"""A large message always gets a frame of its own."""
 
 _LENGTH_BYTES = 4
 

@@ -21,6 +21,7 @@ from typing import Final, TypeAlias
 import msgspec
 
 from vard_http.raft import Change
+from vard_http.sizes import LARGE_MESSAGES
 from vard_http.statemachine import appliers, key_history, members, vard_sessions
 from vard_http.statemachine.appliers import Applier, ApplierCommand
 from vard_http.statemachine.key_history import AuthoredCommand, HistoryApplier
@@ -32,6 +33,7 @@ from vard_http.v2.store import Command as StoreCommand
 from vard_http.v2.store import Set, Store, StoreError, Sync, apply, decode, digest_in_slices, encode
 from vard_http.v2.store.command import CommandError, require_absolute_path
 from vard_http.v2.store.snapshot import StoreSnapshot, decode_store_snapshot, encode_store_snapshot
+from vard_http.v3.mvcc.apply import V3Applier
 
 Command: TypeAlias = StoreCommand | AuthoredCommand | ClientRequest | ApplierCommand
 
@@ -69,15 +71,14 @@ class ServerMachine:
         for applier in histories:
             self.store.register_recorder(applier.record)
             applier.register_support_check(self._supports_authors)
+        for each in appliers:
+            if isinstance(each, V3Applier):
+                each.register_support_check(self.supports)
 
     def _supports_authors(self) -> bool:
         if self._checked_cluster is not self.cluster:
             self._checked_cluster = self.cluster
-            try:
-                self.require_supported(key_history.KIND)
-                self._authors_supported = True
-            except UnsupportedByCluster:
-                self._authors_supported = False
+            self._authors_supported = self.supports(key_history.KIND)
         return self._authors_supported
 
     def encode(self, command: Command) -> bytes:
@@ -125,6 +126,14 @@ class ServerMachine:
             if member.name and kind not in member.commands:
                 raise UnsupportedByCluster(f"member {member.name} does not know {kind!r} yet")
 
+    def supports(self, kind: str) -> bool:
+        """Returns whether `require_supported` would pass."""
+        try:
+            self.require_supported(kind)
+        except UnsupportedByCluster:
+            return False
+        return True
+
     def apply(self, index: int, command: Command) -> object:
         """Applies a command. The outcome of a v2 command is an Event, None or a StoreError."""
         store = self.store
@@ -163,7 +172,7 @@ class ServerMachine:
         self.cluster = read_cluster(self.store)
 
     def publish_command(self, now: int, me: int, name: str, client_urls: Iterable[str]) -> Command:
-        attributes = members.attributes(name, client_urls, self._by_kind)
+        attributes = members.attributes(name, client_urls, (*self._by_kind, LARGE_MESSAGES))
         return Set(now, members.attributes_path(me), attributes)
 
     def due_commands(self, now: int, leader_seconds: float) -> Iterator[Command]:

@@ -90,7 +90,7 @@ def _fill(applier: V3Applier, database: DatabaseReader) -> list[str]:
     for _, value in database.bucket(b"authRoles"):
         role = decode(pb.Role, value)
         store.auth.roles[role.name] = role
-    for field, value in store.metadata().items():
+    for field, value in store.metadata():
         rows.set_metadata(field, value)
     applier.store = MvccStore(rows)  # a new store builds its indexes from the rows
     return [missing_leases_note(orphans)] if orphans else []

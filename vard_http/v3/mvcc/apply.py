@@ -5,8 +5,7 @@ the v3 section of a Raft snapshot.
 
 The store persists its own rows, so after a restart it may be ahead of the member's latest snapshot.
 It then skips the entries that it has already applied. Its snapshot section is needed only by
-members that start from another member's snapshot. The section consists of a header with the
-metadata, followed by the rows in order.
+members that start from another member's snapshot. snapshot.py has its format.
 
 A row is the stored form of one change of one v3 key (rows.py).
 """
@@ -16,8 +15,7 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import chain, takewhile
 from typing import Final
 
-import msgspec
-
+from vard_http.sizes import LARGE_MESSAGES
 from vard_http.v3.mvcc.auth_store import LoginListener
 from vard_http.v3.mvcc.batches import KIND_BATCH, apply_batch, check_batch, decode_batch
 from vard_http.v3.mvcc.checkpoints import KIND_CHECKPOINTS, decode_checkpoints
@@ -35,7 +33,13 @@ from vard_http.v3.mvcc.revisions import NO_HISTORY, WriteInProgress
 from vard_http.v3.mvcc.rows import Row, Rows
 from vard_http.v3.mvcc.slice_budget import Sliced
 from vard_http.v3.mvcc.sliced_txn import KIND_TXN, apply_sliced_txn, check_sliced_txn
-from vard_http.v3.mvcc.store import MvccStore, compacted_at, empty_metadata, stored_revision
+from vard_http.v3.mvcc.snapshot import (
+    encode_metadata,
+    encode_rows,
+    load_section,
+    snapshot_applied_index,
+)
+from vard_http.v3.mvcc.store import MvccStore
 from vard_http.v3.mvcc.watch_hub import WatchHub
 from vard_http.v3.pb.messages import CompactionResponse
 
@@ -46,40 +50,6 @@ SWEEP_SLICE_ROWS: Final = 1000
 
 MAX_PENDING_DROPS: Final = 4096
 """No further rows are dropped while the storage has this many left to delete."""
-
-
-class _SnapshotHeader(msgspec.Struct, array_like=True):
-    """This is the first chunk of the snapshot section. It holds everything except the rows."""
-
-    applied: int
-    metadata: dict[str, bytes]
-
-
-_encode: Final = msgspec.msgpack.Encoder().encode
-_decode_header: Final = msgspec.msgpack.Decoder(_SnapshotHeader).decode
-_decode_rows: Final = msgspec.msgpack.Decoder(list[Row]).decode
-
-
-def snapshot_applied_index(first_chunk: bytes) -> int:
-    """Returns the index of the last log entry that a snapshot's v3 section covers."""
-    return _decode_header(first_chunk).applied
-
-
-def snapshot_revision(first_chunk: bytes) -> int:
-    """Returns the revision of a snapshot's v3 section."""
-    return stored_revision(_decode_header(first_chunk).metadata)
-
-
-def with_revision(first_chunk: bytes, revision: int) -> bytes:
-    """Returns the first chunk of a v3 section whose store is at `revision` and compacted there."""
-    header = _decode_header(first_chunk)
-    header.metadata = compacted_at(header.metadata, revision)
-    return _encode(header)
-
-
-def empty_snapshot() -> bytes:
-    """Returns the only chunk of a v3 section without keys, which covers the first log entry."""
-    return _encode(_SnapshotHeader(1, empty_metadata(1)))
 
 
 class V3Applier:
@@ -109,8 +79,13 @@ class V3Applier:
         self._on_login: LoginListener | None = None
         self._txn: Sliced[object] | None = None
         """This has the remaining slices of a half-applied KIND_TXN command."""
+        self._supports: Callable[[str], bool] = lambda _: True
         self._sweep_holds = 0
         """This counts the snapshots and hashes in progress, during which no row may be dropped."""
+
+    def register_support_check(self, supports: Callable[[str], bool]) -> None:
+        """Is called by the machine that owns this applier, which knows the members' versions."""
+        self._supports = supports
 
     # The v3 services are created after this applier, so they register their listeners instead of
     # passing them to the constructor. The listeners also run while the log is replayed at startup.
@@ -231,12 +206,14 @@ class V3Applier:
         """Returns the snapshot chunks of the current state. They may be consumed later."""
         if not self.store.applied:
             return iter(())
-        header = _SnapshotHeader(self.store.applied, self.store.metadata())
+        metadata = encode_metadata(
+            self.store.applied, self.store.metadata(), may_split=self._supports(LARGE_MESSAGES)
+        )
         _, _, next_number = self.store.revisions.state()
         chunks = self._chunks(next_number)
         # Start the generator, so that sweeping pauses now and not when the first row is read.
         next(chunks)
-        return chain((_encode(header),), chunks)
+        return chain(metadata, chunks)
 
     @contextlib.contextmanager
     def pause_sweeping(self) -> Iterator[MvccStore]:
@@ -260,31 +237,22 @@ class V3Applier:
                 # The sweep may not have reached a row that must not leave this member.
                 if not revisions.is_hidden(row, compacted, rules):
                     chunk.append(row)
-                size += len(row.kv)
+                size += len(row.kv) + len(row.by)
                 if size >= SNAPSHOT_CHUNK_BYTES:
-                    yield _encode(chunk)
+                    yield encode_rows(chunk)
                     chunk = []
                     size = 0
-            yield _encode(chunk)
+            yield encode_rows(chunk)
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Replaces the store with a snapshot section, unless the stored rows are as recent."""
         chunks = iter(chunks)
         first = next(chunks, None)
-        if first is None:
-            return
-        header = _decode_header(first)
-        if header.applied <= self.store.applied:
+        if first is None or snapshot_applied_index(first) <= self.store.applied:
             return
         rows = self.store.revisions.rows
         self.store.revisions.readers.close_before(self.store.revisions.current + 1)
-        rows.clear()
-        self._txn = None
-        for chunk in chunks:
-            rows.add(_decode_rows(chunk))
-            rows.flush_excess()
-        for name, value in header.metadata.items():
-            rows.set_metadata(name, value)
+        load_section(first, chunks, rows)
         self.store = MvccStore(rows, self.store.counters)
         if self._on_login is not None:
             self.store.auth.set_login_listener(self._on_login)

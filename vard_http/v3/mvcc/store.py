@@ -12,6 +12,7 @@ import struct
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from heapq import heapify, heappop
+from itertools import chain
 from typing import Final
 
 import msgspec
@@ -124,13 +125,16 @@ class MvccStore:
             if self.leases.get(item.lease) is not None:
                 self.leases.move(item.key, 0, item.lease)
 
-    def metadata(self) -> dict[str, bytes]:
-        """Returns the whole state except the rows, as metadata entries."""
+    def metadata(self) -> Iterator[tuple[str, bytes]]:
+        """Returns the whole state as of this call except the rows, as metadata entries.
+
+        There may be millions of leases, so they are encoded as the result is read.
+        """
         state = {_STATE_NAME: self._encode_state()}
-        leases = {_lease_name(lease): _encode_ttl(lease) for lease in self.leases}
+        leases = ((_lease_name(lease), _encode_ttl(lease)) for lease in list(self.leases))
         if self.revisions.compacted > 0:
             state[_HISTORY_NAME] = self._encode_history()
-        return state | leases | self._optional_metadata()
+        return chain(state.items(), leases, self._optional_metadata().items())
 
     def _optional_metadata(self) -> dict[str, bytes]:
         """Returns the entries for checkpoints, users and alarms, which many stores lack."""

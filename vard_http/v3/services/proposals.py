@@ -18,6 +18,7 @@ from typing import Any, Final
 
 import msgspec
 
+from vard_http import sizes
 from vard_http.net.memory import MemoryBudget, Reservation
 from vard_http.replica import ReplicaError, ServerReplica
 from vard_http.replica.callbacks import Callback, run_callback
@@ -67,6 +68,7 @@ class Proposer:
         self, replica: ServerReplica, max_request_bytes: int, memory: MemoryBudget
     ) -> None:
         self._replica = replica
+        self._supports = replica.machine.supports
         self._max_request_bytes = max_request_bytes
         self._memory = memory
         self._batches: deque[_PendingBatch] = deque()
@@ -96,6 +98,8 @@ class Proposer:
             raise errors.TOO_LARGE.error()
         if size > LARGE_REQUEST_BYTES and self._memory.under_pressure:
             raise errors.TOO_MANY_REQUESTS.error()
+        if size > batches.MAX_BYTES:
+            self._check_replicable(size)
         batch = self._batches[-1] if self._batches else None
         if (
             batch is None
@@ -120,12 +124,11 @@ class Proposer:
             self._batches_supported = self._supports(batches.KIND_BATCH)
         return self._batches_supported
 
-    def _supports(self, kind: str) -> bool:
-        try:
-            self._replica.machine.require_supported(kind)
-        except UnsupportedByCluster:
-            return False
-        return True
+    def _check_replicable(self, size: int) -> None:
+        """Rejects a command that some member could not receive, as it would block later ones."""
+        is_current = self._supports(sizes.LARGE_MESSAGES)
+        if size > (sizes.MAX_COMMAND_BYTES if is_current else sizes.MAX_COMMAND_BYTES_BEFORE_0_8):
+            raise errors.TOO_LARGE.error()
 
     def _take_batches(self) -> Iterator[tuple[ApplierCommand, Callback]]:
         """Yields the command of each waiting batch, with the callback for its outcome."""
@@ -165,6 +168,7 @@ class Proposer:
     ) -> None:
         """Works like `propose`, with an entry for this request alone."""
         command = self._command_of(request, peer, user)
+        self._check_replicable(len(command.body))
         size = len(command.body) + _operations_of(request) * _DECODED_OPERATION_BYTES
         reservation = Reservation() if size > LARGE_REQUEST_BYTES else None
         if reservation is not None and self._memory.under_pressure:
