@@ -14,7 +14,6 @@ renames that into place. A crash therefore leaves either the old state or the ne
 the result before it merges the WAL.
 """
 
-import errno
 import os
 import sqlite3
 import struct
@@ -26,7 +25,7 @@ from typing import BinaryIO, Final
 
 from vard_http.files import fsync_directory
 from vard_http.storage import btree, files
-from vard_http.storage.errors import StorageError, StorageFull
+from vard_http.storage.errors import StorageError, StorageFull, is_full
 
 # These are the offsets of 32-bit fields in the file's header.
 _PAGE_COUNT: Final = 28
@@ -75,7 +74,7 @@ def enable(path: Path, draft: Path) -> None:
         fsync_directory(path.parent)
     except OSError as error:
         draft.unlink(missing_ok=True)
-        error_type = StorageFull if error.errno == errno.ENOSPC else StorageError
+        error_type = StorageFull if is_full(error) else StorageError
         raise error_type(f"{path} cannot be converted to auto-vacuum: {error}") from error
     problem = _check(path)
     if problem is not None:

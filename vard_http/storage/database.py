@@ -4,11 +4,10 @@ Only one connection ever writes or checkpoints, because SQLite before 3.51.3 can
 two do so in WAL mode. Any thread may use that connection, but never two at a time. `Database.read`
 goes through other connections, which only read (read_pool.py).
 
-The main file carries a mark, IN_USE or AT_REST, which records whether it is complete without its
-write-ahead log (WAL). files.py uses the mark to detect a lost WAL.
+No write starts before the main file is marked as incomplete without its write-ahead log (WAL), so
+that files.py detects a lost WAL. Each checkpoint removes the mark (mark.py).
 """
 
-import errno
 import os
 import shutil
 import sqlite3
@@ -30,6 +29,7 @@ from vard_http.storage.errors import (
     explain,
     is_full,
 )
+from vard_http.storage.mark import Mark
 from vard_http.storage.read_pool import ReadPool
 from vard_http.storage.sql import BUSY_TIMEOUT_MS, connect, connect_for_reading
 
@@ -133,13 +133,15 @@ class Database:
         self._wal_pages = 0
         self._commits = 0
         """This counts the commits since the last checkpoint."""
-        self._may_be_full = True
-        """This is True from startup, and after a write hit a full disk, until a checkpoint."""
+        self._is_marked = False
         self._checkpoint_pages = rng.choice(CHECKPOINT_PAGES)
         self._readers = ReadPool(partial(connect_for_reading, path))
         files.check_files(path)
         files.prefetch(path)
-        self._connection = connect(path)
+        try:
+            self._connect()
+        except sqlite3.Error as error:
+            raise StorageError(explain(error, path)) from error
         try:
             self._configure()
             self._check(migrations)
@@ -152,15 +154,27 @@ class Database:
             with suppress(StorageFull):
                 self.checkpoint()
         except sqlite3.Error as error:
-            self._connection.close()
+            self._disconnect()
             raise StorageError(explain(error, path)) from error
         except (LookupError, UnicodeError) as error:
             # sqlite3 and sqlite-utils raise these for corrupt table and column names.
-            self._connection.close()
+            self._disconnect()
             raise damaged(path, f"its schema is unreadable ({error})") from error
         except BaseException:
-            self._connection.close()
+            self._disconnect()
             raise
+
+    def _connect(self) -> None:
+        self._mark = Mark(self.path)
+        self._connection = connect(self.path)
+
+    def _disconnect(self) -> None:
+        """Closes the writing connection. SQLite merges and deletes the WAL, if the disk lets it."""
+        self._connection.close()
+        try:
+            self._mark.close()
+        except OSError as error:
+            raise self._fail(explain(error, self.path)) from error
 
     def _configure(self) -> None:
         for name, value, expected in _SETTINGS:
@@ -177,9 +191,11 @@ class Database:
         self._connection.execute(f"PRAGMA busy_timeout={BUSY_TIMEOUT_MS}").fetchall()
 
     def _reconnect(self) -> None:
-        self._connection = connect(self.path)
+        self._connect()
         self._configure()
         self._wait_for_locks()
+        with suppress(StorageFull):
+            self._prepare_write()
 
     def _check(self, migrations: "Migrations | None") -> None:
         """Checks the file's integrity and schema, and applies pending migrations."""
@@ -187,10 +203,8 @@ class Database:
         report = self.query("PRAGMA quick_check(1)")
         if report != [("ok",)]:
             raise damaged(self.path, " ".join(str(report[0][0]).split()))
-        # After a crash right after a checkpoint, the mark is still IN_USE. From here on, any close
-        # merges and removes the WAL, and the main file would then demand its WAL forever.
         with suppress(StorageFull):
-            self._set_mark(files.AT_REST)
+            self._prepare_write()
         _update_tables(self._connection, self.path, migrations)
 
     def _enable_auto_vacuum(self) -> None:
@@ -199,12 +213,11 @@ class Database:
         On a full disk the file stays as it is, and the next start tries again.
         """
         try:
-            # Closing removes the WAL, so the main file must not demand it.
-            self._set_mark(files.AT_REST)
+            self._prepare_write()
             self._merge_wal("TRUNCATE")
         except StorageFull:
             return
-        self._connection.close()
+        self._disconnect()
         with suppress(StorageFull):
             auto_vacuum.enable(self.path, files.wal_path(draft_path(self.path)))
         self._reconnect()
@@ -236,8 +249,7 @@ class Database:
         Raises StorageFull or StorageFailed if it cannot be committed. Any other exception rolls it
         back and propagates.
         """
-        if self._failure is not None:
-            raise StorageFailed(self._failure)
+        self._prepare_write()
         connection = self._connection
         try:
             connection.execute("BEGIN IMMEDIATE")
@@ -258,6 +270,24 @@ class Database:
         self._commits += 1
         self.count_written(size)
 
+    def _prepare_write(self) -> None:
+        """Marks the main file if necessary. Raises StorageFull or StorageFailed."""
+        if self._failure is not None:
+            raise StorageFailed(self._failure)
+        if self._is_marked:
+            return
+        try:
+            # The mark needs a transaction in the WAL. This one always writes the first page, and
+            # also clears the mark of earlier versions.
+            self._connection.execute("PRAGMA user_version=0")
+        except sqlite3.Error as error:
+            raise self._write_error(error) from error
+        try:
+            self._mark.set()
+        except OSError as error:
+            raise self._fail(explain(error, self.path)) from error
+        self._is_marked = True
+
     def on_rollback(self, undo: Callable[[], object]) -> None:
         """Registers `undo` to run if the open transaction rolls back. The latest one runs first.
 
@@ -267,8 +297,7 @@ class Database:
 
     def write(self, sql: str, parameters: Sequence[object], size: int) -> None:
         """Commits a single statement. It saves the hot path a BEGIN and a COMMIT."""
-        if self._failure is not None:
-            raise StorageFailed(self._failure)
+        self._prepare_write()
         try:
             self._connection.execute(sql, parameters)
         except sqlite3.Error as error:
@@ -297,10 +326,7 @@ class Database:
     def _write_error(self, error: sqlite3.Error) -> StorageError:
         """Returns the exception for a failed write. Any cause but a full disk is permanent."""
         message = explain(error, self.path)
-        if not is_full(error):
-            return self._fail(message)
-        self._may_be_full = True
-        return StorageFull(message)
+        return StorageFull(message) if is_full(error) else self._fail(message)
 
     def _fail(self, message: str) -> StorageFailed:
         """Makes all further writes fail, and returns the exception for this one."""
@@ -331,51 +357,37 @@ class Database:
     def checkpoint(self) -> int:
         """Merges the WAL into the main file and returns the number of frames that the WAL had.
 
-        The merge carries the IN_USE mark into the main file, and the next transaction in the WAL
-        clears it. Raises StorageFull if the main file cannot grow; the WAL then keeps its pages.
+        Raises StorageFull if the main file cannot grow; the WAL then keeps its pages.
         """
+        return self._checkpoint("PASSIVE")
+
+    def truncate_wal(self) -> None:
+        """Works like `checkpoint`, and also returns the WAL's space to the file system."""
+        self._checkpoint("TRUNCATE")
+
+    def _checkpoint(self, mode: str) -> int:
         # The checkpoint stays due if it fails.
         self._wal_pages = MAX_CHECKPOINT_PAGES
-        if self._may_be_full:
-            # The WAL might have space for setting the mark but not for clearing it. Merging it then
-            # would leave a file that is rejected at startup. A merged WAL is reused from its start,
-            # so merging first makes space for both.
-            self._merge_wal("PASSIVE")
-        try:
-            self._set_mark(files.IN_USE)
-        except StorageFull:
-            self._merge_wal("PASSIVE")
-            self._set_mark(files.IN_USE)
-        try:
-            frames = self._merge_wal("PASSIVE")
-        except StorageFull:
-            self._set_mark(files.AT_REST)
-            raise
-        self._set_mark(files.AT_REST)
-        self._may_be_full = False
-        # The WAL now holds only the page with the mark.
+        frames = self._merge_wal(mode)
+        self._prepare_write()
         self._wal_pages = 1
         self._commits = 0
         self._checkpoint_pages = rng.choice(CHECKPOINT_PAGES)
         return frames
 
-    def truncate_wal(self) -> None:
-        """Works like `checkpoint`, and also returns the WAL's space to the file system."""
-        # A file that is marked IN_USE is rejected at startup if its WAL is empty. So the merge that
-        # empties the WAL must carry AT_REST, which a checkpoint leaves there.
-        self.checkpoint()
-        self._merge_wal("TRUNCATE")
-        # This marks the file IN_USE again, so that a loss of the WAL is detected.
-        self.checkpoint()
-
     def _merge_wal(self, mode: str) -> int:
+        if self._failure is not None:
+            raise StorageFailed(self._failure)
+        self._is_marked = False
+        # A read that began before the last commit would make the merge skip pages.
+        self._readers.drain()
         for _ in range(_MAX_MERGE_ATTEMPTS):
             try:
                 rows = self._connection.execute(f"PRAGMA wal_checkpoint({mode})").fetchall()
             except sqlite3.Error as error:
                 raise self._write_error(error) from error
-            # A read that began before the last commit stops the merge. One that began before the
-            # end of the merge keeps the next transaction from reusing the WAL from its start.
+            # A read that began before the end of the merge keeps the next transaction from reusing
+            # the WAL from its start.
             self._readers.drain()
             busy, frames, merged = rows[0]
             if not busy and frames == merged:
@@ -388,8 +400,7 @@ class Database:
         SQLite moves pages from the end of the file into free ones. The file shrinks with the next
         checkpoint.
         """
-        if self._failure is not None:
-            raise StorageFailed(self._failure)
+        self._prepare_write()
         if not (self.space().pages and self.setting("auto_vacuum")):
             return False
         try:
@@ -419,16 +430,15 @@ class Database:
             raise
         try:
             with self._readers.disconnected():
-                self._connection.close()
+                self._disconnect()
                 # The old WAL must be durably gone, or SQLite could apply it to the new file.
+                files.wal_path(self.path).unlink(missing_ok=True)
                 fsync_directory(self.path.parent)
                 os.rename(draft, self.path)
                 fsync_directory(self.path.parent)
                 self._reconnect()
         except (OSError, sqlite3.Error, StorageError) as error:
             raise self._fail(f"{self.path} was not replaced by its copy: {error}") from error
-        with suppress(StorageFull):
-            self.checkpoint()
 
     def require_space_for_copy(self) -> None:
         """Raises StorageFull if the disk has no space for the copy that `rewrite` makes."""
@@ -456,31 +466,22 @@ class Database:
             with draft.open("rb") as file:
                 os.fsync(file.fileno())
         except (OSError, sqlite3.Error) as error:
-            full = error.errno == errno.ENOSPC if isinstance(error, OSError) else is_full(error)
-            error_type = StorageFull if full else StorageError
+            error_type = StorageFull if is_full(error) else StorageError
             raise error_type(self._copy_failure_message(error)) from error
         return draft
-
-    def _set_mark(self, value: int) -> None:
-        with self.transaction() as connection:
-            connection.execute(f"PRAGMA user_version={value}")
 
     def close(self) -> None:
         """Closes the database. Calling it again does nothing.
 
         It leaves a single file without a WAL, unless a write has failed or the disk is full.
         """
-        full = False
         # The last connection to close merges the WAL, and that must be the one that writes.
         self._readers.close()
         try:
+            # SQLite's own merge would not report an error.
             if self._failure is None:
-                self._set_mark(files.AT_REST)
-                self._merge_wal("TRUNCATE")
-        except StorageFull:
-            full = True
+                with suppress(StorageFull):
+                    self._merge_wal("TRUNCATE")
         finally:
-            self._connection.close()
             self._failure = f"{self.path} is closed"
-        if full:
-            files.mark_merged(self.path)
+            self._disconnect()

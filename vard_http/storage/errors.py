@@ -1,14 +1,19 @@
 """This module defines the storage errors. Each message says what is wrong and what to do."""
 
 import contextlib
+import errno
 import os
 import pwd
+import shlex
 import sqlite3
 from pathlib import Path
 
-REPLACE_MEMBER_ADVICE = (
-    "restore the data directory from a backup taken while this member was stopped, or remove the "
-    "member from the cluster and add it again with an empty data directory"
+_SPARE_MIB = 64
+"""A member that has this much space beyond its WAL can start, compact and accept writes."""
+
+_DISK_ADVICE = (
+    "check the disk, its free space and the kernel's log, then start again with the data directory"
+    " as it is"
 )
 
 _PRIMARY_CODE_MASK = 0xFF
@@ -34,20 +39,56 @@ class StorageFull(StorageError):
     """
 
 
-def is_full(error: sqlite3.Error) -> bool:
-    """Returns whether write(2) failed with ENOSPC. A failed fsync is an I/O error instead."""
+def is_full(error: sqlite3.Error | OSError) -> bool:
+    """Returns whether a call failed with ENOSPC. To SQLite, a failed fsync is an I/O error."""
+    if isinstance(error, OSError):
+        return error.errno in (errno.ENOSPC, errno.EDQUOT)
     return getattr(error, "sqlite_errorcode", None) == sqlite3.SQLITE_FULL
 
 
 def damaged(path: Path, what: str) -> StorageError:
     """Returns the error for a file whose content cannot be trusted."""
-    return StorageError(f"{path} is damaged: {what}; {REPLACE_MEMBER_ADVICE}")
+    return StorageError(
+        f"{path} is damaged: {what}; if the other members have a quorum, remove this member from"
+        " the cluster and add it again with an empty data directory; otherwise create a new cluster"
+        " with `vard-http restore`, from a backup or from the result of `vard-http salvage"
+        f" --data-dir {shlex.quote(str(path.parent))} FILE`; never start a member from an old copy"
+        " of its directory"
+    )
+
+
+def _space_advice(data_dir: Path) -> str:
+    # A checkpoint may have to add the whole WAL to the main file, and a replay then writes it anew.
+    wal_bytes = 0
+    with contextlib.suppress(OSError):
+        wal_bytes = sum(wal.stat().st_size for wal in data_dir.glob("*-wal"))
+    needed_mib = _SPARE_MIB + (2 * wal_bytes >> 20)
+    return (
+        f"free some space on this file system or enlarge it, by {needed_mib} MiB or more, or stop"
+        " the member and move its whole data directory to a larger one; delete no file in that"
+        " directory"
+    )
+
+
+def _access_advice(data_dir: Path) -> str:
+    """Finds out why a file could not be opened or created, which SQLite does not report."""
+    with contextlib.suppress(OSError):
+        stats = os.statvfs(data_dir)
+        if stats.f_files and not stats.f_favail:
+            return "this file system has no free inodes; delete files outside the data directory"
+        if not stats.f_bavail:
+            return _space_advice(data_dir)
+    return "give this user read and write access to the data directory, and check the disk"
 
 
 def unusable(data_dir: Path, error: OSError) -> StorageError:
     """Returns the error for a data directory that the operating system cannot access or create."""
     advice = "check its path and permissions"
-    if isinstance(error, PermissionError):
+    if is_full(error):
+        advice = _space_advice(data_dir)
+    elif error.errno == errno.EIO:
+        advice = _DISK_ADVICE
+    elif isinstance(error, PermissionError):
         with contextlib.suppress(OSError):
             user = _user_name(os.geteuid())
             owner = _user_name(data_dir.stat().st_uid)
@@ -66,25 +107,24 @@ def _user_name(uid: int) -> str:
         return str(uid)
 
 
-def explain(error: sqlite3.Error, path: Path) -> str:
+def explain(error: sqlite3.Error | OSError, path: Path) -> str:
     """Returns a message that says what `error` means for `path`, and what an operator can do."""
+    if is_full(error):
+        return f"{path}: {error}; {_space_advice(path.parent)}"
+    if isinstance(error, OSError):
+        return f"{path}: {error}; {_DISK_ADVICE}"
     if isinstance(error, sqlite3.ProgrammingError):
         return f"{path}: {error}"
     code = getattr(error, "sqlite_errorcode", None)
     primary_code = None if code is None else code & _PRIMARY_CODE_MASK
     match primary_code:
-        case sqlite3.SQLITE_FULL:
-            return f"{path}: {error}; free some space on this file system"
         case sqlite3.SQLITE_IOERR:
             name = getattr(error, "sqlite_errorname", "SQLITE_IOERR")
-            return (
-                f"{path}: {error} ({name}); check the disk and the kernel's log, then start again, "
-                f"and if the file is rejected: {REPLACE_MEMBER_ADVICE}"
-            )
+            return f"{path}: {error} ({name}); {_DISK_ADVICE}"
         case sqlite3.SQLITE_BUSY | sqlite3.SQLITE_LOCKED:
             return f"{path}: {error}; another program has the file open, close it and start again"
         case sqlite3.SQLITE_CANTOPEN | sqlite3.SQLITE_READONLY | sqlite3.SQLITE_PERM:
-            return f"{path}: {error}; give this user read and write access to the data directory"
+            return f"{path}: {error}; {_access_advice(path.parent)}"
         case _:
             # The statements are fixed, so any other failure is caused by the file's content.
             return str(damaged(path, str(error)))

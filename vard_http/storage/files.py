@@ -2,17 +2,16 @@
 
 SQLite treats the first bad frame of a WAL as its end, and a missing WAL as an empty one. Both are
 right after a crash. After bit rot or an incomplete copy they are wrong, and would silently discard
-acknowledged writes. The mark in the main file (`IN_USE` or `AT_REST`) and the frames' salts and
-checksums distinguish the cases:
+acknowledged writes. The main file is complete if it has the length that its header states
+(mark.py). That, and the frames' salts and checksums, distinguish the cases:
 
 | main file | WAL | cause | result |
 | --- | --- | --- | --- |
-| at rest | missing or empty | a clean shutdown | opened |
-| either mark | valid frames | the process was killed | opened; SQLite replays the WAL |
-| either mark | bad frames only in the last transaction | power loss in a write | it is truncated |
-| either mark | a bad frame followed by durable writes | bit rot | rejected |
-| in use | missing, or without a header | the WAL was lost or not copied | rejected |
-| shorter than its header says | missing | an incomplete copy | rejected |
+| complete | missing or empty | a shutdown, or a crash after a checkpoint | opened |
+| any | valid frames | the process was killed | opened; SQLite replays the WAL |
+| any | bad frames only in the last transaction | power loss in a write | it is truncated |
+| any | a bad frame followed by durable writes | bit rot | rejected |
+| incomplete | missing, or without a transaction | a lost WAL, or an incomplete copy | rejected |
 
 Nothing is ever repaired by guessing. These checks have to come first, because SQLite writes to a
 file merely by opening it in WAL mode.
@@ -29,20 +28,14 @@ from vard_http.storage.errors import StorageError, damaged
 APPLICATION_ID = 0x76617264
 """This is "vard" in ASCII. `PRAGMA application_id` marks the file as this program's with it."""
 
-IN_USE = 1
-"""This value of `PRAGMA user_version` means that the main file is incomplete without its WAL.
-
-Only a checkpoint carries it into the main file, and the first transaction after that sets AT_REST
-in the WAL. So any later merge of the WAL clears the mark, including SQLite's own merge on close.
-"""
-AT_REST = 0
+OLD_MARK = slice(60, 64)
+"""Versions up to 0.7 set this field, `PRAGMA user_version`, while the file needed its WAL."""
 
 # The header of the main file, as defined by SQLite's file format. All numbers are big-endian.
 _MAGIC = b"SQLite format 3\0"
 _HEADER_BYTES = 100
 _PAGE_SIZE = slice(16, 18)
 _PAGE_COUNT = slice(28, 32)
-_USER_VERSION = slice(60, 64)
 _APPLICATION_ID = slice(68, 72)
 
 _MIN_PAGE_BYTES = 512
@@ -78,6 +71,18 @@ class Frame(NamedTuple):
     checksums: tuple[int, int]
 
 
+class WalScan(NamedTuple):
+    """Describes the intact transactions at the start of a WAL, and what follows them."""
+
+    pages: dict[int, int]
+    """This maps page numbers to the offsets of their latest committed content."""
+    end: int
+    has_remains: bool
+    """Frames of an incomplete or altered transaction follow `end`."""
+    damage: str
+    """This is empty if a crash can explain those frames."""
+
+
 def wal_path(path: Path) -> Path:
     return path.with_name(path.name + "-wal")
 
@@ -100,17 +105,35 @@ def check_files(path: Path) -> None:
             f"{header[_APPLICATION_ID].hex()}); give this member a data directory of its own"
         )
     wal = wal_path(path)
-    journal = path.with_name(path.name + "-journal")
-    has_wal = wal.exists() and wal.stat().st_size > 0
-    expected = int.from_bytes(header[_PAGE_COUNT], "big") * page_size_of(header)
-    # A WAL or a rollback journal may hold the pages that the main file lacks.
-    if size < expected and not has_wal and not journal.exists():
-        raise damaged(path, f"it is truncated, {size} of {expected} bytes are left")
-    in_use = int.from_bytes(header[_USER_VERSION], "big") != AT_REST
-    if has_wal:
-        _check_wal(wal, in_use)
-    elif in_use:
-        raise damaged(path, f"{wal.name}, which holds its latest writes, is missing or empty")
+    content = wal.read_bytes() if wal.exists() else b""
+    scan = scan_wal(content)
+    if scan is not None and scan.damage:
+        raise damaged(wal, scan.damage)
+    if lacks_wal(header, size, scan):
+        if content:
+            raise damaged(wal, "it has no transaction" if scan else "its header is invalid")
+        expected = _stated_size(header)
+        if size < expected:
+            cause = f"it is truncated, {size} of {expected} bytes are left, or {wal.name} is lost"
+            raise damaged(path, cause)
+        raise damaged(
+            path,
+            f"{wal.name}, which holds its latest writes, is missing or empty (if it was moved or"
+            " not copied, put it back)",
+        )
+    if scan is not None and scan.has_remains:
+        _truncate_wal(wal, scan.end)
+
+
+def lacks_wal(header: bytes, size: int, scan: WalScan | None) -> bool:
+    """Returns whether a main file with this header and size needs more than the scanned WAL."""
+    if size != _stated_size(header):
+        return scan is None or not scan.pages
+    return scan is None and any(header[OLD_MARK])
+
+
+def _stated_size(header: bytes) -> int:
+    return int.from_bytes(header[_PAGE_COUNT], "big") * page_size_of(header)
 
 
 def prefetch(path: Path) -> None:
@@ -129,21 +152,6 @@ def page_size_of(header: bytes) -> int:
     """Returns the main file's page size. 65536 does not fit the field, and is stored as 1."""
     stored = int.from_bytes(header[_PAGE_SIZE], "big")
     return _MAX_PAGE_BYTES if stored == 1 else stored
-
-
-def mark_merged(path: Path) -> None:
-    """Clears `IN_USE` in a closed database if SQLite has merged and removed its WAL.
-
-    On a full disk the transaction that clears the mark can fail while the merge on close still
-    succeeds. The next start would then conclude that the WAL was lost.
-    """
-    if wal_path(path).exists():
-        return
-    with path.open("r+b") as file:
-        file.seek(_USER_VERSION.start)
-        file.write(AT_REST.to_bytes(_WORD_BYTES, "big"))
-        file.flush()
-        os.fsync(file.fileno())
 
 
 def write_wal(path: Path, pages: Mapping[int, bytes], page_count: int) -> None:
@@ -166,14 +174,11 @@ def write_wal(path: Path, pages: Mapping[int, bytes], page_count: int) -> None:
         os.fsync(file.fileno())
 
 
-def _check_wal(path: Path, required: bool) -> None:
-    """Raises StorageError if the WAL has lost durable writes, and truncates an unfinished one."""
-    content = path.read_bytes()
+def scan_wal(content: bytes) -> WalScan | None:
+    """Verifies the frames of a WAL. Returns None if it has no valid header."""
     header = content[:_WAL_HEADER_BYTES]
     if not _is_wal_header(header):
-        if required:
-            raise damaged(path, "its header is invalid")
-        return
+        return None
     page_size = int.from_bytes(header[_WAL_PAGE_SIZE], "big")
     # Frames with other salts are left over from before the WAL was last restarted.
     salts = header[_WAL_SALTS]
@@ -187,13 +192,19 @@ def _check_wal(path: Path, required: bool) -> None:
         if frames[number].salts == salts and frames[number].database_size:
             next_commit = number
             break
+    damage = ""
     if any(frame.salts == salts for frame in frames[next_commit + 1 :]):
-        raise damaged(path, f"frame {valid_count + 1} is altered, and durable writes follow it")
+        damage = f"frame {valid_count + 1} is altered, and durable writes follow it"
 
     commit_ends = (number + 1 for number in range(valid_count) if frames[number].database_size)
     committed_count = max(commit_ends, default=0)
-    if any(frame.salts == salts for frame in frames[committed_count:]):
-        _truncate_wal(path, _WAL_HEADER_BYTES + committed_count * (FRAME_HEADER_BYTES + page_size))
+    pages = {}
+    end = _WAL_HEADER_BYTES
+    for frame in frames[:committed_count]:
+        pages[frame.page] = end + FRAME_HEADER_BYTES
+        end += FRAME_HEADER_BYTES + page_size
+    has_remains = any(frame.salts == salts for frame in frames[committed_count:])
+    return WalScan(pages, end, has_remains, damage)
 
 
 def _truncate_wal(path: Path, size: int) -> None:

@@ -21,7 +21,8 @@ class FillableDisk:
         return getattr(self._connection, name)
 
     def execute(self, sql, *parameters):
-        autocommit = sql.startswith("INSERT") and not self._connection.in_transaction
+        is_write = sql.startswith(("INSERT", "PRAGMA user_version="))
+        autocommit = is_write and not self._connection.in_transaction
         cannot_merge = "wal_checkpoint" in sql and not self.can_merge
         if cannot_merge or ((sql == "COMMIT" or autocommit) and self.is_full()):
             self.failures += 1

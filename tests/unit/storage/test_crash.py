@@ -170,10 +170,9 @@ def test_a_write_on_a_full_disk_can_be_retried(storage: Storage, tmp_path: Path)
 def test_a_close_on_a_full_disk_leaves_a_file_that_opens(storage: Storage, tmp_path: Path) -> None:
     populate(storage)
     before = storage.recover()
-    commits = count()
-    FillableDisk(storage, lambda: next(commits) > 0)
+    FillableDisk(storage, lambda: True)
     with pytest.raises(StorageFull):
-        storage.checkpoint()  # the file is marked as in use, and stays so
+        storage.checkpoint()
     storage.close()
     assert read_all(tmp_path / "data")[1] == before
 
@@ -197,7 +196,7 @@ def test_sqlite_may_merge_the_files_of_a_member_that_was_killed_on_a_full_disk(
     assert merged_by_sqlite(tmp_path).entries == before.entries
 
 
-def test_a_checkpoint_that_first_hits_the_full_disk_clears_its_mark(
+def test_sqlite_may_finish_a_checkpoint_that_has_hit_the_full_disk(
     storage: Storage, tmp_path: Path
 ) -> None:
     populate(storage)

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.unit.storage.builders import IDENTITY, build_migrations, populate, read_all
-from vard_http.storage import Storage, StorageError, files, open_storage
+from vard_http.storage import Storage, StorageError, open_storage
 
 
 @pytest.fixture
@@ -51,7 +51,7 @@ def test_rejecting_a_newer_schema_after_a_crash_in_a_checkpoint_loses_nothing(
     crashed = tmp_path / "crashed"
     with closing(open_storage(data_dir, IDENTITY, migrations=build_migrations(7))) as storage:
         expected = storage.recover()
-        storage._database._set_mark(files.IN_USE)
+        storage._database.query("PRAGMA user_version=1")  # the mark of versions up to 0.7
         storage._database.query("PRAGMA wal_checkpoint(PASSIVE)")
         shutil.copytree(data_dir, crashed)
     for _ in range(2):

@@ -1,0 +1,53 @@
+"""Records in the main file that it is incomplete without its write-ahead log (WAL).
+
+The mark is one byte after the last page. SQLite ignores it, because it takes the number of pages
+from the file's header. A checkpoint writes the pages in ascending order, truncates the file to that
+number, and syncs it. Only then does SQLite restart or delete the WAL. So:
+
+- Every complete checkpoint removes the mark, whether this program, SQLite's own close after an
+  error, or another program makes it. No code here has to run for that, and so none can fail.
+- After an incomplete one, the length still differs from the header's: either the mark is there, or
+  the file has not grown to its last page yet.
+
+One rule remains. The mark may be set only while the WAL holds a durable transaction that is not
+checkpointed, because SQLite deletes any other WAL without touching the main file.
+"""
+
+import os
+from pathlib import Path
+
+from vard_http.storage import files
+from vard_http.storage.drafts import PAGE_SIZE
+
+
+class Mark:
+    """Keeps the main file open, because closing any descriptor would release SQLite's locks on it.
+
+    All methods raise OSError.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._file = path.open("r+b", buffering=0)
+
+    def set(self) -> None:
+        """Durably marks the file. The byte is a hole, so it needs no free space."""
+        size = os.fstat(self._file.fileno()).st_size
+        if size % PAGE_SIZE == 0:
+            self._file.truncate(size + 1)
+        os.fsync(self._file.fileno())
+
+    def close(self) -> None:
+        """Must follow the close of SQLite's last connection. Calling it again does nothing."""
+        if not self._file.closed:
+            with self._file:
+                self._clear_old_mark()
+
+    def _clear_old_mark(self) -> None:
+        """Handles a WAL of version 0.7 or older that SQLite has merged before any new commit."""
+        descriptor = self._file.fileno()
+        field = files.OLD_MARK
+        is_set = any(os.pread(descriptor, field.stop, 0)[field])
+        if is_set and not files.wal_path(self._path).exists():
+            os.pwrite(descriptor, bytes(field.stop - field.start), field.start)
+            os.fsync(descriptor)
