@@ -90,8 +90,8 @@ class SqliteRevisions:
         self._table = RowTable(database, values or LargeValues(database))
         self._history = history or SqliteKeyHistory(database)
         self._cache_bytes = cache_bytes
-        self._is_clearing = False
-        """This is true while a full disk delays `clear`. The rows on disk then do not count."""
+        self._truncating_from = _NO_END
+        """While a full disk delays `truncate`, the rows on disk from this number on don't count."""
         self._reset()
 
     def _reset(self) -> None:
@@ -170,7 +170,7 @@ class SqliteRevisions:
     def _end(self) -> int:
         """Returns a number above all existing rows, and not above those that are added later."""
         pending = self._pending
-        return pending[-1].number + 1 if pending else self._table.end()
+        return pending[-1].number + 1 if pending else min(self._truncating_from, self._table.end())
 
     def _page(self, number: int, end: int, batch_count: int) -> list[StoredRow]:
         """Returns the next rows from `number` to before `end` that are not dropped."""
@@ -180,9 +180,9 @@ class SqliteRevisions:
             pending = self._pending
             dropped = self._dropped.copy()
             first_pending = pending[0].number if pending else _NO_END
-            is_on_disk = number < first_pending and not self._is_clearing
-            rows = self._table.page(number, batch_count) if is_on_disk else []
-            del rows[bisect_left(rows, first_pending, key=_number_of) :]
+            disk_end = min(first_pending, self._truncating_from)
+            rows = self._table.page(number, batch_count) if number < disk_end else []
+            del rows[bisect_left(rows, disk_end, key=_number_of) :]
             if not rows:
                 start = bisect_left(pending, number, key=_number_of)
                 stop = start + _PENDING_ROWS_PER_BATCH * batch_count
@@ -226,24 +226,28 @@ class SqliteRevisions:
         return metadata
 
     def truncate(self, number: int) -> None:
-        for _ in self._table.truncate(number):
-            self._cache = ValueCache(self._cache_bytes)
-            self._checkpoint_if_due()
+        self._truncating_from = min(number, self._truncating_from)
+        # A store has to load even on a full disk. Its new rows then stay in memory.
+        with suppress(StorageFull):
+            self._finish_truncating()
+
+    @property
+    def _is_truncating(self) -> bool:
+        return self._truncating_from != _NO_END
+
+    def _finish_truncating(self) -> None:
+        if self._is_truncating:
+            for _ in self._table.truncate(self._truncating_from):
+                self._cache = ValueCache(self._cache_bytes)
+                self._checkpoint_if_due()
+            self._truncating_from = _NO_END
 
     def clear(self) -> None:
         # Without metadata no row counts, so a crash during the truncation leaves an empty store.
         with self._database.transaction() as connection:
             connection.execute("DELETE FROM fact")
         self._reset()
-        self._is_clearing = True
-        # The old store is gone, so the new one has to be loaded even if it must stay in memory.
-        with suppress(StorageFull):
-            self._finish_clearing()
-
-    def _finish_clearing(self) -> None:
-        if self._is_clearing:
-            self.truncate(0)
-            self._is_clearing = False
+        self.truncate(0)
 
     # Writing.
 
@@ -260,7 +264,7 @@ class SqliteRevisions:
 
     def write_slice(self) -> None:
         """Writes a slice of the pending data in its own transaction, without a log append."""
-        self._finish_clearing()
+        self._finish_truncating()
         with self._database.transaction() as connection:
             if self._history.should_unpack:
                 self._history.unpack(connection)
@@ -270,7 +274,7 @@ class SqliteRevisions:
     @property
     def due(self) -> bool:
         """Returns whether enough is pending to be written with the next log append."""
-        if self._is_clearing:
+        if self._is_truncating:
             return False
         pending_count = len(self._pending) + len(self._pending_metadata)
         if pending_count >= FLUSH_THRESHOLD_ROWS or self._pending_bytes >= FLUSH_THRESHOLD_BYTES:
@@ -283,7 +287,7 @@ class SqliteRevisions:
         # A request for a flush lapses once the history has nothing pending.
         self._history_flush_requested = self._history_flush_requested and self._history.has_pending
         return (
-            self._is_clearing
+            self._is_truncating
             or self._exceeds_slice
             or self._history_flush_requested
             or self._history.needs_own_write
@@ -354,7 +358,7 @@ class SqliteRevisions:
 
     def clean_up(self) -> None:
         """Migrates a slice of an earlier version's rows, or else deletes one of dropped rows."""
-        self._finish_clearing()
+        self._finish_truncating()
         if self._table.has_old_rows:
             self._table.migrate()
             return

@@ -252,3 +252,22 @@ def test_readers_see_every_row_beside_writes_deletions_and_checkpoints(opened):
             finished.set()
         for reader in readers:
             reader.result(TIMEOUT_SECONDS)
+
+
+@pytest.mark.parametrize("kept", [0, 4])
+def test_a_full_disk_only_delays_a_truncation(storage, kept):
+    stored = storage.revisions
+    rows = [row(number, number, size=2000) for number in range(1, 10)]
+    stored.add(rows)
+    storage.write_slice()
+    disk = FillableDisk(storage, lambda: True)
+    stored.truncate(kept + 1)
+    assert list(stored.read(0)) == rows[:kept]
+    rows[kept:] = [row(kept + 1, 50, size=3000)]
+    stored.add(rows[kept:])
+    assert list(stored.read(0)) == rows
+    assert storage.has_backlog
+    disk.is_full = lambda: False
+    storage.write_slice()
+    assert list(SqliteRevisions(storage._database, 0).read(0)) == rows
+    assert stored.kvs([each.number for each in rows]) == [each.kv for each in rows]
