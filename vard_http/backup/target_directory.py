@@ -15,6 +15,7 @@ from typing import Final
 from vard_http.backup.errors import TransferError
 from vard_http.backup.tree import summarize_paths
 from vard_http.files import fsync_directory
+from vard_http.storage.files import wal_path
 from vard_http.storage.opening import DATABASE
 
 _LOST_AND_FOUND: Final = "lost+found"
@@ -49,9 +50,10 @@ def scratch_directory(data_dir: Path | None) -> tempfile.TemporaryDirectory[str]
 
 @contextmanager
 def staged_directory(data_dir: Path) -> Iterator[Path]:
-    """Yields an empty directory, whose files become those of `data_dir` when the block ends.
+    """Yields an empty directory, whose database becomes that of `data_dir` when the block ends.
 
-    If the block raises, `data_dir` is left as it was. Raises TransferError and OSError.
+    The block must close the database, which empties its WAL unless the disk is full. If the block
+    raises, `data_dir` is left as it was. Raises TransferError and OSError.
     """
     _require_vacant(data_dir)
     existed = data_dir.is_dir()
@@ -62,11 +64,17 @@ def staged_directory(data_dir: Path) -> Iterator[Path]:
         staging = Path(tempfile.mkdtemp(_SCRATCH_SUFFIX, f".{data_dir.name}.", data_dir.parent))
     try:
         yield staging
+        wal = wal_path(staging / DATABASE)
+        if wal.exists() and wal.stat().st_size:
+            raise TransferError(f"the disk of {data_dir} is full; free some space, and try again")
         _chown_to_parent_owner(staging)
         fsync_directory(staging)
         _require_vacant(data_dir)
         if existed:
-            _move_files(staging, data_dir)
+            # Moving the lock file too would take a second step, at which a failure could leave a
+            # directory that is neither empty nor a member's.
+            (staging / DATABASE).rename(data_dir / DATABASE)
+            fsync_directory(data_dir)
         else:
             staging.rename(data_dir)
             fsync_directory(data_dir.parent)
@@ -93,13 +101,6 @@ def _require_vacant(data_dir: Path) -> None:
 
 def _is_scratch(path: Path) -> bool:
     return path.name.startswith(_SCRATCH_PREFIX) and path.name.endswith(_SCRATCH_SUFFIX)
-
-
-def _move_files(staging: Path, data_dir: Path) -> None:
-    """Moves the database last, because a directory that has it counts as a member's."""
-    for path in sorted(staging.iterdir(), key=lambda path: path.name == DATABASE):
-        path.rename(data_dir / path.name)
-        fsync_directory(data_dir)
 
 
 def _chown_to_parent_owner(directory: Path) -> None:
