@@ -2,10 +2,14 @@
 
 Importing a command takes a second on a slow machine. During that time Ctrl-C kills the process
 directly, because Python would otherwise print a traceback from inside some library.
+
+The kernel discards a signal for PID 1, the first process of a container, unless it has a handler.
+So there, handlers are installed before anything is imported.
 """
 
 import gc
 import importlib
+import os
 import signal
 import sys
 from collections.abc import Iterator
@@ -18,7 +22,7 @@ def main() -> int:
     for unused in ("numpy", "pandas"):
         sys.modules.setdefault(unused, None)  # type: ignore[arg-type]  # None blocks it
     # structlog imports rich for tracebacks in colour, which takes 60 ms. The log has no colours.
-    return _run("vard_http.cli", without="rich")
+    return _run("vard_http.cli", without="rich", is_server=_is_server(sys.argv[1:]))
 
 
 def ctl() -> int:
@@ -26,21 +30,36 @@ def ctl() -> int:
     return _run("vard_http.ctl.main")
 
 
-def _run(module: str, *, without: str = "") -> int:
+def _is_server(arguments: list[str]) -> bool:
+    """Returns whether the command runs until it is stopped, so that stopping it is no failure."""
+    if not arguments or arguments[0].startswith("-"):
+        return "snapshot" not in arguments  # Flags may precede `snapshot restore`.
+    return arguments[0] in ("gateway", "dev")
+
+
+def _run(module: str, *, without: str = "", is_server: bool = False) -> int:
     """Imports `module` and calls its `main`. Ctrl-C ends the process without a traceback.
 
     During the import, the library `without` appears not to be installed.
     """
+
+    def exit_now(number: int, _frame: object) -> None:
+        os._exit(0 if is_server else 128 + number)
+
+    is_init = os.getpid() == 1
+    if is_init:
+        signal.signal(signal.SIGTERM, exit_now)
     interruptible = signal.getsignal(signal.SIGINT) is signal.default_int_handler
     if interruptible:
-        signal.signal(signal.SIGINT, signal.SIG_DFL)
+        signal.signal(signal.SIGINT, exit_now if is_init else signal.SIG_DFL)
     # Importing creates many objects but no garbage, so collections would only take time.
     gc.disable()
     with _hidden(without):
         command = importlib.import_module(module)
     gc.freeze()
     gc.enable()
-    if interruptible:
+    # A server installs its own handlers as soon as it has anything to shut down.
+    if interruptible and not (is_init and is_server):
         signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
         status: int = command.main()

@@ -1,12 +1,15 @@
-"""This test checks that Ctrl-C ends a command cleanly, even while it is still being imported."""
+"""A signal ends a command cleanly at any point of its start, even during the imports."""
 
 from __future__ import annotations
 
+import asyncio
 import signal
 import subprocess
 import sys
 
 import pytest
+
+from vard_http.server.process import Stopped, stop_signal, unless_stopped
 
 INTERRUPT_DURING_IMPORT = """
 import signal, sys
@@ -14,11 +17,11 @@ import signal, sys
 class Interrupter:
     def find_spec(self, name, path=None, target=None):
         if name == {module!r}:
-            signal.raise_signal(signal.SIGINT)
+            signal.raise_signal({number})
 
 sys.meta_path.insert(0, Interrupter())
 from vard_http.__main__ import {command}
-{command}()
+sys.exit({command}())
 """
 
 
@@ -31,7 +34,39 @@ from vard_http.__main__ import {command}
     ],
 )
 def test_ctrl_c_during_import_leaves_no_traceback(command: str, argument: str, module: str) -> None:
-    code = INTERRUPT_DURING_IMPORT.format(command=command, module=module)
+    code = INTERRUPT_DURING_IMPORT.format(command=command, module=module, number=signal.SIGINT)
     ended = subprocess.run([sys.executable, "-c", code, argument], capture_output=True)
     assert ended.stderr == b""
     assert ended.returncode == -signal.SIGINT
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
+@pytest.mark.parametrize(
+    ("command", "argument", "module", "is_server"),
+    [
+        ("main", "--version", "vard_http.cli", True),
+        ("main", "gateway", "vard_http.server.gateway", True),
+        ("main", "backup", "vard_http.cli", False),
+        ("main", "restore", "vard_http.backup.command", False),
+        ("ctl", "--version", "vard_http.ctl.main", False),
+    ],
+)
+def test_pid_1_does_not_lose_an_early_signal(command, argument, module, is_server, number):
+    as_pid_1 = ["env", "unshare", "--map-root-user", "--pid", "--fork"]
+    if subprocess.run([*as_pid_1, "true"], capture_output=True).returncode:
+        pytest.skip("this user cannot create a PID namespace")
+    code = INTERRUPT_DURING_IMPORT.format(command=command, module=module, number=number)
+    ended = subprocess.run([*as_pid_1, sys.executable, "-c", code, argument], capture_output=True)
+    assert ended.stdout + ended.stderr == b""
+    assert ended.returncode == (0 if is_server else 128 + number)
+
+
+def test_a_signal_between_two_steps_of_the_start_is_not_lost():
+    async def start():
+        first_step = stop_signal()
+        signal.raise_signal(signal.SIGTERM)
+        await first_step
+        await unless_stopped(asyncio.sleep(0))
+
+    with pytest.raises(Stopped):
+        asyncio.run(start())

@@ -1,6 +1,7 @@
 """This module handles stop signals, the limit on open files, and notifications to systemd."""
 
 import asyncio
+import functools
 import os
 import resource
 import signal
@@ -28,11 +29,15 @@ class Stopped(Exception):
 
 
 def stop_signal() -> asyncio.Future[signal.Signals]:
-    """Returns a future for the next SIGTERM or SIGINT.
+    """Returns the future for the first SIGTERM or SIGINT since the first call. Do not cancel it.
 
-    Futures from earlier calls never complete.
+    All calls share it, so that a signal between two steps of the start is not lost.
     """
-    loop = asyncio.get_running_loop()
+    return _stop_signal_of(asyncio.get_running_loop())
+
+
+@functools.lru_cache(maxsize=1)
+def _stop_signal_of(loop: asyncio.AbstractEventLoop) -> asyncio.Future[signal.Signals]:
     stop: asyncio.Future[signal.Signals] = loop.create_future()
 
     def on_signal(received: signal.Signals) -> None:
