@@ -5,6 +5,8 @@
    need an fsync of the directory. That is the minimum that POSIX guarantees. A power cut undoes
    some or all of the recorded changes, sector by sector, and immediately kills the process.
 
+   It can also fail the n-th operation on those files, or send a signal just before it.
+
    The file CAMPAIGN_SHIM_CONTROL is shared memory: the test writes settings to it, and the library
    writes counters. */
 
@@ -30,6 +32,9 @@
 
 enum policy { DROP_ALL, KEEP_PREFIX, KEEP_SCATTERED };
 
+/* The bits must match Calls in tests/faults/shim.py. */
+enum call { READS = 1, WRITES = 2, SYNCS = 4, METADATA = 8 };
+
 /* The field order must match _FIELDS in tests/faults/shim.py. */
 struct control {
     int64_t clock_offset_ns;
@@ -47,6 +52,12 @@ struct control {
     int64_t torn;
     int64_t kept;
     int64_t names_dropped;
+    int64_t fail_calls; /* the kinds of calls that are counted and can fail */
+    int64_t fail_first; /* the calls with these numbers fail, counted from 1 */
+    int64_t fail_last;
+    int64_t fail_error;
+    int64_t fail_signal;
+    int64_t calls;
 };
 
 struct file {
@@ -284,7 +295,50 @@ static void operation(void) {
     if (control->cut_after > 0 && --control->cut_after == 0) cut();
 }
 
+/* Counts a call. Returns whether it has to fail, and then sets errno. */
+static int fails(enum call call) {
+    if (!(control->fail_calls & call)) return 0;
+    int64_t number = __atomic_add_fetch(&control->calls, 1, __ATOMIC_SEQ_CST);
+    if (number < control->fail_first || number > control->fail_last) return 0;
+    if (control->fail_signal) {
+        kill(getpid(), control->fail_signal);
+        return 0;
+    }
+    errno = control->fail_error;
+    return 1;
+}
+
+static int open_fails(const char *path, int existed) {
+    return is_below(path) && fails(existed ? READS : METADATA);
+}
+
+static int read_fails(int fd) {
+    return (control->fail_calls & READS) && is_ours(fd) && fails(READS);
+}
+
+static int sync_fails(int fd) {
+    char path[4096];
+    if (!control->fail_calls || !path_of(fd, path, sizeof path)) return 0;
+    return (is_below(path) || is_directory(fd)) && fails(SYNCS);
+}
+
 /* Intercepted libc functions */
+
+ssize_t read(int fd, void *data, size_t length) {
+    static __typeof__(&read) real_read;
+    if (!real_read) real_read = REAL(read);
+    return read_fails(fd) ? -1 : real_read(fd, data, length);
+}
+
+ssize_t pread64(int fd, void *data, size_t length, off64_t offset) {
+    static __typeof__(&pread64) real_read;
+    if (!real_read) real_read = REAL(pread64);
+    return read_fails(fd) ? -1 : real_read(fd, data, length, offset);
+}
+
+int mkdir(const char *path, mode_t mode) {
+    return is_below(path) && fails(METADATA) ? -1 : REAL(mkdir)(path, mode);
+}
 
 static int opened(int fd, int flags, int existed) {
     char path[4096];
@@ -311,29 +365,34 @@ static int opened(int fd, int flags, int existed) {
 int open(const char *path, int flags, ...) {
     MODE(flags)
     int existed = (flags & O_CREAT) ? !access(path, F_OK) : 1;
+    if (open_fails(path, existed)) return -1;
     return opened(REAL(open)(path, flags, mode), flags, existed);
 }
 
 int open64(const char *path, int flags, ...) {
     MODE(flags)
     int existed = (flags & O_CREAT) ? !access(path, F_OK) : 1;
+    if (open_fails(path, existed)) return -1;
     return opened(REAL(open64)(path, flags, mode), flags, existed);
 }
 
 int openat(int at, const char *path, int flags, ...) {
     MODE(flags)
     int existed = (flags & O_CREAT) ? !faccessat(at, path, F_OK, 0) : 1;
+    if (open_fails(path, existed)) return -1;
     return opened(REAL(openat)(at, path, flags, mode), flags, existed);
 }
 
 int openat64(int at, const char *path, int flags, ...) {
     MODE(flags)
     int existed = (flags & O_CREAT) ? !faccessat(at, path, F_OK, 0) : 1;
+    if (open_fails(path, existed)) return -1;
     return opened(REAL(openat64)(at, path, flags, mode), flags, existed);
 }
 
 static ssize_t positioned(int fd, const void *data, size_t length, off_t offset) {
     if (!is_ours(fd)) return REAL(pwrite)(fd, data, length, offset);
+    if (fails(WRITES)) return -1;
     if (control->write_error) {
         errno = control->write_error;
         return -1;
@@ -365,6 +424,7 @@ ssize_t write(int fd, const void *data, size_t length) {
 
 int ftruncate(int fd, off_t size) {
     if (!is_ours(fd)) return REAL(ftruncate)(fd, size);
+    if (fails(METADATA)) return -1;
     pthread_mutex_lock(&lock);
     operation();
     record_data(TRUNCATE, fd, size, 0, NULL);
@@ -386,15 +446,16 @@ static void lose(struct file *file) {
 
 static int synced(int fd, int (*sync)(int)) {
     int ours = is_ours(fd), names = !ours && is_directory(fd);
-    if (!ours && !names) return sync(fd);
+    int failure = sync_fails(fd) ? errno : 0;
+    if (!ours && !names && !failure) return sync(fd);
     if (control->sync_delay_us) usleep(control->sync_delay_us);
     pthread_mutex_lock(&lock);
     operation();
     struct file *file = ours && control->journal ? file_of(fd) : NULL;
     int result = 0, saved = 0;
-    if (control->sync_error) {
+    if (failure || control->sync_error) {
         if (file) lose(file);
-        saved = control->sync_error;
+        saved = failure ? failure : control->sync_error;
         result = -1;
     } else if (!control->sync_lies) {
         result = sync(fd);
@@ -413,6 +474,7 @@ int fdatasync(int fd) { return synced(fd, REAL(fdatasync)); }
 
 int rename(const char *from, const char *to) {
     if (!is_below(from) || !is_below(to)) return REAL(rename)(from, to);
+    if (fails(METADATA)) return -1;
     pthread_mutex_lock(&lock);
     operation();
     int result = REAL(rename)(from, to);
@@ -424,6 +486,7 @@ int rename(const char *from, const char *to) {
 }
 
 int unlink(const char *path) {
+    if (is_below(path) && !access(path, F_OK) && fails(METADATA)) return -1;
     if (!is_below(path) || !control->journal) return REAL(unlink)(path);
     char kept[4200];
     pthread_mutex_lock(&lock);

@@ -9,7 +9,7 @@ import shutil
 import struct
 import subprocess
 import tempfile
-from enum import IntEnum
+from enum import IntEnum, IntFlag
 from pathlib import Path
 from typing import Final
 
@@ -32,6 +32,12 @@ _FIELDS: Final = (
     "torn",
     "kept",
     "names_dropped",
+    "fail_calls",
+    "fail_first",
+    "fail_last",
+    "fail_error",
+    "fail_signal",
+    "calls",
 )
 _WORD: Final = struct.Struct("=q")
 
@@ -44,6 +50,18 @@ class Policy(IntEnum):
     """The first writes survive, followed by some sectors of one more."""
     KEEP_SCATTERED = 2
     """Arbitrary sectors of arbitrary writes survive."""
+
+
+class Calls(IntFlag):
+    """Selects the system calls among which the n-th one fails."""
+
+    READS = 1
+    """Opening an existing file counts as a read."""
+    WRITES = 2
+    SYNCS = 4
+    METADATA = 8
+    """Creating, truncating, renaming and removing."""
+    CHANGES = WRITES | SYNCS | METADATA
 
 
 def compiled() -> Path | None:
@@ -68,8 +86,11 @@ class Shim:
         self._library = library
         self._directory = directory
         self._control = control
-        control.write_bytes(bytes(mmap.PAGESIZE))
+        control.touch()
         with control.open("r+b") as file:
+            # Emptying the file first would crash a process that has it mapped, such as this one.
+            file.write(bytes(mmap.PAGESIZE))
+            file.flush()
             self._memory = mmap.mmap(file.fileno(), mmap.PAGESIZE)
 
     def environment(self) -> list[str]:
