@@ -165,7 +165,7 @@ pre-vote: true
 # A simple token expires after this many seconds without use.
 # auth-token-ttl: 300
 
-# New passwords are hashed with this bcrypt cost, from 4 to 14.
+# New passwords are hashed with this bcrypt cost, from 4 to 31.
 # bcrypt-cost: 10
 
 # For client TLS, use https in listen-client-urls and advertise-client-urls, and set these files.

@@ -33,6 +33,7 @@ from tests.harness.processes import Server, start_server
 from tests.harness.v3 import add_users, log_in, post_v3, put, to_base64
 from tests.harness.v3 import get as get_v3
 from tests.unit.backup.support import files
+from vard_http.backup.etcd import read_data_directory
 
 pytestmark = pytest.mark.etcd
 
@@ -249,7 +250,7 @@ def test_v3_users_are_imported_with_their_passwords() -> None:
         assert "token" in post_v3(vard, "auth/authenticate", name="u", password="new")
 
 
-def test_a_password_hash_that_is_too_costly_is_reported(tmp_path: Path) -> None:
+def test_a_costly_password_hash_is_copied_or_the_import_fails(tmp_path: Path) -> None:
     with Server("etcd", extra_flags=("--bcrypt-cost=15",)) as etcd, start_server("vard") as vard:
         etcd.start()
         put(etcd, "k", "1")
@@ -258,13 +259,20 @@ def test_a_password_hash_that_is_too_costly_is_reported(tmp_path: Path) -> None:
         wait_until(
             lambda: "error" not in post_v3(etcd, "auth/user/get", name="u"), "the user exists"
         )
-        assert "u: the password was not copied" in import_keys(etcd, vard)
-        assert "the password" not in import_keys(etcd, vard)
-        assert "u: the password was not copied" in import_keys(etcd, vard, "--overwrite")
-        etcd.kill()
-        destination = ("--into", tmp_path / "new")
-        output = run("import", "--data-dir", etcd.directory / "data", *destination)
-        assert "u: the password was not copied" in output
+        assert "--bcrypt-cost" in import_keys(etcd, vard, status=1)
+        assert "error" in post_v3(vard, "auth/user/get", name="u")
+        with start_server("vard", ["--bcrypt-cost=15"]) as willing:
+            assert "has all 1 users" in import_keys(etcd, willing)
+        etcd.terminate()
+        content = read_data_directory(etcd.directory / "data", target=tmp_path / "new")
+        assert b"$2a$15$" in b"".join(content.applier_chunks)
+
+
+def test_the_alarms_of_a_running_source_are_named() -> None:
+    with start_server("etcd") as etcd, start_server("vard") as vard:
+        put(etcd, "k", "1")
+        post_v3(etcd, "maintenance/alarm", action="ACTIVATE", alarm="NOSPACE", memberID=7)
+        assert "alarms, which are not copied: NOSPACE" in import_keys(etcd, vard)
 
 
 def test_extra_permissions_in_the_target_are_only_removed_with_overwrite() -> None:

@@ -12,6 +12,7 @@ from vard_http.backup.bump import bump_revision
 from vard_http.backup.download import back_up_member
 from vard_http.backup.errors import TransferError
 from vard_http.backup.etcd import read_data_directory, read_snapshot_file
+from vard_http.backup.etcd.apply_rules import Release, parse_release
 from vard_http.backup.new_cluster import ClusterPlan, make_data_directory, plan_cluster
 from vard_http.backup.online import import_online
 from vard_http.backup.options import ConnectionOptions
@@ -198,6 +199,12 @@ def restore(
     "--data-dir", type=Path, metavar="DIR", help="etcd's data directory, which is not modified."
 )
 @click.option("--wal-dir", type=Path, metavar="DIR", help="etcd's WAL directory, if it had one.")
+@click.option(
+    "--etcd-version",
+    type=parse_release,
+    metavar="X.Y.Z",
+    help="Version of that etcd. The command asks for it if the result depends on it.",
+)
 @click.option("--into", type=Path, metavar="DIR", help="Data directory to create.")
 @options.name_option
 @options.initial_cluster_option
@@ -214,6 +221,7 @@ def import_(
     target_options: ConnectionOptions,
     data_dir: Path | None,
     wal_dir: Path | None,
+    etcd_version: Release | None,
     into: Path | None,
     name: str,
     initial_cluster: str,
@@ -236,7 +244,7 @@ def import_(
         )
     elif data_dir and into and not (source_url or target_url):
         prepare_target(into)
-        content = read_data_directory(data_dir, wal_dir, into)
+        content = read_data_directory(data_dir, wal_dir, into, etcd_version)
         plan = plan_cluster(name, initial_cluster, initial_cluster_token, content)
         _create_member(into, plan, content)
     else:

@@ -11,7 +11,6 @@ from typing import Any, Final
 
 from vard_http.backup.errors import TransferError
 from vard_http.backup.etcd.bbolt import DatabaseReader
-from vard_http.backup.etcd.database import is_importable_hash, skipped_passwords_note
 from vard_http.backup.v3_server import V3Server
 from vard_http.client.v3 import Refused
 from vard_http.v3.pb.administration import User
@@ -35,14 +34,13 @@ def copy_accounts(source: V3Server, target: V3Server, *, overwrite: bool = False
     rights in the target is left unchanged, which raises TransferError. If the source has
     authentication enabled, it is enabled in the target too.
     """
-    skipped_passwords: set[str] = set()
     for _ in range(MAX_PASSES):
         wanted = _read_grants(source)
         found = _read_grants(target)
         requests = list(plan_auth_requests(wanted, found, overwrite=overwrite))
         if not requests:
             break
-        skipped_passwords |= _send_requests(requests, source, target)
+        _send_requests(requests, source, target)
     else:
         raise TransferError(f"the users of {source.url} change faster than they can be copied")
     conflicts = [" ".join(name) for name in found if name in wanted and found[name] - wanted[name]]
@@ -60,19 +58,13 @@ def copy_accounts(source: V3Server, target: V3Server, *, overwrite: bool = False
         )
         return
     if overwrite:
-        skipped_passwords |= _overwrite_passwords(source, target)
-    if skipped_passwords:
-        yield skipped_passwords_note(skipped_passwords)
-    if "root" in skipped_passwords and not target.is_authenticated:
-        yield "when root has a password, `etcdctl auth enable` turns authentication on"
-    elif source.is_authenticated and not target.is_authenticated:
+        _overwrite_passwords(source, target)
+    if source.is_authenticated and not target.is_authenticated:
         target.rpc("auth/enable")
         yield f"{target.url} requires passwords from now on, as {source.url} does"
 
 
-def _send_requests(requests: Sequence[AuthRequest], source: V3Server, target: V3Server) -> set[str]:
-    """Sends the requests to `target`. Returns the new users whose hash cannot be imported."""
-    skipped = set()
+def _send_requests(requests: Sequence[AuthRequest], source: V3Server, target: V3Server) -> None:
     adds_users = any(path == _ADD_USER for path, _ in requests)
     stored = _stored_users(source) if adds_users else {}
     for path, message in requests:
@@ -80,11 +72,10 @@ def _send_requests(requests: Sequence[AuthRequest], source: V3Server, target: V3
             user = stored.get(message["name"])
             if user is None:
                 break  # the source has changed since it was listed; the next pass starts over
-            # A target that ignores the hash, as etcd does, gets an unguessable password instead.
-            message["password"] = secrets.token_urlsafe()
             message["hashedPassword"] = user.password.decode()
-            if user.password and not is_importable_hash(user.password):
-                skipped.add(user.name)
+            if not (user.password and target.accepts_password_hashes):
+                # Without a hash that the target uses, the user would get the empty password.
+                message["password"] = secrets.token_urlsafe()
             if user.options is not None:
                 message["options"] = {"no_password": user.options.no_password}
         try:
@@ -92,19 +83,13 @@ def _send_requests(requests: Sequence[AuthRequest], source: V3Server, target: V3
         except Refused as error:
             name = next(message[field] for field in ("user", "name", "role") if field in message)
             raise Refused(f"{error} ({path} for {name!r})", error.code) from None
-    return skipped
 
 
-def _overwrite_passwords(source: V3Server, target: V3Server) -> set[str]:
-    """Copies every user's password hash. Returns the users whose hash cannot be imported."""
-    skipped = set()
+def _overwrite_passwords(source: V3Server, target: V3Server) -> None:
     # root comes last, because changing its password may invalidate this client's token.
     for user in sorted(_stored_users(source).values(), key=lambda user: user.name == "root"):
-        if is_importable_hash(user.password):
+        if user.password:
             target.rpc("auth/user/changepw", name=user.name, hashedPassword=user.password.decode())
-        elif user.password:
-            skipped.add(user.name)
-    return skipped
 
 
 def _read_grants(server: V3Server) -> Grants:

@@ -73,6 +73,7 @@ def import_online(
                 # These v2 keys may have been refreshed in the source, and expired in the target.
                 list(v2_copier.copy())
             _import_accounts(source_v3, target_v3, overwrite=overwrite)
+        _report_alarms(source_v3)
     if target_lacks_v2:
         raise TransferError(f"v2's keys were left out: {target_url} does not serve the v2 API")
 
@@ -99,6 +100,17 @@ def import_v2(
     for line in report:
         print_status(line)
     return copier
+
+
+def _report_alarms(source: V3Server) -> None:
+    """Names the source's alarms. Copying them would block the other clients of the target."""
+    try:
+        alarms = source.rpc("maintenance/alarm").get("alarms", ())
+    except Refused as error:
+        print_status(f"the alarms of {source.url} could not be read: {error}")
+        return
+    if names := sorted({str(alarm.get("alarm", "NONE")) for alarm in alarms}):
+        print_status(f"{source.url} has alarms, which are not copied: {', '.join(names)}")
 
 
 def _import_accounts(source: V3Server, target: V3Server, *, overwrite: bool) -> None:

@@ -4,7 +4,7 @@ import time
 from base64 import b64decode
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
-from functools import partial
+from functools import cached_property, partial
 from http import HTTPStatus
 from itertools import chain
 from typing import Any, BinaryIO, Final, TypeVar
@@ -82,7 +82,7 @@ class V3Server:
         """Returns whether the server has authentication enabled and the client has logged in."""
         return bool(self._client.api.token)
 
-    @property
+    @cached_property
     def accepts_password_hashes(self) -> bool:
         """Returns whether the server is vard_http, which can add a user by a password hash."""
         return self._client.request("POST", "/vard/backup").status != HTTPStatus.NOT_FOUND

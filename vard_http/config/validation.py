@@ -26,7 +26,7 @@ MAX_ELECTION_TIMEOUT_MS = 50_000
 
 _MIN_HEARTBEATS_PER_ELECTION_TIMEOUT = 5
 
-_BCRYPT_COSTS = range(4, 15)
+_BCRYPT_COSTS = range(4, 32)
 """Checking a password takes a second at cost 14, and twice as long with each further step."""
 
 _MAX_CERT_VALIDITY_YEARS = 7000

@@ -78,7 +78,7 @@ def test_repeated_gate_flags_add_up() -> None:
             "--listen-peer-urls=https://127.0.0.1:1 --peer-auto-tls --peer-cert-allowed-cn=a",
             "--peer-auto-tls does not verify certificates",
         ),
-        ("--bcrypt-cost=15", "bcrypt-cost takes a whole number from 4 to 14"),
+        ("--bcrypt-cost=32", "bcrypt-cost takes a whole number from 4 to 31"),
         ("--discovery-token=t", "both --discovery-token and --discovery-endpoints must be set"),
         (f"{DISCOVERY}=a:1 --discovery-srv=a", '"discovery-endpoints" or "discovery-srv"'),
         (f"{DISCOVERY}=a", 'does not have the form "host:port"'),

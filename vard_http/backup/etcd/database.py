@@ -1,6 +1,6 @@
-"""This module loads etcd's v3 database (keys, leases, users and roles) into an MVCC store."""
+"""This module loads etcd's v3 database (keys, leases, accounts and alarms) into an MVCC store."""
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from itertools import count, islice
 from pathlib import Path
 from typing import Final
@@ -8,14 +8,13 @@ from typing import Final
 from vard_http.backup.errors import TransferError
 from vard_http.backup.etcd.bbolt import DatabaseReader
 from vard_http.backup.tree import pluralize, summarize_paths
-from vard_http.v2.store.auth_model import ACCEPTED_BCRYPT_HASH
 from vard_http.v3.mvcc.apply import V3Applier
 from vard_http.v3.mvcc.etcd_rows import read_revision_key
 from vard_http.v3.mvcc.keyvalue import encode_deletion, parse_index_fields
 from vard_http.v3.mvcc.rows import Row
 from vard_http.v3.mvcc.store import MvccStore
 from vard_http.v3.pb import administration as pb
-from vard_http.v3.pb.messages import KeyValue
+from vard_http.v3.pb.messages import AlarmMember, AlarmType, KeyValue
 from vard_http.v3.pb.protobuf import DecodeError, decode, encode
 
 _ROWS_PER_BATCH: Final = 500
@@ -38,6 +37,17 @@ def read_database(path: Path, applier: V3Applier) -> list[str]:
             raise TransferError(f"{path} is damaged: {error}") from error
 
 
+def read_position(path: Path) -> tuple[int, str]:
+    """Returns the last log index and the cluster version in a database, as far as it has them."""
+    if not path.exists():
+        return 0, ""
+    with path.open("rb") as file:
+        database = DatabaseReader(file, str(path))
+        index = dict(database.bucket(b"meta")).get(b"consistent_index", b"")
+        version = dict(database.bucket(b"cluster")).get(b"clusterVersion", b"")
+    return int.from_bytes(index, "big"), version.decode("latin-1")
+
+
 def _fill(applier: V3Applier, database: DatabaseReader) -> list[str]:
     """Copies the buckets of etcd's database into the store, and returns notes for the operator."""
     store = applier.store
@@ -52,6 +62,8 @@ def _fill(applier: V3Applier, database: DatabaseReader) -> list[str]:
             # `etcdutl snapshot restore --bump-revision` writes a revision with an empty value.
             if value:
                 yield bucket_key, value
+            else:
+                revisions.bumped_to = revisions.revision
 
     changes = map(_row, count(1), key_changes())
     last = None
@@ -90,6 +102,9 @@ def _fill(applier: V3Applier, database: DatabaseReader) -> list[str]:
     for _, value in database.bucket(b"authRoles"):
         role = decode(pb.Role, value)
         store.auth.roles[role.name] = role
+    for key, _ in database.bucket(b"alarm"):
+        alarm = decode(AlarmMember, key)
+        store.alarms.raised.add((alarm.alarm, alarm.memberID))
     for field, value in store.metadata():
         rows.set_metadata(field, value)
     applier.store = MvccStore(rows)  # a new store builds its indexes from the rows
@@ -125,32 +140,13 @@ def _row(number: int, pair: tuple[bytes, bytes]) -> Row:
     return Row(number, revision, position, deleted, encoded)
 
 
-def is_importable_hash(password: bytes) -> bool:
-    """Returns whether a hash can be imported. With too high a bcrypt cost, logins take seconds."""
-    return ACCEPTED_BCRYPT_HASH.fullmatch(password.decode("latin-1")) is not None
-
-
-def skipped_passwords_note(names: Iterable[str]) -> str:
-    """Returns the note about users whose password hash was not imported."""
-    return (
-        f"{', '.join(sorted(names))}: the password was not copied, as its bcrypt cost is above 14:"
-        " `etcdctl user passwd` sets a new one"
-    )
-
-
-def remove_costly_hashes(applier: V3Applier) -> list[str]:
-    """Clears the v3 password hashes that cannot be imported. Returns notes for the operator.
-
-    The hashes of v2 users need no check, because their cost is fixed.
-    """
-    names = set()
-    for user in applier.store.auth.users.values():
-        if user.password and not is_importable_hash(user.password):
-            user.password = b""
-            names.add(user.name)
+def alarm_notes(store: MvccStore) -> list[str]:
+    """Returns a note if the store has alarms, because the new cluster then rejects writes."""
+    known = {kind.value: kind.name for kind in AlarmType}
+    names = sorted({known.get(kind, str(kind)) for kind, _ in store.alarms.raised})
     if not names:
         return []
-    note = skipped_passwords_note(names)
-    if "root" in names:
-        note += "; for root `vard-http backup --data-dir DIR --reset-root FILE` does"
-    return [note]
+    return [
+        f"the source's alarms are kept ({', '.join(names)}), and block writes as they did there;"
+        " once their cause is gone, run `vardctl alarm disarm`"
+    ]

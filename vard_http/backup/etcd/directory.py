@@ -15,7 +15,8 @@ from typing import BinaryIO, Final
 
 from vard_http.backup.archive import Content
 from vard_http.backup.errors import TransferError
-from vard_http.backup.etcd.database import read_database, remove_costly_hashes
+from vard_http.backup.etcd.apply_rules import Release
+from vard_http.backup.etcd.database import alarm_notes, read_database, read_position
 from vard_http.backup.etcd.messages import Position
 from vard_http.backup.etcd.requests import replay_log
 from vard_http.backup.etcd.snapshot import restore_snapshot
@@ -38,7 +39,10 @@ _PAGE_BYTES: Final = 4096
 
 
 def read_data_directory(
-    data_dir: Path, wal_dir: Path | None = None, target: Path | None = None
+    data_dir: Path,
+    wal_dir: Path | None = None,
+    target: Path | None = None,
+    release: Release | None = None,
 ) -> Content:
     """Returns the v2 and v3 data in `data_dir`, without changing it. Its etcd must be stopped.
 
@@ -55,7 +59,7 @@ def read_data_directory(
     with ExitStack() as open_files, _temporary_v3_store(target) as applier:
         for path in files:
             _lock(open_files.enter_context(path.open("rb")))
-        return _read(data_dir, files, applier)
+        return _read(data_dir, files, applier, release)
 
 
 def read_snapshot_file(
@@ -81,16 +85,17 @@ def read_snapshot_file(
             )
         notes.append(f"{path} does not match its checksum, which --skip-hash-check ignores")
     with _temporary_v3_store(target) as applier:
-        notes += read_database(path, applier) + remove_costly_hashes(applier)
-        if applier.store.revisions.revision > FIRST_REVISION:
-            # etcd's file may lack a consistent_index, but a store at index 0 would count as empty.
-            applier.store.applied = max(1, applier.store.applied)
+        notes += read_database(path, applier) + alarm_notes(applier.store)
+        # etcd's file may lack a consistent_index, but a store at index 0 would count as empty.
+        applier.store.applied = max(1, applier.store.applied)
         chunks = list(ServerMachine((applier,)).freeze_appliers())
-    index = max(1, applier.store.applied)
+    index = applier.store.applied
     return Content(ServerMachine(), 0, index, 1, digest.hexdigest()[:8], chunks, notes)
 
 
-def _read(data_dir: Path, files: Sequence[Path], applier: V3Applier) -> Content:
+def _read(
+    data_dir: Path, files: Sequence[Path], applier: V3Applier, release: Release | None
+) -> Content:
     wal = read_wal(files)
     committed = {position for position in wal.snapshots if position.index <= wal.state.commit}
     machine = ServerMachine()
@@ -104,10 +109,15 @@ def _read(data_dir: Path, files: Sequence[Path], applier: V3Applier) -> Content:
             restore_snapshot(store, path, position)
             start = position
             break
-    database = snapshots / "db"
+    database = _find_database(snapshots, start)
+    _, stored_version = read_position(database)
     notes = read_database(database, applier) if database.exists() else []
     log = entries_after(wal.entries, start.index)
-    replay_log(store, applier, log)
+    replay_log(store, applier, log, release, stored_version)
+    if start.index and not database.exists():
+        if applier.store.applied:
+            raise TransferError(f"{database} is missing; use another member's data directory")
+        notes.append(f"there is no {database}, so only v2 data is imported")
     last = Position(log[-1].index, log[-1].term) if log else start
     if last.index < wal.state.commit:
         raise TransferError(
@@ -118,10 +128,28 @@ def _read(data_dir: Path, files: Sequence[Path], applier: V3Applier) -> Content:
     has_v2 = any(isinstance(root, Directory) and root.children for root in roots)
     if not has_v2 and applier.store.revisions.revision == FIRST_REVISION:
         raise TransferError(f"{data_dir} holds no keys")
-    notes += _notes(store, wal.member.node, last, wal.state.commit) + remove_costly_hashes(applier)
+    notes += _notes(store, wal.member.node, last, wal.state.commit) + alarm_notes(applier.store)
     chunks = list(ServerMachine((applier,)).freeze_appliers())
     term = max(wal.state.term, last.term)
     return Content(machine, wal.member.cluster, last.index, term, f"{last.index:x}", chunks, notes)
+
+
+def _find_database(snapshots: Path, start: Position) -> Path:
+    """Returns the database that the log continues after `start`. Raises TransferError."""
+    database = snapshots / "db"
+    index, _ = read_position(database)
+    if index >= start.index:
+        return database
+    # A follower that was killed while it installed the leader's snapshot has not renamed it yet.
+    received = snapshots / f"{start.index:016x}.snap.db"
+    if received.exists():
+        return received
+    if index:
+        raise TransferError(
+            f"{database} ends at entry {index}, before etcd's snapshot at {start.index}; use"
+            " another member's data directory"
+        )
+    return database
 
 
 @contextmanager

@@ -120,7 +120,9 @@ class AttributesSet(Message):
 class Header(Message):
     """Mirrors etcdserverpb.RequestHeader, which names the user that sent the request."""
 
+    id: Annotated[int, 1, UINT64] = 0
     username: Annotated[str, 2] = ""
+    auth_revision: Annotated[int, 3, UINT64] = 0
 
 
 class LeaseCheckpoint(Message):
@@ -146,6 +148,7 @@ class InternalRequest(Message):
     compaction: Annotated[v3.CompactionRequest | None, 7] = None
     lease_grant: Annotated[v3.LeaseGrantRequest | None, 8] = None
     lease_revoke: Annotated[v3.LeaseRevokeRequest | None, 9] = None
+    alarm: Annotated[v3.AlarmRequest | None, 10] = None
     lease_checkpoint: Annotated[LeaseCheckpoints | None, 11] = None
     header: Annotated[Header | None, 100] = None
     auth_enable: Annotated[pb.AuthEnableRequest | None, 1000] = None

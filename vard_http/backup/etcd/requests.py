@@ -7,15 +7,15 @@ applyEntryNormal; apply_v2.go; membership/cluster.go.)
 
 import contextlib
 import re
-from base64 import b64decode
 from collections.abc import Sequence
 from typing import Final
 
-import bcrypt
 import orjson
 
 from vard_http.backup.errors import TransferError
 from vard_http.backup.etcd import messages as pb
+from vard_http.backup.etcd.apply_rules import Release, possible_releases
+from vard_http.backup.etcd.v3_replay import V3Replay
 from vard_http.backup.tree import clean_path
 from vard_http.raft import Change
 from vard_http.statemachine import members
@@ -23,9 +23,6 @@ from vard_http.statemachine.protocol import ChangeContext, encode_change_context
 from vard_http.v2 import store as v2
 from vard_http.v2.store import Store, StoreError
 from vard_http.v3.mvcc.apply import V3Applier
-from vard_http.v3.mvcc.checkpoints import KIND_CHECKPOINTS, Checkpoint, encode_checkpoints
-from vard_http.v3.mvcc.commands import KIND_ACCESS, encode_command, encode_user_command
-from vard_http.v3.pb.administration import AuthUserAddRequest, AuthUserChangePasswordRequest
 from vard_http.v3.pb.protobuf import DecodeError, decode
 
 # These are the values of raftpb.EntryType.
@@ -41,11 +38,18 @@ _REMOVE: Final = 1
 _UPDATE: Final = 2
 _ADD_LEARNER: Final = 3
 
-_BCRYPT_COST: Final = 10
 
-
-def replay_log(store: Store, applier: V3Applier, entries: Sequence[pb.EtcdEntry]) -> None:
+def replay_log(
+    store: Store,
+    applier: V3Applier,
+    entries: Sequence[pb.EtcdEntry],
+    release: Release | None = None,
+    stored_version: str = "",
+) -> None:
     """Applies the entries to both stores as etcd did. Raises TransferError for an invalid one.
+
+    Without etcd's `release`, it uses the cluster version of the v2 store, or else `stored_version`,
+    which is that of the database.
 
     The log has no timestamps except in SYNC requests, which etcd writes every 0.5 s while any key
     has a TTL. The estimated times affect only the TTLs that watchers see in the event history.
@@ -65,12 +69,18 @@ def replay_log(store: Store, applier: V3Applier, entries: Sequence[pb.EtcdEntry]
                     urls = [url.decode() for url in attributes.client_urls]
                     value = members.attributes(attributes.name.decode(), urls)
                     _apply(store, v2.Set(now, members.attributes_path(published.member), value))
-                case pb.InternalRequest(lease_checkpoint=pb.LeaseCheckpoints() as checkpoints):
-                    _apply_checkpoints(applier, entry.index, checkpoints)
-                case pb.InternalRequest():
-                    _apply_v3(applier, entry.index, request)
         except ValueError as error:
             raise _invalid_entry(entry, str(error)) from error
+    node = store.peek(members.VERSION)
+    version_text = (node.value or b"").decode("latin-1") if isinstance(node, v2.Node) else ""
+    releases = [release] if release else possible_releases(version_text or stored_version)
+    replay = V3Replay(applier.store, releases)
+    for entry, request in zip(entries, requests, strict=True):
+        if isinstance(request, pb.InternalRequest):
+            try:
+                replay.apply(entry, request)
+            except ValueError as error:
+                raise _invalid_entry(entry, str(error)) from error
 
 
 def _decode_entry(
@@ -122,34 +132,6 @@ def _apply(store: Store, command: v2.Command) -> None:
         StoreError
     ):  # the request failed in etcd too, and its client got the error
         v2.apply(store, command)
-
-
-def _apply_v3(applier: V3Applier, index: int, request: pb.InternalRequest) -> None:
-    """Applies a v3 entry, unless the database file already reflects it.
-
-    Raises ValueError for a request that etcd would not have proposed.
-    """
-    write = request.write()
-    if write is None or index <= applier.store.applied:
-        return
-    if isinstance(write, AuthUserAddRequest | AuthUserChangePasswordRequest):
-        # etcd 3.4 has the password itself in its log; later versions have the base64 of its hash.
-        hashed = b64decode(write.hashedPassword, validate=True)
-        hashed = hashed or bcrypt.hashpw(write.password.encode(), bcrypt.gensalt(_BCRYPT_COST))
-        write.hashedPassword = hashed.decode()
-        write.password = ""
-    user = request.header.username if request.header is not None else ""
-    body = encode_user_command(user, encode_command(write, 0, user))
-    applier.check(KIND_ACCESS, body)
-    while applier.apply(index, KIND_ACCESS, body) is None:
-        pass  # a large command is applied in slices
-
-
-def _apply_checkpoints(applier: V3Applier, index: int, request: pb.LeaseCheckpoints) -> None:
-    """Records or clears the remaining time of leases, unless the database file already has."""
-    checkpoints = [Checkpoint(each.lease, max(0, each.seconds)) for each in request.checkpoints]
-    if index > applier.store.applied:
-        applier.apply(index, KIND_CHECKPOINTS, encode_checkpoints(checkpoints))
 
 
 def command_of(request: pb.EtcdRequest, now: int) -> v2.Command:

@@ -29,7 +29,8 @@ _SIZE_MASK: Final = (1 << _SIZE_BITS) - 1
 _PADDING_MASK: Final = 0b111
 _HAS_PADDING: Final = 1 << 63
 _SECTOR_BYTES: Final = 512
-_MAX_RECORD_BYTES: Final = 1 << 26
+_MAX_TORN_RECORD_BYTES: Final = 1 << 26
+"""A larger record that exceeds its file counts as damage. One within the file has no limit."""
 
 
 class Wal(msgspec.Struct, frozen=True):
@@ -106,6 +107,7 @@ def entries_after(entries: Sequence[pb.EtcdEntry], start: int) -> list[pb.EtcdEn
     for entry in entries:
         offset = entry.index - start - 1
         if offset < 0:
+            log.clear()  # This entry has replaced all later ones too.
             continue
         if offset > len(log):
             raise TransferError(
@@ -159,7 +161,7 @@ def _frames(path: Path, content: bytes) -> Iterator[tuple[pb.Record, bool]]:
             return
         size = length & _SIZE_MASK
         padding = (length >> _SIZE_BITS) & _PADDING_MASK if length & _HAS_PADDING else 0
-        if size > _MAX_RECORD_BYTES:
+        if size > max(_MAX_TORN_RECORD_BYTES, end - position):
             raise damaged(path, f"it declares a record of {size} bytes at {position}")
         start = position + _FRAME_HEADER_BYTES
         position = start + size + padding

@@ -113,7 +113,7 @@ class PasswordChecker:
     """
 
     def __init__(self) -> None:
-        self._cost = BCRYPT_COST
+        self.cost = BCRYPT_COST
         self._key = secrets.token_bytes(32)
         self._verified: dict[bytes, bytes] = {}
         self._rejected: dict[bytes, None] = {}
@@ -125,7 +125,7 @@ class PasswordChecker:
 
     def set_cost(self, cost: int) -> None:
         """Sets the bcrypt cost of new hashes, and of checks for users that do not exist."""
-        self._cost = cost
+        self.cost = cost
 
     def close(self) -> None:
         """Cancels the checks that have not started, and waits until the threads have ended."""
@@ -135,7 +135,7 @@ class PasswordChecker:
         """Returns the bcrypt hash to store for `password`."""
         loop = asyncio.get_running_loop()
         work = partial(
-            bcrypt.hashpw, password[:MAX_PASSWORD_BYTES], bcrypt.gensalt(self._cost, prefix=b"2a")
+            bcrypt.hashpw, password[:MAX_PASSWORD_BYTES], bcrypt.gensalt(self.cost, prefix=b"2a")
         )
         return await loop.run_in_executor(self._executor, work)
 
@@ -158,7 +158,7 @@ class PasswordChecker:
         else:
             check = _Check(
                 user.name[:MAX_USER_NAME_BYTES],
-                _EMPTY_HASH_FORMAT % self._cost if user.password == NO_HASH else user.password,
+                _EMPTY_HASH_FORMAT % self.cost if user.password == NO_HASH else user.password,
                 password[:MAX_PASSWORD_BYTES],
                 digest,
             )

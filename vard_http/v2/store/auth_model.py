@@ -79,8 +79,8 @@ class UserChange(_HidesPassword, frozen=True):
     revoke: Names = None
 
 
-ACCEPTED_BCRYPT_HASH: Final = re.compile(r"\$2[aby]\$(0[4-9]|1[0-4])\$[./0-9A-Za-z]{53}")
-"""Matches the hashes accepted in place of a password. Verifying one of cost 14 takes a second."""
+ACCEPTED_BCRYPT_HASH: Final = re.compile(r"\$2[aby]\$(0[4-9]|[12][0-9]|3[01])\$[./0-9A-Za-z]{53}")
+"""Matches the hashes accepted in place of a password. Its group is the cost."""
 
 FULL_PERMISSIONS: Final = Permissions((b"/*",), (b"/*",))
 ROOT_ROLE: Final = Role(ROOT, FULL_PERMISSIONS)

@@ -60,6 +60,8 @@ def stored_pairs(
     """
     is_current = revisions.exists
     current_at = revision if surviving else compacted
+    # etcd takes this row for a value of the empty key, so no compaction removes it.
+    bump = [(revision_key(revisions.bumped_to), b"")] if 0 < revisions.bumped_to <= revision else []
     number = 0
     while True:
         pairs: list[Pair] = []
@@ -67,6 +69,8 @@ def stored_pairs(
         for row in revisions.rows.read(number):
             if row.revision > revision:
                 break
+            if bump and row.revision > revisions.bumped_to:
+                pairs.append(bump.pop())
             if row.revision > compacted or is_current(row, current_at):
                 key = revision_key(row.revision, row.position)
                 if row.deleted:
@@ -76,9 +80,10 @@ def stored_pairs(
             cost += len(row.kv) + _ROW_COST_BYTES
             if cost >= SLICE_BYTES:
                 break
-        yield pairs
         if cost < SLICE_BYTES:
+            yield pairs + bump
             return
+        yield pairs
 
 
 def checksums(slices: Iterator[list[Pair]], bucket: bytes = b"key", crc: int = 0) -> Iterator[int]:
@@ -97,7 +102,7 @@ def hash_kv(revisions: Revisions, revision: int, compacted: int) -> Iterator[int
     """
     surviving = False
     if compacted > 0:
-        surviving = yield from _any_exists(revisions, revision)
+        surviving = bool(revisions.bumped_to) or (yield from _any_exists(revisions, revision))
     yield from checksums(stored_pairs(revisions, revision, compacted, surviving=surviving))
 
 

@@ -85,6 +85,8 @@ class Revisions:
         """This is the last committed revision."""
         self.compacted = NEVER_COMPACTED
         """Revisions before this one can no longer be read."""
+        self.bumped_to = 0
+        """--bump-revision has led to this revision, at which etcd has a row without a key."""
         self.readers = Readers()
         self._index = KeyIndex()
         self.next_number = 1

@@ -62,6 +62,9 @@ _HISTORY_NAME: Final = "history"
 _HISTORY_FORMAT: Final = struct.Struct(">q?")
 """The entry "history" exists after a compaction. It holds two attributes of ObsoleteRows."""
 
+_BUMP_NAME: Final = "bump"
+"""This entry holds `Revisions.bumped_to` in decimal, unless that is 0."""
+
 _PAGE_BYTES: Final = 4096
 _FIXED_PAGES: Final = 4
 
@@ -107,6 +110,7 @@ class MvccStore:
         self.applied, revision, compacted, next_number = _STATE_FORMAT.unpack(metadata[_STATE_NAME])
         self.auth.load(metadata)
         self.alarms.load(metadata)
+        self.revisions.bumped_to = int(metadata.get(_BUMP_NAME, 0))
         for name, value in metadata.items():
             if name.startswith(_LEASE_PREFIX):
                 lease_id = int(name.removeprefix(_LEASE_PREFIX))
@@ -134,6 +138,8 @@ class MvccStore:
         leases = ((_lease_name(lease), _encode_ttl(lease)) for lease in list(self.leases))
         if self.revisions.compacted > 0:
             state[_HISTORY_NAME] = self._encode_history()
+        if self.revisions.bumped_to:
+            state[_BUMP_NAME] = b"%d" % self.revisions.bumped_to
         return chain(state.items(), leases, self._optional_metadata().items())
 
     def _optional_metadata(self) -> dict[str, bytes]:
@@ -508,7 +514,8 @@ def stored_revision(metadata: Mapping[str, bytes]) -> int:
 def compacted_at(metadata: Mapping[str, bytes], revision: int) -> dict[str, bytes]:
     """Returns the metadata of the same store, moved forward to `revision` and compacted there."""
     applied, _, _, next_number = _STATE_FORMAT.unpack(metadata[_STATE_NAME])
-    return {**metadata, _STATE_NAME: _STATE_FORMAT.pack(applied, revision, revision, next_number)}
+    state = _STATE_FORMAT.pack(applied, revision, revision, next_number)
+    return {**metadata, _STATE_NAME: state, _BUMP_NAME: b"%d" % revision}
 
 
 def _lease_name(lease: Lease) -> str:

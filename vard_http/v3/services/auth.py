@@ -43,8 +43,12 @@ _END_OF_KEYSPACE: Final = b"\0"
 
 _ALL_KEYS: Final = pb.Permission(permType=pb.PermissionType.READWRITE, range_end=_END_OF_KEYSPACE)
 
+_ALWAYS_ACCEPTED_COST: Final = 14
+"""Verifying a hash takes a second at this cost, and twice as long with each further step."""
+
 _UNUSABLE_HASH: Final = Status(
-    INVALID_ARGUMENT, "auth: hashedPassword is not a bcrypt hash with a cost from 4 to 14"
+    INVALID_ARGUMENT,
+    "auth: hashedPassword is not a bcrypt hash with a cost from 4 to 14, or to --bcrypt-cost",
 )
 
 
@@ -124,7 +128,7 @@ class AuthService:
         A bare hash takes precedence over `password`, because `vard-http import` sends both. etcd's
         form, a base64-encoded hash, is used only if there is no password.
         """
-        if ACCEPTED_BCRYPT_HASH.fullmatch(hashed):
+        if self._is_usable(hashed):
             return hashed
         if password or not hashed:
             return (await self._passwords.hash(_to_bytes(password))).decode()
@@ -136,9 +140,14 @@ class AuthService:
         except ValueError:
             raise NO_PASSWORD.error() from None  # etcd sends this status for invalid base64.
         bare_hash = decoded.decode("latin-1")
-        if not ACCEPTED_BCRYPT_HASH.fullmatch(bare_hash):
+        if not self._is_usable(bare_hash):
             raise _UNUSABLE_HASH.error()
         return bare_hash
+
+    def _is_usable(self, hashed: str) -> bool:
+        match = ACCEPTED_BCRYPT_HASH.fullmatch(hashed)
+        max_cost = max(_ALWAYS_ACCEPTED_COST, self._passwords.cost)
+        return match is not None and int(match[1]) <= max_cost
 
     async def authenticate(self, call: Call, request: pb.AuthenticateRequest) -> Any:
         """Verifies a password, and proposes the login so that all members learn its token."""
