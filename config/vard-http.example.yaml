@@ -52,6 +52,10 @@ snapshot-count: 100000
 # max-connections: 0
 # max-watchers: 0
 
+# Memory for v3 watches, and for open requests and unread responses. 0 means no limit.
+# max-watch-bytes: 268435456
+# max-client-buffer-bytes: 268435456
+
 # One HTTP/2 connection can have this many streams. The default and 0 mean 10000.
 # max-concurrent-streams: 4294967295
 

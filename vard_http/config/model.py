@@ -45,6 +45,8 @@ class Config:
     max_connections: int = _setting("max-connections")
     max_concurrent_streams: int = _setting("max-concurrent-streams")
     max_watchers: int = _setting("max-watchers")
+    max_watch_bytes: int = _setting("max-watch-bytes")
+    max_client_buffer_bytes: int = _setting("max-client-buffer-bytes")
     heartbeat_interval: int = _setting("heartbeat-interval")
     election_timeout: int = _setting("election-timeout")
     initial_election_tick_advance: bool = _setting("initial-election-tick-advance")

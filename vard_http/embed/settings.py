@@ -20,6 +20,8 @@ class Settings(TypedDict, total=False):
     max_connections: int
     max_concurrent_streams: int
     max_watchers: int
+    max_watch_bytes: int
+    max_client_buffer_bytes: int
     heartbeat_interval: int
     election_timeout: int
     initial_election_tick_advance: bool

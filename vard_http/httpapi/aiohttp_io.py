@@ -16,7 +16,8 @@ from multidict import CIMultiDict
 from vard_http.httpapi.routing import subprotocol_of
 from vard_http.httpapi.streaming import chunks_of, is_streamed, send_timeout_seconds
 from vard_http.logger import Logger
-from vard_http.net.handler import BODY_TIMEOUT_SECONDS, WRITE_SLICE_BYTES
+from vard_http.net.handler import BODY_TIMEOUT_SECONDS, LARGE_WRITE_BYTES, WRITE_SLICE_BYTES
+from vard_http.net.http1 import FIELD_OVERHEAD_BYTES
 from vard_http.net.responses import REASON_PHRASES, Response
 from vard_http.v2.api.request import Request
 from vard_http.v2.api.route_table import WebSocketHandler
@@ -45,7 +46,7 @@ def _decode(raw: bytes) -> str:
     return raw.decode("utf-8", "surrogateescape")
 
 
-class _Reservation:
+class RequestReservation:
     """Counts the bytes that one request buffers, for the duration of a `with` block."""
 
     def __init__(self, request: web.Request) -> None:
@@ -76,17 +77,23 @@ def _abort(request: web.Request) -> None:
         request.transport.abort()
 
 
-async def read_body(request: web.Request, limit: int) -> bytes | None:
+def head_size(request: web.Request) -> int:
+    """Estimates the memory of a head, which aiohttp keeps as bytes and as text."""
+    sizes = (len(name) + len(value) + FIELD_OVERHEAD_BYTES for name, value in request.raw_headers)
+    return 2 * (len(request.raw_path) + sum(sizes))
+
+
+async def read_body(request: web.Request, limit: int, head_bytes: int) -> bytes | None:
     """Returns the first `limit` bytes of the body, or None if its framing is invalid.
 
     Raises ConnectionError if the client leaves, or is disconnected for sending too slowly.
     """
     content = request.content
     body = bytearray()
-    with _Reservation(request) as reservation:
+    with RequestReservation(request) as reservation:
         while len(body) < limit and not content.at_eof():
             if not content.is_eof():
-                reservation.update(len(body), BODY_TIMEOUT_SECONDS)
+                reservation.update(head_bytes + len(body), BODY_TIMEOUT_SECONDS)
             try:
                 body += await content.read(limit - len(body))
             except (web.RequestPayloadError, HttpProcessingError):
@@ -107,7 +114,8 @@ async def respond(request: web.Request, response: Response) -> web.StreamRespons
         result = web.StreamResponse(status=status, reason=reason, headers=headers)
         chunks = chunks_of(request.app[SERVICE], response)
         await _stream(request, result, chunks, send_timeout_seconds(response))
-    elif len(response.body) > WRITE_SLICE_BYTES and request.method != "HEAD":
+    elif len(response.body) > LARGE_WRITE_BYTES and request.method != "HEAD":
+        # aiohttp would keep the body of an ordinary response while the connection is idle.
         result = web.StreamResponse(status=status, reason=reason, headers=headers)
         result.content_length = len(response.body)
         await _stream(request, result, _slices(request, response.body), None)
@@ -120,7 +128,7 @@ async def respond(request: web.Request, response: Response) -> web.StreamRespons
 
 async def _slices(request: web.Request, body: bytes | bytearray) -> AsyncGenerator[bytes, None]:
     """Yields a long body in slices, so that writing it does not block the event loop."""
-    with _Reservation(request) as reservation:
+    with RequestReservation(request) as reservation:
         for start in range(0, len(body), WRITE_SLICE_BYTES):
             reservation.update(len(body))
             yield bytes(body[start : start + WRITE_SLICE_BYTES])
@@ -146,6 +154,7 @@ async def _stream(
             async for chunk in chunks:
                 async with asyncio.timeout(timeout):
                     await response.write(chunk)
+                del chunk  # An idle stream must not keep its last chunk.
     except Exception as error:
         if not isinstance(error, ConnectionError):
             log.warning("aborted a streamed response", error=repr(error))
@@ -165,9 +174,9 @@ async def serve_websocket(
         max_msg_size=max_message_bytes,
         decode_text=False,
     )
-    await response.prepare(request)
+    await response.prepare(request if subprotocol else _without_subprotocols(request))
     code = WSCloseCode.OK
-    with _Reservation(request) as reservation:
+    with RequestReservation(request) as reservation:
         try:
             await handle(call, _WebSocket(request, response, reservation))
         except ConnectionError:
@@ -176,7 +185,19 @@ async def serve_websocket(
             log.exception("a request failed")
             code = WSCloseCode.INTERNAL_ERROR
     await response.close(code=code)
+    if (error := response.exception()) is not None:
+        error.__traceback__ = None  # It makes a cycle with the response.
     return response
+
+
+def _without_subprotocols(request: web.Request) -> web.Request:
+    """Hides the offer from aiohttp, which logs one that it declines. It may hold a token."""
+    # aiohttp cannot clone a header that is not UTF-8.
+    headers = CIMultiDict(
+        (name, encode(value).decode("utf-8", "replace")) for name, value in request.headers.items()
+    )
+    headers.popall("Sec-WebSocket-Protocol", None)
+    return request.clone(headers=headers)
 
 
 class _WebSocket:
@@ -186,7 +207,7 @@ class _WebSocket:
         self,
         request: web.Request,
         response: web.WebSocketResponse[Literal[False]],
-        reservation: _Reservation,
+        reservation: RequestReservation,
     ) -> None:
         self._on_frame = request.get(ON_FRAME, lambda: None)
         self._response = response

@@ -7,6 +7,7 @@ defaults.
 
 import asyncio
 from collections.abc import AsyncIterator
+from contextlib import suppress
 from typing import Final
 
 from aiohttp import web
@@ -20,6 +21,13 @@ CHECK_INTERVAL_SECONDS: Final = 1.0
 
 SHUTDOWN_GRACE_SECONDS: Final = 0.5
 """At shutdown, requests have this long to finish before they are cancelled."""
+
+
+def _drop_cancellation(task: asyncio.Task[None]) -> None:
+    """Retrieves a task's CancelledError, whose frames lead back to the task through the request."""
+    if task.cancelled():
+        with suppress(asyncio.CancelledError):
+            task.result()
 
 
 class OpenRequests:
@@ -38,6 +46,9 @@ class OpenRequests:
             return await respond(request, message_response(503, "The member has stopped"))
         task = asyncio.current_task()
         assert task is not None
+        # All requests of a connection share `request.task`, which needs the callback once.
+        request.task.remove_done_callback(_drop_cancellation)
+        request.task.add_done_callback(_drop_cancellation)
         self._requests[task] = request
         self._idle.clear()
         try:

@@ -14,16 +14,19 @@ from aiohttp import StreamReader, web
 from aiohttp.http import HttpProcessingError
 from aiohttp.typedefs import Handler
 
-from vard_http.httpapi.aiohttp_io import ON_FRAME
+from vard_http.httpapi.aiohttp_io import ON_FRAME, head_size
 from vard_http.httpapi.app import HANDLER_ARGS, PEER_NAMES, Member, create_app
 from vard_http.logger import Logger
 from vard_http.net import BoundSocket, ConnectionLimiter, serve
-from vard_http.net.connection import HEAD_TIMEOUT_SECONDS
+from vard_http.net.handler import HEAD_TIMEOUT_SECONDS
 from vard_http.net.tls import TlsContexts, peer_common_names
 
 log = Logger("wire")
 
 SHUTDOWN_TIMEOUT_SECONDS: Final = 1.0
+
+MAX_KEPT_HEAD_BYTES: Final = 32 << 10
+"""aiohttp keeps a head until the next request, so a larger one is its connection's last."""
 
 
 async def serve_with_aiohttp(
@@ -63,9 +66,12 @@ async def _notify_connection(request: web.Request, handler: Handler) -> web.Stre
     request[ON_FRAME] = connection.release_input
     connection.begin_request(request.content)
     try:
-        return await handler(request)
+        response = await handler(request)
     finally:
         connection.end_request()
+    if head_size(request) > MAX_KEPT_HEAD_BYTES:
+        response.force_close()
+    return response
 
 
 class _Connection(web.RequestHandler):
@@ -99,6 +105,7 @@ class _Connection(web.RequestHandler):
 
     def connection_lost(self, exc: BaseException | None) -> None:
         self._socket = None
+        self._body = None  # It refers back to this connection.
         self._limiter.remove(self)
         self._limiter.memory.release(self)
         super().connection_lost(exc)
@@ -137,6 +144,17 @@ class _Connection(web.RequestHandler):
         """Stops counting the bytes that were received so far."""
         self._unhandled_bytes = 0
         self._update_reservation()
+
+    def handle_error(
+        self,
+        request: web.BaseRequest,
+        status: int = 500,
+        exc: BaseException | None = None,
+        message: str | None = None,
+    ) -> web.StreamResponse:
+        if isinstance(exc, HttpProcessingError):
+            exc.__traceback__ = None  # It makes a cycle with the frame that holds the input.
+        return super().handle_error(request, status, exc, message)
 
     def log_exception(self, *_: Any, **details: Any) -> None:
         """Logs aiohttp's errors, except for malformed requests, whose text may hold passwords."""

@@ -24,7 +24,9 @@ from vard_http.httpapi import routing
 from vard_http.httpapi.aiohttp_io import (
     CORS_HEADERS,
     SERVICE,
+    RequestReservation,
     encode,
+    head_size,
     read_body,
     respond,
     serve_websocket,
@@ -32,7 +34,9 @@ from vard_http.httpapi.aiohttp_io import (
 from vard_http.httpapi.aiohttp_requests import OpenRequests
 from vard_http.logger import Logger
 from vard_http.net.addresses import unmapped
+from vard_http.net.handler import TOO_MANY_REQUESTS
 from vard_http.net.http1 import MAX_HEAD_BYTES
+from vard_http.net.memory import LARGE_CALL_BYTES
 from vard_http.net.responses import header_pairs
 from vard_http.net.urls import UrlError, split_target
 from vard_http.net.websocket import wants_websocket
@@ -182,14 +186,25 @@ async def check_route(request: web.Request, handler: Handler) -> web.StreamRespo
         return await respond(request, not_found())
     route = request.app[ROUTES][request.match_info.route]
     limit = routing.body_limit(route, call.method, call.headers.get(b"content-type", b""))
+    head_bytes = head_size(request)
     # One byte beyond the limit shows that the body is too long.
-    body = await read_body(request, limit + 1) if limit else b""
+    body = await read_body(request, limit + 1, head_bytes) if limit else b""
     if body is None:
         return await respond(request, BAD_REQUEST)
     if rejection := routing.check_body(route, call.method, body):
         return await respond(request, rejection)
     request[REQUEST] = msgspec.structs.replace(call, body=body)
-    return await handler(request)
+    size = head_bytes + len(body)
+    if size <= LARGE_CALL_BYTES:
+        return await handler(request)
+    try:
+        if request.app[SERVICE].memory.saturated:
+            return await respond(request, TOO_MANY_REQUESTS)
+        with RequestReservation(request) as reservation:
+            reservation.hold(size)
+            return await handler(request)
+    finally:
+        request[REQUEST] = call  # aiohttp may keep a request while its connection is idle.
 
 
 @web.middleware

@@ -23,7 +23,7 @@ from vard_http.net import (
     RequestHandler,
     ResponseWriter,
 )
-from vard_http.net.handler import Http2Factory
+from vard_http.net.handler import TOO_MANY_REQUESTS, Http2Factory
 from vard_http.net.listeners import BoundSocket, serve
 from vard_http.net.tls import TlsContexts
 from vard_http.net.urls import UrlError
@@ -72,6 +72,12 @@ class ClientHandler(RequestHandler):
         assert route is not None
         return routing.body_limit(route, head.method, head.fields.content_type)
 
+    def overload_response(self) -> Response | None:
+        return TOO_MANY_REQUESTS if self._service.memory.saturated else None
+
+    def may_wait_forever(self, match: object) -> bool:
+        return isinstance(match, Match) and match.route.may_wait_forever
+
     def serve(
         self,
         head: Head,
@@ -111,7 +117,7 @@ class ClientHandler(RequestHandler):
             and wants_websocket(head.method, headers)
             and isinstance(writer, Http1Connection)  # HTTP/2 has no upgrades.
         ):
-            await self._serve_websocket(route, request, writer)
+            await self._serve_websocket(route, request, writer, head.memory_bytes)
             return
         try:
             rejection = routing.check_body(route, head.method, body)
@@ -125,7 +131,7 @@ class ClientHandler(RequestHandler):
             writer.respond(response)
 
     async def _serve_websocket(
-        self, route: Route, request: Request, connection: Http1Connection
+        self, route: Route, request: Request, connection: Http1Connection, head_bytes: int
     ) -> None:
         """Upgrades the connection and runs the route's WebSocket handler, unless it is rejected."""
         # Few members ever serve a WebSocket, so wsproto is not imported at start-up.
@@ -137,7 +143,7 @@ class ClientHandler(RequestHandler):
         if rejection := rejection or routing.check_upgrade(service, request.headers):
             connection.respond(rejection)
             return
-        socket = WebSocketConnection(connection.limiter, route.max_body)
+        socket = WebSocketConnection(connection.limiter, route.max_body, head_bytes)
         headers = accept_headers(request.headers, routing.subprotocol_of(request.headers))
         if connection.switch_protocols(headers, socket):
             await socket.serve(partial(route.websocket, request))

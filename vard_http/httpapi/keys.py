@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass, field
 from typing import Final, Protocol
 
-from vard_http.net import MemoryBudget
+from vard_http.net.memory import LARGE_CALL_BYTES, MemoryBudget, Reservation
 from vard_http.v2.api.authorizer import Credentials
 from vard_http.v2.api.keys import Watch
 from vard_http.v2.api.request import Request, Response
@@ -52,13 +52,29 @@ class WatchWriter(Protocol):
 
 async def keys(service: Service, request: Request) -> Response:
     """Reads, writes or watches a key. The response to a watch is a stream of its events."""
-    result = await service.handle_keys_async(request)
+    size = len(request.body) + len(request.query)
+    if size > LARGE_CALL_BYTES:
+        result = await _handle_large(service, request, size)
+    else:
+        result = await service.handle_keys_async(request)
     if isinstance(result, Response):
         return result
     buffer = _EventBuffer(service.memory)
     start_watch(service, result, request.credentials, buffer)
     assert buffer.response is not None
     return buffer.response
+
+
+async def _handle_large(service: Service, request: Request, size: int) -> Response | Watch:
+    """Keeps the request in the memory budget until its outcome, even if the client leaves."""
+    task = asyncio.create_task(service.handle_keys_async(request))
+    try:
+        return await asyncio.shield(task)
+    except asyncio.CancelledError:
+        reservation = Reservation()
+        service.memory.reserve(reservation, size, None, server_bytes=size)
+        task.add_done_callback(lambda _: service.memory.release(reservation))
+        raise
 
 
 def start_watch(
@@ -189,6 +205,7 @@ class _EventBuffer:
                 # Other code runs during the yield only if the server waits for the client.
                 self.write_paused = True
                 yield part
+                del part  # An idle watch must not keep its last event.
                 self.write_paused = False
             if self._aborted:
                 raise BufferError("the client read the events too slowly")

@@ -40,6 +40,7 @@ async def chunks_of(service: Service, response: Response) -> AsyncGenerator[byte
         try:
             async for line in response.lines:
                 yield line
+                del line  # An idle stream must not keep its last line.
         finally:
             if isinstance(response.lines, AsyncGenerator):
                 await response.lines.aclose()
@@ -60,6 +61,7 @@ async def send_stream(service: Service, response: Response, writer: ResponseWrit
         async with aclosing(chunks_of(service, response)) as chunks:
             async for chunk in chunks:
                 writer.send(chunk)
+                del chunk  # An idle stream must not keep its last chunk.
                 if writer.write_paused:
                     async with asyncio.timeout(timeout):
                         await writer.drained()

@@ -32,12 +32,19 @@ from typing import Any, Final, cast
 from vard_http.logger import Logger
 from vard_http.net.addresses import remote_address
 from vard_http.net.body import BodyReader, BrokenBody
-from vard_http.net.handler import BODY_TIMEOUT_SECONDS, RequestHandler
+from vard_http.net.charges import Charge
+from vard_http.net.handler import (
+    BODY_TIMEOUT_SECONDS,
+    HEAD_TIMEOUT_SECONDS,
+    LARGE_WRITE_BYTES,
+    RequestHandler,
+)
 from vard_http.net.http1 import MAX_DISCARDED_BYTES, BadRequest, Head, find_head_end
 from vard_http.net.http1_writer import Http1Writer, State
 from vard_http.net.http2 import PREFACE
 from vard_http.net.http2_connection import Http2Connection
 from vard_http.net.limits import ConnectionLimiter, UpgradedProtocol
+from vard_http.net.memory import LARGE_CALL_BYTES
 from vard_http.net.render import CONTINUE
 from vard_http.net.responses import Headers, Response, header_block
 from vard_http.net.tls import peer_common_names
@@ -49,9 +56,6 @@ MAX_READ_AHEAD_BYTES: Final = 256 << 10
 
 MAX_REQUESTS_PER_ITERATION: Final = 64
 """A connection yields to the event loop after serving this many pipelined requests."""
-
-HEAD_TIMEOUT_SECONDS: Final = 30.0
-"""A head must be complete this long after its first byte. etcd has no such timeout."""
 
 LINGER_SECONDS: Final = 0.5
 """A client has this long to read the last response before the socket is closed."""
@@ -78,6 +82,10 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         self._route: Any = None
         self._body: BodyReader | None = None
         self._has_reservation = False
+        self._request_bytes = 0
+        """The memory of the request that the handler has, if it is large."""
+        self._progress_bytes = 0
+        self._charge: Charge | None = None
         self._processing = False
         self._eof = False
 
@@ -96,6 +104,9 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         self._transport = None
         self._limiter.remove(self)
         self._limiter.memory.release(self)
+        self._buffer.clear()
+        if self._request_bytes:
+            self._charge = self._limiter.memory.abandoned.add(self._request_bytes)
         self._notify_drained()
         self._cancel()
 
@@ -105,6 +116,7 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
 
     def resume_writing(self) -> None:
         self.write_paused = False
+        self._progress_bytes += LARGE_WRITE_BYTES
         if self._state in (_HEAD, _BODY) and self._transport is not None:
             self._transport.resume_reading()
         self._notify_drained()
@@ -117,6 +129,8 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         if self._state is _STREAM and self.on_disconnect is not None:
             self._cancel()
             self.end()
+        elif self._state is _HANDLING and self._handler.may_wait_forever(self._route):
+            self.abort()
         elif self._state is _BODY and self._body is not None:
             self._body.feed_eof()
             self._process_buffer()
@@ -144,6 +158,7 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         elif state is _CLOSING:
             return
         self._buffer += data
+        self._progress_bytes += len(data)
         if state is _HEAD or state is _BODY:
             self._process_buffer()
         if self._buffer or self._has_reservation or self._state is _BODY:
@@ -165,9 +180,9 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         transport = self._transport
         if transport is None:
             return
-        size = len(self._buffer)
-        if self._body is not None:
-            size += len(self._body.data)
+        size = len(self._buffer) + self._request_bytes
+        if self._body is not None and self._head is not None:
+            size += self._head.memory_bytes + len(self._body.data)
         if self.write_paused:
             size += transport.get_write_buffer_size()
         timeout = None
@@ -177,8 +192,17 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
             timeout = HEAD_TIMEOUT_SECONDS
         # Every piece of a body restarts the timeout. A head has one deadline for all its pieces.
         restart = self._state is _BODY or not self._scanned
-        memory = self._limiter.memory
-        self._has_reservation = memory.reserve(self, size, timeout, restart_timeout=restart)
+        progressed = self._progress_bytes >= LARGE_WRITE_BYTES
+        if progressed:
+            self._progress_bytes = 0
+        self._has_reservation = self._limiter.memory.reserve(
+            self,
+            size,
+            timeout,
+            restart_timeout=restart,
+            server_bytes=self._request_bytes,
+            progressed=progressed,
+        )
 
     def _process_buffer(self) -> None:
         """Parses and serves the buffered requests until one is incomplete or has to wait."""
@@ -278,6 +302,7 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         transport = self._transport
         assert transport is not None
         self._limiter.replace(self, protocol)
+        self._request_bytes = 0
         self._state = _CLOSING
         transport.set_protocol(protocol)
         protocol.connection_made(transport)
@@ -308,6 +333,11 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         self._state = _HANDLING
         self._is_first_request = False
         self._after_post = head.method == b"POST"
+        size = head.memory_bytes + len(body) if type(body) is bytes else head.memory_bytes
+        if size > LARGE_CALL_BYTES:
+            route = self._handler.overload_response() or route
+            self._request_bytes = size
+            self._update_reservation()
         if type(route) is Response:
             # The head alone determines the response, as for a 404 or a redirect.
             self.respond(route)
@@ -315,6 +345,7 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
             self._handler.serve(head, route, body, self)
 
     def _finish(self) -> None:
+        self._request_bytes = 0
         self._head = None
         self._route = None
         self.on_disconnect = None
@@ -345,7 +376,10 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         self._body = None
         self.on_disconnect = None
         self._buffer.clear()
+        self._route = None
+        self._request_bytes = 0
         self._state = _CLOSING
+        self._update_reservation()
         if self._eof or not transport.can_write_eof():
             transport.close()
             return

@@ -18,6 +18,9 @@ HEAD_CACHE_ENTRIES: Final = 4096
 MAX_CACHED_HEAD_BYTES: Final = 1024
 """Longer heads are not cached, which limits the cache to a few megabytes."""
 
+HEAD_TIMEOUT_SECONDS: Final = 30.0
+"""A head must be complete this long after its first byte. etcd has no such timeout."""
+
 BODY_TIMEOUT_SECONDS: Final = 60.0
 """A client may pause this long in the middle of a body."""
 
@@ -27,6 +30,10 @@ immediately."""
 
 WRITE_SLICE_BYTES: Final = 256 << 10
 """A long body is written in slices of this size, and the event loop runs between them."""
+
+TOO_MANY_REQUESTS: Final = Response(
+    429, ((b"Content-Type", b"text/plain; charset=utf-8"),), b"too many requests\n"
+)
 
 Http2Factory = Callable[[ConnectionLimiter, "RequestHandler"], UpgradedProtocol]
 """Creates the protocol that takes over an HTTP/2 connection, which the limiter already counts."""
@@ -128,6 +135,14 @@ class RequestHandler(ABC):
         self, head: Head, route: Any, body: bytes | BrokenBody, writer: ResponseWriter, /
     ) -> None:
         """Responds to a complete request, immediately or later."""
+
+    def overload_response(self) -> Response | None:
+        """Returns the response to a large HTTP/1 request if memory is short. None serves it."""
+        return None
+
+    def may_wait_forever(self, route: Any, /) -> bool:
+        """Returns whether a client that half-closes must be assumed to have given up."""
+        return False
 
     def spawn(self, coroutine: Coroutine[None, None, None], writer: ResponseWriter) -> None:
         """Runs `coroutine` in a task that is cancelled if the client disconnects."""

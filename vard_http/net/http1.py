@@ -25,6 +25,9 @@ MAX_DISCARDED_BYTES: Final = 256 << 10
 MAX_CACHED_FIELDS_BYTES: Final = 1024
 """Longer header blocks are not cached, which limits the cache to a few megabytes."""
 
+FIELD_OVERHEAD_BYTES: Final = 110
+"""A parsed header takes about this much memory besides its name and value."""
+
 _MAX_LENGTH_DIGITS: Final = 18  # Any such number fits Go's int64.
 
 _HEAD_END = re.compile(rb"\n\r?\n")
@@ -102,6 +105,7 @@ class Head(msgspec.Struct):
     fields: Fields
     is_simple: bool = False
     """The fast path applies to HTTP/1.1 with keep-alive, except for HEAD or an Expect header."""
+    memory_bytes: int = 0
 
     @property
     def expects_continue(self) -> bool:
@@ -150,7 +154,9 @@ def parse_head(text: bytes) -> Head:
     parse = _parse_fields_cached if len(block) <= MAX_CACHED_FIELDS_BYTES else _parse_fields
     fields = parse(block, minor)
     is_simple = minor == 1 and fields.keep_alive and method != b"HEAD" and not fields.expectation
-    return Head(method, target, minor, fields, is_simple)
+    # The text is held twice: as it was sent, and split into fields.
+    memory_bytes = 2 * len(text) + FIELD_OVERHEAD_BYTES * len(fields.headers)
+    return Head(method, target, minor, fields, is_simple, memory_bytes)
 
 
 def all_fields(fields: Fields) -> Iterable[tuple[bytes, bytes]]:

@@ -17,8 +17,8 @@ Stream ids only increase, so the state of a stream follows from its id and `outp
 A client can make the server buffer one header block (MAX_HEADER_BLOCK_BYTES in MAX_CONTINUATIONS
 frames), `max_streams` streams, and a window of data per stream. Responses are queued while the
 client's windows are closed, so their producers must watch `output.unsent_bytes`. A client that
-opens streams only to reset them, or floods many streams with changes of their window, is
-disconnected.
+opens streams only to reset them while `limits_cancellations` is set, or floods many streams with
+changes of their window, is disconnected.
 """
 
 import dataclasses
@@ -149,6 +149,8 @@ class Connection:
         """Counts the PING frames received. The caller may reset it."""
         self.narrow_window = False
         """The caller sets this to let the connection's window shrink to HTTP/2's default size."""
+        self.limits_cancellations: Callable[[], bool] = lambda: True
+        """Says whether a RST_STREAM counts towards MAX_RESETS. A client's errors always do."""
         self._max_streams = max_streams
         self._varying_field = varying_field
         self._buffer = b""
@@ -221,6 +223,23 @@ class Connection:
         self._events = []
         awaiting_body.clear()
         return events
+
+    @property
+    def partial_bytes(self) -> int:
+        """Returns how much has arrived of an incomplete frame and header block."""
+        if self._block is None:
+            return len(self._buffer)
+        return len(self._buffer) + _FRAME_HEADER_BYTES + sum(map(len, self._block.parts))
+
+    @property
+    def partial_head(self) -> int | None:
+        """Returns the id of the stream whose header block is incomplete, if there is one."""
+        if self._block is not None:
+            return self._block.stream
+        if len(self._buffer) < _FRAME_HEADER_BYTES:
+            return None
+        _, _, kind, stream_id = _FRAME_HEADER.unpack_from(self._buffer)
+        return stream_id & _STREAM_ID_MASK if kind >> 8 == HEADERS else None
 
     def _refill_connection_window(self) -> None:
         credit = self._received - (_EXTRA_WINDOW_BYTES if self.narrow_window else 0)
@@ -371,7 +390,8 @@ class Connection:
         if stream_id > self._last_stream or not stream_id:
             raise self._fail(http2_frames.PROTOCOL_ERROR, "RST_STREAM on an idle stream")
         if (stream := self.output.streams.get(stream_id)) is not None:
-            self._count_reset(stream)
+            if self.limits_cancellations():
+                self._count_reset(stream)
             self.output.close(stream)
             self._events.append(StreamReset(stream))
 

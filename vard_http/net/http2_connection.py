@@ -4,14 +4,15 @@ A call is one request with its response. Here each is an `Http2Exchange`, which 
 serves. A subclass adds gRPC calls, which may share the connection with those.
 
 Responses to requests that arrive in one read leave in one write where possible. While the client
-reads slowly or has closed its flow control windows, its requests and large responses wait. If it
-falls far behind, the server stops reading from it. Everything buffered for the client counts
-against the memory budget of all clients (memory.py).
+reads slowly or has closed the connection's window, its requests and large responses wait. If it
+falls far behind, the server stops reading from it. The closed window of a stream delays only that
+stream. Everything buffered for the client counts against the memory budget (memory.py).
 """
 
 import asyncio
-from collections import deque
-from collections.abc import Callable
+from collections import OrderedDict, deque
+from collections.abc import Callable, Iterator
+from functools import partial
 from time import monotonic
 from typing import Final, Protocol, cast
 
@@ -28,9 +29,11 @@ from vard_http.net.http2 import (
     StreamReset,
 )
 from vard_http.net.http2_exchange import Http2Exchange
-from vard_http.net.http2_frames import PROTOCOL_ERROR
+from vard_http.net.http2_frames import CANCEL, INTERNAL_ERROR, NO_ERROR, PROTOCOL_ERROR
 from vard_http.net.http2_output import Stream
+from vard_http.net.http2_stalls import Stalls
 from vard_http.net.limits import ConnectionLimiter, UpgradedProtocol
+from vard_http.net.memory import CALL_OVERHEAD_BYTES, CHECK_INTERVAL_SECONDS
 from vard_http.net.tls import peer_common_names
 
 log = Logger("wire")
@@ -38,14 +41,11 @@ log = Logger("wire")
 MAX_UNSENT_BYTES: Final = 8 << 20
 """Once this many response bytes wait for a client, its further requests wait too.
 
-A single stream that the client has stopped reading holds less, so it does not block the others.
+This applies only while the connection's own window is closed, so that nothing could be sent anyway.
 """
 
 BURST_SECONDS: Final = 0.005
 """A connection processes events for this long before it yields to the event loop."""
-
-_CALL_OVERHEAD_BYTES: Final = 2 << 10
-"""A call takes about this much memory besides its request and response."""
 
 _MIN_ACCOUNTED_BYTES: Final = 16 << 10
 """A connection that holds no more than this is not charged to the memory budget."""
@@ -103,7 +103,7 @@ class Http2Connection(UpgradedProtocol):
         """These events wait to be processed. The socket is not read until they are."""
         self._processing_scheduled = False
         self._reading = True
-        self._postponed: deque[Callable[[], object]] = deque()
+        self._postponed: OrderedDict[int, Callable[[], object]] = OrderedDict()
         """These execute complete requests that wait until the client has read more responses."""
 
         # Output.
@@ -124,6 +124,12 @@ class Http2Connection(UpgradedProtocol):
         self._accounted = False
         """This is true while the connection has a reservation in the memory budget."""
         self._waits_for_memory = False
+        self.stalls = Stalls(self.http2)
+        self._stall_timer: asyncio.TimerHandle | None = None
+        # A cancelled call costs no more than a served one, unless such calls pile up.
+        self.http2.limits_cancellations = lambda: (
+            limiter.memory.abandoned.size > limiter.memory.limit // 2
+        )
 
     # The asyncio protocol.
 
@@ -141,10 +147,18 @@ class Http2Connection(UpgradedProtocol):
         self._transport = None
         self._limiter.remove(self)
         self.memory.release(self)
+        self.memory.stop_waiting(self._memory_freed)
+        self.memory.unread_streams.pop(self, None)
+        if self._stall_timer is not None:
+            self._stall_timer.cancel()
         self._events.clear()
         self._postponed.clear()
         for call in list(self.calls.values()):
             call.close()
+        # A call that still waits in some queue refers to the connection.
+        output = self.http2.output
+        for stream in list(output.streams.values()):
+            output.close(stream)
 
     def pause_writing(self) -> None:
         self._writing_paused = True
@@ -158,6 +172,7 @@ class Http2Connection(UpgradedProtocol):
     def data_received(self, data: bytes) -> None:
         self.last_received_at = self._loop.time()
         self._progress_bytes += len(data)
+        self.stalls.silent_seconds = 0.0
         http2 = self.http2
         idle = not http2.output.streams
         try:
@@ -167,12 +182,15 @@ class Http2Connection(UpgradedProtocol):
                 http2.pings = 0
         except Http2Error as error:
             log.debug("closing connection after HTTP/2 error", peer=self.peer, reason=str(error))
-            self._events.clear()
-            self.flush()
-            if self._transport is not None:
-                self._transport.close()
+            self._close()
         else:
             self._process_events()
+
+    def _close(self) -> None:
+        self._events.clear()
+        self.flush()
+        if self._transport is not None:
+            self._transport.close()
 
     def _check_pings(self, count: int, *, idle: bool) -> None:
         """Accepts any PINGs, as Go's HTTP server does. A subclass may raise Http2Error."""
@@ -199,7 +217,8 @@ class Http2Connection(UpgradedProtocol):
                 if events and monotonic() > burst_end:
                     break
             while self._postponed and not self.is_full:
-                self._postponed.popleft()()
+                _, execute = self._postponed.popitem(last=False)
+                execute()
             if self._blocked and not self.is_full:
                 self._unblock()
             if self._postponed or self._blocked:
@@ -209,7 +228,7 @@ class Http2Connection(UpgradedProtocol):
             self.abort()
         self.flush()
         # A connection that already has a reservation has just updated it in `flush`.
-        if not self._accounted and (self.http2.output.streams or self.held_bytes):
+        if not self._accounted and (self.http2.output.streams or self.http2.partial_bytes):
             self._account_memory()
         if events or self._writing_paused or not self._reading:
             self._update_reading()
@@ -260,15 +279,18 @@ class Http2Connection(UpgradedProtocol):
         self._events.append(DataReceived(stream, b""))
         self._process_soon()
 
-    def postpone(self, execute: Callable[[], object]) -> None:
+    def postpone(self, stream: Stream, execute: Callable[[], object]) -> None:
         """Calls `execute` once the connection is no longer full."""
-        self._postponed.append(execute)
+        self._postponed[stream.id] = execute
 
     def remove_call(self, stream: Stream) -> None:
         """Forgets the call on `stream`, which has closed."""
         del self.calls[stream.id]
-        self._blocked.pop(stream.id, None)
+        if self.stalls.bodies:
+            self.stalls.bodies.pop(stream, None)
         if self._blocked or self._postponed:
+            self._blocked.pop(stream.id, None)
+            self._postponed.pop(stream.id, None)
             self._process_soon()  # A reset may have freed what they are waiting for.
 
     # Backpressure and memory.
@@ -276,20 +298,20 @@ class Http2Connection(UpgradedProtocol):
     @property
     def is_full(self) -> bool:
         """Returns whether the client must read some responses before it is sent more."""
-        unsent = self.http2.output.unsent_bytes
-        return self._writing_paused or (
-            unsent > LARGE_WRITE_BYTES and (unsent > MAX_UNSENT_BYTES or self.memory.congested)
-        )
+        output = self.http2.output
+        unsent = output.unsent_bytes
+        if self._writing_paused or unsent <= LARGE_WRITE_BYTES:
+            return self._writing_paused
+        if output.window > 0:
+            # Only single streams are unread. Those are reset long before they take this much,
+            # unless the client opens thousands at once.
+            return unsent > self.memory.limit // 2
+        return unsent > MAX_UNSENT_BYTES or self.memory.congested
 
     @property
     def is_far_behind(self) -> bool:
         """Returns whether the client has so much to read that the server stops reading from it."""
         return self.transport_backlog > MAX_UNSENT_BYTES
-
-    @property
-    def is_overloaded(self) -> bool:
-        """Returns whether further requests of this client must be rejected to save memory."""
-        return self.held_bytes > LARGE_WRITE_BYTES and self.memory.under_pressure
 
     def blocks(self, stream: Stream) -> bool:
         """Returns whether the connection is full. If so, the stream's call is resumed later."""
@@ -340,11 +362,13 @@ class Http2Connection(UpgradedProtocol):
     def _account_memory(self) -> None:
         """Updates this connection's reservation in the memory budget."""
         # Some bytes wait for the client to send or read, and the others wait for the server.
-        client_bytes = (
-            self.incomplete_bytes + self.http2.output.unsent_bytes + self.transport_backlog
-        )
+        http2 = self.http2
+        blocking_bytes = self.incomplete_bytes + http2.partial_bytes + self.transport_backlog
+        client_bytes = blocking_bytes + http2.output.unsent_bytes
+        if (client_bytes or self.stalls.bodies) and self._stall_timer is None:
+            self._check_stalls_soon()
         server_bytes = (
-            self.held_bytes - self.incomplete_bytes + _CALL_OVERHEAD_BYTES * len(self.calls)
+            self.held_bytes - self.incomplete_bytes + CALL_OVERHEAD_BYTES * len(self.calls)
         )
         total = client_bytes + server_bytes
         if total > _MIN_ACCOUNTED_BYTES and self._transport is not None:
@@ -352,12 +376,48 @@ class Http2Connection(UpgradedProtocol):
             progressed = self._progress_bytes >= LARGE_WRITE_BYTES
             if progressed:
                 self._progress_bytes = 0
+            elif not blocking_bytes and http2.output.window > 0:
+                progressed = True  # Only single streams stall, and they can be reset instead.
             self.memory.reserve(self, total, None, server_bytes=server_bytes, progressed=progressed)
             self.http2.narrow_window = self.memory.under_pressure
         elif self._accounted:
             self._accounted = False
             self.http2.narrow_window = False
             self.memory.release(self)
+
+    # Stalled clients.
+
+    def _check_stalls_soon(self) -> None:
+        if self._transport is not None:
+            self._stall_timer = self._loop.call_later(CHECK_INTERVAL_SECONDS, self._check_stalls)
+            self.memory.unread_streams[self] = self._unread_streams
+
+    def _check_stalls(self) -> None:
+        """Ends the requests that have timed out, and the connection if it has no other use."""
+        self._stall_timer = None
+        del self.memory.unread_streams[self]
+        if self._reading:
+            self.stalls.advance(CHECK_INTERVAL_SECONDS)
+        timed_out = self.stalls.timed_out_bodies()
+        for stream in timed_out:
+            self._reset(stream, CANCEL)
+        if self.stalls.connection_timed_out:
+            self.abort()
+        elif timed_out and not self.http2.output.streams:
+            self.http2.go_away(NO_ERROR, "request timed out")
+            self._close()
+        self._account_memory()
+
+    def _unread_streams(self) -> Iterator[tuple[int, Callable[[], None]]]:
+        for stream in self.stalls.unread_streams():
+            # After this code etcd's client resumes its watches, which it does not after CANCEL.
+            yield stream.unsent_bytes, partial(self._reset, stream, INTERNAL_ERROR)
+
+    def _reset(self, stream: Stream, code: int) -> None:
+        self.http2.output.reset(stream, code)
+        self._dispatch_to_call(StreamReset(stream))
+        self._account_memory()
+        self._process_soon()
 
     # Output.
 
@@ -387,7 +447,7 @@ class Http2Connection(UpgradedProtocol):
                 self._transport.write(data)
             if output.pongs:
                 self._pong_soon()
-        if self._accounted:
+        if self._accounted or output.unsent_bytes:
             self._account_memory()
 
     def _pong_soon(self) -> None:

@@ -11,19 +11,20 @@ from collections.abc import Callable
 from typing import Any, Final, Protocol
 
 from vard_http.logger import Logger
-from vard_http.net.handler import BODY_TIMEOUT_SECONDS, WRITE_SLICE_BYTES, RequestHandler
+from vard_http.net.charges import Charge
+from vard_http.net.handler import TOO_MANY_REQUESTS, WRITE_SLICE_BYTES, RequestHandler
 from vard_http.net.hpack import Field
 from vard_http.net.http1 import BadRequest, Hangup, Head
 from vard_http.net.http2 import Connection
 from vard_http.net.http2_frames import (
-    CANCEL,
     CONNECTION_HEADERS,
     INTERNAL_ERROR,
     PROTOCOL_ERROR,
     Http2Head,
 )
 from vard_http.net.http2_output import Stream
-from vard_http.net.memory import MemoryBudget
+from vard_http.net.http2_stalls import Stalls
+from vard_http.net.memory import CALL_OVERHEAD_BYTES, LARGE_CALL_BYTES, MemoryBudget
 from vard_http.net.responses import Response, header_pairs
 
 log = Logger("wire")
@@ -40,11 +41,7 @@ MAX_DISCARDED_BYTES: Final = 32 << 20
 An earlier response resets the stream, and some versions of curl then drop the response.
 """
 
-_HEAD_COPIES: Final = 2
-"""A parsed head holds its text twice: as it was sent, and split into fields."""
-
 _PLAIN_TEXT: Final = ((b"Content-Type", b"text/plain; charset=utf-8"),)
-_TOO_MANY_REQUESTS: Final = Response(429, _PLAIN_TEXT, b"too many requests\n")
 
 _LINE_BREAK = re.compile(rb"[\r\n]")
 _NOT_IN_NAME = re.compile(rb"[\s:]")
@@ -58,6 +55,7 @@ class ExchangeConnection(Protocol):
     secure: bool
     http2: Connection
     memory: MemoryBudget
+    stalls: Stalls
     held_bytes: int
     incomplete_bytes: int
 
@@ -68,16 +66,13 @@ class ExchangeConnection(Protocol):
     def is_far_behind(self) -> bool: ...
 
     @property
-    def is_overloaded(self) -> bool: ...
-
-    @property
     def transport_backlog(self) -> int: ...
 
     def blocks(self, stream: Stream) -> bool: ...
 
     def flush_soon(self, size: int = 0) -> None: ...
 
-    def postpone(self, execute: Callable[[], object]) -> None: ...
+    def postpone(self, stream: Stream, execute: Callable[[], object]) -> None: ...
 
     def remove_call(self, stream: Stream) -> None: ...
 
@@ -126,7 +121,7 @@ class Http2Exchange:
         """This many bytes of the body are kept, and the others only counted."""
         self._received_bytes = 0
         self._receiving = False
-        self._body_timer: asyncio.TimerHandle | None = None
+        self._charge: Charge | None = None
 
         # This exchange's shares of the connection's counters of the same names.
         self._held_bytes = 0
@@ -137,8 +132,7 @@ class Http2Exchange:
     def start(self, request: Http2Head) -> None:
         """Routes the request. Its body follows through `receive` and `half_close`."""
         try:
-            raw = http1_head(request)
-            self._route_request(raw)
+            self._route_request(http1_head(request))
         except Hangup:
             self._reset(PROTOCOL_ERROR)
         except BadRequest as error:
@@ -146,7 +140,6 @@ class Http2Exchange:
         except Exception:
             self._fail()
         else:
-            self._hold(_HEAD_COPIES * len(raw), waits_for_client=False)
             self._expect_body()
 
     def _route_request(self, raw: bytes) -> None:
@@ -155,6 +148,7 @@ class Http2Exchange:
         head, route = handler.head_cache[secure].get(raw) or handler.parse_and_route(raw, secure)
         self._head = head
         self._route = route
+        self._hold(head.memory_bytes, waits_for_client=False)
         limit = 0 if isinstance(route, Response) else handler.body_limit(head, route)
         # One byte beyond the limit lets the handler see that the body is too long.
         self._body_capacity = limit + 1 if limit else 0
@@ -178,16 +172,14 @@ class Http2Exchange:
         self._body += kept
         self._received_bytes += len(data)
         self._hold(len(kept), waits_for_client=True)
-        if self._connection.is_overloaded:
-            self.respond(_TOO_MANY_REQUESTS)
+        if self._held_bytes > LARGE_CALL_BYTES and self.under_memory_pressure:
+            self.respond(TOO_MANY_REQUESTS)
         elif self._stream.ended:
             pass  # `half_close` follows.
         elif len(self._body) == self._body_capacity and not self._ends_soon():
             self._stop_receiving()
         else:
-            self._cancel_body_timer()
-            loop = asyncio.get_running_loop()
-            self._body_timer = loop.call_later(BODY_TIMEOUT_SECONDS, self._reset, CANCEL)
+            self._connection.stalls.bodies[self._stream] = 0.0
 
     def _ends_soon(self) -> bool:
         """Returns whether Content-Length promises an end of the body that is worth waiting for."""
@@ -210,12 +202,12 @@ class Http2Exchange:
 
     def _stop_receiving(self) -> None:
         self._receiving = False
-        self._cancel_body_timer()
+        self._connection.stalls.bodies.pop(self._stream, None)
         self._connection.incomplete_bytes -= self._incomplete_bytes
         self._incomplete_bytes = 0
         if self._connection.is_full:
             # The client is not reading its responses, so no more are produced for now.
-            self._connection.postpone(self._execute)
+            self._connection.postpone(self._stream, self._execute)
         else:
             self._execute()
 
@@ -233,10 +225,6 @@ class Http2Exchange:
                 self._handler.serve(self._head, self._route, body, self)
         except Exception:
             self._fail()
-
-    def _cancel_body_timer(self) -> None:
-        if self._body_timer is not None:
-            self._body_timer.cancel()
 
     # Backpressure and memory.
 
@@ -283,7 +271,7 @@ class Http2Exchange:
         body = response.body
         is_long = len(body) > WRITE_SLICE_BYTES
         if is_long and not self._connection.memory.can_reserve(len(body)):
-            self.respond(_TOO_MANY_REQUESTS)
+            self.respond(TOO_MANY_REQUESTS)
             return
         block = response.block
         if response.sniffed_type:
@@ -386,8 +374,10 @@ class Http2Exchange:
         self._closed = True
         self._receiving = False
         self._body.clear()
-        self._cancel_body_timer()
         self._connection.remove_call(self._stream)
+        if not self._stream.response_started:
+            size = CALL_OVERHEAD_BYTES + self._held_bytes - self._incomplete_bytes
+            self._charge = self._connection.memory.abandoned.add(size)
         self._connection.held_bytes -= self._held_bytes
         self._connection.incomplete_bytes -= self._incomplete_bytes
         self.resume()

@@ -30,6 +30,8 @@ class Stream(msgspec.Struct, eq=False, gc=False):
     throttled: bool = False
     """This is true while WINDOW_UPDATE frames are withheld, to apply backpressure to the client."""
     unsent_bytes: int = 0
+    unread_seconds: float = 0.0
+    """The connection adds up how long the client has left the window closed on unsent data."""
     queue: "deque[_QueueItem] | tuple[()]" = ()
     """Holds what flow control has delayed. Most streams never need a deque."""
 
@@ -188,6 +190,7 @@ class Output:
 
     def flush_stream(self, stream: Stream) -> bool:
         """Sends what the windows allow. Returns True if the stream is open with an empty queue."""
+        stream.unread_seconds = 0.0
         while stream.queue:
             item = stream.queue[0]
             if item.fields is not None:
@@ -238,6 +241,7 @@ class Output:
         """Sends as much of `data` as the windows allow, and returns the rest.
 
         The rest is a memoryview, so a client with a tiny window does not cause repeated copies.
+        It is copied once it has halved, because a view keeps what was sent in memory too.
         """
         size = max(0, min(len(data), self.window, stream.window))
         if size < len(data):
@@ -254,7 +258,8 @@ class Output:
         self._add_data(stream, view[:size], END_STREAM if last else 0)
         if last:
             self._complete(stream)
-        return view[size:] if size < len(data) else b""
+        rest = view[size:]
+        return bytes(rest) if 2 * len(rest) <= len(memoryview(view.obj)) else rest
 
     def _add_data(self, stream: Stream, data: memoryview, last_flags: int) -> None:
         """Appends DATA frames. Their payloads are not copied until `take` joins all frames."""

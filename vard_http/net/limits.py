@@ -1,13 +1,14 @@
 """This module limits the number of client connections. memory.py limits what they buffer."""
 
 import asyncio
+import sys
 from collections.abc import Iterator
 from typing import Final
 
 from vard_http.config import Config
 from vard_http.logger import Logger
 from vard_http.net.http2 import MAX_STREAMS
-from vard_http.net.memory import Abortable, MemoryBudget
+from vard_http.net.memory import MIN_BUDGET_REQUESTS, Abortable, MemoryBudget
 from vard_http.net.outbox import Outbox
 
 log = Logger("wire")
@@ -24,6 +25,12 @@ def limits_streams(config: Config) -> bool:
 def stream_limit(config: Config) -> int:
     """Returns how many requests one HTTP/2 connection may have open."""
     return config.max_concurrent_streams if limits_streams(config) else MAX_STREAMS
+
+
+def memory_budget(config: Config) -> MemoryBudget:
+    """Returns a budget that follows --max-client-buffer-bytes and fits the largest request."""
+    limit = config.max_client_buffer_bytes or sys.maxsize
+    return MemoryBudget(max(limit, MIN_BUDGET_REQUESTS * config.max_request_bytes))
 
 
 class UpgradedProtocol(asyncio.Protocol, Abortable):

@@ -1,4 +1,4 @@
-"""This module limits the memory that all clients hold in partial requests and unread responses.
+"""This module limits the memory that all clients hold in requests and unread responses.
 
 | usage is above          | consequence                                                  |
 | ----------------------- | ------------------------------------------------------------ |
@@ -7,22 +7,35 @@
 | the budget              | connections are closed                                       |
 
 Because reads are delayed first, they never cause a write to be rejected. While anything is delayed
-or rejected, the connections of stalled clients are closed. A client that keeps sending and reading
-is disconnected only if that has not freed enough.
+or rejected, unread HTTP/2 streams are reset, and then the connections of stalled clients are
+closed. A client that keeps sending and reading is disconnected only if that has not freed enough.
 """
 
 import asyncio
-from collections import deque
-from collections.abc import Callable
+from collections import OrderedDict
+from collections.abc import Callable, Iterable
 from typing import Final, Protocol
 
 import msgspec
 
 from vard_http.logger import Logger
+from vard_http.net.charges import Charges
 
 log = Logger("wire")
 
 DEFAULT_BUDGET_BYTES: Final = 256 << 20
+
+MIN_BUDGET_REQUESTS: Final = 8
+"""The budget is at least this multiple of --max-request-bytes.
+
+Only half of it is open to large requests, and one exists as base64, decoded and as a log entry.
+"""
+
+LARGE_CALL_BYTES: Final = 8 << 10
+"""A request that takes more memory is always counted, and is rejected while memory is short."""
+
+CALL_OVERHEAD_BYTES: Final = 2 << 10
+"""A call takes about this much memory besides its request and response."""
 
 CHECK_INTERVAL_SECONDS: Final = 1.0
 
@@ -47,6 +60,10 @@ class Reservation(Abortable):
         """Does nothing, because there is no connection to close."""
 
 
+UnreadStreams = Callable[[], Iterable[tuple[int, Callable[[], None]]]]
+"""Lists the size of each stalled stream of a connection, with a function that resets it."""
+
+
 class _Usage(msgspec.Struct):
     """Records the memory of one connection. Times are seconds on the event loop's clock."""
 
@@ -64,44 +81,63 @@ class MemoryBudget:
     """Tracks the bytes that connections buffer, and keeps their sum below `limit`."""
 
     def __init__(self, limit: int = DEFAULT_BUDGET_BYTES) -> None:
-        self.used_bytes = 0
+        self.limit = limit
+        self.abandoned = Charges()
+        self.unread_streams: dict[Abortable, UnreadStreams] = {}
+        """Connections with unsent data on their streams register here."""
+        self._reserved_bytes = 0
         self._backlog_bytes = 0
-        self._limit = limit
         self._closing_bytes = 0
         self._usage: dict[Abortable, _Usage] = {}
-        self._waiting: deque[Callable[[], object]] = deque()
+        self._waiting: OrderedDict[Callable[[], object], None] = OrderedDict()
         self._last_wakeup = 0.0
         """Records when a waiter was last woken, or when the first one started to wait."""
         self._waking = False
         self._timer: asyncio.TimerHandle | None = None
 
     @property
+    def used_bytes(self) -> int:
+        return self._reserved_bytes + self.abandoned.size
+
+    @property
+    def saturated(self) -> bool:
+        """Returns whether the requests that wait for this member alone use half of the budget."""
+        return self.used_bytes - self._backlog_bytes > self.limit // 2
+
+    @property
     def under_pressure(self) -> bool:
         """Returns whether more than half of the budget is used."""
-        return self.used_bytes > self._limit // 2
+        return self.used_bytes > self.limit // 2
 
     @property
     def congested(self) -> bool:
         """Returns whether large responses must wait. See `when_uncongested`."""
-        return self._backlog_bytes > self._limit // 4
+        return self._backlog_bytes > self.limit // 4
 
     def when_uncongested(self, wake: Callable[[], object]) -> None:
         """Calls `wake` once the congestion has ended. Waiters are woken in order of arrival."""
         if not self._waiting:
             self._last_wakeup = asyncio.get_running_loop().time()
-        self._waiting.append(wake)
+        self._waiting[wake] = None
         self._wake_soon()
+
+    def stop_waiting(self, wake: Callable[[], object]) -> None:
+        """Undoes `when_uncongested`, so that the queue does not keep an ended call alive."""
+        self._waiting.pop(wake, None)
 
     async def uncongested(self) -> None:
         """Waits until the congestion has ended."""
         while self.congested:
             woken = asyncio.Event()
             self.when_uncongested(woken.set)
-            await woken.wait()
+            try:
+                await woken.wait()
+            finally:
+                self.stop_waiting(woken.set)
 
     def can_reserve(self, size: int, *, low_priority: bool = False) -> bool:
         """Returns whether `size` more bytes fit. A `low_priority` caller gets half the budget."""
-        return self.used_bytes + size <= (self._limit // 2 if low_priority else self._limit)
+        return self.used_bytes + size <= (self.limit // 2 if low_priority else self.limit)
 
     def reserve(
         self,
@@ -134,9 +170,9 @@ class MemoryBudget:
             usage.deadline = None
         elif restart_timeout or usage.deadline is None:
             usage.deadline = loop.time() + timeout
-        if self.used_bytes > self._limit:
-            self._close_stalled(self._limit)
-            self._close_largest(self._limit)
+        if self.used_bytes > self.limit:
+            self._close_stalled(self.limit)
+            self._close_largest(self.limit)
         if self._timer is None:
             self._timer = loop.call_later(CHECK_INTERVAL_SECONDS, self._tick)
         return True
@@ -149,7 +185,7 @@ class MemoryBudget:
             self._resize(usage, 0, 0)
 
     def _resize(self, usage: _Usage, size: int, backlog: int) -> None:
-        self.used_bytes += size - usage.size
+        self._reserved_bytes += size - usage.size
         self._backlog_bytes += backlog - usage.backlog
         usage.size = size
         usage.backlog = backlog
@@ -164,10 +200,20 @@ class MemoryBudget:
     def _wake(self) -> None:
         """Wakes a single waiter, because its response may cause congestion again."""
         self._waking = False
-        if not self.congested:
+        if self._waiting and not self.congested:
             self._last_wakeup = asyncio.get_running_loop().time()
-            self._waiting.popleft()()
+            wake, _ = self._waiting.popitem(last=False)
+            wake()
             self._wake_soon()
+
+    def _reset_unread_streams(self) -> None:
+        """Resets the largest ones until the backlog is well below the point of congestion."""
+        streams = [stream for unread in self.unread_streams.values() for stream in unread()]
+        for size, reset in sorted(streams, key=lambda stream: -stream[0]):
+            if self._backlog_bytes <= self.limit // 8:
+                break
+            log.debug("client buffers exceed the memory budget: resetting a stream", unread=size)
+            reset()
 
     def _close_stalled(self, target: int) -> None:
         """Closes stalled connections, longest stalled first, until usage is at most `target`."""
@@ -189,7 +235,7 @@ class MemoryBudget:
             if not self._closing_bytes:
                 log.warning(
                     "client buffers exceed the memory budget: closing connections",
-                    limit=self._limit,
+                    limit=self.limit,
                 )
             self._close(connection, usage)
 
@@ -206,9 +252,11 @@ class MemoryBudget:
         for connection, usage in list(self._usage.items()):
             if usage.deadline is not None and usage.deadline < now:
                 self._close(connection, usage)
+        if self.congested or self.under_pressure:
+            self._reset_unread_streams()
         if self._waiting or self.under_pressure:
-            self._close_stalled(self._limit // 4)
+            self._close_stalled(self.limit // 4)
         if self._waiting and now - self._last_wakeup >= STARVATION_TIMEOUT_SECONDS:
             # Congestion ends when the backlog alone is down to a quarter of the budget.
-            self._close_largest(self._limit // 4 + self.used_bytes - self._backlog_bytes)
+            self._close_largest(self.limit // 4 + self.used_bytes - self._backlog_bytes)
         self._timer = loop.call_later(CHECK_INTERVAL_SECONDS, self._tick) if self._usage else None

@@ -28,7 +28,11 @@ FEED_BYTES: Final = 4096
 class WebSocketConnection(UpgradedProtocol):
     """Exchanges messages of at most `max_message_bytes`. `limiter` already counts it."""
 
-    def __init__(self, limiter: ConnectionLimiter, max_message_bytes: int) -> None:
+    def __init__(
+        self, limiter: ConnectionLimiter, max_message_bytes: int, head_bytes: int = 0
+    ) -> None:
+        """`head_bytes` is the memory of the upgrade request, which the handler keeps."""
+        self._head_bytes = head_bytes
         self._limiter = limiter
         self._max_message_bytes = max_message_bytes
         self._transport: asyncio.Transport | None = None
@@ -55,6 +59,9 @@ class WebSocketConnection(UpgradedProtocol):
             self._close(CloseReason.INTERNAL_ERROR)
         else:
             self._close(CloseReason.NORMAL_CLOSURE)
+        finally:
+            self._head_bytes = 0
+            self._update_reservation()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
@@ -66,6 +73,7 @@ class WebSocketConnection(UpgradedProtocol):
         self._limiter.memory.release(self)
         if self._task is not None:
             self._task.cancel()
+            self._task = None  # A cancelled task keeps its frames, which refer to this object.
 
     def data_received(self, data: bytes) -> None:
         if not self._is_open:
@@ -74,7 +82,7 @@ class WebSocketConnection(UpgradedProtocol):
         self._readable.set()
         if len(self._unparsed) > FEED_BYTES and self._transport is not None:
             self._transport.pause_reading()
-        self._update_reservation()
+        self._update_reservation(progressed=len(data) > FEED_BYTES)
 
     def pause_writing(self) -> None:
         self._writable.clear()
@@ -103,6 +111,7 @@ class WebSocketConnection(UpgradedProtocol):
         if not self._is_open:
             raise ConnectionResetError("the WebSocket is closed")
         self._write(TextMessage(self._decoder.decode(part, last), message_finished=last))
+        del part  # The transport has a copy, which the budget counts.
         await self._writable.wait()
 
     @property
@@ -140,6 +149,7 @@ class WebSocketConnection(UpgradedProtocol):
             elif event.message_finished:
                 message = bytes(self._message)
                 self._message.clear()
+                self._update_reservation(progressed=True)
                 return message
         return None
 
@@ -175,9 +185,11 @@ class WebSocketConnection(UpgradedProtocol):
         transport = self._transport
         if transport is None:
             return
-        size = len(self._unparsed) + len(self._message)
+        size = self._head_bytes + len(self._unparsed) + len(self._message)
         if not self._writable.is_set():
             size += transport.get_write_buffer_size()
         awaits_client = self._message and not self._readable.is_set()
         timeout = BODY_TIMEOUT_SECONDS if awaits_client else None
-        self._limiter.memory.reserve(self, size, timeout, progressed=progressed)
+        self._limiter.memory.reserve(
+            self, size, timeout, server_bytes=self._head_bytes, progressed=progressed
+        )

@@ -6,6 +6,7 @@ Proposals and reads complete through plain callbacks, which cost less per reques
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from vard_http.logger import Logger
@@ -32,14 +33,17 @@ async def await_callback(start: Callable[[Callback], None]) -> Any:
     `start` may call back immediately or later. A value that is an exception is raised.
     """
     future: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
+    start(partial(_resolve, future))
+    try:
+        return await future
+    finally:
+        del future  # Its exception refers to this frame, so keeping it would make a cycle.
 
-    def done(outcome: Any) -> None:
-        if future.done():
-            return  # The awaiting task was cancelled.
-        if isinstance(outcome, Exception):
-            future.set_exception(outcome)
-        else:
-            future.set_result(outcome)
 
-    start(done)
-    return await future
+def _resolve(future: asyncio.Future[Any], outcome: Any) -> None:
+    if future.done():
+        return  # The awaiting task was cancelled.
+    if isinstance(outcome, Exception):
+        future.set_exception(outcome)
+    else:
+        future.set_result(outcome)

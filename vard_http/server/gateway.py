@@ -15,7 +15,7 @@ from vard_http.config.identity import format_id, member_id
 from vard_http.httpapi.handler import serve_clients
 from vard_http.logger import Logger
 from vard_http.net import BoundSocket, ConnectionLimiter, bind
-from vard_http.net.limits import stream_limit
+from vard_http.net.limits import memory_budget, stream_limit
 from vard_http.net.listeners import bound_urls
 from vard_http.net.tls import ReloadingContext, TlsContexts, client_settings, peer_settings
 from vard_http.server.process import (
@@ -107,6 +107,7 @@ async def serve(
         v2=True,
         client_cert_auth=client_tls.settings.client_cert_auth,
         limits=ClientLimits(connections=connections, watchers=config.max_watchers),
+        memory=memory_budget(config),
     )
     stack.callback(service.close)
     service.mount(
@@ -116,7 +117,9 @@ async def serve(
         Route("GET", "/v2/stats/leader", _statistics),
         Route("GET", "/debug/vars", _debug_variables),
     )
-    limiter = ConnectionLimiter(connections, max_streams=stream_limit(config))
+    limiter = ConnectionLimiter(
+        connections, memory=service.memory, max_streams=stream_limit(config)
+    )
     frontend = await serve_clients(service, listening, client_tls, limiter)
     stack.push_async_callback(frontend.aclose)
 

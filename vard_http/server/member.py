@@ -28,10 +28,10 @@ from vard_http.insight.peers import PartCollector
 from vard_http.insight.statistics import ApiStatistics
 from vard_http.logger import Logger
 from vard_http.net import BoundSocket, ConnectionLimiter, Http1Connection, MemoryBudget, bind, serve
-from vard_http.net.limits import stream_limit
+from vard_http.net.limits import memory_budget, stream_limit
 from vard_http.net.listeners import bound_urls
 from vard_http.net.tls import TlsContexts, TlsSettings, client_settings, peer_settings
-from vard_http.net.tls.server import MAX_HANDSHAKES
+from vard_http.net.tls.server import max_handshakes
 from vard_http.peer import HandshakeGuard, PeerListener
 from vard_http.replica import ServerReplica, StartError, start_replica
 from vard_http.replica.free_space import keep_file_small
@@ -99,7 +99,7 @@ class Member:
 
     def __init__(self, config: Config) -> None:
         self.config = config
-        self.memory = MemoryBudget()
+        self.memory = memory_budget(config)
         self.sockets: dict[str, list[BoundSocket]] = {}
         """This maps the kinds of listeners, such as "client" and "peer", to their sockets."""
         self._cleanup = AsyncExitStack()
@@ -453,7 +453,7 @@ def _divide_connections(available: int, config: Config) -> tuple[int, int]:
     connections = available - vard_connections
     if _has_tls(config):
         # A pending handshake uses two descriptors and is not yet counted as a connection.
-        connections -= min(2 * MAX_HANDSHAKES, connections // 4)
+        connections -= min(2 * max_handshakes(), connections // 4)
     return min(config.max_connections or connections, connections), vard_connections
 
 

@@ -24,6 +24,7 @@ from vard_http.v2.api.keys import MAX_FORM_BYTES
 from vard_http.v2.api.route_table import ANY_METHOD, Route
 from vard_http.v2.api.service import Service
 from vard_http.v3.rpc.json_paths import PATHS as V3_PATHS
+from vard_http.v3.rpc.json_paths import WAITING_PATHS as V3_WAITING_PATHS
 from vard_http.v3.services.api import PREFIXES as V3_PREFIXES
 from vard_http.v3.services.api import V3Api
 
@@ -71,10 +72,11 @@ def v3_routes(v3: V3Api) -> list[Route]:
     routes = []
     for prefix in map(bytes.decode, V3_PREFIXES):
         for path in V3_PATHS:
+            route = partial(gateway, may_wait_forever=path in V3_WAITING_PATHS)
             if v3.is_streaming(path):
-                routes.append(gateway("POST,GET", f"{prefix}/{path}", websocket=v3.serve_websocket))
+                routes.append(route("POST,GET", f"{prefix}/{path}", websocket=v3.serve_websocket))
             else:
-                routes.append(gateway("POST", f"{prefix}/{path}"))
+                routes.append(route("POST", f"{prefix}/{path}"))
         # The gateway has its own responses to unknown paths and methods.
         routes.append(gateway(ANY_METHOD, f"{prefix}/*"))
     return routes

@@ -157,7 +157,7 @@ class ServerMachine:
                 # This is the fast path for the most common write, a plain set of a file.
                 outcome = store.overwrite(command.path, command.value, command.now)
         except StoreError as error:
-            outcome = error
+            outcome = error.with_traceback(None)  # It would make a cycle with this frame.
         if type(command) is Set:
             # A member has published its attributes, or the leader has set the cluster version.
             if command.path.startswith(SYSTEM_PREFIX):

@@ -357,7 +357,8 @@ async def test_partial_requests_of_all_clients_share_one_memory_budget(
     clients = [Client(handler, limiter) for _ in range(10)]
     for client in clients:
         client.send(partial)
-    assert [client.transport.aborted for client in clients] == [True] * 6 + [False] * 4
+    kept = 4 if partial is HALF_HEAD else 2  # A parsed head takes more than its text.
+    assert [client.transport.aborted for client in clients] == [True] * (10 - kept) + [False] * kept
     for client in clients:
         client.connection.connection_lost(None)
     assert limiter.memory.used_bytes == 0

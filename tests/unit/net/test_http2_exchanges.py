@@ -17,7 +17,6 @@ from vard_http.net import (
     Http1Connection,
     MemoryBudget,
     RequestHandler,
-    http2_exchange,
 )
 from vard_http.net.http2_connection import MAX_UNSENT_BYTES
 from vard_http.net.http2_frames import CANCEL, INTERNAL_ERROR, PROTOCOL_ERROR
@@ -182,7 +181,7 @@ async def test_a_client_that_expects_it_gets_100_continue(client):
 
 
 async def test_a_stalled_body_times_out(client, monkeypatch):
-    monkeypatch.setattr(http2_exchange, "BODY_TIMEOUT_SECONDS", 0)
+    monkeypatch.setattr("vard_http.net.http2_stalls.BODY_TIMEOUT_SECONDS", 0)
     assert await client.finished(client.request("PUT", "/echo", b"x", end=False)) == CANCEL
     assert not client.handler.requests
 

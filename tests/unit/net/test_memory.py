@@ -7,6 +7,7 @@ import pytest
 from tests.unit.net.support import fake_connections
 from tests.unit.replica.support import until
 from vard_http.net import memory as memory_module
+from vard_http.net.charges import PERIOD_SECONDS
 from vard_http.net.memory import STALL_TIMEOUT_SECONDS, STARVATION_TIMEOUT_SECONDS, MemoryBudget
 
 
@@ -44,6 +45,19 @@ async def test_over_budget_the_largest_connection_is_closed_if_none_is_stalled()
     assert [old.aborted, large.aborted] == [False, True]
     memory.release(large)
     assert memory.used_bytes == 10
+
+
+async def test_a_charge_lasts_until_it_is_freed_or_expires(advance):
+    memory = MemoryBudget()
+    charges = [memory.abandoned.add(1), memory.abandoned.add(10)]
+    await advance(PERIOD_SECONDS)
+    assert memory.used_bytes == 11
+    charges.pop()
+    assert memory.used_bytes == 1
+    await advance(PERIOD_SECONDS)
+    assert memory.used_bytes == 0
+    charges.pop()
+    assert memory.used_bytes == 0
 
 
 async def test_a_size_that_cannot_fit_closes_no_connection():

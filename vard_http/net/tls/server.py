@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import resource
 import socket
 from collections.abc import Callable, Coroutine
 from typing import Final, cast
@@ -19,8 +20,10 @@ log = Logger("tls")
 HANDSHAKE_TIMEOUT_SECONDS: Final = 10.0
 ALERT_LINGER_SECONDS: Final = 0.5
 ACCEPT_RETRY_SECONDS: Final = 1.0
-MAX_HANDSHAKES: Final = 128
-"""Limits the concurrent handshakes of an event loop. Each uses two file descriptors."""
+MIN_HANDSHAKES: Final = 128
+FILES_PER_HANDSHAKE: Final = 16
+"""A handshake uses two file descriptors, so all of them together get an eighth of the limit."""
+MAX_HANDSHAKES: Final = 4096
 
 UNIX_PEER_ADDRESS: Final = ("unix", 0)
 """Replaces the address in log lines for a client on a Unix socket."""
@@ -34,10 +37,16 @@ MakeProtocol = Callable[[], asyncio.Protocol]
 _Handshakes = dict[asyncio.Task[None], None]
 
 _handshakes_by_loop: Final = WeakKeyDictionary[asyncio.AbstractEventLoop, _Handshakes]()
-"""Holds the running handshakes, oldest first. Beyond MAX_HANDSHAKES the oldest is cancelled."""
+"""Holds the running handshakes, oldest first. Beyond `max_handshakes` the oldest is cancelled."""
 
 REJECTION_LOG_PERIOD_SECONDS: Final = 10.0
 MAX_REJECTIONS_PER_PERIOD: Final = 50
+
+
+def max_handshakes() -> int:
+    """Returns how many handshakes an event loop runs at once, as when all clients reconnect."""
+    files, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    return min(MAX_HANDSHAKES, max(MIN_HANDSHAKES, files // FILES_PER_HANDSHAKE))
 
 
 class TlsServer:
@@ -90,7 +99,7 @@ class TlsServer:
                 )
                 self._handshakes[task] = None
                 task.add_done_callback(lambda task: self._handshakes.pop(task, None))
-                if len(self._handshakes) > MAX_HANDSHAKES:
+                if len(self._handshakes) > max_handshakes():
                     oldest = next(iter(self._handshakes))
                     # Remove it now: cancellation is asynchronous, and it must not be picked twice.
                     del self._handshakes[oldest]

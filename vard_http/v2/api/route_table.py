@@ -47,6 +47,8 @@ class Route:
     """This is true if the route is served only with --enable-v2."""
     monitoring: bool = False
     """This is true if --listen-metrics-urls serves the route too."""
+    may_wait_forever: bool = False
+    """If this is true, a half-close cancels the request, because the client may have left."""
 
     @property
     def is_subtree(self) -> bool:

@@ -184,7 +184,7 @@ def apply_command(store: MvccStore, body: bytes, kind: str = KIND_V3) -> Outcome
             old_limits.check_values(store.revisions, request)
         return operation.apply(store, request)
     except StatusError as error:
-        return error
+        return error.with_traceback(None)  # It would make a cycle with the caller's frame.
 
 
 def check_alarms_and_auth(store: MvccStore, user: str, request: Message) -> None:

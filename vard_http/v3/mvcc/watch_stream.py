@@ -15,9 +15,6 @@ from vard_http.v3.mvcc.watcher import RangeWatcher, WatchClient
 from vard_http.v3.pb import messages as pb
 from vard_http.v3.pb.messages import ResponseHeader, WatchResponse
 
-MAX_WATCHER_MEMORY_BYTES: Final = 256 << 20
-"""New watches are rejected when all watchers of the member together would exceed this."""
-
 COMPACTED_REVISION: Final = -(1 << 64)
 """This is the next revision of a compacted watcher. It is lower than any that a client can send."""
 
@@ -28,8 +25,14 @@ _NO_WATCH_ID: Final = -1
 class WatchStream:
     """Handles the requests of one Watch stream and sends the responses of its watchers."""
 
-    def __init__(self, hub: WatchHub, client: WatchClient, max_response: int) -> None:
-        """Creates a stream. Responses above `max_response` bytes are fragmented where allowed."""
+    def __init__(
+        self, hub: WatchHub, client: WatchClient, max_response: int, max_memory: int = 0
+    ) -> None:
+        """Creates a stream. Responses above `max_response` bytes are fragmented where allowed.
+
+        A watch is rejected if all watchers of the hub would take more than a nonzero `max_memory`.
+        """
+        self._max_memory = max_memory
         self.client = client
         self._hub = hub
         self.max_response = max_response
@@ -84,7 +87,7 @@ class WatchStream:
         if not requested_start or revisions.compacted <= requested_start < 0:
             request.start_revision = revisions.revision + 1
         watcher = RangeWatcher(watch_id, request, self, requested_start)
-        if self._hub.memory_bytes + watcher.memory_bytes > MAX_WATCHER_MEMORY_BYTES:
+        if 0 < self._max_memory < self._hub.memory_bytes + watcher.memory_bytes:
             self.reject("etcdserver: too many watches")
             return
         self._hub.memory_bytes += watcher.memory_bytes

@@ -17,6 +17,7 @@ from typing import Any, Final, NamedTuple, Protocol
 import msgspec
 
 from vard_http.logger import Logger
+from vard_http.net.charges import Charge
 from vard_http.v3.mvcc.errors import INTERNAL, StatusError
 from vard_http.v3.pb.protobuf import Message
 from vard_http.v3.rpc.streaming import LargeResponse
@@ -60,6 +61,8 @@ class CallTrace(msgspec.Struct, gc=False):
     """These are the names in the certificate of a JSON client. They authenticate nobody."""
     large_response: LargeResponse | None = None
     """This is the response of a unary call, if it is read from the store while it is sent."""
+    charge: Charge | None = None
+    """Keeps an abandoned call in the memory budget while a queue still refers to it."""
 
 
 class Call(Protocol):
@@ -140,7 +143,10 @@ class StreamHandler(Protocol):
         """Is called when the call is no longer `busy`."""
 
     def close(self) -> None:
-        """Releases the handler's resources when the call closes."""
+        """Releases the handler's resources when the call closes.
+
+        It must break the handler's reference cycles, because garbage collections are rare.
+        """
 
 
 Offload = Callable[[Call, Callable[[], Message], Callable[[Call, Any], None]], None]
@@ -216,7 +222,16 @@ class LocalCall:
 
     def end(self, error: StatusError | None = None) -> None:
         if error is not None and not self.response.done():
-            self.response.set_exception(error)
+            # The original's traceback may refer to this call, which would make a cycle.
+            self.response.set_exception(error.status.error())
+
+    def abandon(self) -> None:
+        """Releases an outcome that arrived just before the caller was cancelled."""
+        response = self.response
+        if response.cancel() or response.cancelled() or response.exception():
+            return
+        if isinstance(result := response.result(), LargeResponse):
+            result.close()
 
 
 async def call_locally(call: Call, handle: Callable[[Call, Any], None], request: Message) -> Any:
@@ -227,7 +242,13 @@ async def call_locally(call: Call, handle: Callable[[Call, Any], None], request:
     local_call = LocalCall(call.metadata, call.peer, call.certificate_names)
     local_call.trace = call.trace
     handle(local_call, request)
-    response = await local_call.response
+    try:
+        response = await local_call.response
+    except asyncio.CancelledError:
+        local_call.abandon()
+        raise
+    finally:
+        del local_call  # Its exception refers to this frame, so keeping it would make a cycle.
     return await response.read_all() if isinstance(response, LargeResponse) else response
 
 
@@ -291,6 +312,7 @@ class ServerStream:
         # When the task itself ends the call, it is about to finish and must not be cancelled.
         if self._task is not None and self._task is not asyncio.current_task():
             self._task.cancel()
+        self._task = None  # A cancelled task keeps its frames, which refer to this stream.
 
 
 _MAX_TIMEOUT_DIGITS: Final = 8

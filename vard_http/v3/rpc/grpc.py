@@ -11,11 +11,13 @@ from typing import Final, NamedTuple, Protocol
 
 from vard_http.net.hpack import Field
 from vard_http.net.http2_frames import Http2Head, read_head
+from vard_http.net.memory import CALL_OVERHEAD_BYTES
 from vard_http.v3.mvcc.errors import DEADLINE, RESOURCE_EXHAUSTED, UNIMPLEMENTED, StatusError
 from vard_http.v3.rpc.calls import CallObserver, Methods
 from vard_http.v3.rpc.grpc_call import CallRoute, GrpcCall
 from vard_http.v3.rpc.grpc_wire import GZIP, GZIP_HEADER, STATUS_200
 from vard_http.v3.rpc.metrics import UNEXPORTED, CallCounters, api_version_of
+from vard_http.v3.rpc.request_sizes import metadata_size
 
 SWEEP_INTERVAL_SECONDS: Final = 0.1
 """Deadlines are checked at this interval, so a call may exceed its deadline by this much.
@@ -156,6 +158,7 @@ class GrpcServer:
         headers: tuple[Field, ...] = (STATUS_200, (b"content-type", content_type))
         if encoding == GZIP:
             headers += (GZIP_HEADER,)
+        size = metadata_size(metadata)
         route = CallRoute(
             method,
             metadata,
@@ -164,6 +167,7 @@ class GrpcServer:
             counters,
             api_version_of(metadata),
             gzip=encoding == GZIP,
+            metadata_bytes=size if size > CALL_OVERHEAD_BYTES else 0,
         )
         head.route = route
         return route

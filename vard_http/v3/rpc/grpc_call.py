@@ -14,9 +14,9 @@ import msgspec
 
 from vard_http.net.hpack import Field
 from vard_http.net.http2 import Connection
-from vard_http.net.http2_connection import StreamCall
 from vard_http.net.http2_output import Stream
-from vard_http.net.memory import MemoryBudget
+from vard_http.net.http2_stalls import Stalls
+from vard_http.net.memory import CALL_OVERHEAD_BYTES, LARGE_CALL_BYTES, MemoryBudget
 from vard_http.v3.mvcc.errors import (
     CANCELED,
     INTERNAL,
@@ -27,6 +27,7 @@ from vard_http.v3.mvcc.errors import (
 from vard_http.v3.pb.protobuf import DecodeError, Message, TooManyFields, decode, encode
 from vard_http.v3.rpc.calls import (
     NO_SUFFIXES,
+    Call,
     CallTrace,
     Method,
     StreamHandler,
@@ -45,6 +46,7 @@ from vard_http.v3.rpc.grpc_wire import (
     error_trailers,
 )
 from vard_http.v3.rpc.metrics import CallCounters
+from vard_http.v3.rpc.request_sizes import MIN_EXPANDING_BYTES, expansion_of
 from vard_http.v3.rpc.streaming import LargeResponse
 
 MAX_MESSAGES_PER_BURST: Final = 32
@@ -70,6 +72,8 @@ class CallRoute(msgspec.Struct):
     api_version: str
     gzip: bool = False
     """This is true if the client compresses its messages. The responses are then compressed too."""
+    metadata_bytes: int = 0
+    """This is 0 for ordinary metadata, which CALL_OVERHEAD_BYTES covers."""
 
 
 class CallConnection(Protocol):
@@ -81,20 +85,19 @@ class CallConnection(Protocol):
     max_message_bytes: int
     held_bytes: int
     incomplete_bytes: int
-    calls: dict[int, StreamCall]
+    stalls: Stalls
     deadlines: dict["GrpcCall", float]
 
     @property
     def is_full(self) -> bool: ...
 
-    @property
-    def is_overloaded(self) -> bool: ...
+    def remove_call(self, stream: Stream) -> None: ...
 
     def blocks(self, stream: Stream) -> bool: ...
 
     def flush_soon(self, size: int = 0) -> None: ...
 
-    def postpone(self, execute: Callable[[], object]) -> None: ...
+    def postpone(self, stream: Stream, execute: Callable[[], object]) -> None: ...
 
     def requeue_stream(self, stream: Stream) -> None: ...
 
@@ -118,6 +121,8 @@ class GrpcCall(msgspec.Struct, eq=False):
     """Only streaming methods have a handler."""
     _buffer: bytearray | None = None
     """These bytes have been received but not delivered as messages yet."""
+    _request_bytes: int = 0
+    """The memory of the largest request so far, which the method may keep until the end."""
     _held_bytes: int = 0
     """This is the call's share of the connection's `held_bytes`."""
     _incomplete_bytes: int = 0
@@ -156,7 +161,7 @@ class GrpcCall(msgspec.Struct, eq=False):
         if self._is_blocked():
             return False
         memory = self._connection.memory
-        if size > LARGE_MESSAGE_BYTES and memory.congested:
+        if (size > LARGE_MESSAGE_BYTES or size > self._stream.window) and memory.congested:
             self._waits_for_memory = True
             memory.when_uncongested(self._memory_freed)
             return False
@@ -268,6 +273,10 @@ class GrpcCall(msgspec.Struct, eq=False):
         """
         route = self._route
         connection = self._connection
+        if route.metadata_bytes:
+            if not self._admit(route.metadata_bytes):
+                return True
+            self._account()
         if type(route.method) is Streaming:
             try:
                 self._handler = route.method.open(self)
@@ -275,6 +284,7 @@ class GrpcCall(msgspec.Struct, eq=False):
                 self._fail(error)
             return body is None
         if body is None:
+            connection.stalls.bodies[self._stream] = 0.0
             return True
         message = body[MESSAGE_PREFIX_BYTES:]
         size = len(message)
@@ -282,7 +292,8 @@ class GrpcCall(msgspec.Struct, eq=False):
         if not is_one_message or size > connection.max_message_bytes:
             return False  # `receive` handles every unusual body and reports the errors.
         self._message = message
-        self._held_bytes = size
+        self._request_bytes = size
+        self._held_bytes += size
         route.counters.received_bytes += size
         self.trace.request_bytes = size
         connection.held_bytes += size
@@ -319,17 +330,40 @@ class GrpcCall(msgspec.Struct, eq=False):
             self._connection.http2.unthrottle(self._stream)
             if self._end_pending:
                 self.half_close()
-        if not self.closed:
-            size = len(self._buffer) + len(self._message or b"")
-            self._connection.held_bytes += size - self._held_bytes
-            self._held_bytes = size
-            self._set_incomplete_bytes(size)
-            if size and self._connection.is_overloaded:
-                self.end(TOO_MANY_REQUESTS.error())
+        if self.closed or not (self._paused or self._admit(len(self._buffer))):
+            return
+        is_incomplete = self._handler is None or (bool(self._buffer) and not self._paused)
+        self._account()
+        self._await_client(is_incomplete)
 
-    def _set_incomplete_bytes(self, size: int) -> None:
-        self._connection.incomplete_bytes += size - self._incomplete_bytes
+    def _admit(self, size: int) -> bool:
+        """Returns whether the call may hold `size` bytes. If not, it ends the call."""
+        if size > LARGE_CALL_BYTES and self._connection.memory.under_pressure:
+            self.end(TOO_MANY_REQUESTS.error())
+        return not self.closed
+
+    def _account(self) -> None:
+        size = self._route.metadata_bytes + self._request_bytes + len(self._buffer or b"")
+        self._connection.held_bytes += size - self._held_bytes
+        self._held_bytes = size
+
+    def _await_client(self, is_incomplete: bool) -> None:
+        """Records whether the client owes the rest of a request, and restarts its timeout."""
+        connection = self._connection
+        size = self._held_bytes if is_incomplete else 0
+        connection.incomplete_bytes += size - self._incomplete_bytes
         self._incomplete_bytes = size
+        if is_incomplete:
+            connection.stalls.bodies[self._stream] = 0.0
+        else:
+            connection.stalls.bodies.pop(self._stream, None)
+
+    def _keep_request(self, size: int) -> bool:
+        """Counts a request of `size` bytes. Returns False if that has ended the call."""
+        if self._admit(size) and size > self._request_bytes:
+            self._request_bytes = size
+            self._account()
+        return not self.closed
 
     def _deliver_messages(self, buffer: bytearray) -> bool:
         """Delivers complete messages, and returns whether it stopped for lack of data."""
@@ -374,9 +408,13 @@ class GrpcCall(msgspec.Struct, eq=False):
         self.trace.request_bytes += len(message)
         if self._handler is None:
             self._message = message
+            self._keep_request(len(message))
             return
         try:
-            self._handler.receive(decode(self._handler.request_type, message, MAX_FIELDS))
+            request = decode(self._handler.request_type, message, MAX_FIELDS)
+            size = len(message)
+            if size < MIN_EXPANDING_BYTES or self._keep_request(size + expansion_of(request)):
+                self._handler.receive(request)
         except Exception as error:
             self._fail(error)
 
@@ -387,14 +425,12 @@ class GrpcCall(msgspec.Struct, eq=False):
         if self._stream.throttled:
             self._end_pending = True  # The buffered requests come first.
             return
-        if self._incomplete_bytes:
-            self._set_incomplete_bytes(0)
+        if self._connection.stalls.bodies:
+            self._await_client(False)
         if self._handler is None and self._connection.is_full:
             # The client is not reading its responses, so no more are produced for now.
-            if self._connection.is_overloaded:
-                self.end(TOO_MANY_REQUESTS.error())
-            else:
-                self._connection.postpone(self.half_close)
+            if self._admit(self._held_bytes):
+                self._connection.postpone(self._stream, self.half_close)
             return
         message = self._message
         try:
@@ -414,11 +450,18 @@ class GrpcCall(msgspec.Struct, eq=False):
                     if method.offload is None:
                         raise
                     work = partial(_decode_unlimited, method.request_type, message)
-                    method.offload(self, work, method.handle)
-                else:
+                    method.offload(self, work, partial(self._handle_large, method))
+                    return
+                if len(message) < MIN_EXPANDING_BYTES:
                     method.handle(self, trace.request)
+                else:
+                    self._handle_large(method, self, trace.request)
         except Exception as error:
             self._fail(error)
+
+    def _handle_large(self, method: Unary, call: Call, request: Message) -> None:
+        if self._keep_request(self._request_bytes + expansion_of(request)):
+            method.handle(call, request)
 
     def close(self, code: int = CANCELED) -> None:
         """Ends every call: releases its resources, and reports it with the status `code`."""
@@ -426,17 +469,28 @@ class GrpcCall(msgspec.Struct, eq=False):
             return
         self.closed = True
         connection = self._connection
-        del connection.calls[self._stream.id]
+        connection.remove_call(self._stream)
         connection.held_bytes -= self._held_bytes
         connection.incomplete_bytes -= self._incomplete_bytes
-        if self._queue is not None:
-            self._queue.close()
         connection.deadlines.pop(self, None)
         self._route.counters.record_end(self, code)
+        if code != OK_CODE:
+            size = CALL_OVERHEAD_BYTES + self._route.metadata_bytes + self._request_bytes
+            self.trace.charge = connection.memory.abandoned.add(size)
+        if self._buffer:
+            self._buffer.clear()
+        # Each of the following refers back to this call.
+        if self._waits_for_memory:
+            connection.memory.stop_waiting(self._memory_freed)
+        if self._queue is not None:
+            self._queue.close()
+            self._queue = None
         if self._handler is not None:
             self._handler.close()
+            self._handler = None
         if self.on_close is not None:
             self.on_close()
+            self.on_close = None
 
     def _fail(self, error: Exception) -> None:
         """Ends the call with the status for an exception from the decoder or the method."""

@@ -12,12 +12,12 @@ from contextlib import aclosing
 from functools import partial
 from itertools import islice
 from time import monotonic
-from typing import Final
+from typing import Final, cast
 
 from vard_http.claim import DEFAULT_CLAIM, Claim
 from vard_http.gocompat.gojson import GoJsonError
 from vard_http.net.http1_writer import MAX_UNCHECKED_CHUNK_BYTES
-from vard_http.net.memory import MemoryBudget
+from vard_http.net.memory import CALL_OVERHEAD_BYTES, LARGE_CALL_BYTES, MemoryBudget, Reservation
 from vard_http.net.responses import Response, SuccessResponse, header_block
 from vard_http.v3.mvcc import errors
 from vard_http.v3.mvcc.errors import StatusError
@@ -27,6 +27,7 @@ from vard_http.v3.pb.jsonpb import skip_whitespace, to_json
 from vard_http.v3.pb.protobuf import Message, decode, encode
 from vard_http.v3.rpc.calls import (
     NO_SUFFIXES,
+    Call,
     CallTrace,
     LocalCall,
     Method,
@@ -37,6 +38,12 @@ from vard_http.v3.rpc.calls import (
 from vard_http.v3.rpc.grpc_wire import OK_CODE
 from vard_http.v3.rpc.json_errors import error_line, gateway_error, method_error, stream_error
 from vard_http.v3.rpc.metrics import UNEXPORTED, CallCounters
+from vard_http.v3.rpc.request_sizes import (
+    MIN_EXPANDING_BYTES,
+    OPERATION_BYTES,
+    expansion_of,
+    metadata_size,
+)
 from vard_http.v3.rpc.streaming import LargeResponse
 
 MAX_COMMAS_PER_REQUEST: Final = 50_000
@@ -99,6 +106,7 @@ async def handle_request(
         return gateway_error(claim, StatusError(code, str(error)))
     except StatusError as error:
         return stream_error(claim, error)  # An interceptor has rejected the stream.
+    del text  # The call may wait for long.
     call = LocalCall(metadata, peer, names)
     counters.record_start(metadata)
     trace = call.trace
@@ -108,6 +116,14 @@ async def handle_request(
     trace.certificate_names = certificate_names
     code = errors.CANCELED
     is_streamed = False
+    # The connection counts the body, but does not know what it is decoded into.
+    expansion = expansion_of(request) if len(body) >= MIN_EXPANDING_BYTES else 0
+    if offload is not None:
+        expansion = OPERATION_BYTES * body.count(b"{") // 2  # An operation is two objects.
+    reservation = None
+    if memory is not None and expansion > LARGE_CALL_BYTES:
+        reservation = Reservation()
+        memory.reserve(reservation, expansion, None, server_bytes=expansion)
     try:
         if offload is None:
             method.handle(call, request)
@@ -135,13 +151,26 @@ async def handle_request(
         return gateway_error(claim, StatusError(code, "context deadline exceeded"))
     except StatusError as error:
         code = error.code
+        error.__traceback__ = None  # It refers to this frame, whose call refers to the error.
         return method_error(claim, error)
     finally:
         if not is_streamed:
             counters.record_end(call, code)
         if call.on_close is not None:
             call.on_close()
+            call.on_close = None
+        if memory is not None and reservation is not None:
+            memory.release(reservation)
+        if code != OK_CODE:
+            call.abandon()
+            if memory is not None:
+                _charge_abandoned(call, memory, len(body) + expansion)
     return SuccessResponse(200, SUCCESS_HEADERS, response_body)
+
+
+def _charge_abandoned(call: Call, memory: MemoryBudget, request_bytes: int) -> None:
+    size = CALL_OVERHEAD_BYTES + metadata_size(call.metadata) + request_bytes
+    call.trace.charge = memory.abandoned.add(size)
 
 
 async def _stream_and_record(
@@ -154,6 +183,7 @@ async def _stream_and_record(
         async with aclosing(_stream_json(response, memory)) as chunks:
             async for chunk in chunks:
                 yield chunk
+                del chunk
         code = OK_CODE
     except StatusError as error:
         code = error.code
@@ -171,6 +201,7 @@ async def _stream_json(
         while (part := await response.slices.next_part(parts)) is not None:
             for start in range(0, len(part), MAX_UNCHECKED_CHUNK_BYTES):
                 yield part[start : start + MAX_UNCHECKED_CHUNK_BYTES]
+            del part
             await memory.uncongested()
     finally:
         response.close()
@@ -264,6 +295,12 @@ class JsonStream:
         self._claim = claim
         self._lines: deque[bytes | LargeResponse] = deque()
         self._unread_bytes = 0
+        self._large_responses = 0
+        """The stream is busy until these have been sent."""
+        self._text_bytes = 0
+        self._request_bytes = 0
+        """The memory of the largest request so far, which the method may keep until the end."""
+        self._is_accounted = False
         self._error: StatusError | None = None
         self._changed = asyncio.Event()
         self._requests: Iterator[Message] | None = None
@@ -276,7 +313,8 @@ class JsonStream:
 
     @property
     def busy(self) -> bool:
-        return self._unread_bytes >= _MAX_UNREAD_BYTES or self._waits_for_memory
+        is_behind = self._unread_bytes >= _MAX_UNREAD_BYTES or self._large_responses > 0
+        return is_behind or self._waits_for_memory
 
     def can_send(self, size: int) -> bool:
         if not self.busy and size > _LARGE_RESPONSE_BYTES and self._memory.congested:
@@ -296,20 +334,26 @@ class JsonStream:
     def send(
         self, response: Message, suffixes: Sequence[bytes] = NO_SUFFIXES, encoded: bytes = b""
     ) -> None:
+        if self.closed:
+            return
         self._counters.sent += len(suffixes)
         for suffix in suffixes:
             line = _result_line(response, suffix)
             self._lines.append(line)
             self._unread_bytes += len(line)
             self.trace.response_bytes += len(line)
+        self._account()
         self._changed.set()
 
     def send_large(self, response: LargeResponse, *, last: bool = False) -> None:
+        if self.closed:
+            response.close()
+            return
         self._counters.sent += 1
         self.trace.response_bytes += response.size
         self._lines.append(response)
-        self._unread_bytes += _MAX_UNREAD_BYTES  # The stream is busy until this has been sent.
-        self.closed = self.closed or last
+        self._large_responses += 1
+        self.closed = last
         self._changed.set()
 
     def respond(self, response: Message) -> None:
@@ -318,11 +362,35 @@ class JsonStream:
 
     def end(self, error: StatusError | None = None) -> None:
         self.closed = True
-        self._error = error
+        # The original's traceback may refer to this call, which would make a cycle.
+        self._error = None if error is None else error.status.error()
         self._changed.set()
+
+    def abort(self) -> None:
+        """Drops the unread responses and ends the call. The memory budget calls this."""
+        self._release()
+        self.end(errors.TOO_MANY_REQUESTS.error())
+
+    def _account(self, *, progressed: bool = False) -> None:
+        size = self._unread_bytes + self._request_bytes
+        if self._is_accounted or size > LARGE_CALL_BYTES:
+            self._is_accounted = self._memory.reserve(
+                self, size, None, server_bytes=self._request_bytes, progressed=progressed
+            )
+
+    def _keep_request(self, size: int) -> None:
+        if size > LARGE_CALL_BYTES and self._memory.saturated:
+            self.end(errors.TOO_MANY_REQUESTS.error())
+        elif size > max(LARGE_CALL_BYTES, self._request_bytes):
+            self._request_bytes = size
+            self._account()
 
     def feed(self, text: str) -> None:
         """Sets the requests to deliver next. All earlier ones must have been delivered."""
+        if self.closed:
+            return
+        self._text_bytes = len(text)
+        self._keep_request(len(text))
         self.trace.request_bytes += len(text)
         self._requests = _parse_requests(self._claim, self._handler.request_type, text)
         self._changed.set()
@@ -358,7 +426,9 @@ class JsonStream:
         self._counters.received += len(requests)
         self.trace.request_count += len(requests)
         for request in requests:
-            self._handler.receive(request)
+            self._keep_request(self._text_bytes + expansion_of(request))
+            if not self.closed:
+                self._handler.receive(request)
         if len(requests) == _MAX_REQUESTS_PER_BURST:
             await asyncio.sleep(0)
         else:
@@ -371,28 +441,46 @@ class JsonStream:
             while self._lines or not self.closed:
                 if not self._lines:
                     await self._advance()
-                    continue
-                line = self._lines.popleft()
-                if isinstance(line, bytes):
-                    yield line
-                    self._unread_bytes -= len(line)
+                elif isinstance(self._lines[0], bytes):
+                    yield self._take_line()
                 else:
-                    async for part in _stream_json(line, self._memory, b'{"result":', b"}\n"):
-                        yield part
-                    self._unread_bytes -= _MAX_UNREAD_BYTES
+                    large = cast(LargeResponse, self._lines.popleft())
+                    parts = _stream_json(large, self._memory, b'{"result":', b"}\n")
+                    async with aclosing(parts):
+                        async for part in parts:
+                            yield part
+                    del large, part  # An idle stream must not keep its last response.
+                    self._large_responses -= 1
             if self._error is not None:
                 yield error_line(self._claim, self._error)
         finally:
             self._close()
 
+    def _take_line(self) -> bytes:
+        line = cast(bytes, self._lines.popleft())
+        self._unread_bytes -= len(line)
+        self._account(progressed=True)
+        return line
+
     def _close(self) -> None:
         final_code = OK_CODE if self._error is None else self._error.code
         code = final_code if self.closed else errors.CANCELED
         self._counters.record_end(self, code)
+        self.closed = True
+        self._requests = None
         self._handler.close()
+        del self._handler  # It refers back to this call.
+        self._release()
+        _charge_abandoned(self, self._memory, self._request_bytes)
+
+    def _release(self) -> None:
+        self._memory.release(self)
+        self._memory.stop_waiting(self._memory_freed)
         for line in self._lines:
             if isinstance(line, LargeResponse):
                 line.close()
+        self._lines.clear()
+        self._unread_bytes = 0
 
 
 def _result_line(response: Message, suffix: bytes) -> bytes:

@@ -57,3 +57,6 @@ PATHS: Final[Mapping[str, str]] = {
     "maintenance/transfer-leadership": "etcdserverpb.Maintenance/MoveLeader",
 }
 """Maps each path under /v3/ or /v3beta/ to the gRPC method that serves it."""
+
+WAITING_PATHS: Final = ("watch", "lock/lock", "election/campaign", "election/observe")
+"""No timeout limits how long these wait before their first response."""

@@ -40,7 +40,7 @@ async def serve_websocket(
     except GoJsonError as error:
         failure = StatusError(INVALID_ARGUMENT, str(error))
     except StatusError as error:
-        failure = error
+        failure = error.status.error()  # Keeping the traceback here would make a cycle.
     await socket.send(error_line(claim, failure).removesuffix(b"\n"), last=True)
 
 
@@ -80,6 +80,7 @@ async def _receive_requests(
             if message is None:
                 break
             stream.feed(request_text(message))
+            del message  # An idle stream must not keep its last request.
     except StatusError as error:
         stream.end(error)
     except ConnectionError:
@@ -102,5 +103,7 @@ async def _send_responses(stream: JsonStream, socket: WebSocket) -> None:
         async for part in parts:
             # A large response arrives in several parts.
             last = part.endswith(b"\n") or (at_start and part.startswith(_ERROR_START))
-            await socket.send(part.removesuffix(b"\n"), last=last)
+            sending = socket.send(part.removesuffix(b"\n"), last=last)
+            del part  # A stream that waits must not keep a copy of its last response.
+            await sending
             at_start = last

@@ -64,7 +64,10 @@ class SliceScheduler:
         """
         result: asyncio.Future[T | None] = self._loop.create_future()
         self.schedule(partial(self._advance, parts, result))
-        return await result
+        try:
+            return await result
+        finally:
+            del result  # Its exception refers to this frame, so keeping it would make a cycle.
 
     def _advance(self, parts: Iterator[T | Pause], result: "asyncio.Future[T | None]") -> None:
         if result.cancelled():
@@ -73,6 +76,7 @@ class SliceScheduler:
             part = next(parts, None)
         except Exception as error:
             result.set_exception(error)
+            del result  # As in `next_part`.
             return
         if isinstance(part, Pause):
             self.schedule(partial(self._advance, parts, result), part)

@@ -96,14 +96,19 @@ class LargeResponse:
 
     def _timed(self, parts: Iterator[bytes | Pause]) -> Iterator[bytes | Pause]:
         """Yields `parts`, and adds the time that they take to `read_seconds`."""
-        resumed_at = monotonic()
-        for part in parts:
-            if isinstance(part, Fetch):
-                yield part  # The wait for the disk is part of reading.
-                continue
-            self.read_seconds += monotonic() - resumed_at
-            yield part
-            resumed_at = monotonic()
+        started_at: float | None = None
+
+        def next_part() -> bytes | Pause | None:
+            nonlocal started_at
+            if started_at is None:
+                started_at = monotonic()
+            part = next(parts, None)
+            if not isinstance(part, Fetch):  # The wait for the disk is part of reading.
+                self.read_seconds += monotonic() - started_at
+                started_at = None
+            return part
+
+        return iter(next_part, None)  # A generator would keep the part that it has yielded.
 
     def _parts(self, layout: Iterable[bytes | _Gap]) -> Iterator[bytes | Pause]:
         """Yields the pieces of `layout`, joined into parts of about PART_BYTES."""
@@ -115,13 +120,12 @@ class LargeResponse:
                 continue
             joined.append(piece)
             size += len(piece)
+            del piece
             if size >= PART_BYTES:
-                part = b"".join(joined)
-                joined = []  # The pieces are freed before the generator pauses.
                 size = 0
-                yield part
+                yield _drain(joined, b"".join)
         if size:
-            yield b"".join(joined)
+            yield _drain(joined, b"".join)
 
     def _pieces(self, layout: Iterable[bytes | _Gap]) -> Iterator[bytes | Pause]:
         """Yields the bytes of `layout`, filling each gap from the store."""
@@ -134,9 +138,16 @@ class LargeResponse:
                 if isinstance(batch, Pause):
                     yield batch
                 else:
-                    yield separator + item.render(batch)
+                    yield separator + _drain(batch, item.render)
                     separator = item.separator
             yield Pause.SLICE
+
+
+def _drain(pieces: list[bytes], join: Callable[[list[bytes]], bytes]) -> bytes:
+    """Joins and removes `pieces`, so that no generator holds them while it waits for the client."""
+    joined = join(pieces)
+    pieces.clear()
+    return joined
 
 
 def _present_fields(message: Message) -> Iterator[tuple[Field, Any]]:

@@ -146,6 +146,7 @@ class V3Api:
         limits = ServiceLimits(
             txn_ops=config.max_txn_ops,
             request_bytes=config.max_request_bytes,
+            watch_bytes=config.max_watch_bytes,
             progress_seconds=progress_interval / NANOSECONDS_PER_SECOND,
         )
         election_timeout = config.election_timeout / 1000  # The flag is in milliseconds.

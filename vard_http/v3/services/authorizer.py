@@ -76,9 +76,10 @@ class Authorizer:
         """Calls `then` if `request` is allowed. A rejection or a StatusError ends the call."""
 
         def decided(rejection: StatusError | None) -> None:
+            if rejection is not None:
+                call.end(rejection)
+                return
             try:
-                if rejection is not None:
-                    raise rejection
                 then()
             except StatusError as error:
                 call.end(error)
@@ -99,5 +100,5 @@ class Authorizer:
         if rejection is None:
             return
         if self._member.claim.maintenance_has_auth_codes:
-            raise rejection
+            raise rejection.status.error()  # Raising a local variable would make a cycle.
         raise StatusError(UNKNOWN, rejection.text.replace("etcdserver", "auth", 1))

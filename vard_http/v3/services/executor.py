@@ -68,9 +68,10 @@ class RequestExecutor:
         """
 
         def decided(rejection: StatusError | None) -> None:
+            if rejection is not None:
+                call.end(rejection)
+                return
             try:
-                if rejection is not None:
-                    raise rejection
                 if not call.closed:
                     handler(call, request)
             except Exception as error:

@@ -26,3 +26,4 @@ class ServiceLimits(NamedTuple):
     request_bytes: int = 1_572_864
     progress_seconds: float = 600.0
     """Idle watchers that want progress notifications get them at this interval."""
+    watch_bytes: int = 0

@@ -5,7 +5,6 @@ The Lock and Election services use it to wait for changes.
 
 import asyncio
 from collections.abc import Sequence
-from typing import Final
 
 from vard_http.v3.mvcc.errors import UNKNOWN, StatusError
 from vard_http.v3.pb.messages import FilterType, WatchCreateRequest, WatchRequest, WatchResponse
@@ -13,9 +12,6 @@ from vard_http.v3.pb.protobuf import Message
 from vard_http.v3.rpc.calls import NO_SUFFIXES, Call, LocalCall
 from vard_http.v3.rpc.streaming import LargeResponse
 from vard_http.v3.services.watch import WatchService
-
-_MAX_UNREAD_RESPONSES: Final = 16
-"""This many responses are buffered. Later events are read from the store when they are needed."""
 
 
 class LocalWatch(LocalCall):
@@ -54,6 +50,7 @@ class LocalWatch(LocalCall):
     def close(self) -> None:
         """Cancels all watches and releases the unread responses."""
         self._handler.close()
+        del self._handler  # It refers back to this call.
         while not self._responses.empty():
             unread = self._responses.get_nowait()
             if isinstance(unread, LargeResponse):
@@ -63,7 +60,8 @@ class LocalWatch(LocalCall):
 
     @property
     def busy(self) -> bool:
-        return self._responses.qsize() >= _MAX_UNREAD_RESPONSES
+        """Buffers one response. Later events are read from the store when they are needed."""
+        return not self._responses.empty()
 
     def send(
         self, response: Message, _: Sequence[bytes] = NO_SUFFIXES, encoded: bytes = b""

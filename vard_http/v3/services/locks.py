@@ -129,30 +129,26 @@ class LockService:
         """Sends the current leader, then every change of its value and every new leader."""
         prefix = request.name + b"/"
         while True:
-            oldest = await self._execute(stream.call, _oldest_key_request(prefix))
-            next_revision = oldest.header.revision + 1
-            if oldest.kvs:
-                await stream.send(pb.LeaderResponse(header=oldest.header, kv=oldest.kvs[0]))
-                await self._send_proclamations(stream, key_of(oldest.kvs[0]), next_revision)
+            key, next_revision = await self._send_leader(stream, prefix)
+            if key:
+                with closing(LocalWatch(self._watch, stream.call)) as watch:
+                    watch.add(key, next_revision)
+                    while await _send_proclamations(stream, await watch.next()):
+                        pass
             else:
                 # There is no leader, so wait for a candidate.
                 with closing(LocalWatch(self._watch, stream.call)) as watch:
                     watch.add(prefix, next_revision, _prefix_end(prefix))
                     await watch.next()
 
-    async def _send_proclamations(self, stream: ServerStream, key: bytes, revision: int) -> None:
-        """Sends each update of the leader's key, until it is deleted or the watch is cancelled."""
-        with closing(LocalWatch(self._watch, stream.call)) as watch:
-            watch.add(key, revision)
-            while True:
-                response = await watch.next()
-                for encoded_event in response.events:
-                    event = decode(messages.Event, encoded_event)
-                    if event.type == messages.EventType.DELETE:
-                        return
-                    await stream.send(pb.LeaderResponse(header=response.header, kv=event.kv))
-                if response.canceled:
-                    return
+    async def _send_leader(self, stream: ServerStream, prefix: bytes) -> tuple[bytes | None, int]:
+        """Returns the key of the leader that it has sent, if any, and the next revision."""
+        oldest = await self._execute(stream.call, _oldest_key_request(prefix))
+        next_revision = oldest.header.revision + 1
+        if not oldest.kvs:
+            return None, next_revision
+        await stream.send(pb.LeaderResponse(header=oldest.header, kv=oldest.kvs[0]))
+        return key_of(oldest.kvs[0]), next_revision
 
     # The queue that both services use.
 
@@ -175,7 +171,7 @@ class LockService:
         key = prefix + f"{lease:x}".encode()
         put_own = RequestOp(request_put=messages.PutRequest(key=key, value=value, lease=lease))
         read_own = RequestOp(request_range=RangeRequest(key=key))
-        read_oldest = RequestOp(request_range=_oldest_key_request(prefix))
+        read_oldest = RequestOp(request_range=_oldest_key_request(prefix, keys_only=True))
         txn = _if_created_at(key, 0, put_own, read_oldest)
         txn.failure = [read_own, read_oldest]
         return key, lease, await self._execute(call, txn)
@@ -203,8 +199,8 @@ class LockService:
         self, call: Call, key: bytes, created: int, if_deleted: Status
     ) -> messages.ResponseHeader | None:
         prefix = key[: key.rindex(b"/") + 1]
-        read_own = RangeRequest(key=key, min_create_revision=created)
-        read_predecessor = _oldest_key_request(prefix)
+        read_own = RangeRequest(key=key, min_create_revision=created, keys_only=True)
+        read_predecessor = _oldest_key_request(prefix, keys_only=True)
         read_predecessor.sort_order = messages.SortOrder.DESCEND
         read_predecessor.max_create_revision = created - 1
         # One Txn reads both keys at the same revision.
@@ -225,17 +221,28 @@ class LockService:
                 await watch.next()
 
 
+async def _send_proclamations(stream: ServerStream, response: messages.WatchResponse) -> bool:
+    """Sends the updates of the leader's key. Returns False once the key or the watch is gone."""
+    for encoded_event in response.events:
+        event = decode(messages.Event, encoded_event)
+        if event.type == messages.EventType.DELETE:
+            return False
+        await stream.send(pb.LeaderResponse(header=response.header, kv=event.kv))
+    return not response.canceled
+
+
 def _prefix_end(prefix: bytes) -> bytes:
     """Returns the range end for a prefix that ends with "/". The next character is "0"."""
     return prefix[:-1] + b"0"
 
 
-def _oldest_key_request(prefix: bytes) -> RangeRequest:
+def _oldest_key_request(prefix: bytes, *, keys_only: bool = False) -> RangeRequest:
     """Returns a request for the key under `prefix` that was created first."""
     return RangeRequest(
         key=prefix,
         range_end=_prefix_end(prefix),
         limit=1,
+        keys_only=keys_only,
         sort_order=messages.SortOrder.ASCEND,
         sort_target=messages.SortTarget.CREATE,
     )

@@ -95,6 +95,7 @@ class RangeStreamCall:
             self._member.slices.schedule(self._step)
 
     def close(self) -> None:
+        self._steps = iter(())  # The generator refers back to this handler.
         if self._pending is not None:
             self._pending.close()
 

@@ -30,6 +30,8 @@ _MIN_PROGRESS_INTERVAL_SECONDS: Final = 0.1
 _MAX_PROGRESS_JITTER: Final = 1.1
 """As in etcd, each stream's interval is up to 10% longer, so that notifications are spread out."""
 
+_MAX_UNREAD_REQUESTS: Final = 4096
+"""A stream takes this many requests while its client does not read, because each has a response."""
 
 _MAX_SHARED_RESPONSE_BYTES: Final = 64 << 10
 
@@ -87,7 +89,13 @@ class WatchCall:
         self._encoder = encoder
         self.call = call
         self._closed = False
-        self._stream = WatchStream(member.hub, self, limits.request_bytes + GRPC_OVERHEAD_BYTES)
+        self._progress_due = False
+        self._unread_requests = 0
+        self._authorizing = 0
+        """Counts the create requests that wait for the member to catch up before a rejection."""
+        self._stream = WatchStream(
+            member.hub, self, limits.request_bytes + GRPC_OVERHEAD_BYTES, limits.watch_bytes
+        )
         interval = limits.progress_seconds * rng.uniform(1, _MAX_PROGRESS_JITTER)
         self._progress_seconds = max(_MIN_PROGRESS_INTERVAL_SECONDS, interval)
         self._loop = asyncio.get_running_loop()
@@ -95,18 +103,32 @@ class WatchCall:
 
     def _notify_progress(self) -> None:
         self._timer = self._loop.call_later(self._progress_seconds, self._notify_progress)
-        self._stream.notify()
+        self._progress_due = self.call.busy
+        if not self._progress_due:
+            self._stream.notify()
+
+    def _apply_backpressure(self) -> None:
+        is_behind = self._unread_requests >= _MAX_UNREAD_REQUESTS
+        self.call.pause_requests(is_behind or self._authorizing > 0)
 
     # The transport calls these methods.
 
     def receive(self, request: WatchRequest) -> None:
+        self._unread_requests = self._unread_requests + 1 if self.call.busy else 0
         create = request.create_request
         if create is None:
             self._execute(request, None)  # Cancel and progress requests need no permission.
         elif create.start_revision < 0 and self._member.claim.rejects_negative_watch_revision:
             self._stream.reject(COMPACTED.text)
         else:
-            self._authorizer.check(self.call, create, partial(self._execute, request))
+            self._authorizing += 1
+            self._authorizer.check(self.call, create, partial(self._decided, request))
+        self._apply_backpressure()
+
+    def _decided(self, request: WatchRequest, rejection: StatusError | None) -> None:
+        self._authorizing -= 1
+        self._execute(request, rejection)
+        self._apply_backpressure()
 
     def _execute(self, request: WatchRequest, rejection: StatusError | None) -> None:
         if self._closed:
@@ -124,12 +146,18 @@ class WatchCall:
         """Does nothing, because watches continue after the client's last request."""
 
     def resume(self) -> None:
+        self._unread_requests = 0
+        self._apply_backpressure()
+        if self._progress_due:
+            self._progress_due = False
+            self._stream.notify()
         self._member.catch_up()
 
     def close(self) -> None:
         self._closed = True
         self._timer.cancel()
         self._stream.close()
+        del self._stream  # It refers back to this call.
 
     # The WatchStream calls these methods.
 

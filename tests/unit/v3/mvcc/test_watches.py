@@ -8,7 +8,7 @@ import pytest
 
 from tests.unit.v3.mvcc.rows import MemoryRows
 from tests.unit.v3.mvcc.support import FakeWatchClient, create_watch
-from vard_http.v3.mvcc import watch_hub, watch_stream
+from vard_http.v3.mvcc import watch_hub
 from vard_http.v3.mvcc.key_index import bounds
 from vard_http.v3.mvcc.store import MvccStore
 from vard_http.v3.mvcc.watch_hub import WATCHERS_PER_SLICE, WatchHub
@@ -249,13 +249,10 @@ def test_watchers_of_one_stream_with_the_same_events_are_notified_together() -> 
     assert {response.watch_id for response in client.responses} == {*range(3 * WATCHERS_PER_SLICE)}
 
 
-def test_watches_beyond_the_memory_limit_are_rejected(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr(watch_stream, "MAX_WATCHER_MEMORY_BYTES", 100 << 10)
+def test_watches_beyond_the_memory_limit_are_rejected() -> None:
     hub = WatchHub(MvccStore(MemoryRows()).revisions)
     client = FakeWatchClient()
-    stream = WatchStream(hub, client, 1 << 20)
+    stream = WatchStream(hub, client, 1 << 20, max_memory=100 << 10)
     for key, range_end, fit in ((b"a", b"", 99), (b"a" * 50_000, b"", 2), (b"a", b"cc", 4)):
         client.responses.clear()
         for _ in range(fit + 1):

@@ -128,7 +128,7 @@ async def test_many_small_responses_wait_for_their_client(member, server):
 
 
 @pytest.mark.parametrize("waiting", ["request", "watch"])
-async def test_a_connection_resumes_when_others_end_the_congestion(member, server, waiting):
+async def test_an_unread_stream_delays_no_small_call_during_congestion(member, server, waiting):
     """The client sends nothing more: it does not read one stream, and the other one is idle."""
     memory = MemoryBudget()
     other = Reservation()
@@ -144,9 +144,6 @@ async def test_a_connection_resumes_when_others_end_the_congestion(member, serve
         client.open("KV/Put", put)
     else:
         member.propose(put, "", lambda _: None)
-    await run_loop()
-    assert put.value not in client.transport.written
-    memory.release(other)
     await until(lambda: put.value in client.transport.written)
     assert watch in client.grpc.calls
 
