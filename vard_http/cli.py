@@ -53,7 +53,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     """Runs the subcommand that the first argument names, or a server. Returns the exit status."""
     argv = sys.argv[1:] if argv is None else argv
     match _without_etcdutl_spelling(argv):
-        case ["backup" | "restore" | "import" as name, *arguments]:
+        case ["backup" | "salvage" | "restore" | "import" as name, *arguments]:
             from vard_http.backup.command import COMMANDS, run_command
 
             return run_command(COMMANDS[name], arguments)

@@ -17,7 +17,7 @@ from tests.harness.fork_server import ROOT
         ("start,recovery,writes,shrinking", "--stride=17"),
         ("conversion,rewrite,installation,backup", "--stride=29 --sync-stride=2"),
         ("restore-volume", "--stride=41 --faults=EIO"),
-        ("first-start,restore,import,server", "--stride=83 --sync-stride=11"),
+        ("first-start,salvage,restore,import,server", "--stride=83 --sync-stride=11"),
     ],
 )
 def test_no_failed_file_operation_does_harm(phases, options):

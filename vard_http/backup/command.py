@@ -1,4 +1,4 @@
-"""This module defines the commands `vard-http backup`, `restore` and `import`."""
+"""This module defines the commands `vard-http backup`, `salvage`, `restore` and `import`."""
 
 import getpass
 from collections.abc import Sequence
@@ -16,6 +16,7 @@ from vard_http.backup.etcd.apply_rules import Release, parse_release
 from vard_http.backup.new_cluster import ClusterPlan, make_data_directory, plan_cluster
 from vard_http.backup.online import import_online
 from vard_http.backup.options import ConnectionOptions
+from vard_http.backup.salvage import salvage_member
 from vard_http.backup.status import print_status
 from vard_http.backup.stopped_member import read_member
 from vard_http.backup.target_directory import prepare_target
@@ -94,18 +95,50 @@ def backup(
         password = getpass.getpass("New password for root: ")
         if not password:
             raise TransferError("the new password of root is empty")
-
-    def show_progress(size: int) -> None:
-        print_status(f"{size >> 20} MiB", transient=True)
-
     if data_dir is not None:
         content = read_member(data_dir, password.encode())
         parts = archive.write_archive(content.header, content.chunks())
-        header = archive.save_verified(file, parts, show_progress)
+        header = archive.save_verified(file, parts, _show_progress)
     else:
         url = endpoint or _DEFAULT_ENDPOINT
         client = connection.make_client(Client, url, connection.read_login())
-        header = back_up_member(client, file, show_progress)
+        header = back_up_member(client, file, _show_progress)
+    _report_backup(file, header)
+
+
+@click.command("salvage", context_settings=options.HELP_LAYOUT)
+@click.argument("file", type=Path)
+@click.option(
+    "--data-dir", type=Path, required=True, metavar="DIR", help="Directory of a stopped member."
+)
+@click.option(
+    "--allow-gaps",
+    is_flag=True,
+    help="Save everything that is intact, even if earlier writes are lost.",
+)
+@options.help_option
+def salvage(file: Path, data_dir: Path, allow_gaps: bool) -> None:
+    """Write what is consistent in a damaged data directory to the new backup FILE.
+
+    The command says what may be missing, and does not change the directory. It needs twice the
+    directory's size beside FILE. `vard-http restore` creates a new cluster from FILE.
+    """
+    if file.exists():
+        raise TransferError(f"{file} exists, and may be the better backup; give another name")
+    if not file.parent.is_dir() or file.resolve().is_relative_to(data_dir.resolve()):
+        raise TransferError(f"{file} must be in an existing directory outside of {data_dir}")
+    content = salvage_member(data_dir, file.parent, allow_gaps=allow_gaps)
+    for note in content.notes:
+        print_status(note)
+    parts = archive.write_archive(content.header, content.chunks())
+    _report_backup(file, archive.save_verified(file, parts, _show_progress))
+
+
+def _show_progress(size: int) -> None:
+    print_status(f"{size >> 20} MiB", transient=True)
+
+
+def _report_backup(file: Path, header: archive.Header) -> None:
     print_status(
         f"{file}: cluster {format_id(header.cluster_id)} at index {header.etcd_index}"
         f" (Raft index {header.raft_index}, term {header.raft_term}), {file.stat().st_size} bytes"
@@ -261,4 +294,4 @@ def _create_member(data_dir: Path, plan: ClusterPlan, content: archive.Content) 
     )
 
 
-COMMANDS: Final = {"backup": backup, "restore": restore, "import": import_}
+COMMANDS: Final = {"backup": backup, "salvage": salvage, "restore": restore, "import": import_}

@@ -1,7 +1,8 @@
 """This module finds the page numbers inside SQLite's b-tree pages, for auto_vacuum.py.
 
 https://www.sqlite.org/fileformat2.html specifies the format, in sections 1.6, 2.1 and 2.6. The
-pages must have passed SQLite's own integrity check.
+pages must have passed SQLite's own integrity check, or the caller has to expect IndexError and
+struct.error, as salvage/records.py does.
 """
 
 import struct
@@ -24,7 +25,7 @@ _POINTER_BYTES: Final = 4
 _ROOT_PAGE_COLUMN: Final = 3
 """The columns of sqlite_schema are type, name, tbl_name, rootpage and sql."""
 
-_INTEGER_BYTES: Final = {1: 1, 2: 2, 3: 3, 4: 4, 5: 6, 6: 8}
+INTEGER_BYTES: Final = {1: 1, 2: 2, 3: 3, 4: 4, 5: 6, 6: 8}
 """This maps the serial types of stored integers to their sizes."""
 
 _EMPTY_TEXT_TYPE: Final = 13
@@ -47,17 +48,17 @@ def pointers(page: bytes, number: int) -> Iterator[tuple[int, bool]]:
     is_leaf = bool(page[start] & _IS_LEAF)
     if not is_leaf:
         yield start + _RIGHT_CHILD, False
-    for position in _cells(page, start):
+    for position in cells(page, start):
         if not is_leaf:
             yield position, False
             position += _POINTER_BYTES
             if is_table:
                 continue  # The cell has only a row ID, and no payload.
-        size, position = _read_varint(page, position)
-        local = _local_bytes(size, len(page), is_table)
+        size, position = read_varint(page, position)
+        local = local_bytes(size, len(page), is_table)
         if local < size:
             if is_table:
-                _, position = _read_varint(page, position)  # This is the row ID.
+                _, position = read_varint(page, position)  # This is the row ID.
             yield position + local, True
 
 
@@ -70,28 +71,28 @@ def root_page_fields(read: Callable[[int], bytes], number: int) -> Iterator[Root
             child = int.from_bytes(page[offset : offset + _POINTER_BYTES])
             yield from root_page_fields(read, child)
         return
-    for position in _cells(page, start):
-        _, position = _read_varint(page, position)  # This is the size of the payload.
-        _, record = _read_varint(page, position)  # This is the row ID.
-        header_size, position = _read_varint(page, record)
+    for position in cells(page, start):
+        _, position = read_varint(page, position)  # This is the size of the payload.
+        _, record = read_varint(page, position)  # This is the row ID.
+        header_size, position = read_varint(page, record)
         offset = record + header_size
         for _ in range(_ROOT_PAGE_COLUMN):
-            serial_type, position = _read_varint(page, position)
+            serial_type, position = read_varint(page, position)
             offset += (serial_type - _EMPTY_TEXT_TYPE) // 2
-        serial_type, _ = _read_varint(page, position)
+        serial_type, _ = read_varint(page, position)
         # A view or a trigger has the root page 0, which takes no bytes.
-        if size := _INTEGER_BYTES.get(serial_type):
+        if size := INTEGER_BYTES.get(serial_type):
             yield RootPageField(int.from_bytes(page[offset : offset + size]), number, offset, size)
 
 
-def _cells(page: bytes, start: int) -> tuple[int, ...]:
+def cells(page: bytes, start: int) -> tuple[int, ...]:
     """Returns the offsets of a page's cells. `start` is the offset of its header."""
     (count,) = struct.unpack_from(">H", page, start + _CELL_COUNT)
     header_bytes = _RIGHT_CHILD if page[start] & _IS_LEAF else _RIGHT_CHILD + _POINTER_BYTES
     return struct.unpack_from(f">{count}H", page, start + header_bytes)
 
 
-def _local_bytes(size: int, page_size: int, is_table: bool) -> int:
+def local_bytes(size: int, page_size: int, is_table: bool) -> int:
     """Returns how much of a payload is in its cell. The formulas are those of section 1.6."""
     most = page_size - 35 if is_table else (page_size - 12) * 64 // 255 - 23
     if size <= most:
@@ -101,7 +102,7 @@ def _local_bytes(size: int, page_size: int, is_table: bool) -> int:
     return local if local <= most else least
 
 
-def _read_varint(page: bytes, position: int) -> tuple[int, int]:
+def read_varint(page: bytes, position: int) -> tuple[int, int]:
     """Returns a big-endian varint and the position after it.
 
     Each of the first eight bytes has seven bits (0x7F), and the bit 0x80 if another one follows. A

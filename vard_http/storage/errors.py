@@ -24,6 +24,10 @@ class StorageError(Exception):
     """The data directory cannot be used as it is. Nothing in it was replaced or deleted."""
 
 
+class StorageDamaged(StorageError):
+    """Stored data is missing or fails a check."""
+
+
 class StorageFailed(StorageError):
     """A write has failed, or the file is damaged. The disk cannot be trusted, so the process stops.
 
@@ -48,7 +52,7 @@ def is_full(error: sqlite3.Error | OSError) -> bool:
 
 def damaged(path: Path, what: str) -> StorageError:
     """Returns the error for a file whose content cannot be trusted."""
-    return StorageError(
+    return StorageDamaged(
         f"{path} is damaged: {what}; if the other members have a quorum, remove this member from"
         " the cluster and add it again with an empty data directory; otherwise create a new cluster"
         " with `vard-http restore`, from a backup or from the result of `vard-http salvage"

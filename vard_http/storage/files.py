@@ -207,6 +207,23 @@ def scan_wal(content: bytes) -> WalScan | None:
     return WalScan(pages, end, has_remains, damage)
 
 
+def unverified_pages(content: bytes, page_size: int) -> dict[int, int]:
+    """Works like `WalScan.pages` for a damaged WAL: it ignores all checksums."""
+    frames = list(_frames(content, page_size))
+    has_header = _is_wal_header(content[:_WAL_HEADER_BYTES])
+    salts = content[_WAL_SALTS] if has_header or not frames else frames[0].salts
+    committed: dict[int, int] = {}
+    transaction: dict[int, int] = {}
+    for number, frame in enumerate(frames):
+        if frame.salts == salts:
+            start = _WAL_HEADER_BYTES + number * (FRAME_HEADER_BYTES + page_size)
+            transaction[frame.page] = start + FRAME_HEADER_BYTES
+            if frame.database_size:
+                committed |= transaction
+                transaction = {}
+    return committed
+
+
 def _truncate_wal(path: Path, size: int) -> None:
     """Removes what a power loss has left of the last transaction.
 

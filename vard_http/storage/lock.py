@@ -2,7 +2,8 @@
 
 import fcntl
 import os
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from vard_http.storage.errors import StorageError
@@ -35,3 +36,18 @@ class DirectoryLock:
 
     def release(self) -> None:
         os.close(self._fd)
+
+
+@contextmanager
+def locked_for_reading(data_dir: Path) -> Iterator[None]:
+    """Keeps a member from starting, even on a read-only disk. Raises StorageError if one runs."""
+    path = data_dir / "LOCK"
+    if not path.exists():
+        yield
+        return
+    with path.open("rb") as file:
+        try:
+            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise StorageError(f"data directory {data_dir} is in use; stop its member") from None
+        yield

@@ -227,6 +227,11 @@ class LogTable:
             raise self._damaged(f"entries from {first} on are missing")
         return entries[: find_batch_end(entries, 0, max_bytes)]
 
+    def batch(self, last: int) -> list[Entry]:
+        """Returns the entries of the table row that ends at `last`. Raises StorageError."""
+        rows = self._database.query(f"{_SELECT} WHERE last = ?", (last,))
+        return self._whole_entries([*map(Batch._make, rows)])
+
     def _whole_entries(self, rows: Sequence[Batch], offer_after: int | None = None) -> list[Entry]:
         """Returns the entries of batches with their large values. Raises StorageError.
 

@@ -117,6 +117,7 @@ def _verify(path: Path, batch: Batch) -> None:
     """Raises StorageError unless a batch has the right checksum."""
     last, first, entries, crc, value_bytes, references = batch
     is_typed = isinstance(value_bytes, int) and isinstance(references, bytes)
+    is_typed = is_typed and isinstance(first, int) and 0 <= first <= last
     if not is_typed or _checksum(first, last, entries, value_bytes, references) != crc:
         raise damaged(path, f"entries {first} to {last} fail their checksum")
 

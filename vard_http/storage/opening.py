@@ -29,6 +29,12 @@ def exists(data_dir: Path) -> bool:
         raise unusable(data_dir, error) from error
 
 
+def require_database(data_dir: Path) -> None:
+    """Raises StorageError unless `exists`."""
+    if not exists(data_dir):
+        raise StorageError(f"{data_dir} holds no {DATABASE}; check the path of the data directory")
+
+
 def open_storage(
     data_dir: Path, identity: Identity | None, *, migrations: "Migrations | None" = None
 ) -> Storage:
@@ -40,10 +46,8 @@ def open_storage(
     """
     _reject_etcd_directory(data_dir)
     try:
-        if identity is None and not exists(data_dir):
-            raise StorageError(
-                f"{data_dir} holds no {DATABASE}; check the path of the data directory"
-            )
+        if identity is None:
+            require_database(data_dir)
         if not data_dir.is_dir():
             data_dir.mkdir(mode=0o700, parents=True)
             fsync_directory(data_dir.parent)
@@ -74,7 +78,7 @@ def _open_locked(
         _create(path, identity, migrations)
     opened = Database(path, migrations)
     try:
-        stored = _read_identity(opened)
+        stored = read_identity(opened)
         if identity is not None and stored != identity:
             raise StorageError(
                 f"{path} belongs to {stored}, but this process was started as {identity}; correct "
@@ -100,7 +104,7 @@ def _create(path: Path, identity: Identity, migrations: "Migrations | None") -> 
     drafts.create(path, migrations, rows)
 
 
-def _read_identity(opened: Database) -> Identity:
+def read_identity(opened: Database) -> Identity:
     rows = opened.query("SELECT cluster_id, node_id, name, crc FROM identity")
     if len(rows) != 1:
         raise damaged(opened.path, "the identity of its member is missing")

@@ -215,7 +215,7 @@ class SqliteRevisions:
         """Returns the metadata on disk, with the pending updates applied."""
         metadata: dict[str, bytes] = {}
         for name, value, crc in self._database.query("SELECT * FROM fact"):
-            if crc != _metadata_checksum(name, value):
+            if crc != metadata_checksum(name, value):
                 raise damaged(self._database.path, f"the metadata {name!r} fails its checksum")
             metadata[name] = value
         for name, pending in self._pending_metadata.items():
@@ -321,7 +321,7 @@ class SqliteRevisions:
             deleted.append(name)
             value = _resolve(pending)
             if value is not None:
-                replaced.append((name, value, _metadata_checksum(name, value)))
+                replaced.append((name, value, metadata_checksum(name, value)))
         delete_rows(connection, "fact", "name", deleted)
         insert_rows(connection, "fact", replaced)
         return True
@@ -388,5 +388,5 @@ def _resolve(value: MetadataValue) -> bytes | None:
     return value() if callable(value) else value
 
 
-def _metadata_checksum(name: str, value: bytes) -> int:
+def metadata_checksum(name: str, value: bytes) -> int:
     return crc32(value, crc32(name.encode()))

@@ -10,6 +10,7 @@ snapshot form a range of rows.
 import sqlite3
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
+from typing import Any
 
 import msgspec
 
@@ -49,6 +50,21 @@ def _row(snapshot: Snapshot, *, complete: bool) -> tuple[object, ...]:
     return (snapshot.id, meta.index, signed(meta.term), configuration, chunks, crc)
 
 
+def is_intact(row: tuple[Any, ...]) -> bool:
+    """Verifies a row of the table `snapshot`."""
+    id, position, term, configuration, chunks, crc = row
+    return bool(checksum(id, position, unsigned(term), configuration, chunks) == crc)
+
+
+def intact_chunks(database: Database) -> dict[int, list[bytes]]:
+    """Returns all chunks that pass their checksum, in order, by the ID of their snapshot."""
+    chunks: dict[int, list[bytes]] = {}
+    for key, data, crc in database.query("SELECT * FROM snapshot_chunk WHERE id > 0 ORDER BY id"):
+        if blob_checksum(key, 0, data) == crc:
+            chunks.setdefault(key >> _CHUNK_NUMBER_BITS, []).append(data)
+    return chunks
+
+
 class Snapshots:
     """Tracks the current snapshot, older ones that are still being sent, and staged ones."""
 
@@ -60,12 +76,11 @@ class Snapshots:
         self._next_id = 1
         self.current: Snapshot | None = None
         for row in database.query("SELECT * FROM snapshot ORDER BY id"):
-            self._load(*row)
+            self._load(row)
 
-    def _load(
-        self, id: int, position: int, term: int, configuration: bytes, chunks: int | None, crc: int
-    ) -> None:
-        if checksum(id, position, unsigned(term), configuration, chunks) != crc:
+    def _load(self, row: tuple[Any, ...]) -> None:
+        id, position, term, configuration, chunks, _ = row
+        if not is_intact(row):
             raise self._damaged(f"the record of the snapshot at {position} fails its checksum")
         self._next_id = id + 1
         if chunks is None or (self.current is not None and position <= self.current.meta.index):

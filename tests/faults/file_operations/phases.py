@@ -255,6 +255,10 @@ def back_up(space):
     return run_command(COMMANDS["backup"], [f"--data-dir={space.data}", str(space.backup)])
 
 
+def salvage(space):
+    return run_command(COMMANDS["salvage"], [f"--data-dir={space.data}", str(space.backup)])
+
+
 def restore(space):
     return run_command(COMMANDS["restore"], [f"--data-dir={space.data}", str(space.backup)])
 
@@ -269,6 +273,11 @@ def check_backup(space, status):
     if status == 0 or space.backup.exists():
         store = read_backup(space.backup).store
         assert all(store.peek(b"/1/" + key) for key in space.acknowledged())
+
+
+def check_salvage(space, status):
+    if "may be missing" not in (space.root / "log").read_text():
+        check_backup(space, status)
 
 
 def repeat_restore(space, status):
@@ -295,6 +304,7 @@ PHASES = {
     "installation": Phase(behind_a_leader, install_snapshot),
     "shutdown": Phase(stopped, shut_down),
     "backup": Phase(killed, offline(back_up), check_backup),
+    "salvage": Phase(killed, offline(salvage), check_salvage),
     "restore": Phase(backed_up, offline(restore), repeat_restore),
     "restore-volume": Phase(backed_up_with_empty_volume, offline(restore), repeat_restore),
     "import": Phase(of_etcd, offline(import_), repeat_import),

@@ -150,6 +150,13 @@ def decode_store_snapshot(chunks: Iterable[bytes]) -> DecodedStoreSnapshot:
     return DecodedStoreSnapshot(head.index, head.stats, history, root, clients, ttl=ttl)
 
 
+def decode_loose_chunk(chunk: bytes) -> tuple[int, int, list[_TreeEntry]]:
+    """Returns an intact chunk's number, the store's index if it has that or 0, and its nodes."""
+    body = _decoder.decode(chunk[_CHECKSUM_BYTES:])
+    index = body.index if isinstance(body, _Head) else 0
+    return body.number, index, body.entries if isinstance(body, _Nodes) else []
+
+
 def _decode_chunks(chunks: Iterable[bytes]) -> Iterator[_Chunk]:
     """Yields the body of each chunk after verifying its checksum and number."""
     for number, chunk in enumerate(chunks):

@@ -501,8 +501,20 @@ class MvccStore:
 def empty_metadata(applied: int) -> dict[str, bytes]:
     """Returns the metadata of a store without keys that has applied the log up to `applied`."""
     first_row_number = 1
-    state = _STATE_FORMAT.pack(applied, FIRST_REVISION, NEVER_COMPACTED, first_row_number)
-    return {_STATE_NAME: state}
+    return state_metadata(applied, FIRST_REVISION, NEVER_COMPACTED, first_row_number)
+
+
+def state_metadata(applied: int, revision: int, compacted: int, next_row: int) -> dict[str, bytes]:
+    """Returns the metadata of a store without leases, users and alarms."""
+    return {_STATE_NAME: _STATE_FORMAT.pack(applied, revision, compacted, next_row)}
+
+
+def uncompacted_revisions(metadata: Mapping[str, bytes]) -> range:
+    """Returns the revisions for each of which a store with this metadata must have a row."""
+    if _STATE_NAME not in metadata:
+        return range(0)
+    _, revision, compacted, _ = _STATE_FORMAT.unpack(metadata[_STATE_NAME])
+    return range(max(compacted, FIRST_REVISION) + 1, revision + 1)
 
 
 def stored_revision(metadata: Mapping[str, bytes]) -> int:

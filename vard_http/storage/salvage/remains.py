@@ -1,0 +1,160 @@
+"""Sorts the records of a rebuilt database into the intact and the lost, by their checksums."""
+
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager, suppress
+from pathlib import Path
+from typing import NamedTuple
+
+from vard_http.raft.messages import Entry, HardState
+from vard_http.storage import old_rows, snapshots
+from vard_http.storage.blobs import BlobTable
+from vard_http.storage.database import Database
+from vard_http.storage.durable import INSERT_HARD_STATE, hard_state_row, read_hard_state
+from vard_http.storage.errors import StorageDamaged
+from vard_http.storage.key_history import SqliteKeyHistory
+from vard_http.storage.lock import locked_for_reading
+from vard_http.storage.log import LogTable
+from vard_http.storage.opening import DATABASE, read_identity, require_database
+from vard_http.storage.revisions import SqliteRevisions, metadata_checksum
+from vard_http.storage.row_table import RowTable
+from vard_http.storage.salvage.pages import Pages
+from vard_http.storage.salvage.rebuild import Gaps, rebuild
+from vard_http.storage.sql import delete_rows
+from vard_http.storage.values import LargeValues
+from vard_http.v3.mvcc.keyvalue import key_of
+
+
+class SnapshotRemains(NamedTuple):
+    """Holds the intact chunks of the latest snapshot. The index is 0 if there is none."""
+
+    last_index: int
+    term: int
+    chunks: list[bytes]
+    is_whole: bool
+
+
+@contextmanager
+def open_remains(data_dir: Path, scratch: Path, *, past_damage: bool) -> Iterator["Remains"]:
+    """Works on a copy in the directory `scratch`. Raises StorageError and OSError."""
+    require_database(data_dir)
+    with (
+        locked_for_reading(data_dir),
+        closing(Pages(data_dir / DATABASE, past_damage=past_damage)) as pages,
+    ):
+        gaps = rebuild(pages, scratch / DATABASE)
+        if not (pages.notes or any(gaps.values()) or pages.pass_integrity_check()):
+            pages.notes.append(
+                "all tables are readable, but SQLite's integrity check fails: if a page was"
+                " replaced by another, writes may be missing"
+            )
+    with closing(Database(scratch / DATABASE, None)) as database:
+        yield Remains(database, gaps, pages.notes)
+
+
+class Remains:
+    """Has only data that passes its checksums, and records where the rest was."""
+
+    def __init__(self, database: Database, gaps: Gaps, notes: list[str]) -> None:
+        self._database = database
+        self._gaps = gaps
+        self._values = LargeValues(database)
+        self.notes = notes
+        self.cluster_id = 0
+        with suppress(StorageDamaged):
+            self.cluster_id = read_identity(database).cluster_id
+        self.row_gaps = self._drop_damaged_rows()
+        """v3 rows may be missing at or right after these row numbers."""
+        self.has_all_metadata = self._drop_damaged_metadata()
+        self.history = self._intact_history()
+        self.revisions = SqliteRevisions(database, 0, self._values, self.history)
+        self.entries, self.has_log_end = self._intact_entries()
+        self.lost_values = self._drop_rows_without_value()
+        """These are the keys and revisions of the v3 rows whose large value is damaged."""
+        self.snapshot = self._latest_snapshot()
+
+    def _drop_unreadable(self, table: str, read: Callable[[int], object]) -> list[int]:
+        """Deletes the records for which `read` fails, and returns all gaps of the table."""
+        unreadable = []
+        for (rowid,) in self._database.query(f"SELECT rowid FROM {table} ORDER BY rowid"):
+            try:
+                read(rowid)
+            except StorageDamaged:
+                unreadable.append(rowid)
+        with self._database.transaction() as connection:
+            delete_rows(connection, table, "rowid", unreadable)
+        return self._gaps[table] + unreadable
+
+    def _drop_damaged_rows(self) -> list[int]:
+        query = self._database.query
+        path = self._database.path
+        batches = BlobTable("row_batch", path)
+        gaps = self._drop_unreadable("row_batch", lambda id: batches.get(query, (id,)))
+        gaps += self._drop_unreadable("change", lambda id: old_rows.read(query, path, id, 1, 0))
+        return sorted(gaps)
+
+    def _drop_rows_without_value(self) -> list[tuple[bytes, int]]:
+        query = self._database.query
+        self._drop_unreadable("value", lambda id: self._values.get(query, (id,)))
+        intact = {id for (id,) in query("SELECT id FROM value")}
+        rows = self.revisions.summaries(0)
+        lost = [row for row in rows if row.value_id and row.value_id not in intact]
+        with self._database.transaction() as connection:
+            RowTable(self._database, self._values).delete(connection, [row.number for row in lost])
+        return [(key_of(row.kv), row.revision) for row in lost]
+
+    def _drop_damaged_metadata(self) -> bool:
+        """Returns whether nothing is lost."""
+        rows = self._database.query("SELECT name, value, crc FROM fact")
+        lost = [name for name, value, crc in rows if crc != metadata_checksum(name, value)]
+        with self._database.transaction() as connection:
+            delete_rows(connection, "fact", "name", lost)
+        has_only_v3_rows = not rows and RowTable(self._database, self._values).page(0, 1)
+        return not (lost or self._gaps["fact"] or has_only_v3_rows)
+
+    def _intact_history(self) -> SqliteKeyHistory:
+        """Drops a damaged history as a whole, because a part would show wrong past states."""
+        history = SqliteKeyHistory(self._database)
+        if not (self._gaps["history"] or self._gaps["history_packed"]):
+            with suppress(StorageDamaged):
+                for span in history.spans():
+                    history.read(span)
+                return history
+        self.notes.append("v2's key history is damaged and is left out; this affects no key")
+        history.replace(())
+        return history
+
+    def _intact_entries(self) -> tuple[list[Entry], bool]:
+        """Returns the entries in order, and whether nothing suggests that later ones existed."""
+        try:
+            read_hard_state(self._database)
+        except StorageDamaged:
+            # The log needs one to open, but a backup has no use for it.
+            with self._database.transaction() as connection:
+                connection.execute("DELETE FROM hard_state")
+                connection.execute(INSERT_HARD_STATE, hard_state_row(HardState()))
+        log = LogTable(self._database, self.revisions, self._values, 0)
+        entries: list[Entry] = []
+        gaps = self._drop_unreadable("log", lambda last: entries.extend(log.batch(last)))
+        if not entries:
+            return entries, not gaps
+        last = entries[-1].index
+        return entries, log.commit_index <= last and all(gap < last for gap in gaps)
+
+    def _latest_snapshot(self) -> SnapshotRemains:
+        query = self._database.query
+        chunks = snapshots.intact_chunks(self._database)
+        damaged = [
+            row[0] for row in query("SELECT * FROM snapshot") if not snapshots.is_intact(row)
+        ]
+        with self._database.transaction() as connection:
+            delete_rows(connection, "snapshot", "id", damaged)
+        if current := snapshots.Snapshots(self._database).current:
+            own = chunks.get(current.id, [])
+            meta = current.meta
+            return SnapshotRemains(meta.index, meta.term, own, len(own) == current.chunks)
+        before_log = self.entries[0].index - 1 if self.entries else 1
+        if before_log and (chunks or damaged or self._gaps["snapshot"]):
+            # The snapshot's record is lost. It ends somewhere in the log, or just before it.
+            latest = chunks[max(chunks)] if chunks else []
+            return SnapshotRemains(before_log, 1, latest, is_whole=False)
+        return SnapshotRemains(0, 1, [], is_whole=True)
