@@ -21,8 +21,9 @@ from msgspec.structs import replace
 
 from tests.faults import checks, holders, v3
 from tests.faults.checks import Verdict
+from tests.faults.grpc_connection import GrpcConnection
 from tests.faults.history import Event, History
-from tests.faults.http import NoResponse, NotSent, parsed, send_request
+from tests.faults.http import Connection, NoResponse, NotSent, parsed, send_request
 from tests.faults.locks import LOCK, LockClient
 from tests.faults.nemesis import Nemesis, TimelineEntry
 from tests.faults.shim import compiled
@@ -88,7 +89,14 @@ async def run(plan: Plan, out: Path) -> Report:
         v3_history = History()
         contexts = ClientContexts(
             ClientContext(testbed.ports, v2_history, started, plan.pause, plan.quorum_reads),
-            ClientContext(testbed.ports, v3_history, started, plan.pause, plan.quorum_reads),
+            ClientContext(
+                testbed.ports,
+                v3_history,
+                started,
+                plan.pause,
+                plan.quorum_reads,
+                (GrpcConnection, Connection),
+            ),
         )
         failures = await _run_workload(plan, testbed, nemesis, contexts)
         v2_history.store(out)
@@ -177,11 +185,8 @@ def _v3_clients(plan: Plan, context: ClientContext) -> list[Client]:
     ]
     clients += [v3.UniqueWriter(f"p{number}", context, plan.seed) for number in range(2)]
     clients += [v3.Locks(f"l{number}", context, plan.seed) for number in range(3)]
-    for member in context.ports:
-        clients += [
-            holders.Holder(member, context, plan.seed),
-            holders.Rival(member, context, plan.seed),
-        ]
+    for role in (holders.Holder, holders.Rival):
+        clients += [role(member, context, plan.seed) for member in context.ports]
     return [*clients, v3.Compactor("c", context, plan.seed)]
 
 

@@ -13,7 +13,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from tests.faults.history import Hold
-from tests.faults.http import Connection
 from tests.faults.workload import Client, ClientContext
 from tests.harness.v3 import to_base64
 
@@ -62,7 +61,7 @@ class Holder(_Contender):
     def switch_member(self) -> None:
         """Reconnects to the same member."""
         self.connection.close()
-        self.connection = Connection(self.context.ports[self._member])
+        self.connection = self._connect(self.context.ports[self._member])
 
     async def work(self) -> None:
         if self._position is None:

@@ -46,6 +46,9 @@ class ClientContext(Struct):
     pause: float = 0.02
     """A client waits this many seconds between operations, on average."""
     quorum_reads: bool = True
+    connection_types: tuple[type, ...] = (Connection,)
+    """Clients take turns in choosing one of these, and keep it."""
+    clients: int = 0
 
     def now(self) -> float:
         return time.monotonic() - self.started
@@ -59,7 +62,9 @@ class Client(ABC):
         self.context = context
         self.rng = random.Random(f"{seed} {name}")
         self._member = self.rng.choice(list(context.ports))
-        self.connection = Connection(context.ports[self._member])
+        self._connect = context.connection_types[context.clients % len(context.connection_types)]
+        context.clients += 1
+        self.connection = self._connect(context.ports[self._member])
 
     @property
     def member(self) -> str:
@@ -83,7 +88,7 @@ class Client(ABC):
         """Reconnects to a random member."""
         self.connection.close()
         self._member = self.rng.choice(list(self.context.ports))
-        self.connection = Connection(self.context.ports[self._member])
+        self.connection = self._connect(self.context.ports[self._member])
 
     async def request_v2(
         self, method: str, target: str, fields: Mapping[str, object] | None = None
