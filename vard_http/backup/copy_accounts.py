@@ -94,16 +94,28 @@ def _overwrite_passwords(source: V3Server, target: V3Server) -> None:
 
 def _read_grants(server: V3Server) -> Grants:
     grants = {}
-    for name in server.rpc("auth/role/list").get("roles", ()):
+    for name in _names(server, "role"):
         # root may do everything. From etcd 3.6 on it reports a permission that is not stored.
         permissions = (
             server.rpc("auth/role/get", role=name).get("perm", ()) if name != "root" else ()
         )
         grants["role", name] = _merge_permissions(permissions)
-    for name in server.rpc("auth/user/list").get("users", ()):
+    for name in _names(server, "user"):
         roles = server.rpc("auth/user/get", name=name).get("roles", ())
         grants["user", name] = frozenset((role,) for role in roles)
     return grants
+
+
+def _names(server: V3Server, kind: str) -> list[str]:
+    """Lists the users or the roles. Raises TransferError for a name that JSON has altered."""
+    names: list[str] = server.rpc(f"auth/{kind}/list").get(f"{kind}s", [])
+    for name in names:
+        if "\N{REPLACEMENT CHARACTER}" in name:
+            raise TransferError(
+                f"the name of the {kind} {name!r} at {server.url} is not UTF-8, so it cannot be"
+                " copied from a running server: rename it, or restore a snapshot instead"
+            )
+    return names
 
 
 def _merge_permissions(permissions: Sequence[Mapping[str, str]]) -> frozenset[tuple[str, ...]]:

@@ -158,7 +158,9 @@ class UpstreamAuthorizer(KeysAuthorizer):
         if auth_model.ROOT.decode() in roles:
             return UpstreamIdentity(name, roles, None, token)
         permissions = [
-            permission for role in roles for permission in await self.permissions(role, token)
+            permission
+            for role in filter(_is_intact, roles)
+            for permission in await self.permissions(role, token)
         ]
         return UpstreamIdentity(name, roles, UserPermissions(permissions), token)
 
@@ -206,7 +208,7 @@ class UpstreamAuthorizer(KeysAuthorizer):
         for user in filter(_is_valid_v2_name, users):
             granted = (await call("auth/user/get", token, name=user)).get("roles", ())
             name = user.encode()
-            role_names = tuple(role.encode() for role in granted)
+            role_names = tuple(role.encode() for role in filter(_is_valid_v2_name, granted))
             value = auth_json.encode_user(auth_model.User(name, b"", role_names))
             store.set(b"%b/%b" % (auth_store.USERS_PATH, name), value, now=0)
         return auth_store.Accounts(store)
@@ -239,7 +241,12 @@ def _result_of(lookup: asyncio.Future[UpstreamIdentity | None] | None) -> Upstre
 
 def _is_valid_v2_name(name: str) -> bool:
     """Returns whether v2, which stores users and roles as files, can represent this name."""
-    return "/" not in name
+    return "/" not in name and name not in (".", "..") and _is_intact(name)
+
+
+def _is_intact(name: str) -> bool:
+    """JSON replaces bytes that are not UTF-8, after which the name cannot be looked up."""
+    return "\N{REPLACEMENT CHARACTER}" not in name
 
 
 PREFIX: Final = b"/v2/auth"
