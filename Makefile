@@ -27,7 +27,7 @@ define unpack
 endef
 
 .PHONY: help run cluster dev-cluster lint unit test test-slow test-all test-pythons coverage etcd \
-    system-deps dist docs screenshots patroni kubernetes simulate faults fuzz bench-vard \
+    system-deps dist docs screenshots patroni kubernetes simulate faults fuzz inputs bench-vard \
     bench-etcd bench-compare bench-locust bench-sizing upgrade clean test-simulation test-verification test-clusters \
     test-conformance test-e2e
 # The groups of tests must not overlap, even under `make -j`.
@@ -50,6 +50,7 @@ help:
 	@echo "make faults        inject kills, partitions, disk faults and clock jumps into real members;"
 	@echo "                   FLAGS='--nodes 5 --seconds 60 --seed 1 --faults kill,partition'"
 	@echo "make fuzz          fuzz each parser for a minute; FLAGS='--seconds 600 --target http'"
+	@echo "make inputs        send awkward values to every RPC and route; FLAGS='--seconds 3600'"
 	@echo "make kubernetes    run kubeadm and a Kubernetes control plane on three members, with faults;"
 	@echo "                   FLAGS='--only faults --objects 500 --store etcd' or FLAGS='--soak 30'"
 	@echo "make patroni       fail PostgreSQL over under Patroni; installs PostgreSQL; FLAGS=etcd3"
@@ -206,6 +207,9 @@ faults: $(VENV)/.dev
 
 fuzz: $(VENV)/.dev
 	@$(BIN)/python -m tests.fuzz $(FLAGS)
+
+inputs: $(VENV)/.dev
+	@$(BIN)/python -m tests.inputs $(FLAGS)
 
 bench-vard: $(VENV)/.run
 	@$(BIN)/python -m loadtest bench --service vard $(FLAGS)

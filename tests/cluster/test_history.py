@@ -12,6 +12,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from tests.cluster.client import wait_until, write
 from tests.cluster.history import changes_of, query_history, values_at
 from tests.harness.processes import Server, start_server
 from tests.harness.rpc import Rpc
@@ -23,7 +24,7 @@ from vard_http.statemachine import ServerMachine
 from vard_http.statemachine.key_history import HistoryApplier
 from vard_http.storage import Identity, open_storage
 from vard_http.v3.mvcc.apply import V3Applier
-from vard_http.v3.pb.messages import Headed, PutRequest
+from vard_http.v3.pb.messages import CompactionRequest, Headed, PutRequest
 
 
 @pytest.fixture(scope="module")
@@ -145,3 +146,19 @@ def test_the_size_of_earlier_values_is_limited_even_before_a_compaction():
         with server.connect() as connection:
             response = connection.request("POST", "/vard/history", {}, body)
         assert (response.status, b"Too much has changed" in response.body) == (404, True)
+
+
+def test_old_values_expire_without_a_further_write_or_compaction():
+    with start_server("vard", ["--history-retention=2s"]) as server, Rpc(server) as rpc:
+        for value in ("old", "new"):
+            index = write(server, "k", value)
+            put = rpc.call("KV/Put", PutRequest(b"/k", value.encode()), Headed)
+        rpc.call("KV/Compact", CompactionRequest(put.header.revision), Headed)
+
+        def values():
+            return {value for api in (2, 3) for _, value in changes_of(server, b"/k", api)}
+
+        wait_until(lambda: values() == {b"new"}, "the old values have expired")
+        with pytest.raises(AssertionError, match="does not go back that far"):
+            values_at(server, b"/k", 2, then=index - 1)
+        assert values_at(server, b"/k", 2, then=index) == {}

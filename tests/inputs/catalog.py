@@ -1,0 +1,41 @@
+"""The RPCs and routes of a running member, so that a new one is checked without being listed."""
+
+import functools
+from typing import NamedTuple
+
+from vard_http.embed import Server
+from vard_http.v3.pb import administration, messages
+
+STREAM_REQUESTS = {
+    "/etcdserverpb.KV/RangeStream": messages.RangeRequest,
+    "/etcdserverpb.Lease/LeaseKeepAlive": messages.LeaseKeepAliveRequest,
+    "/etcdserverpb.Maintenance/Snapshot": administration.SnapshotRequest,
+    "/etcdserverpb.Watch/Watch": messages.WatchRequest,
+    "/grpc.health.v1.Health/Watch": messages.HealthCheckRequest,
+    "/v3electionpb.Election/Observe": administration.LeaderRequest,
+}
+"""A streaming method names its request type only once it is open."""
+
+MAY_BLOCK = {
+    *STREAM_REQUESTS,
+    "/etcdserverpb.Cluster/MemberPromote",
+    "/v3electionpb.Election/Campaign",
+    "/v3lockpb.Lock/Lock",
+}
+
+
+class Catalog(NamedTuple):
+    request_types: dict
+    routes: list
+
+
+@functools.cache
+def catalog():
+    with Server() as server:
+        member = server._in_thread.run.member
+        methods = {path.decode(): method for path, method in member.v3._methods.items()}
+        request_types = {
+            path: STREAM_REQUESTS.get(path) or method.request_type
+            for path, method in sorted(methods.items())
+        }
+        return Catalog(request_types, sorted(member.service.routes, key=lambda route: route.path))
