@@ -56,6 +56,13 @@ snapshot-count: 100000
 # max-watch-bytes: 268435456
 # max-client-buffer-bytes: 268435456
 
+# etcd does not have these limits. Raise them for very large or slow reads, for backups over a slow
+# link, or for very many logins of one user.
+# max-read-memory-bytes: 268435456
+# compacted-read-timeout: 2m
+# download-timeout: 10m
+# max-tokens-per-user: 16384
+
 # One HTTP/2 connection can have this many streams. The default and 0 mean 10000.
 # max-concurrent-streams: 4294967295
 

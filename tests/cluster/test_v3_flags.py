@@ -9,7 +9,7 @@ from __future__ import annotations
 from tests.cluster.client import get, wait_until
 from tests.cluster.clusters import leader_first, stable_cluster
 from tests.harness.processes import start_server
-from tests.harness.v3 import post_v3, put, to_base64
+from tests.harness.v3 import enable_auth, log_in, post_v3, put, to_base64
 from vard_http.net.http2 import PREFACE
 from vard_http.net.http2_frames import GOAWAY, PING, frame
 
@@ -21,6 +21,23 @@ def test_a_transaction_has_no_more_operations_than_max_txn_ops() -> None:
     with start_server("vard", ["--max-txn-ops=2"]) as server:
         assert post_v3(server, "kv/txn", success=[operation] * 2)["succeeded"]
         assert "too many operations" in post_v3(server, "kv/txn", success=[operation] * 3)["error"]
+
+
+def test_a_login_beyond_max_tokens_per_user_invalidates_the_oldest_token() -> None:
+    with start_server("vard", ["--max-tokens-per-user=2", "--bcrypt-cost=4"]) as server:
+        enable_auth(server)
+        tokens = [log_in(server, "root") for _ in range(3)]
+        responses = [post_v3(server, "kv/range", token=token, key=KEY) for token in tokens]
+        assert ["error" in response for response in responses] == [True, False, False]
+
+
+def test_a_read_needs_no_more_than_max_read_memory_bytes() -> None:
+    puts = [{"request_put": {"key": to_base64(f"k{number}")}} for number in range(128)]
+    read = {"request_range": {"key": KEY, "range_end": to_base64("l"), "keys_only": True}}
+    with start_server("vard", ["--max-read-memory-bytes=1500000"]) as server:
+        post_v3(server, "kv/txn", success=puts)
+        assert post_v3(server, "kv/txn", success=[read] * 64)["succeeded"]
+        assert "too many requests" in post_v3(server, "kv/txn", success=[read] * 128)["error"]
 
 
 def test_without_the_gateway_there_is_nothing_below_v3() -> None:

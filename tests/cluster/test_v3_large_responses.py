@@ -14,10 +14,10 @@ from tests.cluster.process_stats import memory_bytes
 from tests.harness.processes import start_server
 from tests.harness.rpc import Rpc
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from vard_http.config import Config
 from vard_http.v3.pb import messages as pb
 from vard_http.v3.pb.jsonpb import to_json
 from vard_http.v3.pb.protobuf import decode, encode
-from vard_http.v3.services.compaction import MAX_HELD_BACK_SECONDS
 
 VALUE = bytes(range(250)) * 4000
 VALUES = 275
@@ -73,7 +73,7 @@ def test_a_json_client_that_disconnects_mid_response_does_not_block_compaction(s
         revision = rpc.call("KV/Put", pb.PutRequest(key=b"later"), pb.Headed).header.revision
         request = pb.CompactionRequest(revision=revision, physical=True)
         # A response that was still open would hold the compaction back for twice this long.
-        rpc.start("KV/Compact", request).result(MAX_HELD_BACK_SECONDS / 2)
+        rpc.start("KV/Compact", request).result(Config().compacted_read_timeout / 1e9 / 2)
 
 
 def test_a_transaction_that_reads_gigabytes_fails_without_harm_even_on_replay(server):

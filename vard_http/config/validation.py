@@ -187,6 +187,14 @@ def _feature_violations(config: Config) -> Iterator[Violation]:
         yield "--compact-hash-check-time must be >0", "compact-hash-check-time"
     if config.backup_interval <= 0:
         yield "--backup-interval must be >0", "backup-interval"
+    for name, limit in (
+        ("max-read-memory-bytes", config.max_read_memory_bytes),
+        ("compacted-read-timeout", config.compacted_read_timeout),
+        ("download-timeout", config.download_timeout),
+        ("max-tokens-per-user", config.max_tokens_per_user),
+    ):
+        if limit <= 0:
+            yield f"--{name} must be >0", name
     if config.backup_keep == 0:
         yield "--backup-keep must be >0", "backup-keep"
     if config.bcrypt_cost and config.bcrypt_cost not in _BCRYPT_COSTS:

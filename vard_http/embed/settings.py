@@ -22,6 +22,10 @@ class Settings(TypedDict, total=False):
     max_watchers: int
     max_watch_bytes: int
     max_client_buffer_bytes: int
+    max_read_memory_bytes: int
+    compacted_read_timeout: str | timedelta
+    download_timeout: str | timedelta
+    max_tokens_per_user: int
     heartbeat_interval: int
     election_timeout: int
     initial_election_tick_advance: bool

@@ -40,7 +40,7 @@ async def backup_parts(replica: ServerReplica) -> Iterator[bytes]:
     version = VERSIONS[machine.has_applier_state]
     header = Header(version, replica.cluster_id, replica.applied, replica.term, machine.store.index)
     chunks = unless_replaced(replica, chain(machine.freeze(), machine.freeze_persistent()))
-    deadline = replica.clock.monotonic() + download_timeout_seconds(machine.snapshot_bytes)
+    deadline = replica.clock.monotonic() + download_timeout_seconds(replica, machine.snapshot_bytes)
     return write_archive(header, _with_deadline(deadline, replica, chunks))
 
 

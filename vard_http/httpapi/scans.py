@@ -20,16 +20,15 @@ REPLACED: Final = Status(UNAVAILABLE, "the leader has replaced this member's dat
 
 _FLUSH_POLL_SECONDS: Final = 0.001
 
-DOWNLOAD_BASE_SECONDS: Final = 600.0
 DOWNLOAD_BYTES_PER_SECOND: Final = 1 << 20
 
 
-def download_timeout_seconds(size: int) -> float:
+def download_timeout_seconds(replica: ServerReplica, size: int) -> float:
     """Returns how long a client may take to download `size` bytes.
 
     The time is limited because compacted rows cannot be deleted during a download.
     """
-    return DOWNLOAD_BASE_SECONDS + size / DOWNLOAD_BYTES_PER_SECOND
+    return replica.settings.download_timeout + size / DOWNLOAD_BYTES_PER_SECOND
 
 
 @contextmanager

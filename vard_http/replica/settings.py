@@ -30,6 +30,9 @@ class ReplicaSettings(msgspec.Struct, frozen=True):
     slow_apply: float = 0.1
     """An entry counts as slow in the metrics if applying it takes longer than this."""
     auto_disarm_nospace: bool = False
+    compacted_read_timeout: float = 120.0
+    """A read that blocks a compaction for longer than this is aborted."""
+    download_timeout: float = 600.0
 
     @property
     def claim(self) -> Claim:

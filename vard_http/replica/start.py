@@ -92,6 +92,8 @@ def start_replica(
             max_learners=config.max_learners,
             slow_apply=config.warning_apply_duration / 1e9,  # The setting is in nanoseconds.
             auto_disarm_nospace=config.auto_disarm_nospace,
+            compacted_read_timeout=config.compacted_read_timeout / 1e9,
+            download_timeout=config.download_timeout / 1e9,
             claimed_version=config.claim_version,
         ),
         raft.Settings(

@@ -140,7 +140,9 @@ class ScheduledBackups:
         draft = await _in_thread(self._directory.create_draft)
         try:
             # Compacted rows cannot be deleted meanwhile, so a disk that hangs must end the backup.
-            async with asyncio.timeout(download_timeout_seconds(replica.machine.snapshot_bytes)):
+            async with asyncio.timeout(
+                download_timeout_seconds(replica, replica.machine.snapshot_bytes)
+            ):
                 await self._fill(draft)
             return await _in_thread(self._directory.publish, draft, started)
         finally:

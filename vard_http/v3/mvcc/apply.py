@@ -251,9 +251,11 @@ class V3Applier:
         if first is None or snapshot_applied_index(first) <= self.store.applied:
             return
         rows = self.store.revisions.rows
-        self.store.revisions.readers.close_before(self.store.revisions.current + 1)
+        readers = self.store.revisions.readers
+        readers.close_before(self.store.revisions.current + 1)
         load_section(first, chunks, rows)
         self.store = MvccStore(rows, self.store.counters)
+        self.store.revisions.readers.max_memory_bytes = readers.max_memory_bytes
         if self._on_login is not None:
             self.store.auth.set_login_listener(self._on_login)
         self.hub.switch_store(self.store.revisions)

@@ -46,7 +46,8 @@ class Fetch(Pause):
 class Reader:
     """Keeps `revision` and all later revisions readable until it is closed."""
 
-    def __init__(self, revision: int, open_readers: "WeakSet[Reader]") -> None:
+    def __init__(self, revision: int, open_readers: "WeakSet[Reader]", max_bytes: int) -> None:
+        self._max_bytes = max_bytes
         self.revision = revision
         self.memory_bytes = 0
         self.evictable = True
@@ -69,7 +70,7 @@ class Reader:
         if self.memory_bytes <= GUARANTEED_MEMORY_BYTES:
             return
         others = sum(reader.memory_bytes for reader in self._open_readers) - self.memory_bytes
-        if others > MAX_MEMORY_BYTES or self.memory_bytes > MAX_MEMORY_BYTES + stored_bytes:
+        if others > self._max_bytes or self.memory_bytes > self._max_bytes + stored_bytes:
             raise TOO_MANY_REQUESTS.error()
 
     def close(self) -> None:
@@ -83,15 +84,17 @@ class Readers:
 
     def __init__(self) -> None:
         self._open: WeakSet[Reader] = WeakSet()
+        self.max_memory_bytes = MAX_MEMORY_BYTES
+        """The v3 API sets this to --max-read-memory-bytes."""
 
     def open(self, revision: int) -> Reader:
         """Opens a reader at `revision`, which must still be readable."""
-        return Reader(revision, self._open)
+        return Reader(revision, self._open, self.max_memory_bytes)
 
     @property
     def is_full(self) -> bool:
         """Returns whether a request whose response needs much memory has to be rejected."""
-        return sum(reader.memory_bytes for reader in self._open) > MAX_MEMORY_BYTES
+        return sum(reader.memory_bytes for reader in self._open) > self.max_memory_bytes
 
     def oldest(self, default: int) -> int:
         """Returns the lowest revision of an open reader, or `default` if that is lower."""

@@ -109,6 +109,7 @@ class V3Api:
         """As in etcd, a negative quota means no limit."""
         store_limit = self._quota_bytes if self._quota_bytes > 0 else sys.maxsize
         self._member = MemberHost(replica, config.max_request_bytes, store_limit, memory)
+        self._member.store.revisions.readers.max_memory_bytes = config.max_read_memory_bytes
         _record_logins(replica, tokens)
         self._lessor = Lessor(
             replica, _retention(config), writes_checkpoints=config.enable_lease_checkpoint

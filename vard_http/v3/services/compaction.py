@@ -25,9 +25,6 @@ log = Logger("compaction")
 RETRY_SECONDS: Final = 5.0
 """A deletion that has failed, as on a full disk, is retried after this long."""
 
-MAX_HELD_BACK_SECONDS: Final = 120.0
-"""A read that blocks a compaction for longer than this is aborted."""
-
 
 class Compactor:
     """Finds and drops compacted rows (a sweep) in slices, between which the event loop runs."""
@@ -94,13 +91,13 @@ class Compactor:
                 self._waiting.append((revision, done))
 
     def _end_slow_readers(self) -> None:
-        """Aborts the reads that have blocked a compaction for MAX_HELD_BACK_SECONDS."""
+        """Aborts the reads that have blocked a compaction for --compacted-read-timeout."""
         revisions = self._applier.store.revisions
         now = self._replica.clock.monotonic()
         revision, since = self._held_back or (revisions.compacted, now)
         if revisions.readers.oldest(revision) == revision:  # No reader needs an older revision.
             self._held_back = None
-        elif now - since >= MAX_HELD_BACK_SECONDS:
+        elif now - since >= self._replica.settings.compacted_read_timeout:
             revisions.readers.close_before(revision)
         else:
             self._held_back = revision, since

@@ -47,8 +47,8 @@ from vard_http.v3.services.member import MemberHost
 _BLOB_BYTES: Final = 32 << 10
 """As in etcd, each Snapshot response carries this much of the file."""
 
-SNAPSHOT_STALL_TIMEOUT_SECONDS: Final = 60.0
-"""A snapshot download fails if its client reads nothing for this long."""
+SNAPSHOT_STALL_FRACTION: Final = 0.1
+"""A download fails if its client reads nothing for this part of --download-timeout."""
 
 MAX_CONCURRENT_SCANS: Final = 4
 """This many snapshots, and as many hashes, run concurrently. Each holds one slice in memory."""
@@ -239,7 +239,7 @@ class MaintenanceService:
             with pinned(self._member.store) as store:
                 database = EtcdDatabase(store, self._replica.cluster, self._replica.applied)
                 try:
-                    async with asyncio.timeout(download_timeout_seconds(store.size)):
+                    async with asyncio.timeout(download_timeout_seconds(self._replica, store.size)):
                         await self._send_database(stream, database)
                 except TimeoutError:
                     raise _TOO_SLOW.error() from None
@@ -248,6 +248,7 @@ class MaintenanceService:
         """Sends the file in blobs, then its digest. Raises TimeoutError if the client stalls."""
         version = self._claim.storage_version
         digest = hashlib.sha256()
+        stall_seconds = SNAPSHOT_STALL_FRACTION * self._replica.settings.download_timeout
         sent = 0
         buffer = bytearray()
         async for part in scan(self._replica, database.file()):
@@ -262,5 +263,5 @@ class MaintenanceService:
                 response = pb.SnapshotResponse(
                     remaining_bytes=remaining, blob=blob, version=version
                 )
-                await stream.send(response, SNAPSHOT_STALL_TIMEOUT_SECONDS)
+                await stream.send(response, stall_seconds)
         stream.call.send(pb.SnapshotResponse(blob=digest.digest(), version=version))

@@ -22,7 +22,7 @@ from vard_http.v3.mvcc.errors import INVALID_TOKEN, UNKNOWN, Status
 
 DEFAULT_TOKEN_TTL_SECONDS: Final = 300.0
 
-MAX_TOKENS_PER_USER: Final = 1 << 14
+DEFAULT_TOKENS_PER_USER: Final = 1 << 14
 """A further login of the same user invalidates that user's least recently used token."""
 
 _TOKEN_LETTERS: Final = 16
@@ -53,9 +53,13 @@ class SimpleTokens:
     """
 
     def __init__(
-        self, ttl: float = DEFAULT_TOKEN_TTL_SECONDS, clock: Callable[[], float] = time.monotonic
+        self,
+        ttl: float = DEFAULT_TOKEN_TTL_SECONDS,
+        clock: Callable[[], float] = time.monotonic,
+        max_per_user: int = DEFAULT_TOKENS_PER_USER,
     ) -> None:
         self._ttl = ttl
+        self._max_per_user = max_per_user
         self._clock = clock
         self._sessions: dict[str, _Session] = {}
         self._last_used: dict[str, dict[str, float]] = {}
@@ -72,7 +76,7 @@ class SimpleTokens:
         expired_before = self._clock() - self._ttl
         while last_used:
             oldest_token, used_at = next(iter(last_used.items()))
-            if len(last_used) < MAX_TOKENS_PER_USER and used_at >= expired_before:
+            if len(last_used) < self._max_per_user and used_at >= expired_before:
                 break
             self._remove(oldest_token)
         self._sessions[token] = _Session(user, auth.enabled_revision, auth.users[user].password)
@@ -218,7 +222,9 @@ def make_tokens(config: Config) -> SimpleTokens | JwtTokens:
         # An ignored option, such as a misspelt `ttl`, would leave tokens valid for too long.
         if unknown := sorted(options.keys() - (_JWT_OPTIONS if kind == "jwt" else set())):
             raise ValueError(f"{kind} has no option {', '.join(unknown)}")
-        return JwtTokens(options) if kind == "jwt" else SimpleTokens(config.auth_token_ttl)
+        if kind == "jwt":
+            return JwtTokens(options)
+        return SimpleTokens(config.auth_token_ttl, max_per_user=config.max_tokens_per_user)
     except (OSError, ValueError) as error:
         flag = quote(config.auth_token)
         raise ConfigError(f"auth: invalid auth options: {error} (--auth-token is {flag})") from None

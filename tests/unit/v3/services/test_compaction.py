@@ -7,7 +7,7 @@ from tests.unit.replica.support import AdjustableClock, until
 from tests.unit.v3.mvcc.rows import MemoryRows
 from vard_http.v3.mvcc.apply import V3Applier
 from vard_http.v3.pb.messages import CompactionRequest, PutRequest
-from vard_http.v3.services.compaction import MAX_HELD_BACK_SECONDS, Compactor
+from vard_http.v3.services.compaction import Compactor
 
 
 def compacted_applier(rows):
@@ -27,6 +27,7 @@ def idle_replica(rows, clock=None):
     return SimpleNamespace(
         clock=clock or AdjustableClock(),
         is_writing=False,
+        settings=SimpleNamespace(compacted_read_timeout=500),
         storage=SimpleNamespace(has_cleanup=rows.pending_drops > 0, clean_up=None),
         submit_storage_job=lambda _, done: jobs.append(done),
         jobs=jobs,
@@ -71,6 +72,6 @@ async def test_a_read_blocks_a_compaction_only_for_a_limited_time():
     current_reader = applier.store.revisions.readers.open(4)
     await run_once(compactor)
     assert (old_reader.is_open, len(rows)) == (True, 3)
-    clock.ahead += MAX_HELD_BACK_SECONDS
+    clock.ahead += 500
     await run_once(compactor)
     assert (old_reader.is_open, current_reader.is_open, len(rows)) == (False, True, 1)

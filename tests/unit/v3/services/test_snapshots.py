@@ -208,7 +208,9 @@ async def test_a_client_that_stops_reading_blocks_no_other_and_is_dropped(
     assert len(stalled.responses) == 1
     await write(replica, pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
     await write(replica, pb.CompactionRequest(revision=await put(replica, b"later")))
-    monkeypatch.setattr(maintenance, "SNAPSHOT_STALL_TIMEOUT_SECONDS", 0.01)
+    monkeypatch.setattr(
+        maintenance, "SNAPSHOT_STALL_FRACTION", 0.01 / replica.settings.download_timeout
+    )
     stalled.stream.resume()
     assert "too slowly" in (await stalled.ended).text
     while await read_when_storage_idle(replica, replica.v3.sweep):
@@ -233,7 +235,7 @@ async def test_a_download_holds_back_only_later_compactions(replica: ServerRepli
 async def test_a_client_that_never_stalls_but_never_ends_is_dropped(
     replica: ServerReplica, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(maintenance, "download_timeout_seconds", lambda _: 0.05)
+    monkeypatch.setattr(maintenance, "download_timeout_seconds", lambda *_: 0.05)
     slow = Download(service_of(replica), busy=True)
     while not slow.ended.done():
         slow.stream.resume()

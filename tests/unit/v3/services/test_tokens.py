@@ -17,7 +17,6 @@ from vard_http.v3.mvcc.auth_store import AuthStore
 from vard_http.v3.mvcc.errors import INVALID_TOKEN, StatusError
 from vard_http.v3.pb import administration as pb
 from vard_http.v3.pb.protobuf import Message
-from vard_http.v3.services import tokens as tokens_module
 from vard_http.v3.services.tokens import JwtTokens, SimpleTokens, make_tokens
 
 
@@ -71,10 +70,9 @@ def test_a_token_is_invalid_once_its_password_or_user_or_auth_is_gone(
     assert not is_valid(tokens, auth)
 
 
-def test_repeated_logins_evict_only_that_users_tokens(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(tokens_module, "MAX_TOKENS_PER_USER", 3)
+def test_repeated_logins_evict_only_that_users_tokens() -> None:
     auth = enabled_auth()
-    tokens = SimpleTokens()
+    tokens = SimpleTokens(max_per_user=3)
     tokens.add(auth, "u", "t")
     for number in range(5):
         tokens.add(auth, "root", f"r{number}")
