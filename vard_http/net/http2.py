@@ -407,11 +407,12 @@ class Connection:
             not in _VALID_MAX_FRAME_SIZES
         ):
             raise self._fail(http2_frames.PROTOCOL_ERROR, "setting out of range")
+        # gRPC's C library fails a stream that uses a larger window before the acknowledgement.
+        self.output.add(http2_frames.SETTINGS, http2_frames.ACK, 0, b"")
         if http2_frames.HEADER_TABLE_SIZE in changed:
             self.output.limit_table(changed[http2_frames.HEADER_TABLE_SIZE])
         if http2_frames.INITIAL_WINDOW_SIZE in changed:
             self._change_windows(changed[http2_frames.INITIAL_WINDOW_SIZE])
-        self.output.add(http2_frames.SETTINGS, http2_frames.ACK, 0, b"")
 
     def _change_windows(self, size: int) -> None:
         """Applies a new initial window size, which also changes the windows of open streams."""

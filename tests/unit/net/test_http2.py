@@ -338,6 +338,19 @@ def test_resets_that_the_client_provokes_count_towards_its_limit() -> None:
         connection.receive(data)
 
 
+def test_a_larger_initial_window_is_acknowledged_before_it_is_used() -> None:
+    connection = Connection()
+    window = (1 << 20).to_bytes(4)
+    connection.receive(PREFACE + frame(WINDOW_UPDATE, 0, 0, window))
+    (opened, _) = connection.receive(frame(HEADERS, END_HEADERS | END_STREAM, 1, BLOCK))
+    connection.output.send_data(opened.stream, bytes(100_000))
+    connection.output.take()
+    setting = http2_frames.INITIAL_WINDOW_SIZE.to_bytes(2) + window
+    connection.receive(frame(http2_frames.SETTINGS, 0, 0, setting))
+    assert not opened.stream.unsent_bytes
+    assert connection.output.frames[0] == frame(http2_frames.SETTINGS, http2_frames.ACK, 0, b"")
+
+
 def test_a_response_read_in_small_steps_is_not_copied_each_time() -> None:
     connection = Connection()
     connection.receive(PREFACE)
