@@ -175,7 +175,20 @@ async def serve_websocket(
         decode_text=False,
     )
     await response.prepare(request if subprotocol else _without_subprotocols(request))
-    code = WSCloseCode.OK
+    try:
+        await response.close(code=await _run_websocket(request, call, handle, response))
+    finally:
+        if (error := response.exception()) is not None:
+            error.__traceback__ = None  # It makes a cycle with the response.
+    return response
+
+
+async def _run_websocket(
+    request: web.Request,
+    call: Request,
+    handle: WebSocketHandler,
+    response: web.WebSocketResponse[Literal[False]],
+) -> WSCloseCode:
     with RequestReservation(request) as reservation:
         try:
             await handle(call, _WebSocket(request, response, reservation))
@@ -183,11 +196,8 @@ async def serve_websocket(
             _abort(request)
         except Exception:
             log.exception("a request failed")
-            code = WSCloseCode.INTERNAL_ERROR
-    await response.close(code=code)
-    if (error := response.exception()) is not None:
-        error.__traceback__ = None  # It makes a cycle with the response.
-    return response
+            return WSCloseCode.INTERNAL_ERROR
+    return WSCloseCode.OK
 
 
 def _without_subprotocols(request: web.Request) -> web.Request:

@@ -66,15 +66,12 @@ async def keys(service: Service, request: Request) -> Response:
 
 
 async def _handle_large(service: Service, request: Request, size: int) -> Response | Watch:
-    """Keeps the request in the memory budget until its outcome, even if the client leaves."""
+    """Counts the parsed value and its log entry until the outcome, even if the client leaves."""
+    reservation = Reservation()
+    service.memory.reserve(reservation, 2 * size, None, server_bytes=2 * size)
     task = asyncio.create_task(service.handle_keys_async(request))
-    try:
-        return await asyncio.shield(task)
-    except asyncio.CancelledError:
-        reservation = Reservation()
-        service.memory.reserve(reservation, size, None, server_bytes=size)
-        task.add_done_callback(lambda _: service.memory.release(reservation))
-        raise
+    task.add_done_callback(lambda _: service.memory.release(reservation))
+    return await asyncio.shield(task)
 
 
 def start_watch(
@@ -213,3 +210,4 @@ class _EventBuffer:
             self._memory.release(self)
             if self.on_disconnect is not None:
                 self.on_disconnect()
+                self.on_disconnect = None  # The watcher refers back to this buffer.

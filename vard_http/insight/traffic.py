@@ -75,27 +75,29 @@ def _without_redundant(table: Table) -> Table:
     for group in table:
         parent = None if group.prefix is None else group._replace(prefix=parent_of(group.prefix))
         children[parent if parent in table else None].append(group)
-
-    def select(group: Group) -> Iterator[Group]:
-        load = table[group]
-        shares = {child: _share(table[child], load) for child in children.get(group, ())}
-        major = Load()
-        for child, share in shares.items():
-            if share >= _MAJOR_SHARE:
-                major.add(table[child])
-        is_explained = (
-            bool(shares)
-            and major.requests >= _EXPLAINED_SHARE * load.requests
-            and major.size >= _EXPLAINED_SHARE * load.size
-        )
-        if not is_explained:
-            yield group
-        for child, share in shares.items():
-            if is_explained or share >= _MINOR_SHARE:
-                yield from select(child)
-
-    selected = (group for root in children[None] for group in select(root))
+    selected = (group for root in children[None] for group in _select(root, table, children))
     return defaultdict(Load, {group: table[group] for group in selected})
+
+
+def _select(
+    group: Group, table: Table, children: dict[Group | None, list[Group]]
+) -> Iterator[Group]:
+    load = table[group]
+    shares = {child: _share(table[child], load) for child in children.get(group, ())}
+    major = Load()
+    for child, share in shares.items():
+        if share >= _MAJOR_SHARE:
+            major.add(table[child])
+    is_explained = (
+        bool(shares)
+        and major.requests >= _EXPLAINED_SHARE * load.requests
+        and major.size >= _EXPLAINED_SHARE * load.size
+    )
+    if not is_explained:
+        yield group
+    for child, share in shares.items():
+        if is_explained or share >= _MINOR_SHARE:
+            yield from _select(child, table, children)
 
 
 def _share(part: Load, whole: Load) -> float:

@@ -77,7 +77,8 @@ class KeysService:
         Exactly one callback is called, immediately or later: `respond`, or `watch` for a watch,
         which the caller starts because it owns the connection.
         """
-        request = MeteredRequest(self.meter, keys_request, body, credentials, respond, monotonic())
+        size = len(body) if type(body) is bytes else 0
+        request = MeteredRequest(self.meter, keys_request, size, credentials, respond, monotonic())
         try:
             # As in etcd, the form is parsed before permissions are checked. The check depends on
             # `recursive`, and an invalid form gets a 400 even from an unauthorized client.

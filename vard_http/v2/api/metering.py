@@ -10,7 +10,6 @@ from vard_http.accounting.recorder import Accounting
 from vard_http.accounting.sampling import LARGE_BYTES
 from vard_http.accounting.slow import Timeline
 from vard_http.gocompat.encoding import KEYS_PREFIX
-from vard_http.net import BrokenBody
 from vard_http.v2.api.authorizer import Credentials, KeysAuthorizer
 from vard_http.v2.api.keys import METHODS, Get, KeysRequest
 from vard_http.v2.api.request import Response
@@ -55,7 +54,7 @@ class MeteredRequest(msgspec.Struct):
 
     _meter: KeysMeter
     _head: KeysRequest
-    _body: bytes | BrokenBody
+    _body_bytes: int
     _credentials: Credentials
     _respond: Callable[[Response], None]
     _received_at: float
@@ -69,8 +68,7 @@ class MeteredRequest(msgspec.Struct):
         meter = self._meter
         sampler = meter.samplers[self._head.method]
         sampler.countdown -= 1
-        body = self._body
-        received = len(body) if type(body) is bytes else 0
+        received = self._body_bytes
         if (
             not sampler.countdown
             or received + len(response.body) >= LARGE_BYTES

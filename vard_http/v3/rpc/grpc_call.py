@@ -324,15 +324,16 @@ class GrpcCall(msgspec.Struct, eq=False):
         if self._buffer is None:
             self._buffer = bytearray()
         self._buffer += data
-        if self._deliver_messages(self._buffer) and self._stream.throttled:
+        lacks_data = self._deliver_messages(self._buffer)
+        if lacks_data and self._stream.throttled:
             # The window reopens only once the buffer is drained. Otherwise requests could arrive
             # faster than they are handled.
             self._connection.http2.unthrottle(self._stream)
             if self._end_pending:
                 self.half_close()
-        if self.closed or not (self._paused or self._admit(len(self._buffer))):
+        if self.closed or (lacks_data and not self._admit(len(self._buffer))):
             return
-        is_incomplete = self._handler is None or (bool(self._buffer) and not self._paused)
+        is_incomplete = self._handler is None or (lacks_data and bool(self._buffer))
         self._account()
         self._await_client(is_incomplete)
 
