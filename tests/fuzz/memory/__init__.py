@@ -1,0 +1,1 @@
+"""Checks of what calls hold in memory, and of how streams affect each other."""
