@@ -42,19 +42,19 @@ class DeferredValues(Deferred):
     """Stands in for KeyValues that were selected from the key index. It holds their stamps."""
 
     def __init__(self, stamps: Sequence[int] = ()) -> None:
-        self._stamps: list[int] = []
+        self.stamps: list[int] = []
         self._sizes: list[int] = []
         self.extend(stamps)
 
     def extend(self, stamps: Sequence[int]) -> None:
         sizes = sizes_of(stamps)
-        self._stamps += stamps
+        self.stamps += stamps
         self._sizes += sizes
         self.count += len(sizes)
         self.size += _total_prefixed_size(sizes)
 
     def batches(self, revisions: Revisions, reader: Reader) -> Iterator[list[bytes] | Pause]:
-        return read_batches(revisions, reader, self._stamps, self._sizes)
+        return read_batches(revisions, reader, self.stamps, self._sizes)
 
 
 class EncodedValues(Deferred):

@@ -19,7 +19,7 @@ from typing import Final, NamedTuple, TypeVar
 from vard_http.v3.mvcc.deferred import Deferred, DeferredValues
 from vard_http.v3.mvcc.ranges import Selection
 from vard_http.v3.mvcc.readers import Fetch, Pause, Reader
-from vard_http.v3.mvcc.revisions import Revisions
+from vard_http.v3.mvcc.revisions import PRELOAD_ROWS, Revisions
 from vard_http.v3.mvcc.stamps import number_of, size_of, start_of
 from vard_http.v3.mvcc.validation import LARGE_TXN_OPERATIONS, OPERATION_MEMORY_BYTES
 from vard_http.v3.pb import messages as pb
@@ -98,6 +98,9 @@ class PendingResponse:
         self._spare_bytes = MAX_IMMEDIATE_BYTES
         self._ranges: list[_Range] = []
         self._fields: list[_Field] = []
+        self._preloads: dict[Deferred, list[int]] = {}
+        """The single values of a large Txn form groups. This maps the first to all their stamps."""
+        self._last_preload: list[int] = []
 
     # These methods are called while the request is being applied.
 
@@ -132,6 +135,11 @@ class PendingResponse:
         if deferred.count:
             setattr(message, name, deferred)
             self._fields.append(_Field(message, name, deferred))
+        if self.is_large_txn and deferred.count == 1 and type(deferred) is DeferredValues:
+            if len(self._last_preload) % PRELOAD_ROWS == 0:
+                self._last_preload = []
+                self._preloads[deferred] = self._last_preload
+            self._last_preload += deferred.stamps
 
     def wrap(self, message: M) -> "M | PendingResponse":
         """Sets the whole response. Returns `message` if nothing is left to read, or else self."""
@@ -187,6 +195,9 @@ class PendingResponse:
 
     def batches(self, deferred: Deferred) -> Iterator[list[bytes] | Pause]:
         """Reads one deferred field in batches, without storing its values in the message."""
+        if deferred in self._preloads:
+            self._reader.check()
+            self._revisions.preload(self._preloads[deferred])
         return deferred.batches(self._revisions, self._reader)
 
     def close(self) -> None:

@@ -13,7 +13,7 @@ never drops a row that an open reader may need.
 
 import hashlib
 from bisect import bisect_left
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice, starmap
 from operator import attrgetter
 from typing import Final
@@ -57,6 +57,12 @@ _HASH_SLICE_BYTES: Final = 1 << 20
 
 _ROW_COST_BYTES: Final = 2 << 10
 """Reading a row takes as long as hashing this many bytes, so it is added to each row's size."""
+
+
+PRELOAD_ROWS: Final = 256
+"""Callers of `preload` look this far ahead."""
+
+_MAX_PRELOADED_BYTES: Final = 2 << 10
 
 
 class WriteInProgress(Exception):
@@ -208,6 +214,22 @@ class Revisions:
     def cached(self, stamp: int) -> bytes | None:
         """Works like `kv`, but returns None instead of reading from the disk."""
         return self.rows.cached(number_of(stamp))
+
+    def preload(self, stamps: Iterable[int]) -> None:
+        """Caches the small rows among `stamps`. Read one by one, each would cost a whole page."""
+        small = (stamp for stamp in stamps if size_of(stamp) <= _MAX_PRELOADED_BYTES)
+        numbers = [
+            number_of(stamp)
+            for stamp in small
+            if not is_deletion(stamp) and self.cached(stamp) is None
+        ]
+        if numbers:
+            for number, kv in zip(numbers, self.rows.kvs(numbers), strict=True):
+                self.rows.cache(number, kv)
+
+    def preload_keys(self, keys: Iterable[bytes]) -> None:
+        """Works like `preload` for the newest rows of `keys`."""
+        self.preload(item.last for key in keys if (item := self.get_live(key)))
 
     def newest(self, item: Item) -> bytes:
         """Returns the current encoded KeyValue of a live key."""

@@ -27,7 +27,7 @@ from vard_http.v3.mvcc.keyvalue import fields_of
 from vard_http.v3.mvcc.leases import Lease, Leases
 from vard_http.v3.mvcc.pending import PendingResponse, UncachedKey
 from vard_http.v3.mvcc.ranges import is_single_key_read
-from vard_http.v3.mvcc.revisions import FIRST_REVISION, NEVER_COMPACTED, Revisions
+from vard_http.v3.mvcc.revisions import FIRST_REVISION, NEVER_COMPACTED, PRELOAD_ROWS, Revisions
 from vard_http.v3.mvcc.rows import Row, Rows
 from vard_http.v3.mvcc.slice_budget import (
     OPERATION_KEYS,
@@ -473,6 +473,9 @@ class MvccStore:
         revisions = self.revisions
         responses = []
         for index, operation in enumerate(branch.operations):
+            if index and index % PRELOAD_ROWS == 0:
+                ahead = (op.request_put for op in branch.operations[index : index + PRELOAD_ROWS])
+                revisions.preload_keys(put.key for put in ahead if put and put.ignore_value)
             size_before = revisions.size
             if operation.request_put is not None:
                 response = pb.ResponseOp(response_put=self._put(operation.request_put, pending))

@@ -13,12 +13,10 @@ from vard_http.v3.mvcc.errors import COMPACTED, FUTURE_REVISION, KEY_NOT_FOUND, 
 from vard_http.v3.mvcc.key_index import Item, bounds
 from vard_http.v3.mvcc.keyvalue import fields_of
 from vard_http.v3.mvcc.leases import Leases
-from vard_http.v3.mvcc.revisions import Revisions, mod_revision_of
+from vard_http.v3.mvcc.revisions import PRELOAD_ROWS, Revisions, mod_revision_of
 from vard_http.v3.mvcc.slice_budget import ROW_READ_KEYS, SliceBudget, Sliced
 from vard_http.v3.mvcc.stamps import DELETION
 from vard_http.v3.pb import messages as pb
-
-_KEYS_PER_VISIT: Final = 512
 
 VALUE_TARGET: Final = pb.CompareTarget.VALUE.value
 """This is a plain integer, because looking up a member of an enum is slow."""
@@ -69,7 +67,10 @@ class Evaluation:
         """Raises StatusError if an operation would fail, so that the Txn is rejected whole."""
         budget = self._budget
         succeeded = True
-        for compare in request.compare:
+        for index, compare in enumerate(request.compare):
+            if index and index % PRELOAD_ROWS == 0:
+                ahead = request.compare[index : index + PRELOAD_ROWS]
+                self._revisions.preload_keys(c.key for c in ahead if c.target == VALUE_TARGET)
             if compare.range_end:
                 holds = yield from self._holds_in_range(compare)
             else:
@@ -116,7 +117,10 @@ class Evaluation:
         next_key: bytes | None
         next_key, end = bounds(compare.key, compare.range_end)
         while next_key is not None:
-            items, next_key = self._revisions.visit(next_key, end, self.bound, _KEYS_PER_VISIT)
+            items, next_key = self._revisions.visit(next_key, end, self.bound, PRELOAD_ROWS)
+            if compare.target == VALUE_TARGET:
+                self._revisions.preload(item.before(self.bound) for item in items)
+                self._budget.spend(len(items))
             for item in items:
                 holds = self._holds_for(item, compare)
                 if holds is False:

@@ -55,8 +55,13 @@ def reject_constant(name: str) -> NoReturn:
     raise ValueError(name)
 
 
+# The parser is written in C, and lets other threads run only while it calls a Python function.
 _decoder: Final = json.JSONDecoder(
-    parse_int=Number, parse_float=Number, parse_constant=reject_constant, strict=True
+    object_hook=lambda members: members,
+    parse_int=Number,
+    parse_float=Number,
+    parse_constant=reject_constant,
+    strict=True,
 )
 
 

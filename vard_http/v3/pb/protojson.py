@@ -39,8 +39,16 @@ class _Object(tuple[tuple[str, object], ...]):
     """Holds the names and values of a JSON object, including repeated names."""
 
 
+def _make_object(members: list[tuple[str, object]]) -> _Object:
+    """Unlike the class, a Python function lets other threads run during a long parse."""
+    return _Object(members)
+
+
 _decoder: Final = json.JSONDecoder(
-    object_pairs_hook=_Object, parse_int=Number, parse_float=Number, parse_constant=reject_constant
+    object_pairs_hook=_make_object,
+    parse_int=Number,
+    parse_float=Number,
+    parse_constant=reject_constant,
 )
 
 

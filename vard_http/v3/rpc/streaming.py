@@ -17,6 +17,7 @@ from vard_http.v3.mvcc.pending import PendingResponse
 from vard_http.v3.mvcc.readers import Fetch, Pause
 from vard_http.v3.mvcc.slice_budget import OPERATION_KEYS, SliceBudget, Sliced, run_all
 from vard_http.v3.pb.jsonpb import to_json
+from vard_http.v3.pb.messages import ResponseHeader, ResponseOp
 from vard_http.v3.pb.protobuf import Field, Message, decode, encode, fields, is_message, varint
 from vard_http.v3.rpc.slices import SliceScheduler
 
@@ -150,6 +151,17 @@ def _drain(pieces: list[bytes], join: Callable[[list[bytes]], bytes]) -> bytes:
     return joined
 
 
+def _is_small_and_complete(message: Message) -> bool:
+    """Recognizes the frequent parts of a Txn's response that the faster encoders can handle."""
+    if type(message) is not ResponseOp:
+        return type(message) is ResponseHeader
+    if message.response_put is not None:
+        return message.response_put.prev_kv is None
+    if message.response_range is not None:
+        return not message.response_range.kvs
+    return message.response_delete_range is not None and not message.response_delete_range.prev_kvs
+
+
 def _present_fields(message: Message) -> Iterator[tuple[Field, Any]]:
     """Yields the fields that differ from their default, with their values."""
     for field in fields(type(message)):
@@ -165,6 +177,10 @@ def _with_single_field(message: Message, field: Field, value: object) -> Message
 
 def _lay_out_protobuf(message: Message, layout: _Layout, budget: SliceBudget) -> Sliced[int]:
     """Appends `message` to `layout`, and returns its encoded size."""
+    if _is_small_and_complete(message):
+        encoded = encode(message)
+        layout.append(encoded)
+        return len(encoded)
     size = 0
     for field, value in _present_fields(message):
         tag = varint(field.tag)
@@ -199,6 +215,9 @@ def _render_protobuf(tag: bytes, values: list[bytes]) -> bytes:
 
 def _lay_out_json(message: Message) -> Iterator[bytes | _Gap]:
     """Yields the layout of `message`, exactly as `jsonpb.to_json` would write it."""
+    if _is_small_and_complete(message):
+        yield to_json(message)
+        return
     yield b"{"
     for number, (field, value) in enumerate(_present_fields(message)):
         if number:

@@ -5,6 +5,7 @@ import random
 import pytest
 
 from tests.unit.v3.mvcc.outcomes import finished, steps_of
+from tests.unit.v3.mvcc.rows import MemoryRows
 from tests.unit.v3.mvcc.support import batch_of
 from tests.unit.v3.mvcc.test_batches import WatchedMember, random_compare, random_request, visible
 from vard_http.v3.mvcc import errors, old_limits, slice_budget, sliced_txn
@@ -12,6 +13,7 @@ from vard_http.v3.mvcc import store as store_module
 from vard_http.v3.mvcc.sliced_txn import KIND_TXN
 from vard_http.v3.pb import administration as auth
 from vard_http.v3.pb import messages as pb
+from vard_http.v3.rpc.streaming import LargeResponse
 
 ALL = pb.RangeRequest(b"a", b"z")
 READS = [pb.RequestOp(request_range=read) for read in (ALL, pb.RangeRequest(b"a"))]
@@ -23,8 +25,8 @@ def _smallest_slices(monkeypatch):
     monkeypatch.setattr(sliced_txn, "_PART_OPERATIONS", 1)
 
 
-def puts(*keys):
-    return [pb.RequestOp(request_put=pb.PutRequest(key)) for key in keys]
+def puts(*keys, **options):
+    return [pb.RequestOp(request_put=pb.PutRequest(key, **options)) for key in keys]
 
 
 def apply_in_slices(member, request, user=""):
@@ -113,3 +115,48 @@ def test_a_snapshot_replaces_a_half_applied_txn():
     for member in (leader, follower):
         apply_in_slices(member, pb.TxnRequest(success=puts(b"c")))
     assert "".join(follower.applier.digest()) == "".join(leader.applier.digest())
+
+
+class ColdRows(MemoryRows):
+    """Counts the reads of rows that have not been cached."""
+
+    def __init__(self):
+        super().__init__()
+        self.reads = 0
+        self.in_cache = {}
+
+    def cache(self, number, kv):
+        self.in_cache[number] = kv
+
+    def cached(self, number):
+        return self.in_cache.get(number)
+
+    def kv(self, number):
+        return self.cached(number) or self.kvs([number])[0]
+
+    def kvs(self, numbers):
+        self.reads += 1
+        return [self.row(number).kv for number in numbers]
+
+
+MANY = [b"k%d" % number for number in range(2000)]
+
+
+@pytest.mark.parametrize(
+    "request_",
+    [
+        pb.TxnRequest([pb.Compare(key=b"k", range_end=b"l", target=pb.CompareTarget.VALUE)]),
+        pb.TxnRequest([pb.Compare(key=key, target=pb.CompareTarget.VALUE) for key in MANY]),
+        pb.TxnRequest(success=puts(*MANY, ignore_value=True)),
+        pb.TxnRequest(success=puts(*MANY, prev_kv=True)),
+    ],
+)
+def test_the_small_values_of_a_large_txn_are_read_together(request_):
+    rows = ColdRows()
+    store = store_module.MvccStore(rows)
+    store.txn(pb.TxnRequest(success=puts(*MANY)))
+    pending = slice_budget.run_all(store.txn_in_slices(request_, len(MANY)))
+    pending.open()
+    list(LargeResponse(pending, None).protobuf(b""))
+    assert pending.message.succeeded
+    assert 0 < rows.reads < len(MANY) / 5
