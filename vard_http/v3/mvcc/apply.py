@@ -254,6 +254,7 @@ class V3Applier:
         readers = self.store.revisions.readers
         readers.close_before(self.store.revisions.current + 1)
         load_section(first, chunks, rows)
+        self._txn = None
         self.store = MvccStore(rows, self.store.counters)
         self.store.revisions.readers.max_memory_bytes = readers.max_memory_bytes
         if self._on_login is not None:
