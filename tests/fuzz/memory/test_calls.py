@@ -18,6 +18,7 @@ from tests.fuzz.memory.calls import LARGE, LARGE_RESPONSES, Call, every_call, pu
 from tests.fuzz.memory.clients import Grpc, GzipGrpc, Http1, Http2, WebSocket
 from tests.fuzz.memory.testbed import VALUE_BYTES, running
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.unit.replica.support import until
 from tests.unit.v3.support import run_loop
 
 STRIDE = int(os.environ.get("MEMORY_CHECK_STRIDE", "10"))
@@ -215,6 +216,16 @@ async def test_a_call_without_permission_leaves_nothing(tmp_path, client_type):
         cases = sample(every_call(bed.member, client_type), endings)
         faults = await faults_after(bed, client_type, cases)
     assert not faults, "\n".join(faults)
+
+
+async def test_a_failed_v2_write_on_v3_leaves_no_cycle(tmp_path):
+    async with running(tmp_path, "--v2-data=v3:/v2") as bed:
+        forget_the_past()
+        client = bed.connect(Http1)
+        await client.start(Call(b"DELETE", b"/v2/keys/missing"))
+        await until(lambda: client.status == 404)
+        await bed.settle()
+        assert not cyclic_garbage()
 
 
 # The states in which a call holds memory. Each runs without consensus.

@@ -120,8 +120,9 @@ class GatewayBackend:
                 async with asyncio.timeout(WRITE_TIMEOUT_SECONDS):
                     outcome = await self._write(command)
             except (ClientError, StoreError, TimeoutError) as error:
-                outcome = to_v2_error(error)
-            callback(outcome)
+                callback(to_v2_error(error))  # In a local variable it would make a cycle.
+            else:
+                callback(outcome)
 
         self.spawn(work())
 
