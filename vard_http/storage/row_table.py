@@ -200,12 +200,20 @@ class RowTable:
             )
         return whole
 
+    def verify_batch(self, id: int) -> None:
+        """Raises StorageError if the batch is damaged."""
+        self._select(self._database.query, "id = ?", (id,))
+
     def _select(
         self, query: Query, where: str, parameters: Sequence[object]
     ) -> list[tuple[int, list[StoredRow]]]:
         """Returns the IDs and the rows of the matching batches, in order."""
         blobs = self._batches.select(query, where, parameters)
-        return [(id, _decode(blobs[id])) for id in sorted(blobs)]
+        try:
+            return [(id, _decode(blobs[id])) for id in sorted(blobs)]
+        except (msgspec.DecodeError, UnicodeDecodeError) as error:
+            # A misdirected page of the table `value` has the same columns and valid checksums.
+            raise damaged(self._database.path, f"v3 rows are unreadable ({error})") from error
 
     # Writing.
 

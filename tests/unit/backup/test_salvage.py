@@ -147,6 +147,7 @@ def test_the_log_is_applied_past_a_damaged_entry_only_on_request(stopped, salvag
         ("UPDATE row_batch SET crc = 0 WHERE id < 30", "revisions from 1 to", KEYS[30:]),
         ("DELETE FROM row_batch WHERE id < 30", "revisions from 1 to", KEYS[30:]),
         ("UPDATE fact SET crc = 0", "auth may be disabled", KEYS),
+        ("INSERT INTO row_batch SELECT * FROM value LIMIT 1", "revisions from", KEYS),
         ("DELETE FROM fact", "auth may be disabled", KEYS),
         ("UPDATE snapshot SET crc = 0", "the snapshot is damaged", KEYS),
     ],

@@ -7,7 +7,6 @@ from typing import NamedTuple
 
 from vard_http.raft.messages import Entry, HardState
 from vard_http.storage import old_rows, snapshots
-from vard_http.storage.blobs import BlobTable
 from vard_http.storage.database import Database
 from vard_http.storage.durable import INSERT_HARD_STATE, hard_state_row, read_hard_state
 from vard_http.storage.errors import StorageDamaged
@@ -58,6 +57,7 @@ class Remains:
         self._database = database
         self._gaps = gaps
         self._values = LargeValues(database)
+        self._rows = RowTable(database, self._values)
         self.notes = notes
         self.cluster_id = 0
         with suppress(StorageDamaged):
@@ -87,8 +87,7 @@ class Remains:
     def _drop_damaged_rows(self) -> list[int]:
         query = self._database.query
         path = self._database.path
-        batches = BlobTable("row_batch", path)
-        gaps = self._drop_unreadable("row_batch", lambda id: batches.get(query, (id,)))
+        gaps = self._drop_unreadable("row_batch", self._rows.verify_batch)
         gaps += self._drop_unreadable("change", lambda id: old_rows.read(query, path, id, 1, 0))
         return sorted(gaps)
 
@@ -99,7 +98,7 @@ class Remains:
         rows = self.revisions.summaries(0)
         lost = [row for row in rows if row.value_id and row.value_id not in intact]
         with self._database.transaction() as connection:
-            RowTable(self._database, self._values).delete(connection, [row.number for row in lost])
+            self._rows.delete(connection, [row.number for row in lost])
         return [(key_of(row.kv), row.revision) for row in lost]
 
     def _drop_damaged_metadata(self) -> bool:
@@ -108,7 +107,7 @@ class Remains:
         lost = [name for name, value, crc in rows if crc != metadata_checksum(name, value)]
         with self._database.transaction() as connection:
             delete_rows(connection, "fact", "name", lost)
-        has_only_v3_rows = not rows and RowTable(self._database, self._values).page(0, 1)
+        has_only_v3_rows = not rows and self._rows.page(0, 1)
         return not (lost or self._gaps["fact"] or has_only_v3_rows)
 
     def _intact_history(self) -> SqliteKeyHistory:
