@@ -18,7 +18,10 @@ STORAGE = (
     caught(
         storage.commit_without_sync, unit("storage/test_database.py::test_settings_are_in_force")
     ),
-    caught(storage.commit_at_the_next_write, unit(f"{LOG}::test_a_new_storage_recovers_empty")),
+    caught(
+        storage.commit_at_the_next_write,
+        unit("storage/test_database.py::test_a_checkpoint_loses_nothing"),
+    ),
     caught(
         storage.continue_after_a_failed_write,
         unit("storage/test_crash.py::test_a_write_that_fails_for_another_reason_is_final"),
