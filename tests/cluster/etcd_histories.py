@@ -16,7 +16,8 @@ from vard_http.v3.pb.protobuf import decode
 KEYS = (b"a", b"a\xff", b"b", b"c", b"d")
 USERS = ("ann", "bob")
 ROLES = ("r1", "r2")
-LEASES = (1, 2, -3)
+LEASES = (1, 2, 1 << 62)
+"""No ID is negative: etcd 3.5.1 loses such a lease when it restarts, but the import keeps it."""
 PASSWORDS = ("secret", "", "p\udcfc", "long" * 18)
 
 
