@@ -158,7 +158,6 @@ _REQUESTS: dict[Access, dict[str, Message]] = {
     },
     Access.V3_USER: {
         "Lease/LeaseGrant": pb.LeaseGrantRequest(TTL=60),
-        "Lease/LeaseLeases": pb.LeaseLeasesRequest(),
         "Cluster/MemberList": pb.MemberListRequest(),
         "Maintenance/Status": pb.StatusRequest(),
     },
@@ -173,6 +172,7 @@ _REQUESTS: dict[Access, dict[str, Message]] = {
         "Lease/LeaseRevoke": pb.LeaseRevokeRequest(ID=LEASE),
         "Lease/LeaseKeepAlive": pb.LeaseKeepAliveRequest(ID=LEASE),
         "Lease/LeaseTimeToLive": pb.LeaseTimeToLiveRequest(ID=LEASE, keys=True),
+        "Lease/LeaseLeases": pb.LeaseLeasesRequest(),
         "Lock/Lock": admin.LockRequest(name=b"l"),
         "Lock/Unlock": admin.UnlockRequest(key=KEY),
         "Election/Campaign": admin.CampaignRequest(name=b"e"),

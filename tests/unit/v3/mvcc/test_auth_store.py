@@ -99,7 +99,7 @@ def puts(request: PutRequest) -> TxnRequest:
         (LeaseKeepAliveRequest(ID=2), False),
         (LeaseTimeToLiveRequest(ID=2), True),
         (LeaseTimeToLiveRequest(ID=2, keys=True), False),
-        (LeaseLeasesRequest(), True),
+        (LeaseLeasesRequest(), False),
         (MemberListRequest(), True),
         (CompactionRequest(revision=1), False),
         (pb.MemberRemoveRequest(), False),
