@@ -22,12 +22,21 @@ from tests.cluster.releases import (
     old_row_count,
     unpack,
 )
+from tests.ctl import in_process
 from tests.harness import v3
 from tests.harness.cluster import Cluster
 from tests.harness.processes import Server
 from tests.harness.rpc import Rpc
 from vard_http.replica.snapshotter import RETAINED_LOG_BYTES
-from vard_http.v3.pb.messages import Headed, PutRequest, RequestOp, TxnRequest
+from vard_http.v3.pb import administration as admin
+from vard_http.v3.pb.messages import (
+    Headed,
+    PutRequest,
+    RangeRequest,
+    RangeResponse,
+    RequestOp,
+    TxnRequest,
+)
 
 
 @pytest.fixture(scope="module")
@@ -99,7 +108,9 @@ def outgrow_log(leader: Server) -> None:
             rpc.call("KV/Txn", TxnRequest(failure=[unused]), Headed)
 
 
-def test_a_rolling_upgrade_from_0_5_with_snapshots_in_both_directions(release: Path) -> None:
+@pytest.mark.parametrize("version", ["0.5.0", "0.7.0"])
+def test_a_rolling_upgrade_with_snapshots_in_both_directions(version, tmp_path) -> None:
+    release = unpack(version, tmp_path)
     rng = random.Random(1)
     times: list[int] = []
 
@@ -140,3 +151,37 @@ def test_a_rolling_upgrade_from_0_5_with_snapshots_in_both_directions(release: P
         load.assert_no_write_lost(cluster.servers)
         first, *others = (observe(server, times) for server in cluster.servers)
         assert [differences(first, other) for other in others] == [[], []]
+
+
+def test_a_directory_on_which_0_7_stops_at_every_start_is_served(tmp_path):
+    latin_1_name = "jürgen".encode("latin-1").decode(errors="surrogateescape")
+    with Server("vard", extra_flags=["--bcrypt-cost=4"]) as server:
+        server.source = unpack("0.7.0", tmp_path)
+        server.start()
+
+        def logged_in():
+            request = admin.AuthenticateRequest(latin_1_name, "pw")
+            with Rpc(server) as rpc:
+                login = rpc.call("Auth/Authenticate", request, admin.AuthenticateResponse)
+            return Rpc(server, login.token)
+
+        with Rpc(server) as rpc:
+            learner = admin.MemberAddRequest([f"http://{'x' * 600_000}:1"], isLearner=True)
+            rpc.call("Cluster/MemberAdd", learner, Headed)
+            for name in ("root", latin_1_name):
+                rpc.call("Auth/UserAdd", admin.AuthUserAddRequest(name, "pw"), Headed)
+                rpc.call("Auth/UserGrantRole", admin.AuthUserGrantRoleRequest(name, "root"), Headed)
+            rpc.call("Auth/AuthEnable", admin.AuthEnableRequest(), Headed)
+        large_put = PutRequest(b"k", bytes(1_200_000))
+        with logged_in() as rpc:
+            rpc.call("KV/Put", large_put, Headed)
+            assert rpc.start("KV/Put", PutRequest(b"flush")).exception()
+        assert server.wait_end() == 1
+
+        server.source = None
+        server.start()
+        with logged_in() as rpc:
+            assert rpc.call("KV/Range", RangeRequest(b"k"), RangeResponse).count == 1
+            for _ in range(2):
+                rpc.call("KV/Put", large_put, Headed)
+        assert "leader" in in_process.run(server, "--timeout=60s", "status").out

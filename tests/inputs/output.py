@@ -65,6 +65,7 @@ def run_vardctl(server, *, on_terminal, output_format="simple"):
         what = f"vardctl {api} {command!a}: {result.out[:500]!a} {result.err[:500]!a}"
         found_nothing = command.startswith("find") and not result.out
         assert not result.status or found_nothing or command.startswith(_MAY_FAIL), what
+        assert "too large" not in result.out + result.err, what
         if command == "status":
             assert all(name in result.out for name in ("n1", "n2", "n3")), what
         if on_terminal or command in _ABOUT_ACCOUNTS:

@@ -6,9 +6,12 @@ from random import Random
 import pytest
 
 from tests.inputs import machine
-from tests.inputs.output import read_reports
+from tests.inputs.client import Client
+from tests.inputs.output import read_reports, run_vardctl
 from tests.inputs.system import System
-from tests.inputs.values import LATIN_1, SET_TITLE
+from tests.inputs.values import LATIN_1, SET_TITLE, Values
+from vard_http.v3.pb.administration import MemberAddRequest
+from vard_http.v3.pb.messages import PutRequest
 
 
 def test_requests_and_steps_in_a_generated_order():
@@ -31,6 +34,24 @@ def test_v2_lists_its_users_although_it_cannot_name_some_of_v3():
             read_reports(root)
 
 
+def test_every_awkward_peer_url_and_user_name_at_once():
+    with closing(System("--max-learners=100")) as system:
+        with system.root() as root:
+            for address in Values(Random(1), machine.HUGE_BYTES, system.closed_port).addresses():
+                request = MemberAddRequest([f"http://{address}"], isLearner=True)
+                root.attempt("/etcdserverpb.Cluster/MemberAdd", request)
+        assert system.spare_members()
+        for user in machine.USERS:
+            system.add_user(user)
+            with Client(system.servers[0], user) as client:
+                client.do("KV/Put", PutRequest(b"a"))
+        system.flush_rows()
+        with system.root() as root:
+            read_reports(root)
+        run_vardctl(system.servers[0], on_terminal=False)
+        system.check_members()
+
+
 def test_what_every_request_leaves_survives_every_step(inputs):
     """A short generated run omits some steps, so this one has them all."""
     random = Random(1)
@@ -40,7 +61,6 @@ def test_what_every_request_leaves_survives_every_step(inputs):
         inputs.flush_rows()
         inputs.members_are_equal_and_report()
     inputs.run_vardctl(on_terminal=True, output_format="simple")
-    inputs.run_vardctl(on_terminal=False, output_format="simple")
     assert inputs.system.send_snapshot()
     inputs.back_up_and_restore(as_etcd=True)
     inputs.compact()

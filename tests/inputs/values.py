@@ -70,10 +70,14 @@ class Values:
         return self.random.choice((*self._spare_member_ids, self.integer() % (1 << 64)))
 
     def url(self):
+        scheme = self.random.choice(("http", "http", "https", "unix", "HTTP"))
+        return f"{scheme}://{self.random.choice(self.addresses())}"
+
+    def addresses(self):
         port = self._closed_port
         raw = text(self.raw())
         huge = "x" * self._huge_bytes
-        addresses = (
+        return (
             f"127.0.0.1:{port}",
             f"127.0.0..1:{port}",
             f"{'x' * 70}:{port}",
@@ -87,8 +91,6 @@ class Values:
             f"{text(LATIN_1)}@127.0.0.1:{port}",
             f"\u2100[@127.0.0.1:{port}",  # U+2100 normalizes to "a/c", which urlsplit rejects.
         )
-        scheme = self.random.choice(("http", "http", "https", "unix", "HTTP"))
-        return f"{scheme}://{self.random.choice(addresses)}"
 
     def message(self, kind, depth=0):
         """Returns a protobuf message. Few options are set at once, as most combinations fail."""

@@ -150,3 +150,10 @@ async def test_a_txn_that_an_older_member_would_reject_stays_out_of_the_log(writ
     writer.propose(pb.TxnRequest(success=[operation] * 16_384))
     await writer.outcomes()
     assert writer.kinds() == [KIND_V3]
+
+
+async def test_a_request_that_an_older_member_could_not_receive_is_rejected(writer, monkeypatch):
+    monkeypatch.setattr("vard_http.sizes.MAX_COMMAND_BYTES_BEFORE_0_8", len(LARGE_PUT.value))
+    drop_batch_support(writer.replica)
+    with pytest.raises(StatusError, match=TOO_LARGE.text):
+        writer.propose(LARGE_PUT)
