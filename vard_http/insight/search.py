@@ -10,7 +10,8 @@ from vard_http.insight.reports import Match, SearchQuery
 from vard_http.kubernetes import StoredObject, describe
 from vard_http.v3.mvcc.key_index import Item, KeyRange
 from vard_http.v3.mvcc.keyvalue import fields_of
-from vard_http.v3.mvcc.revisions import Revisions, mod_revision_of
+from vard_http.v3.mvcc.revisions import Revisions
+from vard_http.v3.mvcc.stamps import is_deletion, revision_of
 
 SLICE_BYTES: Final = 1 << 20
 """A slice examines about this many bytes, counting the two fixed costs below."""
@@ -49,7 +50,7 @@ class Search:
             while True:
                 # Appending a zero byte gives the next key in byte order.
                 start = first if self.after is None else max(first, self.after + b"\0")
-                items, _ = revisions.visit(start, end, revisions.end, _KEYS_PER_VISIT)
+                items, _ = revisions.visit(start, end, revisions.committed_end, _KEYS_PER_VISIT)
                 if not items:
                     break
                 self._examine_slice(items)
@@ -61,17 +62,21 @@ class Search:
     def _examine_slice(self, items: Iterable[Item]) -> None:
         """Examines the first of `items`, as many as one slice and the page allow."""
         cost = 0
+        bound = self._revisions.committed_end
         for item in items:
             self.after = item.key
+            stamp = item.before(bound)
+            if is_deletion(stamp):
+                continue
             self.scanned += 1
             cost += _KEY_COST_BYTES + len(item.key)
             is_in_key = self._contains_text(item.key)
             if is_in_key or self._query.values:
-                value = fields_of(self._revisions.newest(item)).value
+                value = fields_of(self._revisions.kv(stamp)).value
                 cost += _ROW_COST_BYTES + len(value)
                 if is_in_key or self._contains_text(value):
                     place: Literal["key", "value"] = "key" if is_in_key else "value"
-                    revision = mod_revision_of(item)
+                    revision = revision_of(stamp)
                     self.matches.append(
                         Match(item.key, len(value), revision, place, describe(value))
                     )
@@ -85,8 +90,9 @@ def describe_keys(
     """Adds the object of each existing key to `objects`."""
     cost = 0
     for key in keys:
-        if item := revisions.get_live(key):
-            value = fields_of(revisions.newest(item)).value
+        item = revisions.get(key)
+        if item is not None and not is_deletion(stamp := item.before(revisions.committed_end)):
+            value = fields_of(revisions.kv(stamp)).value
             objects[key] = describe(value)
             cost += _ROW_COST_BYTES + len(value)
         if cost >= SLICE_BYTES:
