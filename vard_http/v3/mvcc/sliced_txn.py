@@ -11,6 +11,7 @@ from vard_http.v3.mvcc import validation
 from vard_http.v3.mvcc.batches import decode_batch
 from vard_http.v3.mvcc.commands import Outcome, check_alarms_and_auth
 from vard_http.v3.mvcc.errors import StatusError
+from vard_http.v3.mvcc.key_history import author_of
 from vard_http.v3.mvcc.slice_budget import Sliced
 from vard_http.v3.mvcc.store import MvccStore
 from vard_http.v3.pb import messages as pb
@@ -46,7 +47,7 @@ def apply_sliced_txn(store: MvccStore, body: bytes) -> Sliced[Outcome]:
     assert isinstance(request, pb.TxnRequest)
     user = write.user.decode("utf-8", "surrogateescape")
     store.revisions.at = batch.at
-    store.revisions.by = f"{user}@{write.client}" if user else write.client
+    store.revisions.by = author_of(write.user, write.client)
     try:
         if write.client and (store.auth.enabled or store.alarms.raised):
             for part in parts_of(request):

@@ -8,6 +8,8 @@ from tests.unit.v3.mvcc.outcomes import finished, steps_of
 from tests.unit.v3.mvcc.rows import MemoryRows
 from tests.unit.v3.mvcc.support import batch_of
 from tests.unit.v3.mvcc.test_batches import WatchedMember, random_compare, random_request, visible
+from vard_http.insight.reports import SearchQuery
+from vard_http.insight.search import Search, describe_keys
 from vard_http.v3.mvcc import errors, old_limits, slice_budget, sliced_txn
 from vard_http.v3.mvcc import store as store_module
 from vard_http.v3.mvcc.sliced_txn import KIND_TXN
@@ -34,7 +36,12 @@ def apply_in_slices(member, request, user=""):
     applier = member.applier
 
     def observe():
-        return finished(applier.store.range(ALL)), "".join(applier.digest())
+        store = applier.store
+        search = Search(store.revisions, SearchQuery("a", values=True))
+        slice_budget.run_all(search.run([(b"", None)]))
+        objects = {}
+        slice_budget.run_all(describe_keys(store.revisions, [b"a", b"b"], objects))
+        return finished(store.range(ALL)), "".join(applier.digest()), search.matches, objects
 
     before = observe()
     body = batch_of(request, user=user)
@@ -102,6 +109,15 @@ def test_a_forbidden_operation_in_any_part_rejects_the_whole_txn():
         request = pb.TxnRequest([], allowed, [pb.RequestOp(request_txn=forbidden)])
         assert apply_in_slices(member, request, "u") == errors.DENIED
     assert apply_in_slices(member, pb.TxnRequest([], allowed), "u").header.revision == 2
+
+
+@pytest.mark.parametrize("user", ["j\udcfcrgen", "u" * 1000], ids=["not UTF-8", "long"])
+def test_a_sliced_txn_records_its_author_as_a_batched_one_does(user):
+    sliced, batched = WatchedMember(), WatchedMember()
+    request = pb.TxnRequest(success=puts(b"a"))
+    apply_in_slices(sliced, request, user)
+    batched.apply_batch(batch_of(request, user=user))
+    assert list(sliced.applier.freeze()) == list(batched.applier.freeze())
 
 
 def test_a_snapshot_replaces_a_half_applied_txn():
