@@ -82,13 +82,21 @@ class RequestExecutor:
 
     def propose(self, call: Call, request: Message) -> None:
         """Authorizes and proposes `request`, and responds once it is applied."""
-        applied = partial(self.respond, call)
         # `admit` alone would do, but testing first saves closures in the common case.
         if self._authorizer.rejection(call, request) is None:
-            self._member.propose(request, call.peer, applied, call.trace.user)
+            self._member.propose(request, call.peer, partial(self.respond, call), call.trace.user)
         else:
-            propose = partial(self.propose_authorized, call, request, applied)
-            self._authorizer.admit(call, request, propose)
+            self._authorizer.admit(call, request, partial(self.propose_if_space, call, request))
+
+    def propose_if_space(self, call: Call, request: Message) -> None:
+        """Continues a write that may have waited for the authorizer.
+
+        The quota does not count a write until it is proposed, so an earlier check no longer holds.
+        """
+        if self._member.has_space(request):
+            self.propose_authorized(call, request, partial(self.respond, call))
+        else:
+            self.retry_if_space(call, request, self.propose_if_space)
 
     def propose_authorized(
         self, call: Call, request: Message, applied: Callable[[Any], None]

@@ -132,13 +132,10 @@ class KvService:
             raise TOO_MANY_REQUESTS.error()
         if _is_read_only(request):
             self._read_txn(call, request)
-        elif self._member.has_space(request):
-            applied = partial(self._executor.respond, call)
-            propose = partial(self._executor.propose_authorized, call, request, applied)
+        else:
+            propose = partial(self._executor.propose_if_space, call, request)
             # All parts are authorized when the entry is applied, which happens in slices.
             self._authorizer.admit(call, next(parts_of(request)), propose)
-        else:
-            self._executor.retry_if_space(call, request, self._execute_large_txn)
 
     def _read_txn(self, call: Call, request: pb.TxnRequest) -> None:
         ranges = (operation.request_range for operation in (*request.success, *request.failure))

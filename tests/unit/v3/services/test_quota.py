@@ -19,6 +19,12 @@ from vard_http.replica import await_callback
 from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.pb import administration as admin
 from vard_http.v3.pb import messages as pb
+from vard_http.v3.rpc.calls import LocalCall
+from vard_http.v3.services.authorizer import Authorizer
+from vard_http.v3.services.executor import RequestExecutor
+from vard_http.v3.services.kv import KvService
+from vard_http.v3.services.limits import ServiceLimits
+from vard_http.v3.services.member import MemberHost
 from vard_http.v3.services.proposals import Proposer
 from vard_http.v3.services.quota import SpaceQuota
 
@@ -154,6 +160,34 @@ async def test_concurrent_writes_fill_the_quota_without_exceeding_it(members, ma
     await asyncio.gather(*map(members.write, requests), return_exceptions=True)
     assert QUOTA_BYTES - 1500 < members.follower.v3.store.size <= QUOTA_BYTES
     assert await members.alarms()
+
+
+@pytest.mark.parametrize("compares", [0, 1025], ids=["small Txn", "large Txn"])
+async def test_writes_that_waited_for_their_permission_do_not_exceed_the_quota(members, compares):
+    for request in (
+        admin.AuthUserAddRequest(name="root"),
+        admin.AuthUserGrantRoleRequest(user="root", role="root"),
+        admin.AuthEnableRequest(),
+    ):
+        await members.write(request)
+    member = MemberHost(members.follower, 1 << 20, QUOTA_BYTES, MemoryBudget(limit=1 << 30))
+    with contextlib.closing(member):
+        waiting_reads = []
+        member.read = waiting_reads.append
+        authorizer = Authorizer(member)
+        executor = RequestExecutor(member, authorizer)
+        kv = KvService(member, authorizer, executor, ServiceLimits(txn_ops=2000))
+        operation = pb.RequestOp(request_put=pb.PutRequest(b"k", bytes(350)))
+        calls = [LocalCall({}, "client") for _ in range(35)]
+        for call in calls:
+            kv.txn(call, pb.TxnRequest([pb.Compare(key=b"absent")] * compares, [operation]))
+        await until(lambda: len(waiting_reads) == len(calls))
+        disable = admin.AuthDisableRequest()
+        await await_callback(lambda done: member.propose(disable, "client", done, "root"))
+        for caught_up in waiting_reads:
+            caught_up(None)
+        await asyncio.gather(*(call.response for call in calls), return_exceptions=True)
+        assert QUOTA_BYTES - 1500 < member.store.size <= QUOTA_BYTES
 
 
 async def test_writes_that_add_less_than_they_might_are_all_accepted(members):
