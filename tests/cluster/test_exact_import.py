@@ -25,6 +25,8 @@ SEEDS = range(*map(int, os.environ.get("IMPORT_SEEDS", "0:4").split(":")))
 FLAGS = ["--bcrypt-cost=4", "--max-txn-ops=100000"]
 RARE_COMMITS = ["--backend-batch-interval=1h", "--backend-batch-limit=10000000"]
 """With these flags, the last requests are only in etcd's log."""
+WITH_FIRST_RULES = ("3.4.23", "3.5.1")
+"""These releases apply their log as the first of their series, which the import assumes."""
 
 
 def etcd_version():
@@ -67,7 +69,10 @@ def test_a_random_history_is_imported_and_restored_exactly(seed, tmp_path):
             history.add_accounts()
             history.run(80, commits=True)
             history.run(250, commits=False)
-        snapshot, hashed = assert_exact_import(etcd, "--etcd-version", etcd_version())
+        version = etcd_version()
+        needs_version = version not in WITH_FIRST_RULES or seed % 4 == 3
+        import_flags = ["--etcd-version", version] if needs_version else []
+        snapshot, hashed = assert_exact_import(etcd, *import_flags)
     (tmp_path / "saved.db").write_bytes(snapshot)
     with Server("vard") as restored:
         create(restored, "restore", tmp_path / "saved.db")

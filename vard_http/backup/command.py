@@ -236,7 +236,7 @@ def restore(
     "--etcd-version",
     type=parse_release,
     metavar="X.Y.Z",
-    help="Version of that etcd. The command asks for it if the result depends on it.",
+    help="Version of that etcd. Without it, the command warns if the result depends on it.",
 )
 @click.option("--into", type=Path, metavar="DIR", help="Data directory to create.")
 @options.name_option

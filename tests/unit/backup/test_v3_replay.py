@@ -1,9 +1,10 @@
 """Cases of etcd's log that the comparison with one real etcd cannot show."""
 
+import re
+
 import pytest
 
 from tests.unit.v3.mvcc.rows import MemoryRows
-from vard_http.backup import TransferError
 from vard_http.backup.etcd.messages import EtcdEntry, InternalRequest
 from vard_http.backup.etcd.requests import replay_log
 from vard_http.backup.etcd.wal import entries_after
@@ -20,10 +21,13 @@ NESTED_PUT_WITHOUT_SPACE = (
 )
 
 
+def log_of(requests):
+    return [EtcdEntry(index=at, data=encode(each)) for at, each in enumerate(requests, 1)]
+
+
 def replayed(*requests, **version):
     applier = V3Applier(MemoryRows())
-    entries = [EtcdEntry(index=at, data=encode(each)) for at, each in enumerate(requests, 1)]
-    replay_log(Store(), applier, entries, **version)
+    assert replay_log(Store(), applier, log_of(requests), **version) == []
     return applier.store
 
 
@@ -34,10 +38,15 @@ def test_an_entry_is_applied_as_by_the_given_release(release, revision):
     assert replayed(*NESTED_PUT_WITHOUT_SPACE, release=release).revisions.revision == revision
 
 
-def test_the_release_is_needed_only_if_those_of_the_cluster_version_differ():
+def test_there_is_no_warning_if_the_releases_of_the_cluster_version_agree():
     assert replayed(*NESTED_PUT_WITHOUT_SPACE, stored_version="3.4.0").revisions.revision == 2
-    with pytest.raises(TransferError, match=r"entry 2 .* --etcd-version"):
-        replayed(*NESTED_PUT_WITHOUT_SPACE, stored_version="3.7.0")
+
+
+def test_a_write_that_only_later_releases_reject_is_kept_with_a_warning():
+    applier = V3Applier(MemoryRows())
+    (note,) = replay_log(Store(), applier, log_of(NESTED_PUT_WITHOUT_SPACE), stored_version="3.5.0")
+    assert applier.store.revisions.revision == 2
+    assert re.search(r"older than 3\.5\.33, .* entry 2 .* --etcd-version", note)
 
 
 def test_the_import_of_each_member_gives_a_logged_password_the_same_hash():

@@ -73,13 +73,13 @@ class ApplyRules:
     """Follows one release from its start with the database in `store`."""
 
     def __init__(self, release: Release, store: MvccStore) -> None:
-        self._release = release
+        self.release = release
         self._store = store
         self._enforced: set[int] = {kind for kind in _BLOCKING_ALARMS if store.alarms.has(kind)}
         self._checks_auth = True
 
     def _has(self, change: _Change) -> bool:
-        release = self._release
+        release = self.release
         return release >= change[-1] or any(
             release[:2] == first[:2] and release >= first for first in change
         )

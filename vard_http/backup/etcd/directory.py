@@ -113,7 +113,7 @@ def _read(
     _, stored_version = read_position(database)
     notes = read_database(database, applier) if database.exists() else []
     log = entries_after(wal.entries, start.index)
-    replay_log(store, applier, log, release, stored_version)
+    notes += replay_log(store, applier, log, release, stored_version)
     if start.index and not database.exists():
         if applier.store.applied:
             raise TransferError(f"{database} is missing; use another member's data directory")

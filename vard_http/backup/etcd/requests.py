@@ -45,11 +45,11 @@ def replay_log(
     entries: Sequence[pb.EtcdEntry],
     release: Release | None = None,
     stored_version: str = "",
-) -> None:
+) -> list[str]:
     """Applies the entries to both stores as etcd did. Raises TransferError for an invalid one.
 
     Without etcd's `release`, it uses the cluster version of the v2 store, or else `stored_version`,
-    which is that of the database.
+    which is that of the database. Returns notes for the operator.
 
     The log has no timestamps except in SYNC requests, which etcd writes every 0.5 s while any key
     has a TTL. The estimated times affect only the TTLs that watchers see in the event history.
@@ -81,6 +81,7 @@ def replay_log(
                 replay.apply(entry, request)
             except ValueError as error:
                 raise _invalid_entry(entry, str(error)) from error
+    return replay.notes()
 
 
 def _decode_entry(

@@ -11,7 +11,6 @@ from typing import Final
 
 import bcrypt
 
-from vard_http.backup.errors import TransferError
 from vard_http.backup.etcd.apply_rules import ApplyRules, Release
 from vard_http.backup.etcd.messages import EtcdEntry, Header, InternalRequest
 from vard_http.v3.mvcc import commands, validation
@@ -43,19 +42,21 @@ _SALT_FORMAT: Final = "$2a${cost}${digits:.21}."
 
 
 class V3Replay:
-    """Replays a log that one of `releases` has written."""
+    """Replays a log that one of `releases` has written. Where they differ, the oldest decides.
+
+    Later releases reject more, so this choice keeps every Put and Txn that any has accepted.
+    """
 
     def __init__(self, store: MvccStore, releases: Sequence[Release]) -> None:
         self._store = store
-        self._rules = [ApplyRules(release, store) for release in releases]
+        self._rules = [ApplyRules(release, store) for release in sorted(releases)]
+        self._first_differences: dict[Release, int] = {}
+        """For each release that would decide otherwise, this has the first such entry's index."""
         self._may_log_hashes = max(releases) >= _FIRST_TO_LOG_HASHES
         self._drops_ranges = min(releases) < _FIRST_TO_REPLAY_RANGES
 
     def apply(self, entry: EtcdEntry, request: InternalRequest) -> None:
-        """Raises ValueError for a request that etcd would not have proposed.
-
-        Raises TransferError if the releases would not all do the same.
-        """
+        """Raises ValueError for a request that etcd would not have proposed."""
         store = self._store
         if entry.index <= store.applied:
             return
@@ -78,15 +79,25 @@ class V3Replay:
         store.applied = entry.index
         store.revisions.rows.flush_excess()
 
+    def notes(self) -> list[str]:
+        """Returns a warning if the result depends on the release."""
+        if not self._first_differences:
+            return []
+        release, index = min(self._first_differences.items())
+        version = ".".join(map(str, release))
+        return [
+            f"warning: this copy is exact only if etcd was older than {version}, which changed"
+            f" whether entry {index} of its log is rejected; the directory does not name the"
+            " release, so for a later one, repeat `vard-http import` with --etcd-version"
+        ]
+
     def _is_accepted(self, entry: EtcdEntry, header: Header, write: Message) -> bool:
-        decisions = {rules.accepts(header, write) for rules in self._rules}
-        if len(decisions) > 1:
-            raise TransferError(
-                f"some releases of etcd apply entry {entry.index} of its log and others reject it,"
-                " and the directory does not say which one wrote it; give --etcd-version with the"
-                " version that `etcd --version` prints"
-            )
-        return decisions.pop()
+        oldest, *later = self._rules
+        is_accepted = oldest.accepts(header, write)
+        for rules in later:
+            if rules.accepts(header, write) != is_accepted:
+                self._first_differences.setdefault(rules.release, entry.index)
+        return is_accepted
 
     def _prepare(self, entry: EtcdEntry, header: Header, write: Message) -> None:
         """Does what our services do before they propose, and etcd only when it applies."""
