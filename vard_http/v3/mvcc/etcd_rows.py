@@ -49,19 +49,26 @@ def read_revision_key(key: bytes) -> tuple[int, int, bool]:
 
 
 def stored_pairs(
-    revisions: Revisions, revision: int, compacted: int, *, surviving: bool = False
+    revisions: Revisions,
+    revision: int,
+    compacted: int,
+    *,
+    surviving: bool = False,
+    with_bump: bool = True,
 ) -> Iterator[list[Pair]]:
     """Yields, in slices, the changes up to `revision` that a compaction at `compacted` leaves.
 
     They come in order, as pairs of bucket key and KeyValue. With `surviving`, a change at or before
-    `compacted` is omitted unless its key still has that value at `revision`.
+    `compacted` is omitted unless its key still has that value at `revision`. `with_bump` includes
+    the empty row of `--bump-revision`.
 
     Between steps there may be writes, and rows may be swept up to `compacted`, but not beyond.
     """
     is_current = revisions.exists
     current_at = revision if surviving else compacted
+    has_bump = with_bump and 0 < revisions.bumped_to <= revision
     # etcd takes this row for a value of the empty key, so no compaction removes it.
-    bump = [(revision_key(revisions.bumped_to), b"")] if 0 < revisions.bumped_to <= revision else []
+    bump = [(revision_key(revisions.bumped_to), b"")] if has_bump else []
     number = 0
     while True:
         pairs: list[Pair] = []

@@ -144,7 +144,9 @@ class PeerHashes:
         clock = self._replica.clock
         revisions = self._replica.v3.store.revisions
         reader = revisions.readers.open(query.compacted)
-        running = checksums(stored_pairs(revisions, query.revision, query.compacted))
+        # Version 0.7 ignores the row of a bump, and its snapshots do not pass it on.
+        pairs = stored_pairs(revisions, query.revision, query.compacted, with_bump=False)
+        running = checksums(pairs)
 
         def timed_slices() -> Iterator[tuple[int, float]]:
             while True:

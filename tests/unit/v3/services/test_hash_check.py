@@ -128,6 +128,13 @@ async def test_a_resurrected_key_raises_the_alarm_for_its_member(
         await put(cluster.leader, b"k")
 
 
+async def test_a_member_that_does_not_know_of_a_bump_is_not_corrupt(cluster: Cluster) -> None:
+    for replica in cluster.replicas[:2]:
+        replica.v3.store.revisions.bumped_to = 1
+    assert (await cluster.checker.check()).equal == 3
+    assert not cluster.alarmed
+
+
 async def test_a_resurrected_key_is_detected_even_if_deleted_during_the_check(
     cluster: Cluster,
 ) -> None:
