@@ -171,6 +171,12 @@ def _replay(
             term = entry.term
     if not remains.has_log_end:
         notes.append("the end of the log is damaged: the latest writes may be missing")
+    elif not remains.entries:
+        # The commit index is stored lazily, so it cannot tell the two cases apart.
+        notes.append(
+            "the log is empty, as it can be right after a restore or a snapshot; if the member has"
+            " taken writes since, they may be missing"
+        )
     if not (index or v3.store.applied):
         raise TransferError(". ".join(["nothing was salvaged", *notes]))
     if not notes:

@@ -12,6 +12,7 @@ acknowledged writes. The main file is complete if it has the length that its hea
 | any | bad frames only in the last transaction | power loss in a write | it is truncated |
 | any | a bad frame followed by durable writes | bit rot | rejected |
 | incomplete | missing, or without a transaction | a lost WAL, or an incomplete copy | rejected |
+| any | of another time, see `is_foreign_wal` | files from two copies | rejected |
 
 Nothing is ever repaired by guessing. These checks have to come first, because SQLite writes to a
 file merely by opening it in WAL mode.
@@ -35,6 +36,7 @@ OLD_MARK = slice(60, 64)
 _MAGIC = b"SQLite format 3\0"
 _HEADER_BYTES = 100
 _PAGE_SIZE = slice(16, 18)
+_CHANGE_COUNTER = slice(24, 28)
 _PAGE_COUNT = slice(28, 32)
 _APPLICATION_ID = slice(68, 72)
 
@@ -50,11 +52,16 @@ _WAL_VERSION = 3007000
 _WAL_MAGIC_FIELD = slice(0, 4)
 _WAL_PAGE_SIZE = slice(8, 12)
 _WAL_SALTS = slice(16, 24)
+_WAL_FIRST_SALT = slice(16, 20)
+"""It is random in a new WAL, and grows by one whenever the WAL restarts."""
 _WAL_CHECKSUM_OFFSET = 24
 
 # The header of a WAL frame. Its checksum covers the header's first two words and the page.
 FRAME_HEADER_BYTES = 24
 _FRAME_CHECKSUMMED_BYTES = 8
+
+_MARK_LENGTHS = range(1, 512)
+"""A mark is shorter than a sector, so that a torn page is never taken for one."""
 
 _PREFETCH_BYTES = 1 << 20
 
@@ -121,6 +128,8 @@ def check_files(path: Path) -> None:
             f"{wal.name}, which holds its latest writes, is missing or empty (if it was moved or"
             " not copied, put it back)",
         )
+    if is_foreign_wal(header, size, content, scan):
+        raise damaged(wal, f"it is older or newer than {path.name} (take both from the same copy)")
     if scan is not None and scan.has_remains:
         _truncate_wal(wal, scan.end)
 
@@ -130,6 +139,31 @@ def lacks_wal(header: bytes, size: int, scan: WalScan | None) -> bool:
     if size != _stated_size(header):
         return scan is None or not scan.pages
     return scan is None and any(header[OLD_MARK])
+
+
+def is_foreign_wal(header: bytes, size: int, content: bytes, scan: WalScan | None) -> bool:
+    """Returns whether the scanned WAL is known not to continue this main file.
+
+    SQLite would apply it all the same, and silently take pages back to an earlier state.
+    """
+    if scan is None or 1 not in scan.pages or not header.startswith(_MAGIC):
+        return False
+    mark = size - _stated_size(header)
+    if mark in _MARK_LENGTHS and mark != _mark_length_of(content):
+        return True
+    # In WAL mode SQLite raises this counter about once per connection, and never lowers it.
+    logged_header = content[scan.pages[1] : scan.pages[1] + _HEADER_BYTES]
+    return logged_header[_CHANGE_COUNTER] < header[_CHANGE_COUNTER]
+
+
+def mark_length(path: Path) -> int:
+    """Returns the length of the mark that ties the main file at `path` to its current WAL."""
+    with wal_path(path).open("rb", buffering=0) as file:
+        return _mark_length_of(file.read(_WAL_HEADER_BYTES))
+
+
+def _mark_length_of(wal: bytes) -> int:
+    return _MARK_LENGTHS[int.from_bytes(wal[_WAL_FIRST_SALT], "big") % len(_MARK_LENGTHS)]
 
 
 def _stated_size(header: bytes) -> int:

@@ -1,8 +1,9 @@
 """Records in the main file that it is incomplete without its write-ahead log (WAL).
 
-The mark is one byte after the last page. SQLite ignores it, because it takes the number of pages
-from the file's header. A checkpoint writes the pages in ascending order, truncates the file to that
-number, and syncs it. Only then does SQLite restart or delete the WAL. So:
+The mark is some bytes after the last page, whose number identifies the WAL. SQLite ignores them,
+because it takes the number of pages from the file's header. A checkpoint writes the pages in
+ascending order, truncates the file to that number, and syncs it. Only then does SQLite restart or
+delete the WAL. So:
 
 - Every complete checkpoint removes the mark, whether this program, SQLite's own close after an
   error, or another program makes it. No code here has to run for that, and so none can fail.
@@ -31,10 +32,10 @@ class Mark:
         self._file = path.open("r+b", buffering=0)
 
     def set(self) -> None:
-        """Durably marks the file. The byte is a hole, so it needs no free space."""
+        """Durably marks the file. The mark is a hole, so it needs no free space."""
         size = os.fstat(self._file.fileno()).st_size
         if size % PAGE_SIZE == 0:
-            self._file.truncate(size + 1)
+            self._file.truncate(size + files.mark_length(self._path))
         os.fsync(self._file.fileno())
 
     def close(self) -> None:

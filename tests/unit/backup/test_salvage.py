@@ -12,6 +12,7 @@ import pytest
 from tests.faults.file_operations.member import SteppedMember, v3_values, value_of
 from tests.unit.backup.support import files, tree_json
 from vard_http.cli import main
+from vard_http.raft import HardState
 from vard_http.storage.drafts import PAGE_SIZE
 from vard_http.v2.store import Set, encode
 
@@ -130,6 +131,28 @@ def test_a_table_that_looks_empty_is_not_taken_for_intact(stopped, salvage):
         starts = dict(connection.execute("SELECT name, (rootpage - 1) * 4096 FROM sqlite_master"))
     overwrite(path, starts["log"], path.read_bytes()[starts["change"] :][:PAGE_SIZE])
     assert "writes may be missing" in salvage(stopped).report
+
+
+@pytest.mark.parametrize(
+    ("stores_commit", "message"), [(True, "end of the log is damaged"), (False, "the log is empty")]
+)
+def test_an_emptied_log_is_reported(stopped, salvage, stores_commit, message):
+    if stores_commit:
+        with SteppedMember(stopped) as member:
+            member.storage.append((), HardState(1, 0, member.index))
+    edit(stopped, "DELETE FROM log")
+    report, v2, _ = salvage(stopped)
+    assert message in report
+    assert v2 == KEYS[:IN_SNAPSHOT]
+
+
+def test_a_stale_wal_is_left_out(stopped, killed, salvage, tmp_path):
+    with SteppedMember(stopped) as member:
+        member.put(b"later")
+    shutil.copy(killed / "vard.db-wal", stopped)
+    assert "older or newer" in salvage(stopped).report
+    with SteppedMember(tmp_path / "restored") as member:
+        assert member.intact_keys() >= {*KEYS, b"later"}
 
 
 def test_the_log_is_applied_past_a_damaged_entry_only_on_request(stopped, salvage):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -75,6 +76,29 @@ def test_the_loss_of_a_wal_that_was_truncated_is_detected(storage, tmp_path):
     (copy / "vard.db-wal").unlink()
     with pytest.raises(StorageError, match="which holds its latest writes, is missing"):
         read_all(copy)
+
+
+@pytest.mark.parametrize("stale", ["vard.db", "vard.db-wal"])
+def test_files_from_both_sides_of_a_checkpoint_are_rejected(storage, tmp_path, stale):
+    storage.append([entry(1)], None)
+    earlier = shutil.copytree(tmp_path / "data", tmp_path / "earlier")
+    storage.checkpoint()
+    storage.append([entry(2)], None)
+    mixed = shutil.copytree(tmp_path / "data", tmp_path / "mixed")
+    shutil.copy(earlier / stale, mixed)
+    with pytest.raises(StorageError, match="older or newer"):
+        read_all(mixed)
+
+
+def test_the_wal_of_an_earlier_run_is_rejected_beside_a_complete_file(storage, tmp_path):
+    storage.append([entry(1)], None)
+    earlier = shutil.copytree(tmp_path / "data", tmp_path / "earlier")
+    storage.close()
+    with closing(open_storage(tmp_path / "data", IDENTITY)) as reopened:
+        reopened.append([entry(2)], None)
+    shutil.copy(earlier / "vard.db-wal", tmp_path / "data")
+    with pytest.raises(StorageError, match="older or newer"):
+        read_all(tmp_path / "data")
 
 
 @pytest.mark.parametrize("shrink", [vacuum, Storage.rewrite])

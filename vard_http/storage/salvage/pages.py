@@ -26,6 +26,8 @@ class Pages:
         self._wal_offsets = scan.pages if scan else {}
         unverified = files.unverified_pages(self._wal, PAGE_SIZE)
         is_damaged = bool(scan.damage if scan else unverified)
+        header = self._read_main(1)
+        size = os.fstat(self._descriptor).st_size
         if is_damaged and past_damage:
             self._wal_offsets = unverified
             self.notes.append(f"{wal.name} is damaged: any of the latest writes may be missing")
@@ -34,11 +36,18 @@ class Pages:
                 f"{wal.name} is damaged: the writes from there on are missing; --allow-gaps reads"
                 " past the damage"
             )
-        elif files.lacks_wal(self._read_main(1), os.fstat(self._descriptor).st_size, scan):
+        elif files.lacks_wal(header, size, scan):
             self.notes.append(
                 f"{wal.name} is lost, or {path.name} is incomplete: the writes since the last"
                 " checkpoint, at most a few MB, may be missing; none are if version 0.7 or older"
                 " removed the WAL itself after a disk error"
+            )
+        elif files.is_foreign_wal(header, size, self._wal, scan):
+            if not past_damage:
+                self._wal_offsets = {}
+            self.notes.append(
+                f"{wal.name} is older or newer than {path.name}: the latest writes may be missing;"
+                " only --allow-gaps applies it, which undoes later writes if it is older"
             )
         elif scan and scan.has_remains:
             self.notes.append(

@@ -67,10 +67,13 @@ class Remains:
         self.has_all_metadata = self._drop_damaged_metadata()
         self.history = self._intact_history()
         self.revisions = SqliteRevisions(database, 0, self._values, self.history)
-        self.entries, self.has_log_end = self._intact_entries()
+        self.entries, ends_with_gap = self._intact_entries()
         self.lost_values = self._drop_rows_without_value()
         """These are the keys and revisions of the v3 rows whose large value is damaged."""
         self.snapshot = self._latest_snapshot()
+        end = self.entries[-1].index if self.entries else self.snapshot.last_index
+        self.has_log_end = not ends_with_gap and read_hard_state(database).commit <= end
+        """Nothing suggests that later entries existed."""
 
     def _drop_unreadable(self, table: str, read: Callable[[int], object]) -> list[int]:
         """Deletes the records for which `read` fails, and returns all gaps of the table."""
@@ -123,7 +126,7 @@ class Remains:
         return history
 
     def _intact_entries(self) -> tuple[list[Entry], bool]:
-        """Returns the entries in order, and whether nothing suggests that later ones existed."""
+        """Returns the entries in order, and whether a damaged record follows the last."""
         try:
             read_hard_state(self._database)
         except StorageDamaged:
@@ -135,9 +138,8 @@ class Remains:
         entries: list[Entry] = []
         gaps = self._drop_unreadable("log", lambda last: entries.extend(log.batch(last)))
         if not entries:
-            return entries, not gaps
-        last = entries[-1].index
-        return entries, log.commit_index <= last and all(gap < last for gap in gaps)
+            return entries, bool(gaps)
+        return entries, any(gap >= entries[-1].index for gap in gaps)
 
     def _latest_snapshot(self) -> SnapshotRemains:
         query = self._database.query
