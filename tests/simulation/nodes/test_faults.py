@@ -114,7 +114,7 @@ def number_requests_by_the_date(patch: pytest.MonkeyPatch) -> None:
 
     def initialize(self: Proposals, **arguments: Any) -> None:
         original(self, **arguments)
-        self.pending = PendingProposals(arguments["me"], self._clock.time_ns() // 1_000_000 << 8)
+        self.pending._next = self._clock.time_ns() // 1_000_000 << 8
 
     patch.setattr(Proposals, "__init__", initialize)
 

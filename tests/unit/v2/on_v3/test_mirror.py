@@ -33,7 +33,7 @@ from vard_http.v2.store import (
     apply,
 )
 from vard_http.v2.store.tree import Directory
-from vard_http.v3.mvcc import store as v3_store
+from vard_http.v3.mvcc import old_limits
 from vard_http.v3.mvcc.store import MvccStore as V3Store
 from vard_http.v3.pb import messages
 from vard_http.v3.pb.jsonpb import from_json, read_value
@@ -52,6 +52,8 @@ class FakeEtcd:
     def run(self, message: Mapping[str, Any]) -> Sequence[KeyChange] | None:
         """Executes a transaction and returns its changes, or None if a compare fails."""
         request = from_json(messages.TxnRequest, read_value(json.dumps(message))[0])
+        # The upstream may be a vard_http before 0.8.
+        old_limits.check_ranges(self.store.revisions, request, old_limits.MAX_KEYS)
         if not finished(self.store.txn(request)).succeeded:
             return None
         return [_change(decode(messages.KeyValue, row.kv)) for row in self.store.changes]
@@ -227,7 +229,7 @@ def test_all_gateways_show_the_same_tree_after_any_v3_writes(
 def test_a_directory_with_the_maximum_number_of_keys_can_be_deleted(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(v3_store, "MAX_KEYS", 50)
+    monkeypatch.setattr(old_limits, "MAX_KEYS", 50)
     gateway = Gateway(FakeEtcd())
     for number in range(50):
         gateway.run(gateway.plan(Set(NOW, b"/1/a/%d" % number, b"v")), NOW)
