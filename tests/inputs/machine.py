@@ -79,6 +79,7 @@ class Inputs(RuleBasedStateMachine):
                 count = 4 if path in STREAM_REQUESTS and values.chance(0.5) else 1
                 client.attempt(path, *(values.message(request_types[path]) for _ in range(count)))
                 self._after(path, client)
+            client.attempt("/etcdserverpb.KV/Txn", values.large_txn())
 
     @rule(random=randoms, user=users)
     def request_every_route(self, random, user):

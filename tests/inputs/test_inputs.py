@@ -36,8 +36,9 @@ def test_v2_lists_its_users_although_it_cannot_name_some_of_v3():
 
 def test_every_awkward_peer_url_and_user_name_at_once():
     with closing(System("--max-learners=100")) as system:
+        values = Values(Random(1), machine.HUGE_BYTES, system.closed_port)
         with system.root() as root:
-            for address in Values(Random(1), machine.HUGE_BYTES, system.closed_port).addresses():
+            for address in values.addresses():
                 request = MemberAddRequest([f"http://{address}"], isLearner=True)
                 root.attempt("/etcdserverpb.Cluster/MemberAdd", request)
         assert system.spare_members()
@@ -45,6 +46,7 @@ def test_every_awkward_peer_url_and_user_name_at_once():
             system.add_user(user)
             with Client(system.servers[0], user) as client:
                 client.do("KV/Put", PutRequest(b"a"))
+                client.attempt("/etcdserverpb.KV/Txn", values.large_txn())
         system.flush_rows()
         with system.root() as root:
             read_reports(root)

@@ -9,6 +9,8 @@ import enum
 
 import msgspec.inspect
 
+from vard_http.v3.mvcc.validation import LARGE_TXN_OPERATIONS
+from vard_http.v3.pb import messages as pb
 from vard_http.v3.pb.protobuf import UINT32, UINT64, fields, is_message
 
 SET_TITLE = b"\x1b]0;title\x07"
@@ -111,6 +113,18 @@ class Values:
             else:
                 values[field.name] = self._field(field, depth)
         return kind(**values)
+
+    def large_txn(self):
+        """Returns a Txn that gets its own kind of entry. Nesting keeps it within --max-txn-ops."""
+
+        def group(prefix):
+            puts = [pb.PutRequest(b"%b/%d" % (prefix, number)) for number in range(64)]
+            return pb.TxnRequest(success=[pb.RequestOp(request_put=put) for put in puts])
+
+        groups = [group(b"large/%d" % number) for number in range(LARGE_TXN_OPERATIONS // 64)]
+        if self.chance(0.5):
+            groups.append(self.message(pb.TxnRequest))
+        return pb.TxnRequest(success=[pb.RequestOp(request_txn=txn) for txn in groups])
 
     def _field(self, field, depth):
         kind = field.kind
