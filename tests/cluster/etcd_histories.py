@@ -178,7 +178,7 @@ def content_of(snapshot, hashed):
 
 
 def _describe(user):
-    """etcd 3.4 salts a password anew when it replays its log, so hashes cannot be compared."""
+    """etcd 3.4 salts a password again when it replays its log, so hashes cannot be compared."""
     if user.options and user.options.no_password:
         return user.name, user.roles
     passwords = (each.encode("utf-8", "surrogateescape") for each in PASSWORDS if user.password)

@@ -62,7 +62,7 @@ def damaged(path: Path, what: str) -> StorageError:
 
 
 def _space_advice(data_dir: Path) -> str:
-    # A checkpoint may have to add the whole WAL to the main file, and a replay then writes it anew.
+    # A checkpoint may have to add the whole WAL to the main file, and a replay then rewrites it.
     wal_bytes = 0
     with contextlib.suppress(OSError):
         wal_bytes = sum(wal.stat().st_size for wal in data_dir.glob("*-wal"))

@@ -16,6 +16,7 @@ from vard_http.backup.etcd.messages import EtcdEntry, Header, InternalRequest
 from vard_http.v3.mvcc import commands, validation
 from vard_http.v3.mvcc.checkpoints import Checkpoint
 from vard_http.v3.mvcc.errors import StatusError
+from vard_http.v3.mvcc.key_history import author_of
 from vard_http.v3.mvcc.store import MvccStore
 from vard_http.v3.pb import messages as pb
 from vard_http.v3.pb.administration import AuthUserAddRequest, AuthUserChangePasswordRequest
@@ -70,7 +71,7 @@ class V3Replay:
                 write.failure = [op for op in write.failure if op.request_range is None]
             if self._is_accepted(entry, header, write):
                 self._prepare(entry, header, write)
-                store.revisions.by = header.username.encode(errors="replace").decode()
+                store.revisions.by = author_of(header.username.encode(errors="surrogateescape"), "")
                 # Such an error is one that etcd has too, such as that for an unknown lease.
                 with contextlib.suppress(StatusError):
                     self._execute(write)

@@ -25,10 +25,9 @@ MAX_AUTHOR_NAME_BYTES: Final = 256
 
 
 def author_of(user: bytes, address: str) -> str:
-    """Returns USER@ADDRESS, or the address alone. A name is any bytes, but the result is text."""
-    if not user:
-        return address
-    return f"{user[:MAX_AUTHOR_NAME_BYTES].decode('utf-8', 'backslashreplace')}@{address}"
+    """Returns USER@ADDRESS, or the one that is known. Unlike a name, it is valid text."""
+    name = user[:MAX_AUTHOR_NAME_BYTES].decode("utf-8", "backslashreplace")
+    return f"{name}@{address}" if name and address else name or address
 
 
 class Change(msgspec.Struct, array_like=True, frozen=True, gc=False):
