@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import resource
 import shutil
 import ssl
@@ -284,7 +285,7 @@ def test_etcdctl_works_over_tls(authority: Authority) -> None:
         for arguments in (["set", "/a", "hello"], ["get", "/a"]):
             result = subprocess.run(
                 [*command, *arguments],
-                env={"ETCDCTL_API": "2"},
+                env={"ETCDCTL_API": "2", "PATH": os.environ["PATH"]},
                 capture_output=True,
                 text=True,
                 timeout=TIMEOUT_SECONDS,
