@@ -9,7 +9,6 @@ import base64
 import hashlib
 import http.client
 import json
-import os
 import queue
 import threading
 from collections.abc import Iterator, Mapping
@@ -22,9 +21,6 @@ from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.v3.pb import administration, messages
 from vard_http.v3.pb.jsonpb import from_json, read_value, to_json
 from vard_http.v3.pb.protobuf import Message, decode, encode
-
-# Otherwise grpcio starts its threads in the forked children that become servers.
-os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "0"
 
 COMPARED_HEADERS: Final = (
     "Content-Type",
