@@ -28,9 +28,8 @@ from vard_http.net.listeners import BoundSocket, serve
 from vard_http.net.tls import TlsContexts
 from vard_http.net.urls import UrlError
 from vard_http.net.websocket import accept_headers, wants_websocket
-from vard_http.v2.api.authorizer import Credentials
 from vard_http.v2.api.keys import KeysRequest, parse_keys_head
-from vard_http.v2.api.request import Request, Response
+from vard_http.v2.api.request import Credentials, Request, Response
 from vard_http.v2.api.route_table import Route
 from vard_http.v2.api.service import Service
 

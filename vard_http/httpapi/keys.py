@@ -11,9 +11,8 @@ from dataclasses import dataclass, field
 from typing import Final, Protocol
 
 from vard_http.net.memory import LARGE_CALL_BYTES, MemoryBudget, Reservation
-from vard_http.v2.api.authorizer import Credentials
 from vard_http.v2.api.keys import Watch
-from vard_http.v2.api.request import Request, Response
+from vard_http.v2.api.request import Credentials, Request, Response
 from vard_http.v2.api.service import Service
 from vard_http.v2.store import Event, StoreError
 

@@ -3,36 +3,15 @@
 from collections.abc import Callable
 from functools import partial
 
-import msgspec
-
 from vard_http.replica import await_callback
 from vard_http.v2.api.basic_auth import parse_basic_auth
 from vard_http.v2.api.passwords import NO_HASH, PasswordChecker
+from vard_http.v2.api.request import Credentials
 from vard_http.v2.store.auth_model import GUEST, ROOT, User, allows
 from vard_http.v2.store.auth_store import Accounts
 from vard_http.v3.mvcc.key_history import author_of
 
 DecisionCallback = Callable[[bool], None]
-
-
-class Credentials(msgspec.Struct, frozen=True):
-    """Holds the parts of a request that identify its client. `repr` omits them.
-
-    `authorization` is the Authorization header, or empty. `peer_names` are the common names in the
-    verified certificate chain, the client's first. `address` is the client's IP address, and
-    `agent` its User-Agent header.
-    """
-
-    authorization: bytes
-    peer_names: tuple[bytes, ...] = ()
-    address: str = ""
-    agent: bytes = b""
-
-    def __repr__(self) -> str:
-        return "Credentials(...)"
-
-    def __rich_repr__(self) -> list[tuple[str, object]]:
-        return []
 
 
 class KeysAuthorizer:

@@ -19,11 +19,11 @@ from vard_http.net import BrokenBody
 from vard_http.net.responses import SuccessResponse, header_block
 from vard_http.replica import REQUEST_BUCKETS_SECONDS, Histogram, ReplicaError, await_callback
 from vard_http.v2.api import keys as keyspace
-from vard_http.v2.api.authorizer import Credentials, KeysAuthorizer
+from vard_http.v2.api.authorizer import KeysAuthorizer
 from vard_http.v2.api.backend import Backend, Outcome
 from vard_http.v2.api.keys import Get, KeysRequest, Operation, Watch, Write, parse_operation
 from vard_http.v2.api.metering import KeysMeter, MeteredRequest
-from vard_http.v2.api.request import JSON, Request, Response
+from vard_http.v2.api.request import JSON, Credentials, Request, Response
 from vard_http.v2.store import Event, Listing, StoreError, errors
 
 Respond = Callable[[Response], None]

@@ -10,9 +10,9 @@ from vard_http.accounting.recorder import Accounting
 from vard_http.accounting.sampling import LARGE_BYTES
 from vard_http.accounting.slow import Timeline
 from vard_http.gocompat.encoding import KEYS_PREFIX
-from vard_http.v2.api.authorizer import Credentials, KeysAuthorizer
+from vard_http.v2.api.authorizer import KeysAuthorizer
 from vard_http.v2.api.keys import METHODS, Get, KeysRequest
-from vard_http.v2.api.request import Response
+from vard_http.v2.api.request import Credentials, Response
 
 
 def range_of(path: bytes, *, recursive: bool) -> tuple[bytes, bytes]:

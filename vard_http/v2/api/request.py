@@ -5,10 +5,9 @@ from typing import Final
 
 import msgspec
 
+from vard_http.gocompat.encoding import json_string
 from vard_http.net.responses import Headers as Headers
 from vard_http.net.responses import Response as Response
-from vard_http.v2.api.authorizer import Credentials
-from vard_http.v2.store import json_string
 
 JSON: Final = b"application/json"
 TEXT: Final = b"text/plain; charset=utf-8"
@@ -35,6 +34,26 @@ def not_found() -> Response:
 def method_not_allowed(allowed: bytes) -> Response:
     """Returns a 405. `allowed` is the Allow header, spelled as etcd spells it."""
     return plain_error(405, b"Method Not Allowed", (b"Allow", allowed))
+
+
+class Credentials(msgspec.Struct, frozen=True):
+    """Holds the parts of a request that identify its client. `repr` omits them.
+
+    `authorization` is the Authorization header, or empty. `peer_names` are the common names in the
+    verified certificate chain, the client's first. `address` is the client's IP address, and
+    `agent` its User-Agent header.
+    """
+
+    authorization: bytes
+    peer_names: tuple[bytes, ...] = ()
+    address: str = ""
+    agent: bytes = b""
+
+    def __repr__(self) -> str:
+        return "Credentials(...)"
+
+    def __rich_repr__(self) -> list[tuple[str, object]]:
+        return []
 
 
 class Request(msgspec.Struct, frozen=True):

@@ -19,13 +19,14 @@ from vard_http.client.v3.messages import INVALID_ARGUMENT, Refused
 from vard_http.replica import ServerReplica
 from vard_http.v2.api import auth as endpoints
 from vard_http.v2.api import basic_auth
-from vard_http.v2.api.authorizer import Credentials, KeysAuthorizer
+from vard_http.v2.api.authorizer import KeysAuthorizer
 from vard_http.v2.api.backend import Backend
 from vard_http.v2.api.execution import StartWatch
 from vard_http.v2.api.keys import KeysRequest, Operation, Watch
 from vard_http.v2.api.metering import MeteredRequest
 from vard_http.v2.api.passwords import put_bounded
 from vard_http.v2.api.request import (
+    Credentials,
     Request,
     Response,
     message_response,

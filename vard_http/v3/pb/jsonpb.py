@@ -18,9 +18,9 @@ from binascii import a2b_base64, b2a_base64
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NoReturn, TypeVar
 
+from vard_http.gocompat.encoding import json_string
 from vard_http.gocompat.gojson import GoJsonError, decode_value, to_go_error, type_mismatch
 from vard_http.gocompat.govalues import quote
-from vard_http.v2.store import json_string
 from vard_http.v3.pb.protobuf import (
     MAX_DEPTH,
     UINT32,

@@ -7,9 +7,9 @@ from http import HTTPStatus
 from typing import Final
 
 from vard_http.claim import Claim
+from vard_http.gocompat.encoding import json_string
 from vard_http.net.responses import Response
 from vard_http.v2.api.request import CONTENT_JSON, plain_error
-from vard_http.v2.store import json_string
 from vard_http.v3.mvcc import errors
 from vard_http.v3.mvcc.errors import StatusError
 

@@ -9,7 +9,8 @@ from collections.abc import Iterator
 import bcrypt
 import pytest
 
-from vard_http.v2.api.authorizer import Credentials, KeysAuthorizer
+from vard_http.v2.api.authorizer import KeysAuthorizer
+from vard_http.v2.api.request import Credentials
 from vard_http.v2.store import Store
 from vard_http.v2.store.auth_json import encode_role, encode_user
 from vard_http.v2.store.auth_model import Permissions, Role, User

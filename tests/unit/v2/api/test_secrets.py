@@ -8,8 +8,7 @@ from base64 import b64encode
 import pytest
 
 from vard_http.net.http1 import parse_head
-from vard_http.v2.api.authorizer import Credentials
-from vard_http.v2.api.request import Request
+from vard_http.v2.api.request import Credentials, Request
 from vard_http.v2.store.auth_model import User, UserChange
 
 PASSWORD = b"correct horse"
