@@ -13,11 +13,10 @@ from typing import Any, Final
 
 import uvloop
 
-from vard_http import logs
 from vard_http.config import Config, ConfigError, InformationRequested, load
+from vard_http.config.log import setup as logs
 from vard_http.config.setting import verification_error
 from vard_http.gocompat.govalues import quote
-from vard_http.logger import Logger
 from vard_http.net.tls import TlsError
 from vard_http.replica import StartError
 from vard_http.server import process
@@ -26,6 +25,7 @@ from vard_http.server.proxy import PROXY_DIRECTORY
 from vard_http.server.standalone import run_member
 from vard_http.statemachine import UnknownCommand
 from vard_http.storage import StorageError, StorageFailed, exists
+from vard_http.util.logger import Logger
 
 log = Logger("main")
 

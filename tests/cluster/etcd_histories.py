@@ -9,9 +9,9 @@ import grpc
 from tests.harness.rpc import Rpc
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.backup.etcd.bbolt import DatabaseReader
-from vard_http.v3.pb import administration as admin
-from vard_http.v3.pb import messages as pb
-from vard_http.v3.pb.protobuf import decode
+from vard_http.pb import administration as admin
+from vard_http.pb import messages as pb
+from vard_http.pb.protobuf import decode
 
 KEYS = (b"a", b"a\xff", b"b", b"c", b"d")
 USERS = ("ann", "bob")

@@ -18,9 +18,9 @@ from vard_http.replica import start
 from vard_http.server import member
 from vard_http.statemachine import ApplierCommand, ServerMachine, UnsupportedByCluster
 from vard_http.statemachine.appliers import Applier
-from vard_http.v2.api.request import Request, Response, message_response
-from vard_http.v2.api.route_table import Route
-from vard_http.v2.api.service import Service
+from vard_http.v2.service import Service
+from vard_http.web.request import Request, Response, message_response
+from vard_http.web.route_table import Route
 
 
 class ListsService(Service):

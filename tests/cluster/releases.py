@@ -20,7 +20,7 @@ from tests.harness.fork_server import ROOT
 from tests.harness.processes import Server
 from tests.harness.rpc import Rpc
 from tests.harness.v3 import post_v3, put, to_base64
-from vard_http.v3.pb.administration import HashKVRequest, HashKVResponse
+from vard_http.pb.administration import HashKVRequest, HashKVResponse
 
 COMMITS = {"0.1.0": "2b8e0ce", "0.5.0": "c322cda", "0.7.0": "54ef4bf4"}
 

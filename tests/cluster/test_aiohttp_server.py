@@ -17,8 +17,8 @@ from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.v3 import put
 from tests.harness.wire import FORM, open_watch
 from tests.unit.net.tls.support import revoke, serials
-from vard_http.v3.pb.messages import KeyValue, RangeRequest, RangeResponse
-from vard_http.v3.pb.protobuf import decode, encode
+from vard_http.pb.messages import KeyValue, RangeRequest, RangeResponse
+from vard_http.pb.protobuf import decode, encode
 
 pytestmark = pytest.mark.smoke
 

@@ -25,10 +25,10 @@ from tests.harness.tables import tables
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.v3 import log_in, post_v3, put
 from vard_http.httpapi.probes import PATHS as PROBE_PATHS
-from vard_http.v3.pb import administration as admin
-from vard_http.v3.pb import messages as pb
-from vard_http.v3.pb.jsonpb import to_json
-from vard_http.v3.pb.protobuf import Message, encode
+from vard_http.pb import administration as admin
+from vard_http.pb import messages as pb
+from vard_http.pb.jsonpb import to_json
+from vard_http.pb.protobuf import Message, encode
 
 
 class Access(enum.Enum):

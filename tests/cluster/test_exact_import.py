@@ -17,7 +17,7 @@ from tests.harness.processes import Server, start_server
 from tests.harness.rpc import Rpc
 from tests.harness.v3 import put
 from tests.unit.backup.etcd_files import write_file
-from vard_http.v3.pb import messages as pb
+from vard_http.pb import messages as pb
 
 pytestmark = pytest.mark.etcd
 

@@ -20,11 +20,11 @@ from tests.ui.steps import call_v3, put_v3
 from vard_http.backup.archive import read_backup
 from vard_http.backup.download import back_up_member
 from vard_http.client import Client
+from vard_http.pb.messages import CompactionRequest, Headed, PutRequest
 from vard_http.statemachine import ServerMachine
 from vard_http.statemachine.key_history import HistoryApplier
+from vard_http.statemachine.mvcc.apply import V3Applier
 from vard_http.storage import Identity, open_storage
-from vard_http.v3.mvcc.apply import V3Applier
-from vard_http.v3.pb.messages import CompactionRequest, Headed, PutRequest
 
 
 @pytest.fixture(scope="module")

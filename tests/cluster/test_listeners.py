@@ -16,8 +16,8 @@ from tests.harness.curl import curl, needs_curl, streaming_curl
 from tests.harness.ports import lease_port
 from tests.harness.processes import Endpoint, Server
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from vard_http.v3.pb import messages
-from vard_http.v3.pb.protobuf import decode, encode
+from vard_http.pb import messages
+from vard_http.pb.protobuf import decode, encode
 
 pytestmark = needs_curl
 

@@ -27,9 +27,8 @@ from tests.harness import v3
 from tests.harness.cluster import Cluster
 from tests.harness.processes import Server
 from tests.harness.rpc import Rpc
-from vard_http.replica.snapshotter import RETAINED_LOG_BYTES
-from vard_http.v3.pb import administration as admin
-from vard_http.v3.pb.messages import (
+from vard_http.pb import administration as admin
+from vard_http.pb.messages import (
     Headed,
     PutRequest,
     RangeRequest,
@@ -37,6 +36,7 @@ from vard_http.v3.pb.messages import (
     RequestOp,
     TxnRequest,
 )
+from vard_http.replica.snapshotter import RETAINED_LOG_BYTES
 
 
 @pytest.fixture(scope="module")

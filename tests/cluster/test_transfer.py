@@ -42,7 +42,7 @@ from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.wire import FORM
 from tests.unit.backup.support import files
 from vard_http.backup.archive import read_backup
-from vard_http.v2.store import Node
+from vard_http.statemachine.v2 import Node
 
 
 @pytest.fixture

@@ -16,10 +16,10 @@ from tests.harness.processes import Kind, Server, start_server
 from tests.harness.readiness import is_ready
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.config import load
+from vard_http.gateway import upstream, users
+from vard_http.gateway.layout import SYNC_KEY
 from vard_http.server.commands import read_gateway_options
 from vard_http.server.gateway import UpstreamConfig, run_gateway
-from vard_http.v2.on_v3 import upstream, users
-from vard_http.v2.on_v3.layout import SYNC_KEY
 
 V3Call = tuple[str, dict[str, Any]]
 

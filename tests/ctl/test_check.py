@@ -7,7 +7,13 @@ import pytest
 from tests.unit.health.observations import observed
 from tests.unit.health.snapshots import healthy_metrics
 from vard_http.ctl.check import format_findings
-from vard_http.health.rules import Finding, Level, findings_to_json, run_checks, worst_level
+from vard_http.monitoring.diagnosis.rules import (
+    Finding,
+    Level,
+    findings_to_json,
+    run_checks,
+    worst_level,
+)
 
 OK = Finding(Level.OK, "health", "all 3 members are healthy")
 WARNING = Finding(Level.WARN, "quorum", "the next failure stops all writes", "Add members.")

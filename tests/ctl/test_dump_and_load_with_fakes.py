@@ -28,7 +28,7 @@ from vard_http.client import (
 )
 from vard_http.client.requests import Call
 from vard_http.ctl.subtree import read_subtree
-from vard_http.v2.store import Store
+from vard_http.statemachine.v2 import Store
 
 SECOND = 1_000_000_000  # in nanoseconds
 

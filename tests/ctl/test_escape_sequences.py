@@ -17,7 +17,7 @@ from vard_http.backup.status import print_status
 from vard_http.client import Client
 from vard_http.ctl.console import console
 from vard_http.ctl.main import main
-from vard_http.terminal import escape_controls
+from vard_http.util.terminal import escape_controls
 
 HOSTILE = "\x1b]0;title\x07\x9b2J\u202e"
 """Sets the window's title, clears the screen by the 8-bit CSI, and reverses the text after it."""

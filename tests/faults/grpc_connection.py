@@ -10,9 +10,9 @@ from typing import NamedTuple
 import grpc
 
 from tests.faults.http import CONNECT_SECONDS, REQUEST_TIMEOUT_SECONDS, NoResponse, NotSent
-from vard_http.v3.pb import jsonpb
-from vard_http.v3.pb import messages as pb
-from vard_http.v3.pb.protobuf import decode, encode
+from vard_http.pb import jsonpb
+from vard_http.pb import messages as pb
+from vard_http.pb.protobuf import decode, encode
 from vard_http.v3.rpc.json_paths import PATHS
 
 # The history would be wrong if grpcio sent a write twice.

@@ -14,8 +14,8 @@ from tests.fuzz.mutations import CUTS, Edit, edited, edits, in_pieces, mutated
 from tests.fuzz.target import Target
 from tests.unit.v3.support import Client, FakeMember, head, message, methods_of
 from vard_http.net.http2_frames import DATA, END_STREAM, FRAME_HEADER, frame
-from vard_http.v3.pb.jsonpb import to_json
-from vard_http.v3.pb.messages import (
+from vard_http.pb.jsonpb import to_json
+from vard_http.pb.messages import (
     DeleteRangeRequest,
     LeaseKeepAliveRequest,
     PutRequest,
@@ -26,7 +26,7 @@ from vard_http.v3.pb.messages import (
     WatchProgressRequest,
     WatchRequest,
 )
-from vard_http.v3.pb.protobuf import Message
+from vard_http.pb.protobuf import Message
 from vard_http.v3.rpc import json_gateway
 from vard_http.v3.rpc.json_paths import PATHS
 

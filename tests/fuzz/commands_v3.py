@@ -13,13 +13,7 @@ from tests.fuzz.target import Target
 from tests.unit.v3.mvcc.outcomes import finished
 from tests.unit.v3.mvcc.rows import MemoryRows
 from tests.unit.v3.mvcc.support import batch_of
-from vard_http.v3.mvcc.apply import V3Applier
-from vard_http.v3.mvcc.batches import KIND_BATCH, WRITE_TYPES
-from vard_http.v3.mvcc.commands import KIND_V3, encode_command
-from vard_http.v3.mvcc.old_batches import KIND_PUTS, KIND_SWAPS
-from vard_http.v3.mvcc.sliced_txn import KIND_TXN
-from vard_http.v3.mvcc.store import MvccStore
-from vard_http.v3.pb.messages import (
+from vard_http.pb.messages import (
     CompactionRequest,
     Compare,
     DeleteRangeRequest,
@@ -30,7 +24,13 @@ from vard_http.v3.pb.messages import (
     RequestOp,
     TxnRequest,
 )
-from vard_http.v3.pb.protobuf import Message, encode
+from vard_http.pb.protobuf import Message, encode
+from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.mvcc.batches import KIND_BATCH, WRITE_TYPES
+from vard_http.statemachine.mvcc.commands import KIND_V3, encode_command
+from vard_http.statemachine.mvcc.old_batches import KIND_PUTS, KIND_SWAPS
+from vard_http.statemachine.mvcc.sliced_txn import KIND_TXN
+from vard_http.statemachine.mvcc.store import MvccStore
 
 _key = st.sampled_from((b"a", b"b", b"ab", b"\0", b"\xff", b""))
 _end = st.sampled_from((b"", b"", b"c", b"\0", b"a"))

@@ -22,10 +22,7 @@ from tests.unit.storage.builders import entries
 from vard_http.backup import TransferError
 from vard_http.backup.archive import ArchiveReader, write_archive
 from vard_http.statemachine import ServerMachine, UnknownCommand
-from vard_http.statemachine.vard_sessions import ClientRequest
-from vard_http.storage.codec import decode_configuration, decode_entries
-from vard_http.storage.codec import encode as encode_entries
-from vard_http.v2.store import (
+from vard_http.statemachine.v2 import (
     CompareAndDelete,
     CompareAndSwap,
     Create,
@@ -38,6 +35,9 @@ from vard_http.v2.store import (
     Sync,
     Update,
 )
+from vard_http.statemachine.vard_sessions import ClientRequest
+from vard_http.storage.codec import decode_configuration, decode_entries
+from vard_http.storage.codec import encode as encode_entries
 
 _path = st.sampled_from((b"/1", b"/1/a", b"/1/a/b", b"/", b"/0/x", b"/1/keys/3", b"/1/\xff", b"a"))
 _value = st.binary(max_size=5)

@@ -24,9 +24,9 @@ from vard_http.backup.etcd.messages import EtcdSnapshot, Position, SnapshotFile,
 from vard_http.backup.etcd.requests import replay_log
 from vard_http.backup.etcd.snapshot import restore_snapshot
 from vard_http.backup.etcd.wal import read_wal, wal_files
-from vard_http.v2.store import Store
-from vard_http.v3.mvcc.apply import V3Applier
-from vard_http.v3.pb.protobuf import decode
+from vard_http.pb.protobuf import decode
+from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.v2 import Store
 
 _ROOT = Path(tempfile.mkdtemp(prefix="vard-http-fuzz-"))
 atexit.register(shutil.rmtree, _ROOT, ignore_errors=True)

@@ -25,9 +25,9 @@ from vard_http.httpapi.keys import keys
 from vard_http.net import BrokenBody, ConnectionLimiter, Http1Connection
 from vard_http.net.http1_writer import State
 from vard_http.server.routes import PROCESS_ROUTES, REPLICA_ROUTES, V2_AUTH_ROUTES, V2_ROUTES
-from vard_http.v2.api import execution
-from vard_http.v2.api.keys import KeysRequest, wants_form
-from vard_http.v2.api.request import Response
+from vard_http.v2 import execution
+from vard_http.v2.keys import KeysRequest, wants_form
+from vard_http.web.request import Response
 
 MAX_WATCHES = 8
 """This bounds the watches of one input, which has only a few requests."""

@@ -11,10 +11,10 @@ from vard_http.replica.quota import Quota
 from vard_http.replica.reads import ReadCallback
 from vard_http.replica.settings import ReplicaSettings
 from vard_http.statemachine import ServerMachine
+from vard_http.statemachine.v2 import Command
 from vard_http.storage import FreeSpace
-from vard_http.v2.api.backend import MemberBackend
-from vard_http.v2.api.service import Service
-from vard_http.v2.store import Command
+from vard_http.v2.backend import MemberBackend
+from vard_http.v2.service import Service
 
 NOW = 1_700_000_000 * 1_000_000_000
 

@@ -16,7 +16,7 @@ from tests.unit.vard.support import ALICE, BOB, FakeVardClient, framed
 from vard_http.net import ConnectionLimiter
 from vard_http.replica import ServerReplica
 from vard_http.replica.callbacks import Callback
-from vard_http.v2.store import Command
+from vard_http.statemachine.v2 import Command
 from vard_http.vard import VardServer
 from vard_http.vard.codec import MAX_FRAME_BYTES
 

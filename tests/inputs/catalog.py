@@ -4,7 +4,7 @@ import functools
 from typing import NamedTuple
 
 from vard_http.embed import Server
-from vard_http.v3.pb import administration, messages
+from vard_http.pb import administration, messages
 
 STREAM_REQUESTS = {
     "/etcdserverpb.KV/RangeStream": messages.RangeRequest,

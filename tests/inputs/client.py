@@ -12,8 +12,8 @@ from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.wire import Incoming, ReadTimeout
 from tests.inputs.catalog import MAY_BLOCK
 from tests.inputs.values import text
-from vard_http.v3.pb import administration as pb
-from vard_http.v3.pb.protobuf import encode
+from vard_http.pb import administration as pb
+from vard_http.pb.protobuf import encode
 
 PASSWORD = "password"
 

@@ -9,7 +9,7 @@ from tests.harness.wire import FORM
 from tests.inputs.catalog import MAY_BLOCK, catalog
 from tests.inputs.values import text
 from vard_http.httpapi.history_queries import HistoryQuery
-from vard_http.insight import reports
+from vard_http.monitoring.reports import messages as reports
 from vard_http.v3.rpc.json_paths import PATHS
 
 REPORTS = {

@@ -11,9 +11,9 @@ from tests.harness.processes import Server
 from tests.inputs.client import PASSWORD, Client, check_status
 from tests.inputs.http_requests import HttpRequest
 from tests.inputs.values import SET_TITLE, text
-from vard_http.v3.pb import administration as admin
-from vard_http.v3.pb import messages as pb
-from vard_http.v3.pb.protobuf import decode
+from vard_http.pb import administration as admin
+from vard_http.pb import messages as pb
+from vard_http.pb.protobuf import decode
 
 SNAPSHOT_COUNT = 30
 

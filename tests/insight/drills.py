@@ -26,8 +26,8 @@ from tests.ctl.in_process import run_with_environment
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.insight.support import eventually, send
 from vard_http.client import AsyncClient
-from vard_http.health import rules
-from vard_http.health.poll import Observer, Prober
+from vard_http.monitoring.diagnosis import rules
+from vard_http.monitoring.diagnosis.poll import Observer, Prober
 
 ALERTS_FILE = Path(__file__).parents[2] / "config" / "prometheus" / "alerts.yml"
 ALERTS = {

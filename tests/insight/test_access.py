@@ -12,7 +12,7 @@ from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.insight.support import b64, enable_v3_auth, report, send, unb64, v3_client
 from vard_http.client.v3 import accounts
 from vard_http.embed import Cluster, Server
-from vard_http.insight import endpoints
+from vard_http.monitoring.reports import endpoints
 
 pytestmark = pytest.mark.smoke
 

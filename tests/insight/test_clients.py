@@ -21,8 +21,8 @@ from tests.insight.support import (
     v3_client,
 )
 from vard_http.embed import Cluster, Server
-from vard_http.v3.pb import messages as pb
-from vard_http.v3.pb.protobuf import encode
+from vard_http.pb import messages as pb
+from vard_http.pb.protobuf import encode
 
 pytestmark = pytest.mark.smoke
 

@@ -18,8 +18,8 @@ from tests.insight.support import eventually, report, send, v2_client, v3_client
 from vard_http.backup.directory import BackupDirectory
 from vard_http.client import ClientError
 from vard_http.embed import Cluster, Server
-from vard_http.health import rules
-from vard_http.insight import statistics
+from vard_http.monitoring.diagnosis import rules
+from vard_http.monitoring.reports import statistics
 from vard_http.replica import replica
 from vard_http.storage.log import LogTable
 from vard_http.v3.services import hash_check

@@ -12,8 +12,8 @@ import pytest
 
 from vard_http.backup.archive import Content
 from vard_http.backup.stopped_member import read_member
+from vard_http.statemachine.v2 import Store
 from vard_http.storage.database import Database
-from vard_http.v2.store import Store
 
 
 class Crashes:

@@ -15,8 +15,8 @@ from tests.unit.replica.support import (
     wait_until_ready,
 )
 from vard_http.replica import ServerReplica
+from vard_http.statemachine.v2 import Event
 from vard_http.storage import exists, open_storage
-from vard_http.v2.store import Event
 
 
 async def send_raw(port: int, data: bytes) -> bytes:

@@ -26,9 +26,9 @@ from tests.unit.replica.support import (
 from tests.unit.v2.store.support import NOW, SECOND, watch
 from vard_http.raft import AppendEntries, AppendEntriesReply, Entry, HardState
 from vard_http.replica import ServerReplica
+from vard_http.statemachine.v2 import CompareAndSwap, Create, Event, Store, StoreError, apply
+from vard_http.statemachine.v2.event_history import MAX_HISTORY_EVENTS
 from vard_http.storage import Storage
-from vard_http.v2.store import CompareAndSwap, Create, Event, Store, StoreError, apply
-from vard_http.v2.store.event_history import MAX_HISTORY_EVENTS
 
 
 def busy_store(events: int) -> Store:

@@ -35,8 +35,8 @@ from vard_http.raft import (
     SnapshotMeta,
 )
 from vard_http.raft.messages import ReadIndex, RequestVote, RequestVoteReply
+from vard_http.statemachine.v2 import Event
 from vard_http.storage import open_storage
-from vard_http.v2.store import Event
 
 
 async def test_vard_an_empty_snapshot_stops_the_node(tmp_path: Path) -> None:

@@ -23,11 +23,11 @@ from tests.unit.v3.support import headers, message, server_of
 from vard_http.httpapi.handler import ClientHandler
 from vard_http.net import RequestHandler
 from vard_http.net.http2_frames import DATA, END_HEADERS, END_STREAM, HEADERS, WINDOW_UPDATE, frame
+from vard_http.pb.messages import Compare, PutRequest, RangeRequest
+from vard_http.pb.protobuf import Message
 from vard_http.raft import Settings
 from vard_http.replica import ServerReplica
 from vard_http.storage import Storage
-from vard_http.v3.pb.messages import Compare, PutRequest, RangeRequest
-from vard_http.v3.pb.protobuf import Message
 
 BUDGET: Final = Path(__file__).with_name("budget.json")
 REQUESTS: Final = 1280

@@ -12,8 +12,8 @@ import pytest
 import structlog
 
 from vard_http.config import load
-from vard_http.logger import Logger
-from vard_http.logs import Level, configure, set_level
+from vard_http.config.log.setup import Level, configure, set_level
+from vard_http.util.logger import Logger
 
 CAPNSLOG = r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d{6} %s \| %s: %s"
 

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from vard_http.config.log_rotation import parse_log_rotation
-from vard_http.rotating_file import RotatingFile
+from vard_http.config.log.rotating_file import RotatingFile
+from vard_http.config.log.rotation import parse_log_rotation
 
 NOW = datetime(2026, 1, 31, 12, tzinfo=UTC)
 FIRST = "etcd-2026-01-31T12-00-00.000.log"

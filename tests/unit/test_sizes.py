@@ -3,9 +3,9 @@
 import sqlite3
 from contextlib import closing
 
-from vard_http import sizes
 from vard_http.config import load
 from vard_http.peer import handshake
+from vard_http.util import sizes
 
 
 def test_each_limit_leaves_room_for_the_one_before():

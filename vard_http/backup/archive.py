@@ -17,14 +17,20 @@ from typing import BinaryIO, Final
 import msgspec
 
 from vard_http.backup.errors import TransferError
-from vard_http.files import atomic_write
 from vard_http.gocompat.encoding import KEYS_PREFIX
-from vard_http.sizes import MAX_MESSAGE_BYTES
 from vard_http.statemachine import ServerMachine
 from vard_http.statemachine.appliers import chunk_kind, decode_chunk
-from vard_http.v2.store import Directory, Node, Store, StoreSnapshotError, encode_store_snapshot
-from vard_http.v3.mvcc.apply import V3Applier
-from vard_http.v3.mvcc.snapshot import snapshot_applied_index
+from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.mvcc.snapshot import snapshot_applied_index
+from vard_http.statemachine.v2 import (
+    Directory,
+    Node,
+    Store,
+    StoreSnapshotError,
+    encode_store_snapshot,
+)
+from vard_http.util.files import atomic_write
+from vard_http.util.sizes import MAX_MESSAGE_BYTES
 
 MAGIC: Final = b"vard-http backup\n"
 VERSIONS: Final = (1, 2)

@@ -23,8 +23,8 @@ from vard_http.backup.target_directory import prepare_target
 from vard_http.client import Client, ClientError
 from vard_http.config.identity import format_id
 from vard_http.gocompat.govalues import parse_duration, parse_unsigned
+from vard_http.statemachine.v2 import CommandError, StoreSnapshotError
 from vard_http.storage import StorageError
-from vard_http.v2.store import CommandError, StoreSnapshotError
 
 _DEFAULT_ENDPOINT: Final = "http://127.0.0.1:2379"
 _EXIT_INTERRUPTED: Final = 130

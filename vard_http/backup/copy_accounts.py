@@ -13,8 +13,8 @@ from vard_http.backup.errors import TransferError
 from vard_http.backup.etcd.bbolt import DatabaseReader
 from vard_http.backup.v3_server import V3Server
 from vard_http.client.v3 import Refused
-from vard_http.v3.pb.administration import User
-from vard_http.v3.pb.protobuf import DecodeError, decode
+from vard_http.pb.administration import User
+from vard_http.pb.protobuf import DecodeError, decode
 
 MAX_PASSES: Final = 10
 

@@ -20,8 +20,8 @@ from typing import Final, NamedTuple
 from vard_http.backup.archive import ArchiveReader
 from vard_http.backup.errors import TransferError
 from vard_http.config.identity import format_id
-from vard_http.files import fsync_directory
-from vard_http.logger import Logger
+from vard_http.util.files import fsync_directory
+from vard_http.util.logger import Logger
 
 log = Logger("backup")
 

@@ -25,8 +25,7 @@ from vard_http.raft import Configuration, HardState, SnapshotMeta
 from vard_http.replica.start import resolve_address
 from vard_http.statemachine.appliers import chunk_kind
 from vard_http.statemachine.members import raft_attributes
-from vard_http.storage import Identity, StorageError, open_storage
-from vard_http.v2.store import (
+from vard_http.statemachine.v2 import (
     CommandError,
     Directory,
     Node,
@@ -35,6 +34,7 @@ from vard_http.v2.store import (
     StoreSnapshotError,
     encode_store_snapshot,
 )
+from vard_http.storage import Identity, StorageError, open_storage
 
 _DEFAULT_PEER_URL: Final = "http://localhost:2380"
 """A single-member cluster gets this peer URL."""

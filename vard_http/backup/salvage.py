@@ -17,12 +17,12 @@ from vard_http.backup.tree import printable_path
 from vard_http.statemachine import ServerMachine, UnknownCommand, replay
 from vard_http.statemachine.appliers import chunk_kind, decode_chunk
 from vard_http.statemachine.key_history import HistoryApplier
+from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.mvcc.snapshot import snapshot_applied_index
+from vard_http.statemachine.mvcc.store import state_metadata, uncompacted_revisions
+from vard_http.statemachine.v2 import encode_store_snapshot
+from vard_http.statemachine.v2.salvage import salvage_store_snapshot
 from vard_http.storage.salvage.remains import Remains, SnapshotRemains, open_remains
-from vard_http.v2.store import encode_store_snapshot
-from vard_http.v2.store.salvage import salvage_store_snapshot
-from vard_http.v3.mvcc.apply import V3Applier
-from vard_http.v3.mvcc.snapshot import snapshot_applied_index
-from vard_http.v3.mvcc.store import state_metadata, uncompacted_revisions
 
 _V3_KIND: Final = V3Applier.kinds[0]
 _EFFECT: Final = "may be missing, have an older value, or be back after a deletion"

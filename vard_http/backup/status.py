@@ -3,7 +3,7 @@
 import sys
 from typing import Final
 
-from vard_http.terminal import escape_controls
+from vard_http.util.terminal import escape_controls
 
 _ERASE_LINE: Final = "\r\x1b[K"
 """A carriage return, followed by the ANSI sequence "erase to the end of the line"."""

@@ -10,11 +10,11 @@ from vard_http.backup.archive import Content
 from vard_http.backup.errors import TransferError
 from vard_http.statemachine import ServerMachine, UnknownCommand, replay
 from vard_http.statemachine.key_history import HistoryApplier
+from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.v2.auth_json import encode_user
+from vard_http.statemachine.v2.auth_model import ROOT, User
+from vard_http.statemachine.v2.auth_store import USERS_PATH
 from vard_http.storage import open_storage
-from vard_http.v2.store.auth_json import encode_user
-from vard_http.v2.store.auth_model import ROOT, User
-from vard_http.v2.store.auth_store import USERS_PATH
-from vard_http.v3.mvcc.apply import V3Applier
 
 _BCRYPT_MAX_PASSWORD_BYTES: Final = 72
 _BCRYPT_COST: Final = 10

@@ -3,7 +3,8 @@
 The code is now in authorization.py, base.py and tls.py.
 """
 
-from vard_http.client import authorization, base, tls
+from vard_http.client import authorization, base
+from vard_http.dial import tls
 
 Asking = base.BaseClient
 BlockingAsking = base.BlockingBaseClient

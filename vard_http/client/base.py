@@ -21,7 +21,7 @@ from vard_http.client.mirror import AsyncMirror, Mirror
 from vard_http.client.requests import Call, Request
 from vard_http.client.streams import EventSource, stream_method
 from vard_http.client.sync import Asynchronous, Blocking, ClientResource
-from vard_http.client.tls import Tls
+from vard_http.dial.tls import Tls
 
 T = TypeVar("T")
 

@@ -20,11 +20,11 @@ from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
 from vard_http.client.compat import renamed_keywords
-from vard_http.client.dialing import create_connection
 from vard_http.client.exchange import Attempt, Failure, Listen, Open, Operation, Outcome, Step
 from vard_http.client.model import Response
-from vard_http.client.sockets import KEEPALIVE
-from vard_http.client.tls import SYSTEM_TLS
+from vard_http.dial.dialing import create_connection
+from vard_http.dial.sockets import KEEPALIVE
+from vard_http.dial.tls import SYSTEM_TLS
 
 T = TypeVar("T")
 

@@ -35,9 +35,9 @@ from vard_http.client.operations import Client as Client
 from vard_http.client.queueing import Leader as Leader
 from vard_http.client.streams import AsyncWatch as AsyncWatch
 from vard_http.client.streams import Watch as Watch
-from vard_http.client.tls import Tls as Tls
 from vard_http.client.watching import Item as Item
 from vard_http.client.watching import Resync as Resync
+from vard_http.dial.tls import Tls as Tls
 
 # isort: split
 # `import vard_http.client` has always made these modules available as attributes.

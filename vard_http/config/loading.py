@@ -12,8 +12,8 @@ from dataclasses import replace
 from types import MappingProxyType
 from typing import Any
 
-from vard_http.claim import claim_of
 from vard_http.config import environment, table
+from vard_http.config.claim import claim_of
 from vard_http.config.model import Config
 from vard_http.config.setting import (
     FLAG_SYNTAX_EXIT_CODE,
@@ -29,7 +29,7 @@ from vard_http.config.table import ETCD_SETTINGS
 from vard_http.config.validation import collect_warnings, may_be_proxy, validate
 from vard_http.config.vard_flags import translate_vard_flags
 from vard_http.gocompat.govalues import parse_bool, quote
-from vard_http.sizes import MAX_REQUEST_BYTES_CEILING
+from vard_http.util.sizes import MAX_REQUEST_BYTES_CEILING
 
 _DEFAULTS = Config()
 

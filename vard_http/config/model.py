@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from vard_http.config.log_rotation import LogRotation
+from vard_http.config.log.rotation import LogRotation
 from vard_http.config.table import ETCD_SETTINGS
 
 MAX_REQUEST_BYTES = int(ETCD_SETTINGS["max-request-bytes"].default)

@@ -8,7 +8,7 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Any, Final, Generic, TypeVar
 
-from vard_http.config.log_rotation import parse_log_rotation
+from vard_http.config.log.rotation import parse_log_rotation
 from vard_http.config.urls import MAX_PORT, parse_client_urls, parse_urls, split_host_port
 from vard_http.gocompat.govalues import (
     parse_bool,

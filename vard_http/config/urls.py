@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Sequence
 from urllib.parse import quote as percent_encode
 
 from vard_http.gocompat.govalues import quote
-from vard_http.sizes import MAX_PEER_URLS_BYTES
+from vard_http.util.sizes import MAX_PEER_URLS_BYTES
 
 MAX_PORT = 65535
 

@@ -19,7 +19,7 @@ from vard_http.config.urls import (
     split_host_port,
 )
 from vard_http.gocompat.govalues import quote
-from vard_http.sizes import MAX_REQUEST_BYTES_CEILING
+from vard_http.util.sizes import MAX_REQUEST_BYTES_CEILING
 
 MAX_ELECTION_TIMEOUT_MS = 50_000
 """etcd rejects longer election timeouts."""

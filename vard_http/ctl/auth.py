@@ -11,7 +11,7 @@ from vard_http.ctl.goflags import GoGroup
 from vard_http.ctl.options import exact_arguments, no_arguments, positional
 from vard_http.ctl.v2.accounts import V2Accounts
 from vard_http.ctl.v3.accounts import V3Accounts
-from vard_http.terminal import escape_name
+from vard_http.util.terminal import escape_name
 
 _pass_accounts = pass_backend(V2Accounts, V3Accounts)
 _parse_user_name = exact_arguments("Please provide a username")

@@ -1,4 +1,4 @@
-"""This module implements `vardctl check`, which prints the findings of `vard_http.health`."""
+"""This module implements `vardctl check`, which prints the findings of `vard_http.monitoring.diagnosis`."""
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -12,8 +12,14 @@ from vard_http.ctl.goflags import GoCommand
 from vard_http.ctl.options import output_option
 from vard_http.ctl.probe import run_with_prober
 from vard_http.ctl.session import Session, pass_session
-from vard_http.health.poll import observe_cluster
-from vard_http.health.rules import Finding, Level, findings_to_json, run_checks, worst_level
+from vard_http.monitoring.diagnosis.poll import observe_cluster
+from vard_http.monitoring.diagnosis.rules import (
+    Finding,
+    Level,
+    findings_to_json,
+    run_checks,
+    worst_level,
+)
 
 _LEVEL_STYLES: Final = {Level.OK: "green", Level.WARN: "bold yellow", Level.FAIL: "bold red"}
 

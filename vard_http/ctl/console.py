@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from vard_http.client import ApiError, ClientError, ClusterUnavailable, RaftInternal, v3
-from vard_http.terminal import escape_controls, write
+from vard_http.util.terminal import escape_controls, write
 
 if TYPE_CHECKING:
     from rich.console import Console

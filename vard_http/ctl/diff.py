@@ -15,7 +15,7 @@ from vard_http.ctl.completion import complete_key
 from vard_http.ctl.console import ExitCode, command_error, echo_error
 from vard_http.ctl.goflags import parse_seconds
 from vard_http.ctl.keyspace import Keyspace, KeyState, Moment
-from vard_http.terminal import Styled, write
+from vard_http.util.terminal import Styled, write
 
 _LINE_COLOURS: Final = {"+": "green", "-": "red"}
 

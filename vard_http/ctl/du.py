@@ -12,8 +12,8 @@ from vard_http.ctl.formatting import format_filled_columns, format_table, shorte
 from vard_http.ctl.options import output_option
 from vard_http.ctl.reports import KEY_COLUMNS, fetch_report, format_name, to_json
 from vard_http.ctl.session import Session, pass_session
-from vard_http.health.units import UNKNOWN, format_size
-from vard_http.insight.reports import (
+from vard_http.monitoring.diagnosis.units import UNKNOWN, format_size
+from vard_http.monitoring.reports.messages import (
     MAX_DEPTH,
     MAX_LARGEST_KEYS,
     MAX_ROWS,

@@ -17,7 +17,7 @@ from vard_http.ctl.subtree import Source
 from vard_http.ctl.transfer import Transfer
 from vard_http.ctl.v2.transfer import V2Transfer
 from vard_http.ctl.v3.transfer import V3Transfer
-from vard_http.files import atomic_write
+from vard_http.util.files import atomic_write
 
 
 @click.command()

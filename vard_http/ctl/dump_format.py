@@ -11,7 +11,7 @@ import yaml
 
 from vard_http.backup.tree import Tree, TreeEntry, clean_path, is_within, parents, printable_path
 from vard_http.ctl.formatting import encode_field
-from vard_http.files import to_utf8
+from vard_http.util.files import to_utf8
 
 try:
     from yaml import CBaseLoader as _BaseLoader

@@ -23,7 +23,7 @@ from vard_http.ctl.console import (
 from vard_http.ctl.formatting import ELLIPSIS, encode_field, output_width, shorten
 from vard_http.ctl.objects import binary_object_label
 from vard_http.ctl.session import Session, pass_session
-from vard_http.terminal import Styled, write
+from vard_http.util.terminal import Styled, write
 
 _MIN_VALUE_COLUMNS: Final = 20
 

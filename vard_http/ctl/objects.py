@@ -5,10 +5,10 @@ from typing import TYPE_CHECKING
 from vard_http.backup.tree import printable_path
 from vard_http.client.requests import raw
 from vard_http.ctl.formatting import shorten
-from vard_http.health.units import format_size
+from vard_http.monitoring.diagnosis.units import format_size
 
 if TYPE_CHECKING:
-    from vard_http.kubernetes import StoredObject
+    from vard_http.pb.kubernetes import StoredObject
 
 
 def object_in(value: bytes) -> "StoredObject | None":
@@ -16,7 +16,7 @@ def object_in(value: bytes) -> "StoredObject | None":
     # Kubernetes starts protobuf and encrypted values with "k8s", and its JSON has an apiVersion.
     if not (value.startswith(b"k8s") or (value.startswith(b"{") and b'"apiVersion"' in value)):
         return None
-    from vard_http.kubernetes import describe  # this is slow to import and rarely needed
+    from vard_http.pb.kubernetes import describe  # this is slow to import and rarely needed
 
     return describe(value)
 

@@ -1,4 +1,4 @@
-"""This module connects `status`, `check` and `top` to the polling code in `vard_http.health`."""
+"""This module connects `status`, `check` and `top` to the polling code in `vard_http.monitoring.diagnosis`."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -7,8 +7,8 @@ from typing import TypeVar
 from vard_http.client import AsyncClient
 from vard_http.ctl.console import ExitCode, command_error
 from vard_http.ctl.session import Session
-from vard_http.health.poll import Observer, Prober
-from vard_http.health.snapshot import ClusterSnapshot
+from vard_http.monitoring.diagnosis.poll import Observer, Prober
+from vard_http.monitoring.diagnosis.snapshot import ClusterSnapshot
 
 T = TypeVar("T")
 

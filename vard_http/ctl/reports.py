@@ -1,20 +1,20 @@
-"""This module requests the reports of `vard_http.insight`, and formats what they have in common."""
+"""This module requests the reports of `vard_http.monitoring.reports`, and formats what they have in common."""
 
 from http import HTTPStatus
 from typing import Any, Final, TypeVar
 
 import msgspec
 
-from vard_http.accounting.model import Client
-from vard_http.accounting.prefixes import end_of
 from vard_http.client import ApiError, ClientError, Response
 from vard_http.client.model import raise_for_status
 from vard_http.client.requests import JSON, Call, Request, raw
 from vard_http.ctl.console import echo_error
 from vard_http.ctl.formatting import encode_field, shorten
 from vard_http.ctl.session import Session
-from vard_http.health.units import UNKNOWN
-from vard_http.insight.reports import ClusterReport, Query
+from vard_http.monitoring.diagnosis.units import UNKNOWN
+from vard_http.monitoring.reports.messages import ClusterReport, Query
+from vard_http.web.accounting.model import Client
+from vard_http.web.accounting.prefixes import end_of
 
 R = TypeVar("R")
 

@@ -1,11 +1,11 @@
-"""This module makes rich's tables and progress bars escape text as `vard_http.terminal` does."""
+"""This module makes rich's tables and progress bars escape text as `vard_http.util.terminal` does."""
 
 from collections.abc import Iterable
 
 from rich.console import Console, ConsoleOptions, RenderableType
 from rich.segment import Segment
 
-from vard_http.terminal import escape_controls
+from vard_http.util.terminal import escape_controls
 
 
 class EscapingConsole(Console):

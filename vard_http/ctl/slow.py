@@ -5,7 +5,6 @@ from typing import Final
 import click
 import msgspec
 
-from vard_http.accounting.slow import MAX_LISTED_REQUESTS, SlowRequest
 from vard_http.ctl.console import echo, echo_json
 from vard_http.ctl.formatting import format_filled_columns, format_time
 from vard_http.ctl.options import output_option
@@ -19,8 +18,9 @@ from vard_http.ctl.reports import (
     to_json,
 )
 from vard_http.ctl.session import Session, pass_session
-from vard_http.health.units import format_seconds, format_size
-from vard_http.insight.reports import SlowQuery, SlowReport
+from vard_http.monitoring.diagnosis.units import format_seconds, format_size
+from vard_http.monitoring.reports.messages import SlowQuery, SlowReport
+from vard_http.web.accounting.slow import MAX_LISTED_REQUESTS, SlowRequest
 
 _HEADER: Final = (
     *("TIME", "MEMBER", "TOOK", "QUEUE", "CONSENSUS", "DISK", "READ", "SEND"),

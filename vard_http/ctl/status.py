@@ -14,10 +14,10 @@ from vard_http.ctl.formatting import column_widths, format_row
 from vard_http.ctl.goflags import GO_DURATION
 from vard_http.ctl.probe import poll_once, run_with_prober
 from vard_http.ctl.session import Session, pass_session
-from vard_http.health.metrics import ApiMetrics
-from vard_http.health.poll import Observer, Prober
-from vard_http.health.snapshot import ClusterSnapshot, PollFailure, Sample
-from vard_http.health.units import UNKNOWN, format_rate, format_seconds, format_size
+from vard_http.monitoring.diagnosis.metrics import ApiMetrics
+from vard_http.monitoring.diagnosis.poll import Observer, Prober
+from vard_http.monitoring.diagnosis.snapshot import ClusterSnapshot, PollFailure, Sample
+from vard_http.monitoring.diagnosis.units import UNKNOWN, format_rate, format_seconds, format_size
 
 UNREACHABLE: Final = "unreachable"
 

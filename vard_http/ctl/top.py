@@ -11,7 +11,6 @@ import click
 from rich.live import Live
 from rich.text import Text
 
-from vard_http.accounting.traffic import MAX_WINDOW_SECONDS
 from vard_http.client import ClientError
 from vard_http.ctl.console import (
     CommandError,
@@ -36,9 +35,15 @@ from vard_http.ctl.reports import (
 )
 from vard_http.ctl.session import Session, pass_session
 from vard_http.ctl.status import UNREACHABLE, format_table
-from vard_http.health.snapshot import ClusterSnapshot, Sample
-from vard_http.health.units import UNKNOWN, format_rate, format_size
-from vard_http.insight.reports import MAX_TRAFFIC_ROWS, TrafficQuery, TrafficReport, TrafficRow
+from vard_http.monitoring.diagnosis.snapshot import ClusterSnapshot, Sample
+from vard_http.monitoring.diagnosis.units import UNKNOWN, format_rate, format_size
+from vard_http.monitoring.reports.messages import (
+    MAX_TRAFFIC_ROWS,
+    TrafficQuery,
+    TrafficReport,
+    TrafficRow,
+)
+from vard_http.web.accounting.traffic import MAX_WINDOW_SECONDS
 
 _MIN_INTERVAL_SECONDS: Final = 0.1
 

@@ -20,7 +20,7 @@ from vard_http.ctl.formatting import output_width
 from vard_http.ctl.keyspace import Keyspace
 from vard_http.ctl.objects import preview
 from vard_http.ctl.options import optional_value_option
-from vard_http.terminal import Styled, write
+from vard_http.util.terminal import Styled, write
 
 _MIN_VALUE_COLUMNS: Final = 10
 

@@ -18,7 +18,12 @@ from vard_http.ctl.reports import (
     to_json,
 )
 from vard_http.ctl.session import Session, pass_session
-from vard_http.insight.reports import MAX_ROWS, WatcherGroup, WatchersQuery, WatchersReport
+from vard_http.monitoring.reports.messages import (
+    MAX_ROWS,
+    WatcherGroup,
+    WatchersQuery,
+    WatchersReport,
+)
 
 _HEADER: Final = ("BEHIND", "STATE", "COUNT", "MEMBER", "API", "RANGE", *CLIENT_HEADER)
 

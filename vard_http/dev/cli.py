@@ -12,7 +12,7 @@ import msgspec
 from vard_http.dev.commands import LEVELS
 from vard_http.dev.plan import MAX_NODES, PORTS_PER_NODE, PlanError, reserve
 from vard_http.dev.session import Session, on_signals
-from vard_http.terminal import write
+from vard_http.util.terminal import write
 
 
 @click.command(

@@ -32,8 +32,8 @@ from vard_http.dev.plan import Plan
 from vard_http.dev.view import ClusterView, Process
 from vard_http.dev.writer import KEY, WRITES_PER_SECOND, Writer
 from vard_http.embed.links import LinkProxy
-from vard_http.health.metrics import RaftStatus
-from vard_http.terminal import Styled, write
+from vard_http.monitoring.diagnosis.metrics import RaftStatus
+from vard_http.util.terminal import Styled, write
 
 COLOURS: Final = (
     "cyan",

@@ -12,7 +12,7 @@ from typing import Final
 
 from vard_http.dev.plan import Endpoint, Plan
 from vard_http.embed.link_matrix import LinkMatrix
-from vard_http.health.metrics import RaftStatus
+from vard_http.monitoring.diagnosis.metrics import RaftStatus
 
 # These match the two log formats, and the member IDs in log lines.
 _CAPNSLOG: Final = re.compile(r"\d{4}-\d\d-\d\d (\d\d:\d\d:\d\d\.\d{3})\d* ([A-Z]) \| (.*)")

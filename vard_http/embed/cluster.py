@@ -21,8 +21,8 @@ from vard_http.embed.run import Run
 from vard_http.embed.server import Server
 from vard_http.embed.settings import Settings
 from vard_http.embed.threads import LoopThread, call_in_thread
-from vard_http.files import atomic_write
 from vard_http.replica import ServerReplica
+from vard_http.util.files import atomic_write
 
 ELECTION_WAIT_SECONDS: Final = 60.0
 """Waiting for a leader fails after this long."""

@@ -4,10 +4,10 @@ import asyncio
 from concurrent.futures import Future
 
 from vard_http.config import Config
-from vard_http.logger import Logger
-from vard_http.logs import embedded_log
+from vard_http.config.log.setup import embedded_log
 from vard_http.replica import StartError
 from vard_http.server.member import Member
+from vard_http.util.logger import Logger
 
 log = Logger("embed")
 

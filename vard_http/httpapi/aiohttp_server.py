@@ -16,10 +16,10 @@ from aiohttp.typedefs import Handler
 
 from vard_http.httpapi.aiohttp_io import ON_FRAME, head_size
 from vard_http.httpapi.app import HANDLER_ARGS, PEER_NAMES, Member, create_app
-from vard_http.logger import Logger
 from vard_http.net import BoundSocket, ConnectionLimiter, serve
 from vard_http.net.handler import HEAD_TIMEOUT_SECONDS
 from vard_http.net.tls import TlsContexts, peer_common_names
+from vard_http.util.logger import Logger
 
 log = Logger("wire")
 

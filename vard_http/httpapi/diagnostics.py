@@ -9,8 +9,9 @@ from typing import Final
 
 import orjson
 
-from vard_http.claim import Claim, claim_of
+from vard_http.config.claim import Claim, claim_of
 from vard_http.config.identity import format_id
+from vard_http.config.log.setup import Level, set_level
 from vard_http.config.table import without_secrets
 from vard_http.gocompat.formatting import (
     format_duration,
@@ -18,19 +19,18 @@ from vard_http.gocompat.formatting import (
     format_local_time,
 )
 from vard_http.gocompat.gojson import decode_first_value, object_fields, string_or
-from vard_http.logger import Logger
-from vard_http.logs import Level, set_level
 from vard_http.raft import NOBODY, Raft
 from vard_http.replica import Latency, Rate
 from vard_http.statemachine import Cluster
-from vard_http.v2.api.request import (
+from vard_http.util.logger import Logger
+from vard_http.v2.service import Service
+from vard_http.web.request import (
     CONTENT_JSON,
     JSON,
     Request,
     Response,
     message_response,
 )
-from vard_http.v2.api.service import Service
 
 log = Logger("api")
 

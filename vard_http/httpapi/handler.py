@@ -12,7 +12,6 @@ from vard_http.httpapi import routing
 from vard_http.httpapi.keys import keys, start_watch
 from vard_http.httpapi.routing import Match, Resolver
 from vard_http.httpapi.streaming import is_streamed, send_stream
-from vard_http.logger import Logger
 from vard_http.net import (
     BadRequest,
     BrokenBody,
@@ -28,10 +27,11 @@ from vard_http.net.listeners import BoundSocket, serve
 from vard_http.net.tls import TlsContexts
 from vard_http.net.urls import UrlError
 from vard_http.net.websocket import accept_headers, wants_websocket
-from vard_http.v2.api.keys import KeysRequest, parse_keys_head
-from vard_http.v2.api.request import Credentials, Request, Response
-from vard_http.v2.api.route_table import Route
-from vard_http.v2.api.service import Service
+from vard_http.util.logger import Logger
+from vard_http.v2.keys import KeysRequest, parse_keys_head
+from vard_http.v2.service import Service
+from vard_http.web.request import Credentials, Request, Response
+from vard_http.web.route_table import Route
 
 log = Logger("api")
 

@@ -14,17 +14,17 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from vard_http.gocompat.encoding import KEYS_PREFIX
-from vard_http.httpapi.scans import read_when_storage_idle
 from vard_http.replica import ServerReplica
-from vard_http.v2.api.service import Service
-from vard_http.v2.store import Event, Node
-from vard_http.v3.mvcc.deferred import read_batches
-from vard_http.v3.mvcc.errors import StatusError
-from vard_http.v3.mvcc.key_history import V2, V3, Change, HistoryRules
-from vard_http.v3.mvcc.keyvalue import fields_of, key_of
-from vard_http.v3.mvcc.readers import Pause
-from vard_http.v3.mvcc.revisions import FIRST_REVISION, Revisions
-from vard_http.v3.mvcc.stamps import is_deletion, size_of
+from vard_http.statemachine.mvcc.deferred import read_batches
+from vard_http.statemachine.mvcc.errors import StatusError
+from vard_http.statemachine.mvcc.key_history import V2, V3, Change, HistoryRules
+from vard_http.statemachine.mvcc.keyvalue import fields_of, key_of
+from vard_http.statemachine.mvcc.readers import Pause
+from vard_http.statemachine.mvcc.revisions import FIRST_REVISION, Revisions
+from vard_http.statemachine.mvcc.stamps import is_deletion, size_of
+from vard_http.statemachine.v2 import Event, Node
+from vard_http.v2.service import Service
+from vard_http.web.scans import read_when_storage_idle
 
 VALUE_PREVIEW_BYTES: Final = 160
 """A list of changes shows this much of each value, unless whole values are requested."""

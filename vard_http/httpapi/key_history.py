@@ -15,12 +15,12 @@ from vard_http.httpapi.history_queries import (
     list_changes,
     values_at,
 )
-from vard_http.httpapi.scans import flush_history
 from vard_http.replica import await_callback
-from vard_http.v2.api.request import CONTENT_JSON, Request, Response, message_response, not_found
-from vard_http.v2.api.service import Service
-from vard_http.v2.store import StoreError, errors
-from vard_http.v3.mvcc.key_history import V2, V3
+from vard_http.statemachine.mvcc.key_history import V2, V3
+from vard_http.statemachine.v2 import StoreError, errors
+from vard_http.v2.service import Service
+from vard_http.web.request import CONTENT_JSON, Request, Response, message_response, not_found
+from vard_http.web.scans import flush_history
 
 _RANGE_PATH: Final = b"/v3/kv/range"
 _HEADERS: Final = ((b"Cache-Control", b"no-store"), CONTENT_JSON)

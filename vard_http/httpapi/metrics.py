@@ -19,12 +19,12 @@ from vard_http import __version__
 from vard_http.config import Config
 from vard_http.config.identity import format_id
 from vard_http.config.table import FEATURE_GATES
+from vard_http.pb.messages import AlarmType
 from vard_http.raft import NOBODY
 from vard_http.replica import Histogram, ServerReplica
-from vard_http.v2.api.request import Request, Response
-from vard_http.v2.api.service import Service
-from vard_http.v2.store import Store
-from vard_http.v3.pb.messages import AlarmType
+from vard_http.statemachine.v2 import Store
+from vard_http.v2.service import Service
+from vard_http.web.request import Request, Response
 
 if TYPE_CHECKING:
     from prometheus_client import Metric

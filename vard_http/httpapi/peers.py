@@ -8,17 +8,17 @@ import orjson
 
 from vard_http.config.identity import format_id
 from vard_http.httpapi.diagnostics import version_response
-from vard_http.httpapi.scans import scan
 from vard_http.net import BrokenBody, Cors, Head, RequestHandler, ResponseWriter
 from vard_http.replica import ServerReplica
-from vard_http.v2.api.request import (
+from vard_http.statemachine.mvcc.errors import StatusError
+from vard_http.web.request import (
     CONTENT_JSON,
     Response,
     method_not_allowed,
     not_found,
     plain_error,
 )
-from vard_http.v3.mvcc.errors import StatusError
+from vard_http.web.scans import scan
 
 MAX_POST_BODY_BYTES: Final = 1 << 20
 """Limits the body that another member may POST."""

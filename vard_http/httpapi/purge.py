@@ -11,16 +11,16 @@ import orjson
 from vard_http.replica import ReplicaError, await_callback
 from vard_http.replica.history_erasure import HistoryEraser
 from vard_http.statemachine import ApplierCommand, UnsupportedByCluster, purges
-from vard_http.v2.api.admin_access import require_administrator
-from vard_http.v2.api.request import (
+from vard_http.statemachine.mvcc.key_history import Purge
+from vard_http.v2.admin_access import require_administrator
+from vard_http.v2.service import Service
+from vard_http.web.request import (
     CONTENT_JSON,
     Request,
     Response,
     message_response,
     without_cors,
 )
-from vard_http.v2.api.service import Service
-from vard_http.v3.mvcc.key_history import Purge
 
 
 class _PurgeRequest(msgspec.Struct, forbid_unknown_fields=True):

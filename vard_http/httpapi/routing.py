@@ -21,9 +21,10 @@ from vard_http.net.urls import (
     split_target,
     without_port,
 )
-from vard_http.v2.api.keys import METHODS as KEYS_METHODS
-from vard_http.v2.api.keys import wants_form
-from vard_http.v2.api.request import (
+from vard_http.v2.keys import METHODS as KEYS_METHODS
+from vard_http.v2.keys import wants_form
+from vard_http.v2.service import Service
+from vard_http.web.request import (
     TOO_LARGE,
     Response,
     message_response,
@@ -32,8 +33,7 @@ from vard_http.v2.api.request import (
     plain_error,
     without_cors,
 )
-from vard_http.v2.api.route_table import Route
-from vard_http.v2.api.service import Service
+from vard_http.web.route_table import Route
 
 
 class Match(msgspec.Struct, frozen=True):

@@ -29,7 +29,6 @@ and a handler can hand one over to a WebSocket with `switch_protocols`.
 import asyncio
 from typing import Any, Final, cast
 
-from vard_http.logger import Logger
 from vard_http.net.addresses import remote_address
 from vard_http.net.body import BodyReader, BrokenBody
 from vard_http.net.charges import Charge
@@ -48,6 +47,7 @@ from vard_http.net.memory import LARGE_CALL_BYTES
 from vard_http.net.render import CONTINUE
 from vard_http.net.responses import Headers, Response, header_block
 from vard_http.net.tls import peer_common_names
+from vard_http.util.logger import Logger
 
 log = Logger("wire")
 

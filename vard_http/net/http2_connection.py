@@ -16,7 +16,6 @@ from functools import partial
 from time import monotonic
 from typing import Final, Protocol, cast
 
-from vard_http.logger import Logger
 from vard_http.net.addresses import join_host_port, remote_address
 from vard_http.net.handler import LARGE_WRITE_BYTES, RequestHandler
 from vard_http.net.http2 import (
@@ -35,6 +34,7 @@ from vard_http.net.http2_stalls import Stalls
 from vard_http.net.limits import ConnectionLimiter, UpgradedProtocol
 from vard_http.net.memory import CALL_OVERHEAD_BYTES, CHECK_INTERVAL_SECONDS
 from vard_http.net.tls import peer_common_names
+from vard_http.util.logger import Logger
 
 log = Logger("wire")
 

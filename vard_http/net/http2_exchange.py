@@ -10,7 +10,6 @@ import re
 from collections.abc import Callable
 from typing import Any, Final, Protocol
 
-from vard_http.logger import Logger
 from vard_http.net.charges import Charge
 from vard_http.net.handler import TOO_MANY_REQUESTS, WRITE_SLICE_BYTES, RequestHandler
 from vard_http.net.hpack import Field
@@ -26,6 +25,7 @@ from vard_http.net.http2_output import Stream
 from vard_http.net.http2_stalls import Stalls
 from vard_http.net.memory import CALL_OVERHEAD_BYTES, LARGE_CALL_BYTES, MemoryBudget
 from vard_http.net.responses import Response, header_pairs
+from vard_http.util.logger import Logger
 
 log = Logger("wire")
 

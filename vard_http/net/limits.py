@@ -6,10 +6,10 @@ from collections.abc import Iterator
 from typing import Final
 
 from vard_http.config import Config
-from vard_http.logger import Logger
 from vard_http.net.http2 import MAX_STREAMS
 from vard_http.net.memory import MIN_BUDGET_REQUESTS, Abortable, MemoryBudget
 from vard_http.net.outbox import Outbox
+from vard_http.util.logger import Logger
 
 log = Logger("wire")
 

@@ -18,8 +18,8 @@ from typing import Final, Protocol
 
 import msgspec
 
-from vard_http.logger import Logger
 from vard_http.net.charges import Charges
+from vard_http.util.logger import Logger
 
 log = Logger("wire")
 

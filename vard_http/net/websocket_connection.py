@@ -13,11 +13,11 @@ from wsproto.connection import Connection, ConnectionState, ConnectionType
 from wsproto.events import CloseConnection, Event, Message, Ping, TextMessage
 from wsproto.frame_protocol import CloseReason
 
-from vard_http.logger import Logger
 from vard_http.net.connection import LINGER_SECONDS
 from vard_http.net.handler import BODY_TIMEOUT_SECONDS
 from vard_http.net.limits import ConnectionLimiter, UpgradedProtocol
 from vard_http.net.websocket import WebSocket
+from vard_http.util.logger import Logger
 
 log = Logger("wire")
 

@@ -6,10 +6,10 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final, cast
 
-from vard_http.logger import Logger
 from vard_http.peer import handshake as hs
 from vard_http.peer.codec import FrameDecoder, FrameError
 from vard_http.raft.messages import AnyMessage
+from vard_http.util.logger import Logger
 
 log = Logger("transport")
 

@@ -15,11 +15,11 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import cast
 
-from vard_http.client.dialing import create_connection, split_url
-from vard_http.logger import Logger
+from vard_http.dial.dialing import create_connection, split_url
 from vard_http.peer import handshake as hs
 from vard_http.peer.codec import FrameDecoder, FrameError, encode_frame
 from vard_http.raft.messages import AnyMessage, AppendEntries, InstallSnapshot, Propose
+from vard_http.util.logger import Logger
 
 log = Logger("transport")
 

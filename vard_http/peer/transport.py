@@ -5,7 +5,7 @@ import ssl
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final, Protocol
 
-from vard_http.client.tls import SYSTEM_TLS
+from vard_http.dial.tls import SYSTEM_TLS
 from vard_http.peer.codec import encode_frame
 from vard_http.peer.handshake import Handshake
 from vard_http.peer.outbound import Peer

@@ -8,7 +8,6 @@ from collections.abc import Callable, Sequence
 
 import msgspec
 
-from vard_http.logger import Logger
 from vard_http.raft import (
     CONFIGURATION,
     NORMAL,
@@ -27,6 +26,7 @@ from vard_http.statemachine import (
     UnknownCommand,
     decode_change_context,
 )
+from vard_http.util.logger import Logger
 
 log = Logger("node")
 

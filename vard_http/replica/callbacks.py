@@ -9,7 +9,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from vard_http.logger import Logger
+from vard_http.util.logger import Logger
 
 log = Logger("node")
 

@@ -21,7 +21,6 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from vard_http.logger import Logger
 from vard_http.peer import Transport
 from vard_http.raft import Raft, ReadState, Ready, suspension
 from vard_http.replica.admission import Admission
@@ -36,6 +35,7 @@ from vard_http.replica.reads import READ_BATCH_SECONDS, LinearizableReads
 from vard_http.replica.ready_handler import ReplicaReadyHandler
 from vard_http.replica.writer import StorageWriter
 from vard_http.storage import Storage, StorageFull
+from vard_http.util.logger import Logger
 
 log = Logger("node")
 

@@ -20,11 +20,11 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from vard_http.files import atomic_write
-from vard_http.logger import Logger
 from vard_http.replica.start import ServerReplica
 from vard_http.statemachine.purges import PurgeApplier
 from vard_http.storage import StorageError
+from vard_http.util.files import atomic_write
+from vard_http.util.logger import Logger
 
 log = Logger("history")
 

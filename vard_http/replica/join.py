@@ -13,11 +13,11 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from vard_http.client.dialing import connect_blocking
 from vard_http.config.identity import format_id
 from vard_http.config.urls import resolve_urls
-from vard_http.logger import Logger
+from vard_http.dial.dialing import connect_blocking
 from vard_http.replica.errors import StartError
+from vard_http.util.logger import Logger
 
 log = Logger("start")
 

@@ -6,12 +6,12 @@ from collections.abc import Callable
 from typing import Final
 
 from vard_http.config.identity import format_id
-from vard_http.logger import Logger
 from vard_http.peer import Transport
 from vard_http.raft import NOBODY, Raft
 from vard_http.replica.clock import Clock
 from vard_http.replica.errors import ReplicaError
 from vard_http.replica.metrics import Metrics
+from vard_http.util.logger import Logger
 
 log = Logger("node")
 

@@ -11,14 +11,14 @@ import asyncio
 import contextlib
 from typing import Final
 
-from vard_http.logger import Logger
+from vard_http.pb.messages import TxnRequest
 from vard_http.replica.callbacks import await_callback
 from vard_http.replica.errors import ReplicaError
 from vard_http.replica.start import ServerReplica
 from vard_http.statemachine import ApplierCommand, UnsupportedByCluster
-from vard_http.v3.mvcc.commands import KIND_V3, encode_command
-from vard_http.v3.mvcc.errors import StatusError
-from vard_http.v3.pb.messages import TxnRequest
+from vard_http.statemachine.mvcc.commands import KIND_V3, encode_command
+from vard_http.statemachine.mvcc.errors import StatusError
+from vard_http.util.logger import Logger
 
 log = Logger("start")
 

@@ -8,7 +8,6 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-from vard_http.logger import Logger
 from vard_http.peer import Transport
 from vard_http.raft import Raft
 from vard_http.replica.clock import Clock
@@ -19,6 +18,7 @@ from vard_http.replica.reconfiguration import Reconfiguration
 from vard_http.replica.scheduler import CycleScheduler
 from vard_http.replica.settings import ReplicaSettings
 from vard_http.statemachine import Machine
+from vard_http.util.logger import Logger
 
 log = Logger("node")
 

@@ -4,9 +4,9 @@ import os
 from collections.abc import Callable
 from typing import Final
 
-from vard_http.logger import Logger
 from vard_http.statemachine import Machine
 from vard_http.storage import FreeSpace
+from vard_http.util.logger import Logger
 
 log = Logger("quota")
 

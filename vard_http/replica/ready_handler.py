@@ -8,7 +8,6 @@ from collections import deque
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from vard_http.logger import Logger
 from vard_http.peer import Transport
 from vard_http.raft import CONFIGURATION, NORMAL, Raft, Ready, decode_data
 from vard_http.raft.log import data_bytes
@@ -24,6 +23,7 @@ from vard_http.replica.snapshotter import Snapshotter
 from vard_http.replica.writer import StorageWriter, WrittenCallback
 from vard_http.statemachine import REQUEST_NUMBER_BYTES, UNFINISHED, Machine
 from vard_http.storage import Storage, StorageFull
+from vard_http.util.logger import Logger
 
 log = Logger("node")
 

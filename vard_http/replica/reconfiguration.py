@@ -6,10 +6,8 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from vard_http.config.identity import format_id, member_id
-from vard_http.logger import Logger
 from vard_http.peer import Transport
 from vard_http.raft import Change, ChangeRejected, Operation, Raft
-from vard_http.randomness import rng
 from vard_http.replica.admission import Admission
 from vard_http.replica.clock import Clock
 from vard_http.replica.errors import MembershipError, ReplicaError
@@ -22,6 +20,8 @@ from vard_http.statemachine import (
     decode_change_context,
     encode_change_context,
 )
+from vard_http.util.logger import Logger
+from vard_http.util.randomness import rng
 
 log = Logger("membership")
 

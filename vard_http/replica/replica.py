@@ -12,10 +12,8 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Final, Generic, TypeVar
 
-from vard_http.logger import Logger
 from vard_http.peer import Handshake, InboundConnection, Transport, check
 from vard_http.raft import Raft
-from vard_http.randomness import rng
 from vard_http.replica.admission import Admission
 from vard_http.replica.callbacks import Callback, await_callback
 from vard_http.replica.clock import Clock
@@ -35,6 +33,8 @@ from vard_http.replica.snapshotter import Snapshotter
 from vard_http.replica.writer import StorageWriter
 from vard_http.statemachine import Cluster, M
 from vard_http.storage import Storage
+from vard_http.util.logger import Logger
+from vard_http.util.randomness import rng
 
 log = Logger("node")
 

@@ -5,7 +5,7 @@ from typing import Final
 import msgspec
 
 from vard_http import ETCD_VERSION
-from vard_http.claim import Claim, claim_of
+from vard_http.config.claim import Claim, claim_of
 
 CATCH_UP_ENTRIES: Final = 5000
 """As in etcd, this many entries before a snapshot stay in the log for followers that lag."""

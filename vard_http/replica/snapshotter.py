@@ -11,7 +11,6 @@ from collections.abc import Callable, Iterator
 from itertools import count
 from typing import Final
 
-from vard_http.logger import Logger
 from vard_http.raft import Raft
 from vard_http.replica.clock import Clock
 from vard_http.replica.metrics import Metrics
@@ -20,6 +19,7 @@ from vard_http.replica.settings import ReplicaSettings
 from vard_http.replica.snapshot_sender import SnapshotSender
 from vard_http.statemachine import Machine
 from vard_http.storage import SnapshotWriter, Storage, StorageError, StorageFailed, StorageFull
+from vard_http.util.logger import Logger
 
 log = Logger("snapshot")
 

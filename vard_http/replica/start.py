@@ -14,10 +14,9 @@ from functools import cached_property
 from pathlib import Path
 
 from vard_http import raft
-from vard_http.client.tls import SYSTEM_TLS
 from vard_http.config import Config, check_bootstrap
 from vard_http.config.identity import cluster_id, format_id, member_id
-from vard_http.logger import Logger
+from vard_http.dial.tls import SYSTEM_TLS
 from vard_http.peer import Transport
 from vard_http.raft.messages import NOOP
 from vard_http.replica.clock import Clock
@@ -27,9 +26,10 @@ from vard_http.replica.replica import Replica
 from vard_http.replica.settings import ReplicaSettings
 from vard_http.statemachine import ChangeContext, ServerMachine, encode_change_context
 from vard_http.statemachine.key_history import HistoryApplier
+from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.v2 import Store
 from vard_http.storage import Durable, Identity, Storage, exists, open_storage
-from vard_http.v2.store import Store
-from vard_http.v3.mvcc.apply import V3Applier
+from vard_http.util.logger import Logger
 
 log = Logger("start")
 

@@ -19,15 +19,15 @@ from typing import TYPE_CHECKING, Final, ParamSpec, TypeVar
 
 from vard_http.backup import TransferError
 from vard_http.backup.directory import BackupDirectory, BackupFile, Draft
+from vard_http.backup.endpoint import backup_parts
 from vard_http.config import Config
-from vard_http.httpapi.backup import backup_parts
 from vard_http.httpapi.metrics import family
-from vard_http.httpapi.scans import download_timeout_seconds, scan
-from vard_http.logger import Logger
+from vard_http.pb.messages import AlarmType
 from vard_http.replica import ReplicaError, ServerReplica
 from vard_http.replica.quota import RESERVE_BYTES
-from vard_http.v3.mvcc.errors import StatusError
-from vard_http.v3.pb.messages import AlarmType
+from vard_http.statemachine.mvcc.errors import StatusError
+from vard_http.util.logger import Logger
+from vard_http.web.scans import download_timeout_seconds, scan
 
 if TYPE_CHECKING:
     from prometheus_client import Metric

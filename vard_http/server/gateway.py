@@ -12,8 +12,10 @@ from vard_http.client.endpoints import Endpoints
 from vard_http.client.v3 import AsyncClient
 from vard_http.config import Config
 from vard_http.config.identity import format_id, member_id
+from vard_http.gateway.backend import GatewayBackend
+from vard_http.gateway.upstream import UpstreamWatcher
+from vard_http.gateway.users import GatewayService
 from vard_http.httpapi.handler import serve_clients
-from vard_http.logger import Logger
 from vard_http.net import BoundSocket, ConnectionLimiter, bind
 from vard_http.net.limits import memory_budget, stream_limit
 from vard_http.net.listeners import bound_urls
@@ -28,13 +30,11 @@ from vard_http.server.process import (
 )
 from vard_http.server.routes import PROCESS_ROUTES, V2_ROUTES
 from vard_http.statemachine import Cluster, Member
-from vard_http.v2.api.execution import ClientLimits
-from vard_http.v2.api.request import CONTENT_JSON, Request, Response, not_found
-from vard_http.v2.api.route_table import Route
-from vard_http.v2.api.service import Service
-from vard_http.v2.on_v3.backend import GatewayBackend
-from vard_http.v2.on_v3.upstream import UpstreamWatcher
-from vard_http.v2.on_v3.users import GatewayService
+from vard_http.util.logger import Logger
+from vard_http.v2.execution import ClientLimits
+from vard_http.v2.service import Service
+from vard_http.web.request import CONTENT_JSON, Request, Response, not_found
+from vard_http.web.route_table import Route
 
 log = Logger("gateway")
 

@@ -14,19 +14,16 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Self
 
-from vard_http.accounting.recorder import Accounting
-from vard_http.accounting.slow import SlowLog, Thresholds
 from vard_http.config import Config
 from vard_http.config.model import MAX_REQUEST_BYTES
 from vard_http.config.urls import UNIX_SCHEMES, address_of, scheme_of
 from vard_http.httpapi.handler import serve_clients
 from vard_http.httpapi.peers import PeerHandler
-from vard_http.insight.endpoints import Insight
-from vard_http.insight.peers import CONFIRM_PATH as INSIGHT_CONFIRM_PATH
-from vard_http.insight.peers import PATH as INSIGHT_PATH
-from vard_http.insight.peers import PartCollector
-from vard_http.insight.statistics import ApiStatistics
-from vard_http.logger import Logger
+from vard_http.monitoring.reports.endpoints import Insight
+from vard_http.monitoring.reports.peers import CONFIRM_PATH as INSIGHT_CONFIRM_PATH
+from vard_http.monitoring.reports.peers import PATH as INSIGHT_PATH
+from vard_http.monitoring.reports.peers import PartCollector
+from vard_http.monitoring.reports.statistics import ApiStatistics
 from vard_http.net import BoundSocket, ConnectionLimiter, Http1Connection, MemoryBudget, bind, serve
 from vard_http.net.limits import memory_budget, stream_limit
 from vard_http.net.listeners import bound_urls
@@ -47,10 +44,11 @@ from vard_http.server.stalls import StallMonitor
 from vard_http.server.v2_data import agree_on_v2_data
 from vard_http.storage import exists
 from vard_http.ui import WebUi
-from vard_http.v2.api.backend import MemberBackend
-from vard_http.v2.api.execution import ClientLimits
-from vard_http.v2.api.keys import MAX_FORM_BYTES
-from vard_http.v2.api.service import Service
+from vard_http.util.logger import Logger
+from vard_http.v2.backend import MemberBackend
+from vard_http.v2.execution import ClientLimits
+from vard_http.v2.keys import MAX_FORM_BYTES
+from vard_http.v2.service import Service
 from vard_http.v3.rpc.grpc_only import GrpcOnlyHandler
 from vard_http.v3.services.api import NANOSECONDS_PER_SECOND, V3Api
 from vard_http.v3.services.hash_check import HashCheck, Triggers
@@ -59,6 +57,8 @@ from vard_http.v3.services.peer_hashes import PATH as HASH_PATH
 from vard_http.v3.services.peer_hashes import PeerHashes
 from vard_http.v3.services.tokens import JwtTokens, SimpleTokens, make_tokens
 from vard_http.vard import VardServer
+from vard_http.web.accounting.recorder import Accounting
+from vard_http.web.accounting.slow import SlowLog, Thresholds
 
 if TYPE_CHECKING:
     from vard_http.server.v2_on_v3 import V2OnV3

@@ -18,11 +18,11 @@ from vard_http.backup.tree import parents
 from vard_http.client import Client, ClientError, OutcomeUnknown, v3
 from vard_http.client.sync import wait_for
 from vard_http.config import load
+from vard_http.gateway.layout import Transaction
+from vard_http.gateway.upstream import UpstreamWatcher
 from vard_http.net import BoundSocket
 from vard_http.server.gateway import serve
-from vard_http.v2.on_v3.layout import Transaction
-from vard_http.v2.on_v3.upstream import UpstreamWatcher
-from vard_http.v2.store import StoreError
+from vard_http.statemachine.v2 import StoreError
 
 _FILES_PER_TRANSACTION: Final = 40
 """etcd allows 128 compares per transaction. Each file needs two, and each directory one."""

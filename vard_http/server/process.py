@@ -9,8 +9,8 @@ import socket
 from collections.abc import Awaitable, Mapping
 from typing import Final, TypeVar
 
-from vard_http.logger import Logger
 from vard_http.replica import StartError
+from vard_http.util.logger import Logger
 
 log = Logger("notify")
 

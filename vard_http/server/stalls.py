@@ -16,7 +16,7 @@ from types import FrameType
 from typing import TYPE_CHECKING, Final
 
 from vard_http.httpapi.metrics import family
-from vard_http.logger import Logger
+from vard_http.util.logger import Logger
 
 if TYPE_CHECKING:
     from prometheus_client import Metric

@@ -8,7 +8,6 @@ import asyncio
 import signal
 
 from vard_http.config import Config
-from vard_http.logger import Logger
 from vard_http.server.heap import freeze_growing_index, frozen_afterwards, tune_allocation
 from vard_http.server.member import Member
 from vard_http.server.process import (
@@ -18,6 +17,7 @@ from vard_http.server.process import (
     stop_signal,
     unless_stopped,
 )
+from vard_http.util.logger import Logger
 
 log = Logger("server")
 

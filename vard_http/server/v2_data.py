@@ -12,7 +12,7 @@ from typing import Final
 from vard_http.backup.tree import summarize_paths
 from vard_http.gocompat.encoding import KEYS_PREFIX
 from vard_http.replica import ReplicaError, ServerReplica, StartError, await_callback
-from vard_http.v2.store import Command, Create, Delete, Directory, Node, Store, StoreError
+from vard_http.statemachine.v2 import Command, Create, Delete, Directory, Node, Store, StoreError
 
 V2_DATA_SETTING_PATH: Final = b"/0/v2-data"
 """The v2 store holds the cluster's value of `--v2-data` at this path."""

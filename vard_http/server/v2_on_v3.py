@@ -7,13 +7,13 @@ from typing import Any, TypeVar
 from vard_http.client import ClientError
 from vard_http.client.model import Response as ClientResponse
 from vard_http.client.requests import Call, Request
+from vard_http.gateway.backend import GatewayBackend
+from vard_http.gateway.upstream import UpstreamWatcher
+from vard_http.gateway.users import GatewayService
 from vard_http.net.responses import Response
 from vard_http.replica import ServerReplica
-from vard_http.v2.api.backend import MemberBackend, OutcomeCallback
-from vard_http.v2.on_v3.backend import GatewayBackend
-from vard_http.v2.on_v3.upstream import UpstreamWatcher
-from vard_http.v2.on_v3.users import GatewayService
-from vard_http.v2.store import Command
+from vard_http.statemachine.v2 import Command
+from vard_http.v2.backend import MemberBackend, OutcomeCallback
 from vard_http.v3.services.api import V3Api
 
 T = TypeVar("T")

@@ -11,8 +11,8 @@ from typing import Final, final
 import msgspec
 
 from vard_http.statemachine import appliers
-from vard_http.v2.store import Command, Directory, Event
-from vard_http.v3.mvcc.key_history import V2, Change, KeyHistory, Span
+from vard_http.statemachine.mvcc.key_history import V2, Change, KeyHistory, Span
+from vard_http.statemachine.v2 import Command, Directory, Event
 
 KIND: Final = "by 0.3.0"
 """The log identifies the command by this name and the version that introduced it."""

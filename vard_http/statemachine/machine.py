@@ -7,7 +7,7 @@
 | `vard_sessions` | `vard` | inside the v2 chunks |
 | `key_history` | `by`: a v2 command with its author | its own chunks |
 | `purges` | `history purge` | one chunk, after the first purge |
-| v3 store (`v3/mvcc/`) | several kinds; see `appliers` | its own chunks; see `appliers` |
+| v3 store (`statemachine/mvcc/`) | several kinds; see `appliers` | its own chunks; see `appliers` |
 
 `sync` carries the leader's time. It is the only command that makes v2 keys expire.
 
@@ -21,19 +21,32 @@ from typing import Final, TypeAlias
 import msgspec
 
 from vard_http.raft import Change
-from vard_http.sizes import LARGE_MESSAGES
 from vard_http.statemachine import appliers, key_history, members, vard_sessions
 from vard_http.statemachine.appliers import Applier, ApplierCommand
 from vard_http.statemachine.key_history import AuthoredCommand, HistoryApplier
 from vard_http.statemachine.members import SYSTEM_PREFIX, read_cluster
+from vard_http.statemachine.mvcc.apply import V3Applier
 from vard_http.statemachine.protocol import MORE_DUE, UNFINISHED, Cluster, UnsupportedByCluster
 from vard_http.statemachine.purges import PurgeApplier
+from vard_http.statemachine.v2 import Command as StoreCommand
+from vard_http.statemachine.v2 import (
+    Set,
+    Store,
+    StoreError,
+    Sync,
+    apply,
+    decode,
+    digest_in_slices,
+    encode,
+)
+from vard_http.statemachine.v2.command import CommandError, require_absolute_path
+from vard_http.statemachine.v2.snapshot import (
+    StoreSnapshot,
+    decode_store_snapshot,
+    encode_store_snapshot,
+)
 from vard_http.statemachine.vard_sessions import ClientCache, ClientRequest
-from vard_http.v2.store import Command as StoreCommand
-from vard_http.v2.store import Set, Store, StoreError, Sync, apply, decode, digest_in_slices, encode
-from vard_http.v2.store.command import CommandError, require_absolute_path
-from vard_http.v2.store.snapshot import StoreSnapshot, decode_store_snapshot, encode_store_snapshot
-from vard_http.v3.mvcc.apply import V3Applier
+from vard_http.util.sizes import LARGE_MESSAGES
 
 Command: TypeAlias = StoreCommand | AuthoredCommand | ClientRequest | ApplierCommand
 

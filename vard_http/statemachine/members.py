@@ -13,7 +13,7 @@ import orjson
 from vard_http.config.identity import format_id
 from vard_http.raft import Change
 from vard_http.statemachine.protocol import Cluster, Member, decode_change_context
-from vard_http.v2.store import Directory, Node, Store, StoreError
+from vard_http.statemachine.v2 import Directory, Node, Store, StoreError
 
 SYSTEM_PREFIX: Final = b"/0/"
 MEMBERS: Final = b"/0/members"

@@ -15,9 +15,9 @@ from typing import Final
 import msgspec
 
 from vard_http.statemachine.key_history import USER_KEYS_PREFIX
-from vard_http.v2.store import Store
-from vard_http.v2.store.event_history import EventHistory
-from vard_http.v3.mvcc.key_history import KeyHistory, Purge
+from vard_http.statemachine.mvcc.key_history import KeyHistory, Purge
+from vard_http.statemachine.v2 import Store
+from vard_http.statemachine.v2.event_history import EventHistory
 
 KIND: Final = "history purge 0.6.0"
 

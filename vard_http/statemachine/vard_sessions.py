@@ -13,8 +13,8 @@ from typing import Annotated, Final, Literal, NamedTuple, TypeAlias, final
 import msgspec
 
 from vard_http.gocompat.encoding import KEYS_PREFIX
-from vard_http.v2.store import NODE_BYTES, Directory, Store, StoreError, StoreSnapshotError
-from vard_http.v2.store.errors import NOT_A_DIRECTORY, NOT_A_FILE
+from vard_http.statemachine.v2 import NODE_BYTES, Directory, Store, StoreError, StoreSnapshotError
+from vard_http.statemachine.v2.errors import NOT_A_DIRECTORY, NOT_A_FILE
 
 MAX_CLIENTS: Final = 10_000
 """The cache holds this many clients. All members must use the same limits, or they diverge."""

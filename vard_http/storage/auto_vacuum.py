@@ -23,9 +23,9 @@ from contextlib import closing
 from pathlib import Path
 from typing import BinaryIO, Final
 
-from vard_http.files import fsync_directory
 from vard_http.storage import btree, files
 from vard_http.storage.errors import StorageError, StorageFull, is_full
+from vard_http.util.files import fsync_directory
 
 # These are the offsets of 32-bit fields in the file's header.
 _PAGE_COUNT: Final = 28

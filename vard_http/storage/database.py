@@ -17,8 +17,6 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from vard_http.files import fsync_directory
-from vard_http.randomness import rng
 from vard_http.storage import auto_vacuum, files, schema_script
 from vard_http.storage.drafts import PAGE_SIZE, draft_path, remove_draft
 from vard_http.storage.errors import (
@@ -32,6 +30,8 @@ from vard_http.storage.errors import (
 from vard_http.storage.mark import Mark
 from vard_http.storage.read_pool import ReadPool
 from vard_http.storage.sql import BUSY_TIMEOUT_MS, connect, connect_for_reading
+from vard_http.util.files import fsync_directory
+from vard_http.util.randomness import rng
 
 if TYPE_CHECKING:
     from sqlite_utils import Migrations

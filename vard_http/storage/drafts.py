@@ -7,10 +7,10 @@ from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from vard_http.files import fsync_directory
 from vard_http.storage import files, schema_script
 from vard_http.storage.errors import StorageFailed, explain
 from vard_http.storage.sql import connect
+from vard_http.util.files import fsync_directory
 
 if TYPE_CHECKING:
     from sqlite_utils import Migrations

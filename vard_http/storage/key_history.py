@@ -1,6 +1,6 @@
 """This module stores v2's key history in SQLite: which key changed, when, and by which client.
 
-v3/mvcc/key_history.py defines the records and the interface. The tables also hold the changes of v3
+statemachine/mvcc/key_history.py defines the records and the interface. The tables also hold the changes of v3
 keys that version 0.6 or older has compacted, until they expire.
 
 Changes are encoded and buffered in memory. A few hundred are written together with a log append,
@@ -34,10 +34,7 @@ from zlib import crc32
 
 import msgspec
 
-from vard_http.storage.database import Database
-from vard_http.storage.errors import StorageFull, damaged
-from vard_http.storage.sql import insert_rows
-from vard_http.v3.mvcc.key_history import (
+from vard_http.statemachine.mvcc.key_history import (
     DEFAULT_EXCLUDED_PREFIXES,
     V2,
     Change,
@@ -45,6 +42,9 @@ from vard_http.v3.mvcc.key_history import (
     Purge,
     Span,
 )
+from vard_http.storage.database import Database
+from vard_http.storage.errors import StorageFull, damaged
+from vard_http.storage.sql import insert_rows
 
 # These are the default retention limits: 64 MiB and 30 days.
 HISTORY_BYTES: Final = 64 << 20

@@ -12,13 +12,13 @@ from msgspec.structs import astuple
 
 from vard_http.raft.log import find_batch_end
 from vard_http.raft.messages import Entry, HardState, SnapshotMeta
+from vard_http.statemachine.mvcc.stamps import count_fitting
 from vard_http.storage.database import Database
 from vard_http.storage.durable import INSERT_HARD_STATE, hard_state_row, read_hard_state
 from vard_http.storage.errors import damaged
 from vard_http.storage.log_batches import Append, Batch, decode, put_back, references_of
 from vard_http.storage.revisions import SqliteRevisions
 from vard_http.storage.values import LargeValues, Offer
-from vard_http.v3.mvcc.stamps import count_fitting
 
 BATCH_BYTES = 1 << 20
 """A larger append is split into rows of this size. A single larger entry gets its own row.

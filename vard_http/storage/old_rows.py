@@ -14,10 +14,10 @@ from zlib import crc32
 
 import msgspec
 
+from vard_http.statemachine.mvcc.rows import Row
+from vard_http.statemachine.mvcc.stamps import count_fitting
 from vard_http.storage.errors import damaged
 from vard_http.storage.sql import Query
-from vard_http.v3.mvcc.rows import Row
-from vard_http.v3.mvcc.stamps import count_fitting
 
 # The tuples hold the fields of Row.
 _decode: Final = msgspec.msgpack.Decoder(list[tuple[int, int, int, bool, bytes, int, str]]).decode

@@ -4,7 +4,6 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from vard_http.files import fsync_directory
 from vard_http.raft.messages import HardState
 from vard_http.storage import drafts, files
 from vard_http.storage.codec import checksum, signed, unsigned
@@ -13,6 +12,7 @@ from vard_http.storage.durable import INSERT_HARD_STATE, Identity, hard_state_ro
 from vard_http.storage.errors import StorageError, damaged, unusable
 from vard_http.storage.lock import DirectoryLock
 from vard_http.storage.storage import Storage
+from vard_http.util.files import fsync_directory
 
 if TYPE_CHECKING:
     from sqlite_utils import Migrations

@@ -1,4 +1,4 @@
-"""This module implements the Rows protocol of v3/mvcc/rows.py: the v3 store's rows and metadata.
+"""This module implements the Rows protocol of statemachine/mvcc/rows.py: the v3 store's rows and metadata.
 
 A row is one change of one key. Rows and metadata are buffered in memory and written, a few hundred
 at a time, in the transaction of a log append, so they cost no fsync of their own. Whatever a crash
@@ -30,6 +30,8 @@ from zlib import crc32
 
 from msgspec.structs import astuple
 
+from vard_http.statemachine.mvcc.rows import MetadataValue, Row
+from vard_http.statemachine.mvcc.stamps import count_fitting
 from vard_http.storage.database import Database
 from vard_http.storage.errors import StorageFull, damaged
 from vard_http.storage.key_history import SqliteKeyHistory
@@ -37,8 +39,6 @@ from vard_http.storage.row_table import RowTable, StoredRow
 from vard_http.storage.sql import delete_rows, insert_rows
 from vard_http.storage.value_cache import ValueCache
 from vard_http.storage.values import LargeValues
-from vard_http.v3.mvcc.rows import MetadataValue, Row
-from vard_http.v3.mvcc.stamps import count_fitting
 
 # Pending rows are written with the next log append once they reach this count or size.
 FLUSH_THRESHOLD_ROWS: Final = 512

@@ -9,7 +9,7 @@ Rows that an earlier version wrote are in the table `change` (old_rows.py). `mig
 here, highest numbers first, so the old table always holds the lowest ones. A reader looks there
 first: a row that it does not find has been moved already.
 
-A row is the stored form of one change of one v3 key (v3/mvcc/rows.py).
+A row is the stored form of one change of one v3 key (statemachine/mvcc/rows.py).
 """
 
 import sqlite3
@@ -23,6 +23,8 @@ import msgspec
 from google_crc32c import value as crc32c
 from msgspec.structs import astuple
 
+from vard_http.statemachine.mvcc.keyvalue import locate_value, with_value
+from vard_http.statemachine.mvcc.rows import Row
 from vard_http.storage import codec, old_rows, values
 from vard_http.storage.blobs import BlobTable, id_list
 from vard_http.storage.database import Database
@@ -31,8 +33,6 @@ from vard_http.storage.errors import damaged
 from vard_http.storage.sql import Query
 from vard_http.storage.value_cache import ValueCache
 from vard_http.storage.values import LargeValues, NewValue
-from vard_http.v3.mvcc.keyvalue import locate_value, with_value
-from vard_http.v3.mvcc.rows import Row
 
 MAX_BATCH_BYTES: Final = PAGE_SIZE - 100
 """A batch fits into one page with SQLite's headers, unless it is a single row with a huge key."""

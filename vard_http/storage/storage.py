@@ -5,7 +5,7 @@
 rows share (values.py) and v2's key history (key_history.py). It runs the transactions that span
 several of them.
 
-A row is the stored form of one change of one v3 key (v3/mvcc/rows.py).
+A row is the stored form of one change of one v3 key (statemachine/mvcc/rows.py).
 """
 
 from collections.abc import Callable, Collection, Iterator, Sequence
@@ -14,6 +14,7 @@ from time import perf_counter
 from typing import TypeVar
 
 from vard_http.raft.messages import Entry, HardState, SnapshotMeta
+from vard_http.statemachine.mvcc.rows import Rows
 from vard_http.storage.database import Database, FreeSpace
 from vard_http.storage.durable import Durable, Identity, read_hard_state
 from vard_http.storage.errors import StorageError, StorageFull, damaged
@@ -24,7 +25,6 @@ from vard_http.storage.revisions import SqliteRevisions
 from vard_http.storage.snapshots import CHUNKS_PER_RELEASE, Snapshot, Snapshots
 from vard_http.storage.values import LargeValues
 from vard_http.storage.worker import Worker
-from vard_http.v3.mvcc.rows import Rows
 
 CACHE_BYTES = 32 << 20
 """This is the size of the cache of v3 values."""

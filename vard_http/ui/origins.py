@@ -11,7 +11,7 @@ from typing import Final
 from vard_http.config.urls import is_ip
 from vard_http.net.urls import without_port
 from vard_http.statemachine import Member
-from vard_http.v2.api.request import Headers
+from vard_http.web.request import Headers
 
 CSRF_HEADER: Final = b"x-vard-ui"
 """A form cannot send this header, and a script from another origin needs a preflight for it."""

@@ -8,26 +8,26 @@ import msgspec
 
 from vard_http.config.identity import format_id
 from vard_http.httpapi.routing import check_body
-from vard_http.insight.statistics import ApiStatistics
-from vard_http.logger import Logger
+from vard_http.monitoring.reports.statistics import ApiStatistics
 from vard_http.net.tls import TlsContexts
 from vard_http.net.urls import escape_path
 from vard_http.ui.access import uncached_json
 from vard_http.ui.origins import CSRF_HEADER, OriginPolicy
 from vard_http.ui.static_files import FILES, index_page
 from vard_http.ui.status import MetricsSampler
-from vard_http.v2.api.admin_access import require_administrator
-from vard_http.v2.api.keys import MAX_FORM_BYTES
-from vard_http.v2.api.keys import PREFIX as KEYS
-from vard_http.v2.api.members import PREFIX as MEMBERS
-from vard_http.v2.api.request import (
+from vard_http.util.logger import Logger
+from vard_http.v2.admin_access import require_administrator
+from vard_http.v2.keys import MAX_FORM_BYTES
+from vard_http.v2.keys import PREFIX as KEYS
+from vard_http.v2.members import PREFIX as MEMBERS
+from vard_http.v2.service import Service
+from vard_http.web.request import (
     Request,
     Response,
     message_response,
     not_found,
 )
-from vard_http.v2.api.route_table import Handler, Route
-from vard_http.v2.api.service import Service
+from vard_http.web.route_table import Handler, Route
 
 if TYPE_CHECKING:
     from vard_http.ui.peer_poller import PeerPoller

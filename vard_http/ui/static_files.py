@@ -6,7 +6,7 @@ from importlib.resources import files
 from typing import Final
 
 from vard_http.net.urls import escape_path
-from vard_http.v2.api.request import (
+from vard_http.web.request import (
     Headers,
     Response,
 )

@@ -10,12 +10,12 @@ from typing import Final
 
 import msgspec
 
+from vard_http.statemachine.v2 import Directory, Node, StoreError, errors, json_string
+from vard_http.statemachine.v2.event import render_expiry
 from vard_http.ui.access import ReadAccess, key_of, read_access_for, store_path, uncached_json
-from vard_http.v2.api.form import Form
-from vard_http.v2.api.request import Request, Response, message_response
-from vard_http.v2.api.service import Service
-from vard_http.v2.store import Directory, Node, StoreError, errors, json_string
-from vard_http.v2.store.event import render_expiry
+from vard_http.v2.form import Form
+from vard_http.v2.service import Service
+from vard_http.web.request import Request, Response, message_response
 
 VALUE_PREVIEW_BYTES: Final = 160
 """A listing truncates values to this length. /ui/v2/keys returns the whole value."""

@@ -1,5 +1,4 @@
-"""This package implements etcd's v2 API.
+"""This package implements the HTTP endpoints of etcd's v2 API: keys, members and auth.
 
-`store` is the replicated tree of keys, `api` serves it over HTTP, and `on_v3` serves the same API
-from the keys of a v3 store.
+httpapi/ routes requests to them. They reach the data through a `Backend` (backend.py).
 """

@@ -13,9 +13,9 @@ import msgspec
 
 from vard_http.raft import NOBODY
 from vard_http.replica import NotLeader, ReplicaError, ServerReplica
+from vard_http.statemachine.v2.auth_model import GUEST, allows
+from vard_http.statemachine.v2.auth_store import Accounts
 from vard_http.statemachine.vard_sessions import ClientRequest
-from vard_http.v2.store.auth_model import GUEST, allows
-from vard_http.v2.store.auth_store import Accounts
 from vard_http.vard.codec import Request, encode_error, encode_not_leader, encode_response
 
 Reply = Callable[[bytes | None], None]

@@ -8,9 +8,9 @@ import contextlib
 import socket
 from typing import Final, cast
 
-from vard_http.logger import Logger
 from vard_http.net import ConnectionLimiter
 from vard_http.replica import ServerReplica
+from vard_http.util.logger import Logger
 from vard_http.vard.codec import (
     LENGTH_PREFIX_BYTES,
     MAX_FRAME_BYTES,

@@ -3,10 +3,10 @@
 from typing import NamedTuple
 
 from tests.fuzz.memory.clients import Grpc, WebSocket
-from vard_http.v3.pb import administration
-from vard_http.v3.pb import messages as pb
-from vard_http.v3.pb.jsonpb import to_json
-from vard_http.v3.pb.protobuf import encode, fields, is_message
+from vard_http.pb import administration
+from vard_http.pb import messages as pb
+from vard_http.pb.jsonpb import to_json
+from vard_http.pb.protobuf import encode, fields, is_message
 from vard_http.v3.rpc.calls import LocalCall, Streaming
 from vard_http.v3.rpc.json_paths import PATHS
 

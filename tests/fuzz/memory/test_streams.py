@@ -9,8 +9,8 @@ from tests.unit.replica.support import until
 from tests.unit.v3.support import run_loop
 from vard_http.net.http2_frames import DATA, END_HEADERS, HEADERS, frame
 from vard_http.net.memory import Reservation
-from vard_http.v3.pb import messages as pb
-from vard_http.v3.pb.protobuf import encode
+from vard_http.pb import messages as pb
+from vard_http.pb.protobuf import encode
 
 KEEPALIVE = rpc(
     "etcdserverpb.Lease/LeaseKeepAlive", pb.LeaseKeepAliveRequest(ID=LEASE), streams=True

@@ -11,8 +11,8 @@ from tests.unit.replica.support import until
 from tests.unit.v3.support import run_loop
 from vard_http.config.loading import load
 from vard_http.httpapi import aiohttp_server, handler
+from vard_http.pb import messages as pb
 from vard_http.server.member import Member
-from vard_http.v3.pb import messages as pb
 
 VALUE_BYTES = 600_000
 

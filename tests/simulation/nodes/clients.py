@@ -13,7 +13,16 @@ from tests.simulation.nodes.host import Host, Process
 from tests.simulation.nodes.register import KINDS, Input, Output, output_of, step
 from tests.verification.linearizability import Operation, Undecided, check
 from vard_http.replica import ReplicaError
-from vard_http.v2.store import Command, Create, Delete, Event, Set, StoreError, added_bytes, errors
+from vard_http.statemachine.v2 import (
+    Command,
+    Create,
+    Delete,
+    Event,
+    Set,
+    StoreError,
+    added_bytes,
+    errors,
+)
 
 if TYPE_CHECKING:
     from tests.simulation.nodes.world import World

@@ -14,8 +14,7 @@ from tests.simulation.durability import require
 from tests.simulation.nodes.host import Host, Process
 from tests.simulation.nodes.loop import SECOND
 from tests.simulation.nodes.v3 import ResponseCallback, V3Clients
-from vard_http.v3.mvcc.errors import StatusError
-from vard_http.v3.pb.messages import (
+from vard_http.pb.messages import (
     Compare,
     CompareTarget,
     LeaseGrantRequest,
@@ -24,7 +23,8 @@ from vard_http.v3.pb.messages import (
     RequestOp,
     TxnRequest,
 )
-from vard_http.v3.pb.protobuf import Message
+from vard_http.pb.protobuf import Message
+from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.v3.services.lessor import LeaseQuery
 
 if TYPE_CHECKING:

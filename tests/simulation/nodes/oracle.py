@@ -7,17 +7,17 @@ from collections.abc import Hashable, Sequence
 from tests.simulation.durability import require
 from tests.unit.v3.mvcc.outcomes import finished
 from tests.unit.v3.mvcc.rows import MemoryRows
-from vard_http.raft import Entry
-from vard_http.statemachine import ServerMachine, replay
-from vard_http.v2.store import Event, digest_in_slices
-from vard_http.v3.mvcc.apply import V3Applier
-from vard_http.v3.mvcc.batches import KIND_BATCH, TOO_COSTLY, decode_batch
-from vard_http.v3.mvcc.errors import StatusError
-from vard_http.v3.mvcc.events import encode_event
-from vard_http.v3.pb.messages import (
+from vard_http.pb.messages import (
     RangeRequest,
 )
-from vard_http.v3.pb.protobuf import Message, encode
+from vard_http.pb.protobuf import Message, encode
+from vard_http.raft import Entry
+from vard_http.statemachine import ServerMachine, replay
+from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.mvcc.batches import KIND_BATCH, TOO_COSTLY, decode_batch
+from vard_http.statemachine.mvcc.errors import StatusError
+from vard_http.statemachine.mvcc.events import encode_event
+from vard_http.statemachine.v2 import Event, digest_in_slices
 
 USER_KEYS = b"/1/"
 EXPIRE = "expire"

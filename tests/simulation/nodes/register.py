@@ -6,7 +6,7 @@ from typing import Literal
 
 import msgspec
 
-from vard_http.v2.store import (
+from vard_http.statemachine.v2 import (
     Command,
     CompareAndDelete,
     CompareAndSwap,

@@ -17,7 +17,7 @@ from tests.simulation.nodes.world import World
 from tests.simulation.result import RunResult
 from tests.simulation.schedule import Schedule
 from tests.unit.storage.in_memory import use_tiny_slices
-from vard_http.randomness import rng
+from vard_http.util.randomness import rng
 
 SETTLE_ELECTION_TIMEOUTS = 40
 TRACE_LENGTH = 80

@@ -20,11 +20,11 @@ from vard_http.replica.reads import ReadCallback
 from vard_http.replica.ready_handler import ReplicaReadyHandler
 from vard_http.replica.snapshotter import Snapshotter
 from vard_http.replica.writer import StorageWriter, WrittenCallback
+from vard_http.statemachine.mvcc.watch_hub import WatchHub
+from vard_http.statemachine.v2 import Store
+from vard_http.statemachine.v2.ttl import TTLIndex
+from vard_http.statemachine.v2.watch import WatcherHub
 from vard_http.statemachine.vard_sessions import ClientCache
-from vard_http.v2.store import Store
-from vard_http.v2.store.ttl import TTLIndex
-from vard_http.v2.store.watch import WatcherHub
-from vard_http.v3.mvcc.watch_hub import WatchHub
 from vard_http.vard.codec import encode_not_leader, encode_response
 from vard_http.vard.requests import PendingRequest, RequestProposer
 

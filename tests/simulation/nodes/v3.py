@@ -16,11 +16,7 @@ from tests.simulation.nodes.host import Host, Process
 from tests.simulation.nodes.oracle import encode_outcome
 from tests.simulation.nodes.watchers import ROUND_TRIP_MICROSECONDS, WatchingClient
 from tests.unit.v3.mvcc.outcomes import finished
-from vard_http.replica import ServerReplica
-from vard_http.v3.mvcc.errors import UNAVAILABLE, UNKNOWN, StatusError
-from vard_http.v3.mvcc.pending import PendingResponse
-from vard_http.v3.mvcc.watch_stream import WatchStream
-from vard_http.v3.pb.messages import (
+from vard_http.pb.messages import (
     CompactionRequest,
     Compare,
     CompareTarget,
@@ -33,7 +29,11 @@ from vard_http.v3.pb.messages import (
     WatchRequest,
     WatchResponse,
 )
-from vard_http.v3.pb.protobuf import Message
+from vard_http.pb.protobuf import Message
+from vard_http.replica import ServerReplica
+from vard_http.statemachine.mvcc.errors import UNAVAILABLE, UNKNOWN, StatusError
+from vard_http.statemachine.mvcc.pending import PendingResponse
+from vard_http.statemachine.mvcc.watch_stream import WatchStream
 
 if TYPE_CHECKING:
     from tests.simulation.nodes.world import World

@@ -9,7 +9,7 @@ from tests.simulation.durability import require
 from tests.simulation.nodes.host import Process
 from tests.simulation.nodes.oracle import visible_fields
 from vard_http.replica import ServerReplica
-from vard_http.v2.store import Event, Watcher
+from vard_http.statemachine.v2 import Event, Watcher
 
 if TYPE_CHECKING:
     from tests.simulation.nodes.world import World

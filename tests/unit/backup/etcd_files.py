@@ -6,10 +6,10 @@ from pathlib import Path
 from google_crc32c import extend
 
 from vard_http.backup.etcd.bbolt import DatabaseWriter
-from vard_http.v3.mvcc.etcd_rows import revision_key
-from vard_http.v3.pb.administration import StoredLease
-from vard_http.v3.pb.messages import KeyValue
-from vard_http.v3.pb.protobuf import encode
+from vard_http.pb.administration import StoredLease
+from vard_http.pb.messages import KeyValue
+from vard_http.pb.protobuf import encode
+from vard_http.statemachine.mvcc.etcd_rows import revision_key
 
 Pairs = list[tuple[bytes, bytes]]
 

@@ -11,8 +11,8 @@ from tests.cluster.etcd_content import RECORDED, Observed
 from tests.unit.v2.store.support import NOW, SECOND
 from vard_http.backup.archive import Content
 from vard_http.statemachine import ServerMachine
+from vard_http.statemachine.v2 import Store, StoreError
 from vard_http.statemachine.vard_sessions import ClientRequest
-from vard_http.v2.store import Store, StoreError
 
 
 def unpack(name: str, directory: Path) -> Path:

@@ -14,11 +14,11 @@ from tests.unit.v3.mvcc.rows import MemoryRows
 from vard_http.backup.archive import read_backup, write_archive
 from vard_http.backup.new_cluster import make_data_directory, plan_cluster
 from vard_http.cli import main
+from vard_http.pb.administration import AuthUserAddRequest, User, UserAddOptions
 from vard_http.statemachine import ServerMachine
-from vard_http.v2.store.auth_store import Accounts
-from vard_http.v3.mvcc.apply import V3Applier
-from vard_http.v3.mvcc.commands import KIND_ACCESS, encode_command, encode_user_command
-from vard_http.v3.pb.administration import AuthUserAddRequest, User, UserAddOptions
+from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.mvcc.commands import KIND_ACCESS, encode_command, encode_user_command
+from vard_http.statemachine.v2.auth_store import Accounts
 
 IMPORT_NEEDS = "give --from and --to, or --data-dir and --into"
 

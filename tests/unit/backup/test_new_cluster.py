@@ -17,8 +17,8 @@ from vard_http.backup.new_cluster import make_data_directory, plan_cluster
 from vard_http.backup.stopped_member import read_member
 from vard_http.raft import Configuration
 from vard_http.statemachine.members import read_cluster
+from vard_http.statemachine.v2 import Store
 from vard_http.storage import open_storage
-from vard_http.v2.store import Store
 
 CLUSTER = "n1=http://a:1,n2=http://b:1,n3=http://c:1"
 NAMES = ("n1", "n2", "n3")

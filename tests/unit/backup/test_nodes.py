@@ -9,7 +9,7 @@ from tests.unit.backup.support import sample_content
 from tests.unit.v2.store.support import NOW
 from vard_http.backup import TransferError
 from vard_http.backup.archive import Header, read_nodes, write_archive
-from vard_http.v2.store import Store
+from vard_http.statemachine.v2 import Store
 
 
 def _backup(store: Store) -> bytes:

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from vard_http.backup.plan import TTL_TOLERANCE_SECONDS, Mode, Step, make_plan
 from vard_http.backup.tree import Tree, TreeEntry, parents
-from vard_http.v2.store import Directory, Node, Store
+from vard_http.statemachine.v2 import Directory, Node, Store
 
 NOW = 1_700_000_000 * 10**9
 SECOND = 10**9  # in nanoseconds

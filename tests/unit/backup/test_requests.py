@@ -12,8 +12,11 @@ from tests.unit.v3.mvcc.rows import MemoryRows
 from vard_http.backup import TransferError
 from vard_http.backup.etcd.messages import EtcdEntry, EtcdRequest, InternalRequest
 from vard_http.backup.etcd.requests import CONFIGURATION, NORMAL, command_of, replay_log
+from vard_http.pb.administration import AuthUserAddRequest
+from vard_http.pb.protobuf import decode, encode
 from vard_http.statemachine.members import read_cluster
-from vard_http.v2.store import (
+from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.v2 import (
     Command,
     CompareAndDelete,
     CompareAndSwap,
@@ -26,9 +29,6 @@ from vard_http.v2.store import (
     Sync,
     Update,
 )
-from vard_http.v3.mvcc.apply import V3Applier
-from vard_http.v3.pb.administration import AuthUserAddRequest
-from vard_http.v3.pb.protobuf import decode, encode
 
 
 @pytest.mark.parametrize(

@@ -13,8 +13,8 @@ from tests.faults.file_operations.member import SteppedMember, v3_values, value_
 from tests.unit.backup.support import files, tree_json
 from vard_http.cli import main
 from vard_http.raft import HardState
+from vard_http.statemachine.v2 import Set, encode
 from vard_http.storage.drafts import PAGE_SIZE
-from vard_http.v2.store import Set, encode
 
 KEYS = [b"k%d" % n if n % 4 else b"large%d" % n for n in range(120)]
 IN_SNAPSHOT = 100

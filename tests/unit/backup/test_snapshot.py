@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from vard_http.backup.etcd.snapshot import read_store, read_time
-from vard_http.v2.store import StoreSnapshot
+from vard_http.statemachine.v2 import StoreSnapshot
 
 NEVER = "0001-01-01T00:00:00Z"
 FAR = "0001-03-01T00:00:00Z"

@@ -8,11 +8,11 @@ from tests.unit.v3.mvcc.rows import MemoryRows
 from vard_http.backup.etcd.messages import EtcdEntry, InternalRequest
 from vard_http.backup.etcd.requests import replay_log
 from vard_http.backup.etcd.wal import entries_after
-from vard_http.v2.store import Store
-from vard_http.v3.mvcc.apply import V3Applier
-from vard_http.v3.pb import messages as pb
-from vard_http.v3.pb.administration import AuthUserAddRequest
-from vard_http.v3.pb.protobuf import encode
+from vard_http.pb import messages as pb
+from vard_http.pb.administration import AuthUserAddRequest
+from vard_http.pb.protobuf import encode
+from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.v2 import Store
 
 INNER = pb.TxnRequest(success=[pb.RequestOp(request_put=pb.PutRequest(b"k"))])
 NESTED_PUT_WITHOUT_SPACE = (

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 
 from vard_http.dev.view import ClusterView, NodeView, Process
-from vard_http.health.metrics import RaftStatus
+from vard_http.monitoring.diagnosis.metrics import RaftStatus
 
 IDS = ("a1", "b2", "c3")
 

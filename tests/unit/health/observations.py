@@ -7,9 +7,9 @@ from typing import Any
 
 from tests.unit.health.snapshots import CLUSTER, healthy_metrics, snapshot
 from vard_http.client import Health
-from vard_http.health.clock import ClockOffset
-from vard_http.health.metrics import MemberMetrics
-from vard_http.health.snapshot import ClusterSnapshot, MemberList, Observation
+from vard_http.monitoring.diagnosis.clock import ClockOffset
+from vard_http.monitoring.diagnosis.metrics import MemberMetrics
+from vard_http.monitoring.diagnosis.snapshot import ClusterSnapshot, MemberList, Observation
 
 ENDPOINTS = ("http://n1:2379", "http://n2:2379", "http://n3:2379")
 

@@ -7,8 +7,8 @@ from dataclasses import replace
 from typing import Any
 
 from vard_http.client import Member
-from vard_http.health.metrics import MemberMetrics
-from vard_http.health.snapshot import ClusterSnapshot, PollFailure, PollResult, Sample
+from vard_http.monitoring.diagnosis.metrics import MemberMetrics
+from vard_http.monitoring.diagnosis.snapshot import ClusterSnapshot, PollFailure, PollResult, Sample
 
 CLUSTER = "7e27652122e8b2ae"
 START = 1_700_000_000.0

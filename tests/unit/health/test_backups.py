@@ -6,8 +6,8 @@ import pytest
 
 from tests.unit.health.observations import observed
 from tests.unit.health.snapshots import HOUR, healthy_metrics
-from vard_http.health.metrics import BackupStatus
-from vard_http.health.rules import Level, check_backups
+from vard_http.monitoring.diagnosis.metrics import BackupStatus
+from vard_http.monitoring.diagnosis.rules import Level, check_backups
 
 
 def test_a_member_without_scheduled_backups_has_no_finding():

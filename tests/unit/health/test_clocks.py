@@ -7,8 +7,8 @@ import random
 
 import pytest
 
-from vard_http.health.clock import ClockOffset, largest_skew
-from vard_http.health.poll import CLOCK_PROBE_INTERVAL_SECONDS, CLOCK_PROBES
+from vard_http.monitoring.diagnosis.clock import ClockOffset, largest_skew
+from vard_http.monitoring.diagnosis.poll import CLOCK_PROBE_INTERVAL_SECONDS, CLOCK_PROBES
 
 NOW = 1_764_000_000.25
 

@@ -10,9 +10,9 @@ import pytest
 from tests.unit.health.observations import observation_from, observed
 from tests.unit.health.snapshots import HOUR, START, healthy_metrics, member, snapshot
 from vard_http.client import Health
-from vard_http.health import rules
-from vard_http.health.rules import Finding, Level
-from vard_http.health.snapshot import ClusterSnapshot, Observation, PollFailure
+from vard_http.monitoring.diagnosis import rules
+from vard_http.monitoring.diagnosis.rules import Finding, Level
+from vard_http.monitoring.diagnosis.snapshot import ClusterSnapshot, Observation, PollFailure
 
 OK = Level.OK
 WARN = Level.WARN

@@ -9,8 +9,8 @@ import pytest
 
 from tests.unit.health.observations import observed
 from tests.unit.health.snapshots import healthy_metrics, snapshot
-from vard_http.health import rules
-from vard_http.health.rules import Finding, Level
+from vard_http.monitoring.diagnosis import rules
+from vard_http.monitoring.diagnosis.rules import Finding, Level
 
 
 def findings(**leader_metrics: Any) -> list[Finding]:

@@ -8,9 +8,9 @@ import pytest
 
 from tests.unit.health.observations import observed
 from tests.unit.health.snapshots import healthy_metrics
-from vard_http.health import rules
-from vard_http.health.clock import ClockOffset
-from vard_http.health.rules import Level, worst_level
+from vard_http.monitoring.diagnosis import rules
+from vard_http.monitoring.diagnosis.clock import ClockOffset
+from vard_http.monitoring.diagnosis.rules import Level, worst_level
 
 OK = Level.OK
 WARN = Level.WARN

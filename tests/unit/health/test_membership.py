@@ -7,9 +7,9 @@ from typing import Any
 
 from tests.unit.health.observations import observed
 from tests.unit.health.snapshots import CLUSTER, healthy_metrics, member, sample
-from vard_http.health import rules
-from vard_http.health.rules import Level
-from vard_http.health.snapshot import MemberList, Observation, PollFailure
+from vard_http.monitoring.diagnosis import rules
+from vard_http.monitoring.diagnosis.rules import Level
+from vard_http.monitoring.diagnosis.snapshot import MemberList, Observation, PollFailure
 
 HEALTHY = observed()
 N2 = "http://n2:2379"

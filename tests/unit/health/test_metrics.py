@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from vard_http.health.metrics import (
+from vard_http.monitoring.diagnosis.metrics import (
     NO_LEADER,
     Exposition,
     MemberMetrics,

@@ -11,8 +11,8 @@ import pytest
 from tests.unit.health.fake_members import FakeMembers, members, metrics, response, variables
 from tests.unit.health.snapshots import member
 from vard_http.client import Response
-from vard_http.health.poll import Observer, Prober, observe_cluster
-from vard_http.health.snapshot import PollFailure
+from vard_http.monitoring.diagnosis.poll import Observer, Prober, observe_cluster
+from vard_http.monitoring.diagnosis.snapshot import PollFailure
 
 N1 = "http://n1:2379"
 

@@ -9,8 +9,8 @@ import pytest
 from tests.unit.health.fake_members import FakeMembers, members, metrics, response, variables
 from tests.unit.health.snapshots import CLUSTER, member
 from vard_http.client import AsyncClient, Member, Response
-from vard_http.health.poll import MAX_SAMPLE_BYTES, Observer, Prober
-from vard_http.health.snapshot import PollFailure
+from vard_http.monitoring.diagnosis.poll import MAX_SAMPLE_BYTES, Observer, Prober
+from vard_http.monitoring.diagnosis.snapshot import PollFailure
 
 N1, N2, N3 = (f"http://n{number}:2379" for number in (1, 2, 3))
 ALL = (member(1), member(2), member(3))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from vard_http.health import units
+from vard_http.monitoring.diagnosis import units
 
 
 @pytest.mark.parametrize(

@@ -16,8 +16,8 @@ from vard_http.embed import Server
 from vard_http.httpapi import aiohttp_requests, create_app
 from vard_http.httpapi.keys import MAX_BACKLOG_EVENTS, keys
 from vard_http.net.handler import WRITE_SLICE_BYTES
-from vard_http.v2.api.keys import MAX_FORM_BYTES
-from vard_http.v2.api.request import Request
+from vard_http.v2.keys import MAX_FORM_BYTES
+from vard_http.web.request import Request
 
 KEY = "/v2/keys/k"
 ROOT = {"Authorization": "Basic " + b64encode(b"root:secret").decode()}

@@ -16,8 +16,8 @@ from vard_http.net import ConnectionLimiter, MemoryBudget
 from vard_http.net.connection import MAX_READ_AHEAD_BYTES, MAX_REQUESTS_PER_ITERATION
 from vard_http.net.handler import WRITE_SLICE_BYTES
 from vard_http.net.http1 import MAX_DISCARDED_BYTES, find_head_end
-from vard_http.v2.api import execution
-from vard_http.v2.api.service import Service
+from vard_http.v2 import execution
+from vard_http.v2.service import Service
 
 KEY = "/v2/keys/k"
 GET = request_bytes("GET", KEY)

@@ -6,9 +6,9 @@ from collections.abc import Iterator
 
 import pytest
 
+from vard_http.config.log.setup import Level, _level_filter, set_level
 from vard_http.httpapi.diagnostics import config_log
-from vard_http.logs import Level, _level_filter, set_level
-from vard_http.v2.api.request import Request
+from vard_http.web.request import Request
 
 
 @pytest.fixture(autouse=True)

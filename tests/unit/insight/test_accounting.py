@@ -2,15 +2,15 @@
 
 import pytest
 
-from vard_http.accounting import slow, traffic
-from vard_http.accounting.model import Client, Operation, Visibility
-from vard_http.accounting.prefixes import prefix_of
-from vard_http.accounting.recorder import Accounting
-from vard_http.accounting.slow import Phases, SlowLog, Thresholds, Timeline
-from vard_http.accounting.traffic import Group, Load, TrafficLog
-from vard_http.insight.reports import TrafficQuery
-from vard_http.insight.traffic import MemberTraffic, local_traffic, merge_traffic
+from vard_http.monitoring.reports.messages import TrafficQuery
+from vard_http.monitoring.reports.traffic import MemberTraffic, local_traffic, merge_traffic
 from vard_http.replica.metrics import BusyPeriods
+from vard_http.web.accounting import slow, traffic
+from vard_http.web.accounting.model import Client, Operation, Visibility
+from vard_http.web.accounting.prefixes import prefix_of
+from vard_http.web.accounting.recorder import Accounting
+from vard_http.web.accounting.slow import Phases, SlowLog, Thresholds, Timeline
+from vard_http.web.accounting.traffic import Group, Load, TrafficLog
 
 ALL = {"v2": Visibility("all"), "v3": Visibility("all")}
 

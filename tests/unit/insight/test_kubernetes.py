@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.insight.support import kubernetes_value
-from vard_http.kubernetes import describe
+from vard_http.pb.kubernetes import describe
 
 POD = kubernetes_value("Pod", "default", "web-0", b"spec" * 1000)
 

@@ -5,10 +5,10 @@ from unittest import mock
 from hypothesis import given
 from hypothesis import strategies as st
 
-from vard_http.accounting.prefixes import end_of
-from vard_http.insight import usage
-from vard_http.insight.reports import UsageQuery
-from vard_http.v3.mvcc.revisions import Revisions
+from vard_http.monitoring.reports import usage
+from vard_http.monitoring.reports.messages import UsageQuery
+from vard_http.statemachine.mvcc.revisions import Revisions
+from vard_http.web.accounting.prefixes import end_of
 
 KEYS = st.text("a/b", min_size=1, max_size=5).map(str.encode)
 CHANGES = st.lists(st.tuples(KEYS, st.none() | st.integers(0, 300)), min_size=1, max_size=60)

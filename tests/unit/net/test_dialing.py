@@ -6,7 +6,7 @@ import socket
 import pytest
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from vard_http.client import dialing
+from vard_http.dial import dialing
 
 
 @pytest.fixture

@@ -17,7 +17,7 @@ from vard_http.net.responses import (
     header_block,
     header_pairs,
 )
-from vard_http.v2.api.request import TEXT, method_not_allowed, not_found
+from vard_http.web.request import TEXT, method_not_allowed, not_found
 
 DATE = b"Mon, 23 Nov 2026 18:00:00 GMT"
 CORS = b"Access-Control-Allow-Origin: *\r\n"

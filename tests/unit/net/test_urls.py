@@ -17,7 +17,7 @@ from vard_http.net.urls import (
     split_target,
     unescape,
 )
-from vard_http.v2.api.form import Form
+from vard_http.v2.form import Form
 
 
 @given(st.binary())

@@ -32,9 +32,9 @@ from vard_http.replica.settings import CATCH_UP_ENTRIES, ReplicaSettings
 from vard_http.replica.snapshotter import Snapshotter
 from vard_http.replica.start import bootstrap_entries
 from vard_http.statemachine import ServerMachine
+from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.v2 import Command, Event, Set, StoreError
 from vard_http.storage import Identity, Storage, open_storage
-from vard_http.v2.store import Command, Event, Set, StoreError
-from vard_http.v3.mvcc.apply import V3Applier
 
 CLUSTER = 0xC1
 KEY = b"/1/k"

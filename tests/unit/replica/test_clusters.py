@@ -36,8 +36,8 @@ from vard_http.raft.messages import RequestVoteReply
 from vard_http.replica import ServerReplica, snapshotter
 from vard_http.statemachine import REQUEST_NUMBER_BYTES
 from vard_http.statemachine.key_history import AuthoredCommand
+from vard_http.statemachine.v2 import Delete, Event, encode, event_history
 from vard_http.storage import SnapshotWriter, Storage, database, open_storage
-from vard_http.v2.store import Delete, Event, encode, event_history
 
 
 def leader_of(replicas: list[ServerReplica]) -> ServerReplica:

@@ -23,15 +23,15 @@ from tests.unit.replica.support import (
     wait_until_ready,
 )
 from tests.unit.storage.full_disk import FillableDisk
+from vard_http.pb.messages import PutRequest
 from vard_http.raft import NOBODY, InstallSnapshot
 from vard_http.replica import DiskFull, full_disk, loop, snapshotter
 from vard_http.replica.free_space import shrink_file
 from vard_http.replica.start import resume
 from vard_http.statemachine import ApplierCommand, replay
+from vard_http.statemachine.mvcc.commands import KIND_V3, encode_command
+from vard_http.statemachine.v2 import Event
 from vard_http.storage import StorageFull, key_history, open_storage, revisions
-from vard_http.v2.store import Event
-from vard_http.v3.mvcc.commands import KIND_V3, encode_command
-from vard_http.v3.pb.messages import PutRequest
 
 
 @pytest.fixture(autouse=True)

@@ -15,8 +15,8 @@ from tests.unit.replica.support import (
 )
 from vard_http.replica import loop
 from vard_http.replica.snapshotter import RETAINED_LOG_BYTES
+from vard_http.statemachine.v2 import Update
 from vard_http.storage import open_storage
-from vard_http.v2.store import Update
 
 
 @pytest.fixture(autouse=True)

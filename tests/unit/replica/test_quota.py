@@ -11,8 +11,7 @@ from tests.unit.replica.support import make_snapshotter, propose, put
 from vard_http.replica import ServerReplica
 from vard_http.replica.quota import RESERVE_BYTES, WAL_RESERVE_BYTES, Quota
 from vard_http.statemachine import ServerMachine
-from vard_http.storage import FreeSpace, Storage
-from vard_http.v2.store import (
+from vard_http.statemachine.v2 import (
     NODE_BYTES,
     Command,
     CompareAndDelete,
@@ -24,6 +23,7 @@ from vard_http.v2.store import (
     Update,
     added_bytes,
 )
+from vard_http.storage import FreeSpace, Storage
 
 NOW = 1_764_000_000_000_000_000
 AMPLE_BYTES = 1 << 40

@@ -27,9 +27,9 @@ from vard_http.raft import Entry, HardState
 from vard_http.replica import ReplicaError, ServerReplica
 from vard_http.statemachine import machine as machine_module
 from vard_http.statemachine.members import VERSION, attributes_path
+from vard_http.statemachine.v2 import Event, Set, StoreError
 from vard_http.storage import Storage, StorageFailed, open_storage
 from vard_http.storage import storage as storage_module
-from vard_http.v2.store import Event, Set, StoreError
 
 
 class DiskSpy:

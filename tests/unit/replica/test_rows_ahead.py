@@ -21,13 +21,13 @@ from tests.unit.v3.replicas import command_of, keys_of, put, stored_replica
 from vard_http.backup.archive import read_backup, write_archive
 from vard_http.backup.new_cluster import make_data_directory, plan_cluster
 from vard_http.backup.stopped_member import read_member
+from vard_http.pb.messages import PutRequest
 from vard_http.raft import Configuration, HardState, SnapshotMeta
 from vard_http.replica.log_gap import close_log_gap
 from vard_http.replica.start import bootstrap_entries, force_new_cluster
 from vard_http.statemachine import ServerMachine, replay
+from vard_http.statemachine.mvcc.apply import V3Applier
 from vard_http.storage import Identity, Storage, open_storage
-from vard_http.v3.mvcc.apply import V3Applier
-from vard_http.v3.pb.messages import PutRequest
 
 OLD = [b"old%02d" % number for number in range(60)]
 META = SnapshotMeta(10, 2, Configuration((1, 2, 3)))

@@ -18,9 +18,9 @@ from vard_http.statemachine import (
 )
 from vard_http.statemachine.key_history import KIND, AuthoredCommand, HistoryApplier
 from vard_http.statemachine.members import attributes, attributes_path
+from vard_http.statemachine.mvcc.key_history import V2, Change, Purge
+from vard_http.statemachine.v2 import Command, CompareAndSwap, Delete, Set, Sync
 from vard_http.storage import Identity, Storage, open_storage
-from vard_http.v2.store import Command, CompareAndSwap, Delete, Set, Sync
-from vard_http.v3.mvcc.key_history import V2, Change, Purge
 
 TTL_UNIT = 10**17
 SET = Set(5, b"/1/a", b"1")

@@ -7,7 +7,7 @@ import pytest
 from vard_http.raft import Change, Operation
 from vard_http.statemachine import ChangeContext, encode_change_context, members
 from vard_http.statemachine.members import read_cluster
-from vard_http.v2.store import Store
+from vard_http.statemachine.v2 import Store
 
 
 def context(*peer_urls: str) -> bytes:

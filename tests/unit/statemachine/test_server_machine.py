@@ -9,6 +9,7 @@ import pytest
 from tests.unit.statemachine.list_applier import KIND, Lists
 from tests.unit.v3.mvcc.rows import MemoryRows
 from vard_http import __version__
+from vard_http.pb.messages import PutRequest
 from vard_http.raft import Change
 from vard_http.statemachine import (
     MORE_DUE,
@@ -21,12 +22,11 @@ from vard_http.statemachine import (
 )
 from vard_http.statemachine import machine as machine_module
 from vard_http.statemachine.machine import Command
-from vard_http.v2.store import Event, Set, StoreError, Sync, encode
-from vard_http.v3.mvcc.apply import V3Applier
-from vard_http.v3.mvcc.commands import KIND_V3 as V3_KIND
-from vard_http.v3.mvcc.commands import encode_command
-from vard_http.v3.mvcc.errors import TIMED_OUT
-from vard_http.v3.pb.messages import PutRequest
+from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.mvcc.commands import KIND_V3 as V3_KIND
+from vard_http.statemachine.mvcc.commands import encode_command
+from vard_http.statemachine.mvcc.errors import TIMED_OUT
+from vard_http.statemachine.v2 import Event, Set, StoreError, Sync, encode
 
 NOW = 1_700_000_000 * 10**9
 APPEND = ApplierCommand(KIND, b"a")

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 
 from tests.unit.v2.store.support import NOW, SECOND, EventCollector
 from vard_http.statemachine import ServerMachine
+from vard_http.statemachine.v2 import Node, Store, StoreSnapshotError, encode_store_snapshot
 from vard_http.statemachine.vard_sessions import (
     MAX_CACHE_BYTES,
     MAX_CLIENTS,
@@ -24,7 +25,6 @@ from vard_http.statemachine.vard_sessions import (
     Rejection,
     is_word,
 )
-from vard_http.v2.store import Node, Store, StoreSnapshotError, encode_store_snapshot
 
 ALICE = b"a" * 16
 BOB = b"b" * 16

@@ -8,11 +8,11 @@ from pathlib import Path
 from sqlite_utils import Migrations
 
 from vard_http.raft.messages import NORMAL, Configuration, Entry, HardState, SnapshotMeta
+from vard_http.statemachine.mvcc.keyvalue import encode_kv
+from vard_http.statemachine.mvcc.rows import Row
 from vard_http.storage import Durable, Identity, Storage, open_storage, schema
 from vard_http.storage.database import Database
 from vard_http.storage.revisions import SqliteRevisions
-from vard_http.v3.mvcc.keyvalue import encode_kv
-from vard_http.v3.mvcc.rows import Row
 
 CACHE_BYTES = 10_000
 IDENTITY = Identity(cluster_id=2**64 - 1, node_id=2**63, name="néa")

@@ -9,8 +9,8 @@ import sqlite3
 from contextlib import contextmanager
 from pathlib import Path
 
+from vard_http.statemachine.mvcc import apply, store, watch_hub
 from vard_http.storage import revisions, row_table, schema, values
-from vard_http.v3.mvcc import apply, store, watch_hub
 
 
 @functools.cache

@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 from sqlite_utils import Database as SqliteUtils
 
+from vard_http.statemachine.mvcc.key_history import V2, V3, Change, Purge
 from vard_http.storage import StorageFull, drafts, key_history
 from vard_http.storage.database import Database
 from vard_http.storage.key_history import SqliteKeyHistory
 from vard_http.storage.schema import MIGRATIONS
-from vard_http.v3.mvcc.key_history import V2, V3, Change, Purge
 
 HOUR = 3600 * 10**9
 

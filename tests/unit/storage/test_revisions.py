@@ -15,14 +15,14 @@ from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.unit.storage.builders import CACHE_BYTES, IDENTITY, row, write
 from tests.unit.storage.full_disk import FillableDisk
 from tests.unit.v3.mvcc.rows import MemoryRows
+from vard_http.pb.messages import DeleteRangeRequest, PutRequest
+from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.mvcc.commands import KIND_V3, encode_command
+from vard_http.statemachine.mvcc.revisions import Revisions
 from vard_http.storage import StorageError, StorageFull, drafts, open_storage
 from vard_http.storage.database import Database
 from vard_http.storage.revisions import FLUSH_THRESHOLD_ROWS, SqliteRevisions
 from vard_http.storage.schema import MIGRATIONS
-from vard_http.v3.mvcc.apply import V3Applier
-from vard_http.v3.mvcc.commands import KIND_V3, encode_command
-from vard_http.v3.mvcc.revisions import Revisions
-from vard_http.v3.pb.messages import DeleteRangeRequest, PutRequest
 
 
 def test_written_and_pending_rows_read_the_same(opened: Database) -> None:

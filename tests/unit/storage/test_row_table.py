@@ -8,11 +8,11 @@ import random
 import pytest
 
 from tests.unit.storage.builders import CACHE_BYTES, row, write
+from vard_http.statemachine.mvcc.rows import Row
 from vard_http.storage import StorageError, revisions
 from vard_http.storage.database import Database
 from vard_http.storage.drafts import PAGE_SIZE
 from vard_http.storage.revisions import SqliteRevisions
-from vard_http.v3.mvcc.rows import Row
 
 
 def stored_with(opened: Database, rows: list[Row]) -> SqliteRevisions:

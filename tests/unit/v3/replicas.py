@@ -12,20 +12,20 @@ from tests.unit.replica.support import (
     InMemoryTransport,
     Network,
 )
+from vard_http.pb.messages import PutRequest
+from vard_http.pb.protobuf import Message
 from vard_http.replica import ServerReplica, await_callback
 from vard_http.replica.clock import Clock
 from vard_http.replica.start import resume
 from vard_http.statemachine import ApplierCommand
-from vard_http.storage import Storage
-from vard_http.v3.mvcc.commands import (
+from vard_http.statemachine.mvcc.commands import (
     AUTH_AND_ALARM_REQUESTS,
     KIND_ACCESS,
     KIND_V3,
     encode_command,
     encode_user_command,
 )
-from vard_http.v3.pb.messages import PutRequest
-from vard_http.v3.pb.protobuf import Message
+from vard_http.storage import Storage
 
 
 def stored_replica(

@@ -6,16 +6,16 @@ import ssl
 import time
 
 from tests.unit.v3.mvcc.rows import MemoryRows
-from vard_http.claim import DEFAULT_CLAIM
+from vard_http.config.claim import DEFAULT_CLAIM
 from vard_http.net.hpack import Encoder
 from vard_http.net.http2 import PREFACE
 from vard_http.net.http2_frames import DATA, END_HEADERS, END_STREAM, HEADERS, frame
 from vard_http.net.limits import ConnectionLimiter
 from vard_http.net.memory import MemoryBudget
-from vard_http.v3.mvcc.apply import V3Applier
-from vard_http.v3.mvcc.commands import KIND_V3, encode_command
-from vard_http.v3.mvcc.revisions import WriteInProgress
-from vard_http.v3.pb.protobuf import encode
+from vard_http.pb.protobuf import encode
+from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.mvcc.commands import KIND_V3, encode_command
+from vard_http.statemachine.mvcc.revisions import WriteInProgress
 from vard_http.v3.rpc.grpc import GrpcLimits, GrpcServer
 from vard_http.v3.rpc.grpc_connection import GrpcConnection
 from vard_http.v3.rpc.grpc_wire import MESSAGE_PREFIX_BYTES

@@ -23,8 +23,8 @@ from tests.unit.replica.support import (
 )
 from vard_http.raft import InstallSnapshot, Settings
 from vard_http.replica import ServerReplica
+from vard_http.statemachine.v2 import Set
 from vard_http.storage import open_storage
-from vard_http.v2.store import Set
 from vard_http.vard.codec import Request
 from vard_http.vard.requests import RequestProposer
 

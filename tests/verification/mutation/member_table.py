@@ -158,58 +158,64 @@ STORE = (
         store.find_events_after_the_index_only,
         nodes("nodes", "watch_complete"),
         unit(
-            "v2/store/test_watch_history.py"
+            "statemachine/v2/test_watch_history.py"
             "::test_the_removal_of_a_directory_matches_any_path_with_that_prefix"
         ),
     ),
     caught(
         store.keep_no_history_in_a_snapshot,
-        unit("v2/store/test_snapshot.py::test_a_restored_store_equals_the_original"),
+        unit("statemachine/v2/test_snapshot.py::test_a_restored_store_equals_the_original"),
     ),
     caught(
         store.skip_watchers_after_a_snapshot,
-        unit("v2/store/test_snapshot.py::test_watchers_receive_missed_events_after_a_restore"),
+        unit(
+            "statemachine/v2/test_snapshot.py::test_watchers_receive_missed_events_after_a_restore"
+        ),
     ),
     caught(
         store.forget_events_early,
-        unit("v2/store/test_watch_history.py::test_history_holds_the_last_thousand_events"),
+        unit("statemachine/v2/test_watch_history.py::test_history_holds_the_last_thousand_events"),
     ),
     caught(
         store.notify_one_shot_watchers_again,
         unit(
-            "v2/store/test_watch_live.py"
+            "statemachine/v2/test_watch_live.py"
             "::test_one_shot_watchers_on_below_and_above_a_deleted_directory_get_one_event"
         ),
     ),
     caught(
         store.notify_watchers_of_refreshes,
         unit(
-            "v2/store/test_refresh.py::test_a_refresh_increments_the_index_but_notifies_no_watcher"
+            "statemachine/v2/test_refresh.py::test_a_refresh_increments_the_index_but_notifies_no_watcher"
         ),
     ),
     caught(
         store.use_an_index_for_a_rejection,
         unit(
-            "v2/store/test_checks.py::test_a_rejected_operation_reports_its_cause_and_changes_nothing"
+            "statemachine/v2/test_checks.py::test_a_rejected_operation_reports_its_cause_and_changes_nothing"
         ),
     ),
     caught(
         store.swap_without_comparing,
         unit(
-            "v2/store/test_checks.py::test_a_rejected_operation_reports_its_cause_and_changes_nothing"
+            "statemachine/v2/test_checks.py::test_a_rejected_operation_reports_its_cause_and_changes_nothing"
         ),
     ),
     caught(
         store.expire_what_is_not_due,
-        unit("v2/store/test_ttl.py::test_a_node_expires_at_the_cutoff_and_not_before"),
+        unit("statemachine/v2/test_ttl.py::test_a_node_expires_at_the_cutoff_and_not_before"),
     ),
     caught(
         store.expire_ties_in_order_of_writing,
-        unit("v2/store/test_ttl.py::test_nodes_expire_by_time_then_path_with_one_index_each"),
+        unit(
+            "statemachine/v2/test_ttl.py::test_nodes_expire_by_time_then_path_with_one_index_each"
+        ),
     ),
     caught(
         store.dump_concurrent_writes,
-        unit("v2/store/test_snapshot.py::test_writes_between_chunks_do_not_reach_the_snapshot"),
+        unit(
+            "statemachine/v2/test_snapshot.py::test_writes_between_chunks_do_not_reach_the_snapshot"
+        ),
     ),
     caught(
         store.execute_duplicate_requests,

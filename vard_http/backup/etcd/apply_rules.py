@@ -12,12 +12,12 @@ from typing import Final
 from msgspec.structs import replace
 
 from vard_http.backup.etcd.messages import Header
-from vard_http.v3.mvcc.auth_store import ROOT
-from vard_http.v3.mvcc.errors import StatusError
-from vard_http.v3.mvcc.store import MvccStore
-from vard_http.v3.pb import administration
-from vard_http.v3.pb import messages as pb
-from vard_http.v3.pb.protobuf import Message
+from vard_http.pb import administration
+from vard_http.pb import messages as pb
+from vard_http.pb.protobuf import Message
+from vard_http.statemachine.mvcc.auth_store import ROOT
+from vard_http.statemachine.mvcc.errors import StatusError
+from vard_http.statemachine.mvcc.store import MvccStore
 
 Release = tuple[int, int, int]
 

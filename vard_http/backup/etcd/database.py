@@ -8,14 +8,14 @@ from typing import Final
 from vard_http.backup.errors import TransferError
 from vard_http.backup.etcd.bbolt import DatabaseReader
 from vard_http.backup.tree import pluralize, summarize_paths
-from vard_http.v3.mvcc.apply import V3Applier
-from vard_http.v3.mvcc.etcd_rows import read_revision_key
-from vard_http.v3.mvcc.keyvalue import encode_deletion, parse_index_fields
-from vard_http.v3.mvcc.rows import Row
-from vard_http.v3.mvcc.store import MvccStore
-from vard_http.v3.pb import administration as pb
-from vard_http.v3.pb.messages import AlarmMember, AlarmType, KeyValue
-from vard_http.v3.pb.protobuf import DecodeError, decode, encode
+from vard_http.pb import administration as pb
+from vard_http.pb.messages import AlarmMember, AlarmType, KeyValue
+from vard_http.pb.protobuf import DecodeError, decode, encode
+from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.mvcc.etcd_rows import read_revision_key
+from vard_http.statemachine.mvcc.keyvalue import encode_deletion, parse_index_fields
+from vard_http.statemachine.mvcc.rows import Row
+from vard_http.statemachine.mvcc.store import MvccStore
 
 _ROWS_PER_BATCH: Final = 500
 

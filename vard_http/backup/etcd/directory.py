@@ -26,11 +26,11 @@ from vard_http.config.identity import format_id
 from vard_http.gocompat.encoding import KEYS_PREFIX
 from vard_http.statemachine import ServerMachine
 from vard_http.statemachine.members import read_cluster
+from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.mvcc.revisions import FIRST_REVISION
+from vard_http.statemachine.v2 import Directory, Store
+from vard_http.statemachine.v2.auth_store import ROLES_PATH, USERS_PATH
 from vard_http.storage import Identity, open_storage
-from vard_http.v2.store import Directory, Store
-from vard_http.v2.store.auth_store import ROLES_PATH, USERS_PATH
-from vard_http.v3.mvcc.apply import V3Applier
-from vard_http.v3.mvcc.revisions import FIRST_REVISION
 
 _READ_LOCK: Final = struct.pack("hhqqi0q", fcntl.F_RDLCK, os.SEEK_SET, 0, 0, 0)
 """This is a `struct flock` that requests a read lock on the whole file."""

@@ -9,9 +9,9 @@ from typing import Annotated, Final
 
 import msgspec
 
-from vard_http.v3.pb import administration as pb
-from vard_http.v3.pb import messages as v3
-from vard_http.v3.pb.protobuf import UINT32, UINT64, Message
+from vard_http.pb import administration as pb
+from vard_http.pb import messages as v3
+from vard_http.pb.protobuf import UINT32, UINT64, Message
 
 
 class Record(Message):

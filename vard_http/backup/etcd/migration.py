@@ -11,7 +11,7 @@ import msgspec
 
 from vard_http.backup.errors import TransferError
 from vard_http.backup.etcd.snapshot import read_root
-from vard_http.v2.store import Directory, Node
+from vard_http.statemachine.v2 import Directory, Node
 
 _NANOSECONDS_PER_SECOND: Final = 1_000_000_000
 

@@ -17,13 +17,13 @@ from vard_http.backup.etcd import messages as pb
 from vard_http.backup.etcd.apply_rules import Release, possible_releases
 from vard_http.backup.etcd.v3_replay import V3Replay
 from vard_http.backup.tree import clean_path
+from vard_http.pb.protobuf import DecodeError, decode
 from vard_http.raft import Change
 from vard_http.statemachine import members
+from vard_http.statemachine import v2 as v2
+from vard_http.statemachine.mvcc.apply import V3Applier
 from vard_http.statemachine.protocol import ChangeContext, encode_change_context
-from vard_http.v2 import store as v2
-from vard_http.v2.store import Store, StoreError
-from vard_http.v3.mvcc.apply import V3Applier
-from vard_http.v3.pb.protobuf import DecodeError, decode
+from vard_http.statemachine.v2 import Store, StoreError
 
 # These are the values of raftpb.EntryType.
 NORMAL: Final = 0

@@ -16,7 +16,8 @@ from google_crc32c import extend
 from vard_http.backup.errors import TransferError
 from vard_http.backup.etcd.messages import EtcdSnapshot, Position, SnapshotFile, SnapshotMetadata
 from vard_http.backup.etcd.wal import damaged
-from vard_http.v2.store import (
+from vard_http.pb.protobuf import DecodeError, decode
+from vard_http.statemachine.v2 import (
     Directory,
     Event,
     Node,
@@ -25,7 +26,6 @@ from vard_http.v2.store import (
     StoreSnapshot,
     encode_store_snapshot,
 )
-from vard_http.v3.pb.protobuf import DecodeError, decode
 
 _TIME: Final = re.compile(
     r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(\d{1,9}))?(Z|[+-]\d\d:\d\d)", re.ASCII

@@ -13,14 +13,14 @@ import bcrypt
 
 from vard_http.backup.etcd.apply_rules import ApplyRules, Release
 from vard_http.backup.etcd.messages import EtcdEntry, Header, InternalRequest
-from vard_http.v3.mvcc import commands, validation
-from vard_http.v3.mvcc.checkpoints import Checkpoint
-from vard_http.v3.mvcc.errors import StatusError
-from vard_http.v3.mvcc.key_history import author_of
-from vard_http.v3.mvcc.store import MvccStore
-from vard_http.v3.pb import messages as pb
-from vard_http.v3.pb.administration import AuthUserAddRequest, AuthUserChangePasswordRequest
-from vard_http.v3.pb.protobuf import Message
+from vard_http.pb import messages as pb
+from vard_http.pb.administration import AuthUserAddRequest, AuthUserChangePasswordRequest
+from vard_http.pb.protobuf import Message
+from vard_http.statemachine.mvcc import commands, validation
+from vard_http.statemachine.mvcc.checkpoints import Checkpoint
+from vard_http.statemachine.mvcc.errors import StatusError
+from vard_http.statemachine.mvcc.key_history import author_of
+from vard_http.statemachine.mvcc.store import MvccStore
 
 _MIN_LEASE_SECONDS: Final = 2
 """With its default election timeout, etcd raises a shorter TTL to this."""

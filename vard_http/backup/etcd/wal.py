@@ -20,7 +20,7 @@ from google_crc32c import extend
 
 from vard_http.backup.errors import TransferError
 from vard_http.backup.etcd import messages as pb
-from vard_http.v3.pb.protobuf import DecodeError, decode
+from vard_http.pb.protobuf import DecodeError, decode
 
 _NAME: Final = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.wal")
 _FRAME_HEADER_BYTES: Final = 8

@@ -8,7 +8,7 @@ from vard_http.client import v3
 from vard_http.ctl.reports import ReportUnavailable, fetch_report
 from vard_http.ctl.session import Session
 from vard_http.ctl.v3.ranges import KeyRange, Snapshot
-from vard_http.insight.reports import (
+from vard_http.monitoring.reports.messages import (
     MAX_ROWS,
     MAX_SEARCH_CHARACTERS,
     DescribeQuery,

@@ -5,9 +5,9 @@ import ssl
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final, Self, cast
 
-from vard_http.client.tls_context import ClientContext, Session, load_authorities, load_key_pair
 from vard_http.config.model import TlsSettings
 from vard_http.config.setting import CIPHERS
+from vard_http.dial.tls_context import ClientContext, Session, load_authorities, load_key_pair
 
 CertificateCheck = Callable[[Session], None]
 """Raises HandshakeFailed if the peer's certificate is not acceptable."""

@@ -5,7 +5,7 @@ import contextlib
 import socket
 from collections.abc import Sequence
 
-from vard_http.client.hostnames import Certificate, alternative_names, common_name, is_valid_for
+from vard_http.dial.hostnames import Certificate, alternative_names, common_name, is_valid_for
 
 
 def peer_common_names(transport: asyncio.BaseTransport) -> tuple[bytes, ...]:

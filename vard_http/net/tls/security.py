@@ -9,14 +9,14 @@ import ssl
 from functools import lru_cache
 from typing import Any
 
-from vard_http.client import pem
-from vard_http.client.hostnames import common_name, is_valid_for
-from vard_http.client.tls_context import Session
 from vard_http.config.model import TlsSettings
+from vard_http.dial import pem
+from vard_http.dial.hostnames import common_name, is_valid_for
+from vard_http.dial.tls_context import Session
 from vard_http.gocompat.govalues import quote
-from vard_http.logger import Logger
 from vard_http.net.tls import contexts
 from vard_http.net.tls.contexts import Context, HandshakeFailed, TlsError, read_file
+from vard_http.util.logger import Logger
 
 log = Logger("tls")
 

@@ -13,8 +13,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from vard_http.files import atomic_write, fsync_directory
-from vard_http.logger import Logger
+from vard_http.util.files import atomic_write, fsync_directory
+from vard_http.util.logger import Logger
 
 log = Logger("tls")
 

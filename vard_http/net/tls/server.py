@@ -9,11 +9,11 @@ from typing import Final, cast
 from weakref import WeakKeyDictionary
 
 from vard_http.gocompat.govalues import quote
-from vard_http.logger import Logger
 from vard_http.net.addresses import ip_and_port, join_host_port
 from vard_http.net.tls.contexts import HandshakeFailed
 from vard_http.net.tls.names import certificate_matches_address
 from vard_http.net.tls.security import TlsContexts
+from vard_http.util.logger import Logger
 
 log = Logger("tls")
 

@@ -6,8 +6,8 @@
 from dataclasses import replace
 from types import MappingProxyType
 
-from vard_http.client.tls import SYSTEM_TLS
 from vard_http.config import Config, check_bootstrap, member_id
+from vard_http.dial.tls import SYSTEM_TLS
 from vard_http.gocompat.govalues import quote
 from vard_http.net.tls.contexts import limit_versions
 from vard_http.server.discovery.common import DUPLICATE_ID, ClusterFull, DiscoveryError, Members

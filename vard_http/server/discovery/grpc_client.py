@@ -18,10 +18,10 @@ from h2.connection import H2Connection
 from h2.errors import ErrorCodes
 from h2.exceptions import H2Error
 
-from vard_http.client.dialing import connect
 from vard_http.config.urls import UNIX_SCHEMES, split_endpoint, split_host_port
+from vard_http.dial.dialing import connect
+from vard_http.pb.protobuf import DecodeError, Message, decode, encode
 from vard_http.server.discovery.common import ServiceDown
-from vard_http.v3.pb.protobuf import DecodeError, Message, decode, encode
 
 M = TypeVar("M", bound=Message)
 

@@ -11,12 +11,23 @@ import posixpath
 from contextlib import aclosing, closing
 from typing import Final
 
-from vard_http.client.tls import Tls
 from vard_http.client.v3.keys import prefix_range_end
 from vard_http.config import Config
 from vard_http.config.identity import format_id
-from vard_http.logger import Logger
+from vard_http.dial.tls import Tls
 from vard_http.net.tls.contexts import limit_versions
+from vard_http.pb.administration import AuthenticateRequest, AuthenticateResponse
+from vard_http.pb.messages import (
+    KeyValue,
+    PutRequest,
+    PutResponse,
+    RangeRequest,
+    RangeResponse,
+    WatchCreateRequest,
+    WatchRequest,
+    WatchResponse,
+)
+from vard_http.pb.protobuf import DecodeError, decode
 from vard_http.server.discovery.common import (
     DiscoveryError,
     Members,
@@ -27,19 +38,8 @@ from vard_http.server.discovery.common import (
     retry_delay_seconds,
 )
 from vard_http.server.discovery.grpc_client import CallFailed, Channel, ChannelSettings
-from vard_http.v3.mvcc.errors import FAILED_PRECONDITION, INVALID_ARGUMENT
-from vard_http.v3.pb.administration import AuthenticateRequest, AuthenticateResponse
-from vard_http.v3.pb.messages import (
-    KeyValue,
-    PutRequest,
-    PutResponse,
-    RangeRequest,
-    RangeResponse,
-    WatchCreateRequest,
-    WatchRequest,
-    WatchResponse,
-)
-from vard_http.v3.pb.protobuf import DecodeError, decode
+from vard_http.statemachine.mvcc.errors import FAILED_PRECONDITION, INVALID_ARGUMENT
+from vard_http.util.logger import Logger
 
 log = Logger("discovery")
 

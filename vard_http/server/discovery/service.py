@@ -19,7 +19,6 @@ from vard_http.client import ClientError, EtcdError, Node, NodeExists, Response,
 from vard_http.client.model import read_result
 from vard_http.config.identity import format_id
 from vard_http.gocompat.govalues import quote
-from vard_http.logger import Logger
 from vard_http.server.discovery.common import (
     DUPLICATE_ID,
     ClusterFull,
@@ -31,6 +30,7 @@ from vard_http.server.discovery.common import (
     parse_size,
     retry_delay_seconds,
 )
+from vard_http.util.logger import Logger
 
 log = Logger("discovery")
 

@@ -7,8 +7,8 @@ from typing import Final
 
 from vard_http.config import Config
 from vard_http.config.urls import address_of, scheme_of, split_host_port
-from vard_http.logger import Logger
 from vard_http.server.discovery.common import DiscoveryError, Members
+from vard_http.util.logger import Logger
 
 log = Logger("discovery")
 

@@ -11,11 +11,11 @@ import aiohttp
 import msgspec
 
 from vard_http.config import Config
-from vard_http.files import atomic_write
-from vard_http.logger import Logger
 from vard_http.net.tls import TlsContexts
-from vard_http.randomness import rng
 from vard_http.replica.join import RemoteMember
+from vard_http.util.files import atomic_write
+from vard_http.util.logger import Logger
+from vard_http.util.randomness import rng
 
 log = Logger("proxy")
 

@@ -15,7 +15,6 @@ from yarl import URL
 from vard_http.config import Config
 from vard_http.httpapi.metrics import exposition, family
 from vard_http.httpapi.routing import BAD_ASTERISK, GENERAL_OPTIONS, redirect
-from vard_http.logger import Logger
 from vard_http.net import (
     BadRequest,
     BrokenBody,
@@ -32,7 +31,8 @@ from vard_http.replica.metrics import REQUEST_BUCKETS_SECONDS
 from vard_http.server.proxy.endpoints import Upstreams
 from vard_http.server.proxy.headers import request_headers
 from vard_http.server.proxy.relay import relay
-from vard_http.v2.api.request import (
+from vard_http.util.logger import Logger
+from vard_http.web.request import (
     TEXT,
     Response,
     message_response,

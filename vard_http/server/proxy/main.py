@@ -11,7 +11,6 @@ from typing import Final
 import aiohttp
 
 from vard_http.config import Config
-from vard_http.logger import Logger
 from vard_http.net import (
     ConnectionLimiter,
     Http1Connection,
@@ -24,6 +23,7 @@ from vard_http.server.process import notify, run_watchdog, stop_signal, unless_s
 from vard_http.server.proxy import PROXY_DIRECTORY
 from vard_http.server.proxy.endpoints import Upstreams, read_peer_urls
 from vard_http.server.proxy.forwarding import ProxyHandler
+from vard_http.util.logger import Logger
 
 log = Logger("proxy")
 

@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from vard_http.raft.messages import Entry, HardState
+from vard_http.statemachine.mvcc.keyvalue import key_of
 from vard_http.storage import old_rows, snapshots
 from vard_http.storage.database import Database
 from vard_http.storage.durable import INSERT_HARD_STATE, hard_state_row, read_hard_state
@@ -20,7 +21,6 @@ from vard_http.storage.salvage.pages import Pages
 from vard_http.storage.salvage.rebuild import Gaps, rebuild
 from vard_http.storage.sql import delete_rows
 from vard_http.storage.values import LargeValues
-from vard_http.v3.mvcc.keyvalue import key_of
 
 
 class SnapshotRemains(NamedTuple):

@@ -16,10 +16,10 @@ from typing import Any, Final, NamedTuple, Protocol
 
 import msgspec
 
-from vard_http.logger import Logger
 from vard_http.net.charges import Charge
-from vard_http.v3.mvcc.errors import INTERNAL, StatusError
-from vard_http.v3.pb.protobuf import Message
+from vard_http.pb.protobuf import Message
+from vard_http.statemachine.mvcc.errors import INTERNAL, StatusError
+from vard_http.util.logger import Logger
 from vard_http.v3.rpc.streaming import LargeResponse
 
 log = Logger("v3")

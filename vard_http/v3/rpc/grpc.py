@@ -12,7 +12,12 @@ from typing import Final, NamedTuple, Protocol
 from vard_http.net.hpack import Field
 from vard_http.net.http2_frames import Http2Head, read_head
 from vard_http.net.memory import CALL_OVERHEAD_BYTES
-from vard_http.v3.mvcc.errors import DEADLINE, RESOURCE_EXHAUSTED, UNIMPLEMENTED, StatusError
+from vard_http.statemachine.mvcc.errors import (
+    DEADLINE,
+    RESOURCE_EXHAUSTED,
+    UNIMPLEMENTED,
+    StatusError,
+)
 from vard_http.v3.rpc.calls import CallObserver, Methods
 from vard_http.v3.rpc.grpc_call import CallRoute, GrpcCall
 from vard_http.v3.rpc.grpc_wire import GZIP, GZIP_HEADER, STATUS_200

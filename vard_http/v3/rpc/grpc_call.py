@@ -17,14 +17,14 @@ from vard_http.net.http2 import Connection
 from vard_http.net.http2_output import Stream
 from vard_http.net.http2_stalls import Stalls
 from vard_http.net.memory import CALL_OVERHEAD_BYTES, LARGE_CALL_BYTES, MemoryBudget
-from vard_http.v3.mvcc.errors import (
+from vard_http.pb.protobuf import DecodeError, Message, TooManyFields, decode, encode
+from vard_http.statemachine.mvcc.errors import (
     CANCELED,
     INTERNAL,
     RESOURCE_EXHAUSTED,
     TOO_MANY_REQUESTS,
     StatusError,
 )
-from vard_http.v3.pb.protobuf import DecodeError, Message, TooManyFields, decode, encode
 from vard_http.v3.rpc.calls import (
     NO_SUFFIXES,
     Call,

@@ -11,7 +11,7 @@ from typing import Final
 from urllib.parse import quote
 
 from vard_http.net.hpack import Field
-from vard_http.v3.mvcc.errors import INTERNAL, RESOURCE_EXHAUSTED, StatusError
+from vard_http.statemachine.mvcc.errors import INTERNAL, RESOURCE_EXHAUSTED, StatusError
 
 MESSAGE_PREFIX_BYTES: Final = 5
 """Each message follows a one-byte compression flag and a four-byte big-endian length.

@@ -6,12 +6,12 @@ The forms are specified in v3 contract 7 and today's contract 6.
 from http import HTTPStatus
 from typing import Final
 
-from vard_http.claim import Claim
+from vard_http.config.claim import Claim
 from vard_http.gocompat.encoding import json_string
 from vard_http.net.responses import Response
-from vard_http.v2.api.request import CONTENT_JSON, plain_error
-from vard_http.v3.mvcc import errors
-from vard_http.v3.mvcc.errors import StatusError
+from vard_http.statemachine.mvcc import errors
+from vard_http.statemachine.mvcc.errors import StatusError
+from vard_http.web.request import CONTENT_JSON, plain_error
 
 _HTTP_STATUS: Final = {
     errors.INVALID_ARGUMENT: 400,

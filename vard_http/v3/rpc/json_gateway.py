@@ -14,17 +14,17 @@ from itertools import islice
 from time import monotonic
 from typing import Final, cast
 
-from vard_http.claim import DEFAULT_CLAIM, Claim
+from vard_http.config.claim import DEFAULT_CLAIM, Claim
 from vard_http.gocompat.gojson import GoJsonError
 from vard_http.net.http1_writer import MAX_UNCHECKED_CHUNK_BYTES
 from vard_http.net.memory import CALL_OVERHEAD_BYTES, LARGE_CALL_BYTES, MemoryBudget, Reservation
 from vard_http.net.responses import Response, SuccessResponse, header_block
-from vard_http.v3.mvcc import errors
-from vard_http.v3.mvcc.errors import StatusError
-from vard_http.v3.mvcc.readers import Pause
-from vard_http.v3.pb import jsonpb, protojson
-from vard_http.v3.pb.jsonpb import skip_whitespace, to_json
-from vard_http.v3.pb.protobuf import Message, decode, encode
+from vard_http.pb import jsonpb, protojson
+from vard_http.pb.jsonpb import skip_whitespace, to_json
+from vard_http.pb.protobuf import Message, decode, encode
+from vard_http.statemachine.mvcc import errors
+from vard_http.statemachine.mvcc.errors import StatusError
+from vard_http.statemachine.mvcc.readers import Pause
 from vard_http.v3.rpc.calls import (
     NO_SUFFIXES,
     Call,

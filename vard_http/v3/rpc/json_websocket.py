@@ -9,11 +9,11 @@ from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing
 from typing import Final
 
-from vard_http.claim import Claim
+from vard_http.config.claim import Claim
 from vard_http.gocompat.gojson import GoJsonError
 from vard_http.net.memory import MemoryBudget
 from vard_http.net.websocket import WebSocket, header_tokens
-from vard_http.v3.mvcc.errors import INVALID_ARGUMENT, StatusError
+from vard_http.statemachine.mvcc.errors import INVALID_ARGUMENT, StatusError
 from vard_http.v3.rpc.calls import Streaming
 from vard_http.v3.rpc.json_errors import error_line
 from vard_http.v3.rpc.json_gateway import JsonStream, request_text

@@ -6,14 +6,9 @@ from typing import Final
 
 import msgspec
 
-from vard_http.accounting.model import Client, Operation
-from vard_http.accounting.recorder import Accounting
-from vard_http.accounting.sampling import LARGE_BYTES
-from vard_http.accounting.slow import Timeline
-from vard_http.accounting.traffic import Group, Load
-from vard_http.v3.mvcc.errors import CANCELED
-from vard_http.v3.pb import administration, messages
-from vard_http.v3.pb.protobuf import Message
+from vard_http.pb import administration, messages
+from vard_http.pb.protobuf import Message
+from vard_http.statemachine.mvcc.errors import CANCELED
 from vard_http.v3.rpc.calls import (
     Call,
     CallObserver,
@@ -25,6 +20,11 @@ from vard_http.v3.rpc.calls import (
 )
 from vard_http.v3.rpc.grpc_wire import OK_CODE
 from vard_http.v3.rpc.metrics import CODE_NAMES
+from vard_http.web.accounting.model import Client, Operation
+from vard_http.web.accounting.recorder import Accounting
+from vard_http.web.accounting.sampling import LARGE_BYTES
+from vard_http.web.accounting.slow import Timeline
+from vard_http.web.accounting.traffic import Group, Load
 
 _WAITING_METHODS: Final = ("Lock", "Campaign")
 """These wait for other clients, so they are never slow."""

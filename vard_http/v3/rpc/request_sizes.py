@@ -4,9 +4,9 @@ from collections.abc import Mapping
 from typing import Final
 
 from vard_http.net.http1 import FIELD_OVERHEAD_BYTES
-from vard_http.v3.pb.administration import LeaderRequest, LockRequest
-from vard_http.v3.pb.messages import TxnRequest, WatchRequest
-from vard_http.v3.pb.protobuf import Message
+from vard_http.pb.administration import LeaderRequest, LockRequest
+from vard_http.pb.messages import TxnRequest, WatchRequest
+from vard_http.pb.protobuf import Message
 
 MIN_EXPANDING_BYTES: Final = 512
 """A shorter request is not worth passing to `expansion_of`."""

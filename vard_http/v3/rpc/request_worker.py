@@ -9,8 +9,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from vard_http.v3.mvcc.errors import Status
-from vard_http.v3.pb.protobuf import Message
+from vard_http.pb.protobuf import Message
+from vard_http.statemachine.mvcc.errors import Status
 from vard_http.v3.rpc.calls import Call, status_of
 
 _Work = Callable[[], Message]

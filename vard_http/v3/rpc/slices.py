@@ -13,8 +13,8 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Final, TypeVar
 
-from vard_http.logger import Logger
-from vard_http.v3.mvcc.readers import Fetch, Pause
+from vard_http.statemachine.mvcc.readers import Fetch, Pause
+from vard_http.util.logger import Logger
 
 log = Logger("v3")
 

@@ -11,14 +11,14 @@ from itertools import chain
 from time import monotonic
 from typing import Any, Final, NamedTuple
 
-from vard_http.v3.mvcc.deferred import Deferred
-from vard_http.v3.mvcc.errors import RESOURCE_EXHAUSTED, StatusError
-from vard_http.v3.mvcc.pending import PendingResponse
-from vard_http.v3.mvcc.readers import Fetch, Pause
-from vard_http.v3.mvcc.slice_budget import OPERATION_KEYS, SliceBudget, Sliced, run_all
-from vard_http.v3.pb.jsonpb import to_json
-from vard_http.v3.pb.messages import ResponseHeader, ResponseOp
-from vard_http.v3.pb.protobuf import Field, Message, decode, encode, fields, is_message, varint
+from vard_http.pb.jsonpb import to_json
+from vard_http.pb.messages import ResponseHeader, ResponseOp
+from vard_http.pb.protobuf import Field, Message, decode, encode, fields, is_message, varint
+from vard_http.statemachine.mvcc.deferred import Deferred
+from vard_http.statemachine.mvcc.errors import RESOURCE_EXHAUSTED, StatusError
+from vard_http.statemachine.mvcc.pending import PendingResponse
+from vard_http.statemachine.mvcc.readers import Fetch, Pause
+from vard_http.statemachine.mvcc.slice_budget import OPERATION_KEYS, SliceBudget, Sliced, run_all
 from vard_http.v3.rpc.slices import SliceScheduler
 
 MAX_MESSAGE_BYTES: Final = (1 << 31) - 1

@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from vard_http.accounting.recorder import Accounting
 from vard_http.config import Config
 from vard_http.config.setting import Nanoseconds
 from vard_http.httpapi.metrics import family, feature_metrics
@@ -24,16 +23,14 @@ from vard_http.net.limits import ConnectionLimiter, UpgradedProtocol, limits_str
 from vard_http.net.memory import MemoryBudget
 from vard_http.net.websocket import WebSocket
 from vard_http.replica import ServerReplica
-from vard_http.v2.api.passwords import PasswordChecker
-from vard_http.v2.api.request import JSON, Request, Response, not_found, plain_error
-from vard_http.v2.api.service import Service
-from vard_http.v3.mvcc.auth_store import ROOT
-from vard_http.v3.mvcc.retention import (
+from vard_http.statemachine.mvcc.auth_store import ROOT
+from vard_http.statemachine.mvcc.retention import (
     HOUR_SECONDS,
     PeriodicRetention,
     Retention,
     RevisionRetention,
 )
+from vard_http.v2.service import Service
 from vard_http.v3.rpc import json_errors, json_gateway, json_websocket
 from vard_http.v3.rpc.calls import Methods, Streaming
 from vard_http.v3.rpc.grpc import GrpcLimits, GrpcServer
@@ -64,6 +61,9 @@ from vard_http.v3.services.member import MemberHost
 from vard_http.v3.services.range_stream import range_stream_methods
 from vard_http.v3.services.tokens import JwtTokens, SimpleTokens
 from vard_http.v3.services.watch import WatchService
+from vard_http.web.accounting.recorder import Accounting
+from vard_http.web.passwords import PasswordChecker
+from vard_http.web.request import JSON, Request, Response, not_found, plain_error
 
 if TYPE_CHECKING:
     from prometheus_client import Metric

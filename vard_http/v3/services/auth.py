@@ -7,12 +7,11 @@ a plaintext password. The changes themselves are applied by `mvcc.auth_store`.
 from base64 import b64decode
 from typing import Any, Final
 
-from vard_http.claim import Claim
-from vard_http.v2.api.passwords import NO_HASH, PasswordChecker, as_v3_user
-from vard_http.v2.store import StoreError
-from vard_http.v2.store.auth_model import ACCEPTED_BCRYPT_HASH
-from vard_http.v3.mvcc.auth_store import AUTH_READ_REQUESTS, AUTH_WRITE_REQUESTS, ROOT
-from vard_http.v3.mvcc.errors import (
+from vard_http.config.claim import Claim
+from vard_http.pb import administration as pb
+from vard_http.pb.protobuf import Message
+from vard_http.statemachine.mvcc.auth_store import AUTH_READ_REQUESTS, AUTH_WRITE_REQUESTS, ROOT
+from vard_http.statemachine.mvcc.errors import (
     AUTH_DISABLED,
     AUTH_FAILED,
     INVALID_ARGUMENT,
@@ -21,9 +20,9 @@ from vard_http.v3.mvcc.errors import (
     TOO_MANY_REQUESTS,
     Status,
 )
-from vard_http.v3.mvcc.store import MvccStore
-from vard_http.v3.pb import administration as pb
-from vard_http.v3.pb.protobuf import Message
+from vard_http.statemachine.mvcc.store import MvccStore
+from vard_http.statemachine.v2 import StoreError
+from vard_http.statemachine.v2.auth_model import ACCEPTED_BCRYPT_HASH
 from vard_http.v3.rpc.calls import (
     Call,
     Method,
@@ -35,6 +34,7 @@ from vard_http.v3.rpc.calls import (
 )
 from vard_http.v3.services.authorizer import Authorizer
 from vard_http.v3.services.executor import RequestExecutor
+from vard_http.web.passwords import NO_HASH, PasswordChecker, as_v3_user
 
 _BCRYPT_PREFIX: Final = "$2"
 

@@ -6,9 +6,9 @@ Before it rejects a call, it therefore performs a linearizable read and checks a
 
 from collections.abc import Callable
 
+from vard_http.pb.protobuf import Message
 from vard_http.replica import await_callback
-from vard_http.v3.mvcc.errors import UNKNOWN, StatusError
-from vard_http.v3.pb.protobuf import Message
+from vard_http.statemachine.mvcc.errors import UNKNOWN, StatusError
 from vard_http.v3.rpc.calls import Call
 from vard_http.v3.services.member import MemberHost
 from vard_http.v3.services.tokens import Caller, JwtTokens, SimpleTokens

@@ -7,13 +7,18 @@ from collections.abc import Awaitable, Sequence
 from typing import Final, TypeVar
 
 from vard_http.config.urls import parse_peer_urls
+from vard_http.pb import administration as pb
+from vard_http.pb.messages import Member, MemberListRequest, MemberListResponse, ResponseHeader
 from vard_http.replica import MembershipError, ServerReplica
 from vard_http.statemachine import UnsupportedByCluster
-from vard_http.v3.mvcc import errors
-from vard_http.v3.mvcc.commands import KIND_ACCESS
-from vard_http.v3.mvcc.errors import FAILED_PRECONDITION, INVALID_ARGUMENT, UNAVAILABLE, StatusError
-from vard_http.v3.pb import administration as pb
-from vard_http.v3.pb.messages import Member, MemberListRequest, MemberListResponse, ResponseHeader
+from vard_http.statemachine.mvcc import errors
+from vard_http.statemachine.mvcc.commands import KIND_ACCESS
+from vard_http.statemachine.mvcc.errors import (
+    FAILED_PRECONDITION,
+    INVALID_ARGUMENT,
+    UNAVAILABLE,
+    StatusError,
+)
 from vard_http.v3.rpc.calls import Call, Methods, Unary, service_methods, task_handler
 from vard_http.v3.services.authorizer import Authorizer
 from vard_http.v3.services.member import MemberHost

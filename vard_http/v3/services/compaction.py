@@ -4,21 +4,21 @@ Applying a Compact request only records the revision. The compactor derives its 
 store's state, so it also finishes what a restart, a snapshot or a long read has interrupted,
 without waiting for another write.
 
-It alternates between sweeping the index, which finds the rows to drop (v3/mvcc/obsolete.py), and
+It alternates between sweeping the index, which finds the rows to drop (statemachine/mvcc/obsolete.py), and
 deleting these in the storage thread. Both are done in slices of a few milliseconds.
 
-A row is the stored form of one change of one v3 key (v3/mvcc/rows.py).
+A row is the stored form of one change of one v3 key (statemachine/mvcc/rows.py).
 """
 
 import asyncio
 from collections.abc import Callable
 from typing import Final
 
-from vard_http.logger import Logger
 from vard_http.replica import ServerReplica
 from vard_http.replica.free_space import run_paced
+from vard_http.statemachine.mvcc.apply import V3Applier
 from vard_http.storage import StorageError
-from vard_http.v3.mvcc.apply import V3Applier
+from vard_http.util.logger import Logger
 
 log = Logger("compaction")
 

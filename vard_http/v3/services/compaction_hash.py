@@ -10,11 +10,11 @@ from collections.abc import Callable
 from contextlib import closing
 from typing import Final, NamedTuple
 
-from vard_http.httpapi.scans import scan
 from vard_http.replica import ServerReplica
-from vard_http.v3.mvcc.errors import StatusError
-from vard_http.v3.mvcc.etcd_rows import hash_kv
-from vard_http.v3.mvcc.readers import Reader
+from vard_http.statemachine.mvcc.errors import StatusError
+from vard_http.statemachine.mvcc.etcd_rows import hash_kv
+from vard_http.statemachine.mvcc.readers import Reader
+from vard_http.web.scans import scan
 
 MAX_HASHED_STORE_BYTES: Final = 16 << 20
 """Compactions of a larger store are not hashed, because that takes a pass over all its data."""

@@ -10,8 +10,8 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Final
 
-from vard_http.v3.mvcc.pending import PendingResponse
-from vard_http.v3.mvcc.readers import Pause
+from vard_http.statemachine.mvcc.pending import PendingResponse
+from vard_http.statemachine.mvcc.readers import Pause
 from vard_http.v3.rpc.calls import Call, status_of
 from vard_http.v3.rpc.slices import SliceScheduler
 from vard_http.v3.rpc.streaming import LargeResponse, lay_out_in_slices

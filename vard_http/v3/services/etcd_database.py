@@ -10,12 +10,12 @@ import orjson
 
 from vard_http.backup.etcd.bbolt import DatabaseWriter
 from vard_http.config.identity import format_id
+from vard_http.pb import administration as pb
+from vard_http.pb.messages import AlarmMember
+from vard_http.pb.protobuf import Message, encode
 from vard_http.statemachine import Cluster, Member
-from vard_http.v3.mvcc.etcd_rows import Pair, checksums, revision_key, stored_pairs
-from vard_http.v3.mvcc.store import MvccStore
-from vard_http.v3.pb import administration as pb
-from vard_http.v3.pb.messages import AlarmMember
-from vard_http.v3.pb.protobuf import Message, encode
+from vard_http.statemachine.mvcc.etcd_rows import Pair, checksums, revision_key, stored_pairs
+from vard_http.statemachine.mvcc.store import MvccStore
 
 _LEASES_PER_SLICE: Final = 1000
 

@@ -9,11 +9,11 @@ from functools import partial
 from time import monotonic
 from typing import Any
 
+from vard_http.pb.protobuf import Message
 from vard_http.replica import await_callback
-from vard_http.v3.mvcc.commands import Response
-from vard_http.v3.mvcc.errors import StatusError
-from vard_http.v3.mvcc.store import MvccStore
-from vard_http.v3.pb.protobuf import Message
+from vard_http.statemachine.mvcc.commands import Response
+from vard_http.statemachine.mvcc.errors import StatusError
+from vard_http.statemachine.mvcc.store import MvccStore
 from vard_http.v3.rpc.calls import Call, status_of
 from vard_http.v3.services.authorizer import Authorizer
 from vard_http.v3.services.member import MemberHost

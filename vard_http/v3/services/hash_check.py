@@ -24,12 +24,12 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from vard_http.config.identity import format_id
 from vard_http.httpapi.metrics import family
-from vard_http.logger import Logger
+from vard_http.pb.messages import AlarmAction, AlarmRequest, AlarmType
 from vard_http.replica import ReplicaError, ServerReplica, await_callback
 from vard_http.statemachine import ApplierCommand, UnsupportedByCluster
-from vard_http.v3.mvcc import commands
-from vard_http.v3.mvcc.errors import StatusError
-from vard_http.v3.pb.messages import AlarmAction, AlarmRequest, AlarmType
+from vard_http.statemachine.mvcc import commands
+from vard_http.statemachine.mvcc.errors import StatusError
+from vard_http.util.logger import Logger
 from vard_http.v3.services.peer_hashes import (
     CATCH_UP_TIMEOUT_SECONDS,
     HashQuery,

@@ -5,8 +5,8 @@ Only the empty service name, which stands for the whole server, is registered.
 
 import asyncio
 
-from vard_http.v3.mvcc.errors import NOT_FOUND, StatusError
-from vard_http.v3.pb import messages as pb
+from vard_http.pb import messages as pb
+from vard_http.statemachine.mvcc.errors import NOT_FOUND, StatusError
 from vard_http.v3.rpc.calls import Call, Methods, ServerStream, Streaming, Unary, service_methods
 
 

@@ -9,8 +9,8 @@ import asyncio
 from collections.abc import Callable
 from typing import Any, Final
 
-from vard_http.claim import DEFAULT_CLAIM, Claim
-from vard_http.v3.mvcc.errors import NO_LEADER, NOT_FOR_LEARNERS
+from vard_http.config.claim import DEFAULT_CLAIM, Claim
+from vard_http.statemachine.mvcc.errors import NO_LEADER, NOT_FOR_LEARNERS
 from vard_http.v3.rpc.calls import Call, Method, Methods, StreamHandler, Streaming, Unary
 
 MAX_NO_LEADER_CHECKS: Final = 3

@@ -6,12 +6,12 @@ Each method validates its request and passes it to `executor`.
 from functools import partial
 from time import monotonic
 
-from vard_http.v3.mvcc import validation
-from vard_http.v3.mvcc.errors import TOO_LARGE, TOO_MANY_REQUESTS, StatusError
-from vard_http.v3.mvcc.pending import UncachedKey
-from vard_http.v3.mvcc.sliced_txn import parts_of
-from vard_http.v3.pb import messages as pb
-from vard_http.v3.pb.protobuf import Message, encode
+from vard_http.pb import messages as pb
+from vard_http.pb.protobuf import Message, encode
+from vard_http.statemachine.mvcc import validation
+from vard_http.statemachine.mvcc.errors import TOO_LARGE, TOO_MANY_REQUESTS, StatusError
+from vard_http.statemachine.mvcc.pending import UncachedKey
+from vard_http.statemachine.mvcc.sliced_txn import parts_of
 from vard_http.v3.rpc.calls import Call, Methods, Unary, service_methods
 from vard_http.v3.rpc.request_worker import RequestWorker
 from vard_http.v3.services.authorizer import Authorizer

@@ -7,9 +7,9 @@ tracks expiry (`lessor`), so those requests are forwarded to it (`lease_forwardi
 from functools import partial
 from typing import Final
 
-from vard_http.randomness import rng
-from vard_http.v3.mvcc.errors import StatusError
-from vard_http.v3.pb import messages as pb
+from vard_http.pb import messages as pb
+from vard_http.statemachine.mvcc.errors import StatusError
+from vard_http.util.randomness import rng
 from vard_http.v3.rpc.calls import Call, Methods, Streaming, Unary, service_methods
 from vard_http.v3.services.authorizer import Authorizer
 from vard_http.v3.services.executor import RequestExecutor

@@ -17,9 +17,9 @@ from typing import Final
 
 from vard_http.replica import ServerReplica
 from vard_http.statemachine import ApplierCommand, UnsupportedByCluster
-from vard_http.v3.mvcc.checkpoints import KIND_CHECKPOINTS, Checkpoint, encode_checkpoints
-from vard_http.v3.mvcc.lease_expiry import Deadlines
-from vard_http.v3.mvcc.leases import Lease
+from vard_http.statemachine.mvcc.checkpoints import KIND_CHECKPOINTS, Checkpoint, encode_checkpoints
+from vard_http.statemachine.mvcc.lease_expiry import Deadlines
+from vard_http.statemachine.mvcc.leases import Lease
 from vard_http.v3.services.unapplied_leases import UnappliedLeaseChanges
 
 CHECKPOINT_INTERVAL_NANOSECONDS: Final = 2_000_000_000

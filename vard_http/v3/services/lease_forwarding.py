@@ -21,11 +21,11 @@ from typing import Any, Final
 
 import msgspec
 
-from vard_http.logger import Logger
 from vard_http.replica import ServerReplica, await_callback
 from vard_http.replica.callbacks import run_callback
-from vard_http.v3.mvcc import errors
-from vard_http.v3.mvcc.errors import StatusError
+from vard_http.statemachine.mvcc import errors
+from vard_http.statemachine.mvcc.errors import StatusError
+from vard_http.util.logger import Logger
 from vard_http.v3.services.lessor import DENIED, UNDECIDED, LeaseQuery, Lessor
 from vard_http.v3.services.peer_http import PeerHttpClient
 

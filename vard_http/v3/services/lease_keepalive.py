@@ -10,8 +10,8 @@ from typing import Final
 
 import msgspec
 
-from vard_http.v3.mvcc.errors import StatusError
-from vard_http.v3.pb.messages import LeaseKeepAliveRequest, LeaseKeepAliveResponse
+from vard_http.pb.messages import LeaseKeepAliveRequest, LeaseKeepAliveResponse
+from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.v3.rpc.calls import Call
 from vard_http.v3.services.authorizer import Authorizer
 from vard_http.v3.services.lease_forwarding import LeaseForwarder

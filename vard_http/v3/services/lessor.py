@@ -22,15 +22,15 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from vard_http.pb import messages as pb
+from vard_http.pb.protobuf import Message
 from vard_http.replica import ReplicaError, ServerReplica
 from vard_http.statemachine import ApplierCommand, UnsupportedByCluster
-from vard_http.v3.mvcc import commands
-from vard_http.v3.mvcc.errors import StatusError
-from vard_http.v3.mvcc.lease_expiry import Deadlines, LeaseClock
-from vard_http.v3.mvcc.leases import Lease
-from vard_http.v3.mvcc.retention import Retention
-from vard_http.v3.pb import messages as pb
-from vard_http.v3.pb.protobuf import Message
+from vard_http.statemachine.mvcc import commands
+from vard_http.statemachine.mvcc.errors import StatusError
+from vard_http.statemachine.mvcc.lease_expiry import Deadlines, LeaseClock
+from vard_http.statemachine.mvcc.leases import Lease
+from vard_http.statemachine.mvcc.retention import Retention
 from vard_http.v3.services.lease_checkpoints import LeaseCheckpointer
 from vard_http.v3.services.unapplied_leases import UnappliedLeaseChanges
 

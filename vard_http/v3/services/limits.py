@@ -2,7 +2,7 @@
 
 from typing import Final, NamedTuple
 
-from vard_http.v3.mvcc.validation import MAX_TXN_OPERATIONS
+from vard_http.statemachine.mvcc.validation import MAX_TXN_OPERATIONS
 
 GRPC_OVERHEAD_BYTES: Final = 512 << 10
 """A gRPC message, in either direction, may exceed --max-request-bytes by this much."""

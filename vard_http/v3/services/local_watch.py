@@ -6,9 +6,9 @@ The Lock and Election services use it to wait for changes.
 import asyncio
 from collections.abc import Sequence
 
-from vard_http.v3.mvcc.errors import UNKNOWN, StatusError
-from vard_http.v3.pb.messages import FilterType, WatchCreateRequest, WatchRequest, WatchResponse
-from vard_http.v3.pb.protobuf import Message
+from vard_http.pb.messages import FilterType, WatchCreateRequest, WatchRequest, WatchResponse
+from vard_http.pb.protobuf import Message
+from vard_http.statemachine.mvcc.errors import UNKNOWN, StatusError
 from vard_http.v3.rpc.calls import NO_SUFFIXES, Call, LocalCall
 from vard_http.v3.rpc.streaming import LargeResponse
 from vard_http.v3.services.watch import WatchService

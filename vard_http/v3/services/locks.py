@@ -11,12 +11,12 @@ from collections.abc import Callable, Mapping
 from contextlib import closing
 from typing import Any, Final
 
-from vard_http.v3.mvcc.errors import UNKNOWN, Status, StatusError
-from vard_http.v3.mvcc.keyvalue import Fields, fields_of, key_of
-from vard_http.v3.pb import administration as pb
-from vard_http.v3.pb import messages
-from vard_http.v3.pb.messages import RangeRequest, RequestOp, TxnRequest, TxnResponse
-from vard_http.v3.pb.protobuf import Message, decode
+from vard_http.pb import administration as pb
+from vard_http.pb import messages
+from vard_http.pb.messages import RangeRequest, RequestOp, TxnRequest, TxnResponse
+from vard_http.pb.protobuf import Message, decode
+from vard_http.statemachine.mvcc.errors import UNKNOWN, Status, StatusError
+from vard_http.statemachine.mvcc.keyvalue import Fields, fields_of, key_of
 from vard_http.v3.rpc.calls import (
     Call,
     LocalCall,

@@ -11,15 +11,8 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from vard_http.httpapi.scans import download_timeout_seconds, pinned, scan
-from vard_http.replica import ServerReplica, await_callback
-from vard_http.replica.free_space import shrink_file
-from vard_http.storage import StorageError
-from vard_http.v3.mvcc import errors
-from vard_http.v3.mvcc.errors import UNAVAILABLE, Status, StatusError
-from vard_http.v3.mvcc.etcd_rows import hash_kv
-from vard_http.v3.pb import administration as pb
-from vard_http.v3.pb.messages import (
+from vard_http.pb import administration as pb
+from vard_http.pb.messages import (
     AlarmAction,
     AlarmRequest,
     AlarmResponse,
@@ -28,6 +21,12 @@ from vard_http.v3.pb.messages import (
     StatusRequest,
     StatusResponse,
 )
+from vard_http.replica import ServerReplica, await_callback
+from vard_http.replica.free_space import shrink_file
+from vard_http.statemachine.mvcc import errors
+from vard_http.statemachine.mvcc.errors import UNAVAILABLE, Status, StatusError
+from vard_http.statemachine.mvcc.etcd_rows import hash_kv
+from vard_http.storage import StorageError
 from vard_http.v3.rpc.calls import (
     Call,
     Methods,
@@ -43,6 +42,7 @@ from vard_http.v3.services.compaction_hash import KeysHash
 from vard_http.v3.services.etcd_database import EtcdDatabase
 from vard_http.v3.services.executor import RequestExecutor
 from vard_http.v3.services.member import MemberHost
+from vard_http.web.scans import download_timeout_seconds, pinned, scan
 
 _BLOB_BYTES: Final = 32 << 10
 """As in etcd, each Snapshot response carries this much of the file."""

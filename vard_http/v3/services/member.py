@@ -12,16 +12,16 @@ from typing import Any, Final
 import msgspec
 
 from vard_http.net.memory import MemoryBudget
+from vard_http.pb.messages import ResponseHeader
 from vard_http.raft import NOBODY
 from vard_http.replica import ReplicaError, ServerReplica
 from vard_http.replica.callbacks import run_callback
 from vard_http.replica.reads import READ_BATCH_SECONDS
-from vard_http.v3.mvcc import errors
-from vard_http.v3.mvcc.errors import StatusError
-from vard_http.v3.mvcc.pending import PendingResponse
-from vard_http.v3.mvcc.store import MvccStore
-from vard_http.v3.mvcc.watch_hub import WatchHub
-from vard_http.v3.pb.messages import ResponseHeader
+from vard_http.statemachine.mvcc import errors
+from vard_http.statemachine.mvcc.errors import StatusError
+from vard_http.statemachine.mvcc.pending import PendingResponse
+from vard_http.statemachine.mvcc.store import MvccStore
+from vard_http.statemachine.mvcc.watch_hub import WatchHub
 from vard_http.v3.rpc.calls import Call
 from vard_http.v3.rpc.slices import SliceScheduler
 from vard_http.v3.services.compaction import Compactor

@@ -17,12 +17,12 @@ from typing import Final
 
 import msgspec
 
-from vard_http.httpapi.scans import scan
 from vard_http.replica import ServerReplica
-from vard_http.v2.api.request import CONTENT_JSON, Response, plain_error
-from vard_http.v3.mvcc.errors import StatusError
-from vard_http.v3.mvcc.etcd_rows import checksums, stored_pairs
+from vard_http.statemachine.mvcc.errors import StatusError
+from vard_http.statemachine.mvcc.etcd_rows import checksums, stored_pairs
 from vard_http.v3.services.peer_http import PeerHttpClient
+from vard_http.web.request import CONTENT_JSON, Response, plain_error
+from vard_http.web.scans import scan
 
 PATH: Final = b"/vard/hash"
 

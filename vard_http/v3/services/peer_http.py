@@ -12,7 +12,7 @@ from ssl import SSLContext
 from typing import Final, NamedTuple
 from urllib.parse import SplitResult
 
-from vard_http.client.dialing import create_connection, split_url
+from vard_http.dial.dialing import create_connection, split_url
 
 CONNECT_TIMEOUT_SECONDS: Final = 5.0
 

@@ -18,16 +18,16 @@ from typing import Any, Final
 
 import msgspec
 
-from vard_http import sizes
 from vard_http.net.memory import MemoryBudget, Reservation
+from vard_http.pb import messages as pb
+from vard_http.pb.protobuf import Message, encode
 from vard_http.replica import ReplicaError, ServerReplica
 from vard_http.replica.callbacks import Callback, run_callback
 from vard_http.statemachine import ApplierCommand, Cluster, UnsupportedByCluster
-from vard_http.v3.mvcc import batches, commands, errors, old_limits, validation
-from vard_http.v3.mvcc.errors import StatusError
-from vard_http.v3.mvcc.sliced_txn import KIND_TXN
-from vard_http.v3.pb import messages as pb
-from vard_http.v3.pb.protobuf import Message, encode
+from vard_http.statemachine.mvcc import batches, commands, errors, old_limits, validation
+from vard_http.statemachine.mvcc.errors import StatusError
+from vard_http.statemachine.mvcc.sliced_txn import KIND_TXN
+from vard_http.util import sizes
 from vard_http.v3.services.write_errors import not_capable, status_of_failed_write
 
 LARGE_REQUEST_BYTES: Final = 8 << 10

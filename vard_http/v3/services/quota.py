@@ -18,18 +18,23 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, NamedTuple
 
+from vard_http.pb.messages import AlarmAction, AlarmRequest, AlarmType
+from vard_http.pb.protobuf import Message, encode
 from vard_http.replica import ReplicaError, ServerReplica
 from vard_http.replica.callbacks import run_callback
 from vard_http.replica.reads import ReadCallback
-from vard_http.sizes import MAX_ACCOUNT_BYTES
-from vard_http.v3.mvcc import errors
-from vard_http.v3.mvcc.apply import SWEEP_SLICE_ROWS
-from vard_http.v3.mvcc.commands import Outcome
-from vard_http.v3.mvcc.errors import StatusError
-from vard_http.v3.mvcc.growth import ACCOUNT_ADDITIONS, account_bytes, copied_bytes, copied_keys
-from vard_http.v3.mvcc.validation import added_bytes
-from vard_http.v3.pb.messages import AlarmAction, AlarmRequest, AlarmType
-from vard_http.v3.pb.protobuf import Message, encode
+from vard_http.statemachine.mvcc import errors
+from vard_http.statemachine.mvcc.apply import SWEEP_SLICE_ROWS
+from vard_http.statemachine.mvcc.commands import Outcome
+from vard_http.statemachine.mvcc.errors import StatusError
+from vard_http.statemachine.mvcc.growth import (
+    ACCOUNT_ADDITIONS,
+    account_bytes,
+    copied_bytes,
+    copied_keys,
+)
+from vard_http.statemachine.mvcc.validation import added_bytes
+from vard_http.util.sizes import MAX_ACCOUNT_BYTES
 from vard_http.v3.services.proposals import Proposer, ResponseCallback
 from vard_http.v3.services.write_errors import status_of_failed_write
 

@@ -12,12 +12,12 @@ from typing import Final, cast
 
 import msgspec
 
-from vard_http.v3.mvcc import errors, validation
-from vard_http.v3.mvcc.deferred import BATCH_BYTES, Deferred
-from vard_http.v3.mvcc.errors import UNIMPLEMENTED, Status, StatusError
-from vard_http.v3.mvcc.pending import PendingResponse
-from vard_http.v3.mvcc.readers import Pause
-from vard_http.v3.pb import messages as pb
+from vard_http.pb import messages as pb
+from vard_http.statemachine.mvcc import errors, validation
+from vard_http.statemachine.mvcc.deferred import BATCH_BYTES, Deferred
+from vard_http.statemachine.mvcc.errors import UNIMPLEMENTED, Status, StatusError
+from vard_http.statemachine.mvcc.pending import PendingResponse
+from vard_http.statemachine.mvcc.readers import Pause
 from vard_http.v3.rpc.calls import Call, Methods, Streaming, service_methods, status_of
 from vard_http.v3.services.authorizer import Authorizer
 from vard_http.v3.services.member import MemberHost

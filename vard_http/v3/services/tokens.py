@@ -15,10 +15,10 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from vard_http.config import Config, ConfigError
-from vard_http.files import to_utf8
 from vard_http.gocompat.govalues import parse_duration, quote
-from vard_http.v3.mvcc.auth_store import AuthStore
-from vard_http.v3.mvcc.errors import INVALID_TOKEN, UNKNOWN, Status
+from vard_http.statemachine.mvcc.auth_store import AuthStore
+from vard_http.statemachine.mvcc.errors import INVALID_TOKEN, UNKNOWN, Status
+from vard_http.util.files import to_utf8
 
 DEFAULT_TOKEN_TTL_SECONDS: Final = 300.0
 

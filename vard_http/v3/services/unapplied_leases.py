@@ -6,18 +6,18 @@ change. Nor may it let a lease expire behind an entry that raises the CORRUPT al
 
 from collections import deque
 
-from vard_http.raft import NORMAL, Entry
-from vard_http.replica import ServerReplica
-from vard_http.statemachine import REQUEST_NUMBER_BYTES, appliers
-from vard_http.v3.mvcc.batches import KIND_BATCH, decode_batch
-from vard_http.v3.mvcc.commands import lease_or_alarm_request
-from vard_http.v3.pb.messages import (
+from vard_http.pb.messages import (
     AlarmAction,
     AlarmRequest,
     AlarmType,
     LeaseGrantRequest,
     LeaseRevokeRequest,
 )
+from vard_http.raft import NORMAL, Entry
+from vard_http.replica import ServerReplica
+from vard_http.statemachine import REQUEST_NUMBER_BYTES, appliers
+from vard_http.statemachine.mvcc.batches import KIND_BATCH, decode_batch
+from vard_http.statemachine.mvcc.commands import lease_or_alarm_request
 
 _Change = tuple[type, int]
 """A _Change has the type of the request and the id of the lease, or the type of the alarm."""

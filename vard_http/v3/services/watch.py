@@ -9,13 +9,13 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
-from vard_http.logger import Logger
-from vard_http.randomness import rng
-from vard_http.v3.mvcc.errors import COMPACTED, INTERNAL, StatusError
-from vard_http.v3.mvcc.pending import PendingResponse
-from vard_http.v3.mvcc.watch_stream import WatchStream
-from vard_http.v3.pb.messages import WatchRequest, WatchResponse
-from vard_http.v3.pb.protobuf import encode
+from vard_http.pb.messages import WatchRequest, WatchResponse
+from vard_http.pb.protobuf import encode
+from vard_http.statemachine.mvcc.errors import COMPACTED, INTERNAL, StatusError
+from vard_http.statemachine.mvcc.pending import PendingResponse
+from vard_http.statemachine.mvcc.watch_stream import WatchStream
+from vard_http.util.logger import Logger
+from vard_http.util.randomness import rng
 from vard_http.v3.rpc.calls import NO_SUFFIXES, Call, Methods, Streaming, service_methods
 from vard_http.v3.rpc.metrics import CODE_NAMES
 from vard_http.v3.rpc.streaming import LargeResponse

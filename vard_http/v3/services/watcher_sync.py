@@ -6,8 +6,8 @@ from storage, which happens in short slices so that other requests are not delay
 
 from collections.abc import Callable
 
-from vard_http.v3.mvcc.apply import V3Applier
-from vard_http.v3.mvcc.revisions import WriteInProgress
+from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.mvcc.revisions import WriteInProgress
 from vard_http.v3.rpc.slices import SliceScheduler
 
 

@@ -2,8 +2,8 @@
 
 from vard_http.raft import NOBODY
 from vard_http.replica import DiskFull, ReplicaError, ServerReplica
-from vard_http.v3.mvcc import errors
-from vard_http.v3.mvcc.errors import StatusError
+from vard_http.statemachine.mvcc import errors
+from vard_http.statemachine.mvcc.errors import StatusError
 
 
 def status_of_failed_write(replica: ServerReplica, error: ReplicaError) -> StatusError:

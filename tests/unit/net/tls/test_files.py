@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 
 from tests.unit.net.tls.support import handshake, issue, revoke, serials, trusting_context
-from vard_http.client import Tls, pem
+from vard_http.client import Tls
+from vard_http.dial import pem
 from vard_http.net.tls import TlsContexts, TlsSettings
 from vard_http.net.tls.contexts import HandshakeFailed
 

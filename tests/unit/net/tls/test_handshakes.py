@@ -12,7 +12,7 @@ import trustme
 
 from tests.unit.net.tls.support import CertificateFiles, handshake, issue, trusting_context
 from vard_http.client import Tls
-from vard_http.client.hostnames import common_name
+from vard_http.dial.hostnames import common_name
 from vard_http.net.tls import TlsContexts, TlsError, TlsSettings
 from vard_http.net.tls.contexts import HandshakeFailed
 

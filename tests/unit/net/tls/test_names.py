@@ -6,7 +6,7 @@ import socket
 
 import pytest
 
-from vard_http.client.hostnames import common_name, is_valid_for
+from vard_http.dial.hostnames import common_name, is_valid_for
 from vard_http.net.tls.names import certificate_matches_address
 
 

@@ -11,7 +11,7 @@ import trustme
 from structlog.testing import capture_logs
 
 from tests.unit.net.tls.support import CertificateFiles, handshake, issue, trusting_context
-from vard_http.client.hostnames import common_name
+from vard_http.dial.hostnames import common_name
 from vard_http.net.tls import ReloadingContext, TlsContexts, TlsSettings
 from vard_http.net.tls.contexts import HandshakeFailed
 

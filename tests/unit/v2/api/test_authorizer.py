@@ -9,12 +9,12 @@ from collections.abc import Iterator
 import bcrypt
 import pytest
 
-from vard_http.v2.api.authorizer import KeysAuthorizer
-from vard_http.v2.api.request import Credentials
-from vard_http.v2.store import Store
-from vard_http.v2.store.auth_json import encode_role, encode_user
-from vard_http.v2.store.auth_model import Permissions, Role, User
-from vard_http.v2.store.auth_store import ROLES_PATH, USERS_PATH, Accounts
+from vard_http.statemachine.v2 import Store
+from vard_http.statemachine.v2.auth_json import encode_role, encode_user
+from vard_http.statemachine.v2.auth_model import Permissions, Role, User
+from vard_http.statemachine.v2.auth_store import ROLES_PATH, USERS_PATH, Accounts
+from vard_http.v2.authorizer import KeysAuthorizer
+from vard_http.web.request import Credentials
 
 
 def _basic(name: bytes, password: bytes) -> bytes:

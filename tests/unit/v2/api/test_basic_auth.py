@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from vard_http.v2.api.basic_auth import parse_basic_auth
+from vard_http.web.basic_auth import parse_basic_auth
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,16 @@ from hypothesis import strategies as st
 from tests.conformance.vocabulary import BAD_BOOLS, BAD_INDEXES, BAD_TTLS
 from vard_http.net import BrokenBody
 from vard_http.net.media_types import FORM_MEDIA_TYPE
-from vard_http.v2.api.keys import (
+from vard_http.statemachine.v2 import (
+    CompareAndDelete,
+    CompareAndSwap,
+    Create,
+    Delete,
+    Set,
+    StoreError,
+    Update,
+)
+from vard_http.v2.keys import (
     MAX_FORM_BYTES,
     Get,
     Operation,
@@ -18,15 +27,6 @@ from vard_http.v2.api.keys import (
     parse_keys_head,
     parse_operation,
     wants_form,
-)
-from vard_http.v2.store import (
-    CompareAndDelete,
-    CompareAndSwap,
-    Create,
-    Delete,
-    Set,
-    StoreError,
-    Update,
 )
 
 NOW = 1_764_000_000_000_000_000

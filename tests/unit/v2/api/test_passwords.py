@@ -12,10 +12,10 @@ import bcrypt
 import pytest
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from vard_http.v2.api import passwords as module
-from vard_http.v2.api.passwords import BCRYPT_THREADS, MAX_QUEUED_CHECKS, NO_HASH, PasswordChecker
-from vard_http.v2.store import StoreError
-from vard_http.v2.store.auth_model import User
+from vard_http.statemachine.v2 import StoreError
+from vard_http.statemachine.v2.auth_model import User
+from vard_http.web import passwords as module
+from vard_http.web.passwords import BCRYPT_THREADS, MAX_QUEUED_CHECKS, NO_HASH, PasswordChecker
 
 ETCD_HASH = b"$2a$10$tP7UYABcQrgMbmWfELewZuo/3olepPtLI8PaJ42aIIYMCOdZltquC"
 """etcd 3.4.23 stored this hash for the password `rp`."""

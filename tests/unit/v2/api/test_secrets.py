@@ -8,8 +8,8 @@ from base64 import b64encode
 import pytest
 
 from vard_http.net.http1 import parse_head
-from vard_http.v2.api.request import Credentials, Request
-from vard_http.v2.store.auth_model import User, UserChange
+from vard_http.statemachine.v2.auth_model import User, UserChange
+from vard_http.web.request import Credentials, Request
 
 PASSWORD = b"correct horse"
 HASH = b"$2a$10$abcdefghijklmnopqrstuv"

@@ -7,9 +7,9 @@ from datetime import UTC, datetime
 import pytest
 
 from vard_http.client.v3.messages import KeyValue
-from vard_http.v2.on_v3.layout import decode_directory, lease_expiry, lease_id
-from vard_http.v2.on_v3.planning import PlanningStore
-from vard_http.v2.store import StoreError
+from vard_http.gateway.layout import decode_directory, lease_expiry, lease_id
+from vard_http.gateway.planning import PlanningStore
+from vard_http.statemachine.v2 import StoreError
 
 MILLISECOND = 1_000_000  # in nanoseconds
 YEAR = 365 * 24 * 3600 * 1000 * MILLISECOND

@@ -16,10 +16,15 @@ from tests.unit.v2.store.support import NOW, SECOND, commands
 from tests.unit.v3.mvcc.outcomes import finished
 from tests.unit.v3.mvcc.rows import MemoryRows
 from vard_http.client.v3.messages import KeyValue, to_base64
-from vard_http.v2.on_v3.layout import Transaction, lease_id
-from vard_http.v2.on_v3.mirror import KeyChange, ReloadRequired, TreeMirror, build_content
-from vard_http.v2.on_v3.planning import PlannedWrite
-from vard_http.v2.store import (
+from vard_http.gateway.layout import Transaction, lease_id
+from vard_http.gateway.mirror import KeyChange, ReloadRequired, TreeMirror, build_content
+from vard_http.gateway.planning import PlannedWrite
+from vard_http.pb import messages
+from vard_http.pb.jsonpb import from_json, read_value
+from vard_http.pb.protobuf import decode
+from vard_http.statemachine.mvcc import old_limits
+from vard_http.statemachine.mvcc.store import MvccStore as V3Store
+from vard_http.statemachine.v2 import (
     Command,
     Create,
     Delete,
@@ -32,12 +37,7 @@ from vard_http.v2.store import (
     Sync,
     apply,
 )
-from vard_http.v2.store.tree import Directory
-from vard_http.v3.mvcc import old_limits
-from vard_http.v3.mvcc.store import MvccStore as V3Store
-from vard_http.v3.pb import messages
-from vard_http.v3.pb.jsonpb import from_json, read_value
-from vard_http.v3.pb.protobuf import decode
+from vard_http.statemachine.v2.tree import Directory
 
 PREFIX = b"/legacy"
 

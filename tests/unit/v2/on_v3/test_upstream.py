@@ -14,10 +14,10 @@ from vard_http.client import AsyncClient, ClientError
 from vard_http.client.model import Response
 from vard_http.client.requests import Call, Request
 from vard_http.client.v3.messages import Refused, to_base64
-from vard_http.v2.on_v3 import upstream
-from vard_http.v2.on_v3.changes import decode_changes
-from vard_http.v2.on_v3.layout import Transaction
-from vard_http.v2.on_v3.upstream import REPLAYED_REVISIONS, UpstreamWatcher
+from vard_http.gateway import upstream
+from vard_http.gateway.changes import decode_changes
+from vard_http.gateway.layout import Transaction
+from vard_http.gateway.upstream import REPLAYED_REVISIONS, UpstreamWatcher
 
 
 @pytest.fixture(autouse=True)

@@ -7,7 +7,7 @@ from typing import Any
 
 from hypothesis import strategies as st
 
-from vard_http.v2.store import (
+from vard_http.statemachine.v2 import (
     Command,
     CompareAndDelete,
     CompareAndSwap,

@@ -7,10 +7,10 @@ import json
 import pytest
 
 from tests.harness.stores import dump
-from vard_http.v2.store import Store
-from vard_http.v2.store.auth_json import encode_role, encode_user
-from vard_http.v2.store.auth_model import Permissions, Role, User
-from vard_http.v2.store.auth_store import ENABLED_PATH, ROLES_PATH, USERS_PATH, Accounts
+from vard_http.statemachine.v2 import Store
+from vard_http.statemachine.v2.auth_json import encode_role, encode_user
+from vard_http.statemachine.v2.auth_model import Permissions, Role, User
+from vard_http.statemachine.v2.auth_store import ENABLED_PATH, ROLES_PATH, USERS_PATH, Accounts
 
 
 def _store(*, users: tuple[User, ...] = (), roles: tuple[Role, ...] = ()) -> Store:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from vard_http.v2.store.auth_model import (
+from vard_http.statemachine.v2.auth_model import (
     AuthError,
     Permissions,
     Role,

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from vard_http.v2.store.auth_json import (
+from vard_http.statemachine.v2.auth_json import (
     encode_role,
     encode_user,
     parse_role,
     parse_user,
     parse_user_change,
 )
-from vard_http.v2.store.auth_model import Permissions, Role, User, UserChange
+from vard_http.statemachine.v2.auth_model import Permissions, Role, User, UserChange
 
 
 @pytest.mark.parametrize(

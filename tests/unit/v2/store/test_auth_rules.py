@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from vard_http.v2.store.auth_model import ROOT, Permissions, Role, allows
+from vard_http.statemachine.v2.auth_model import ROOT, Permissions, Role, allows
 
 
 @pytest.mark.parametrize(

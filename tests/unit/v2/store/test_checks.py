@@ -8,7 +8,7 @@ import pytest
 
 from tests.harness.stores import digest
 from tests.unit.v2.store.support import NOW, store_with
-from vard_http.v2.store import Event, Store, StoreError
+from vard_http.statemachine.v2 import Event, Store, StoreError
 
 Operation = Callable[[Store], Event]
 

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from tests.harness.stores import digest
 from tests.unit.v2.store.support import NOW, SECOND, commands, run, store_with
-from vard_http.v2.store import (
+from vard_http.statemachine.v2 import (
     Command,
     CommandError,
     CompareAndDelete,

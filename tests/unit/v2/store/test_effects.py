@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from tests.unit.v2.store.support import NOW, SECOND, body_of, store_with
-from vard_http.v2.store import Event, Store
+from vard_http.statemachine.v2 import Event, Store
 
 SOON = NOW + 3 * SECOND
 SHOWN_TTL = b'"expiration":"2025-11-24T16:00:03Z","ttl":3,'

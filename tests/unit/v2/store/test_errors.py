@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from vard_http.v2.store import StoreError
+from vard_http.statemachine.v2 import StoreError
 
 TABLE = [
     (100, 404, "Key not found"),

@@ -9,9 +9,9 @@ import pytest
 
 from tests.unit.v2.store.support import NOW, SECOND
 from vard_http.gocompat.encoding import escape
-from vard_http.v2.store import Directory, Listing, Node, Store
-from vard_http.v2.store.event import render_node
-from vard_http.v2.store.listing import _FIELDS_PER_FILE, _FIELDS_PER_SLICE, _NAMES_PER_SORT
+from vard_http.statemachine.v2 import Directory, Listing, Node, Store
+from vard_http.statemachine.v2.event import render_node
+from vard_http.statemachine.v2.listing import _FIELDS_PER_FILE, _FIELDS_PER_SLICE, _NAMES_PER_SORT
 
 FILES_PER_BATCH = _FIELDS_PER_SLICE // _FIELDS_PER_FILE
 

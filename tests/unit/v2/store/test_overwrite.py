@@ -2,7 +2,7 @@
 
 import pytest
 
-from vard_http.v2.store import Store, StoreError, digest_in_slices
+from vard_http.statemachine.v2 import Store, StoreError, digest_in_slices
 
 NOW = 1_700_000_000 * 10**9
 PATHS = [b"/1/a/file", b"/1/a/ttl", b"/1/a/new", b"/1/a", b"/1/a/file/x", b"/1/b/x", b"/1", b"/"]

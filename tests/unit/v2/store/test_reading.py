@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.unit.v2.store.support import NOW, SECOND, body_of, keys, store_with
-from vard_http.v2.store import Store
+from vard_http.statemachine.v2 import Store
 
 
 def test_the_empty_root_has_no_key_and_no_indexes() -> None:

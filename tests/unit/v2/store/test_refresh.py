@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from tests.unit.v2.store.support import NOW, SECOND, body_of, watch
-from vard_http.v2.store import Event, Store
+from vard_http.statemachine.v2 import Event, Store
 
 LATER = NOW + 60 * SECOND
 

@@ -8,8 +8,8 @@ from hypothesis import strategies as st
 
 from tests.harness.stores import dump
 from tests.unit.v2.store.support import NOW, SECOND, commands, run, swept
-from vard_http.v2.store import Command, Store
-from vard_http.v2.store.tree import NODE_BYTES, size_of
+from vard_http.statemachine.v2 import Command, Store
+from vard_http.statemachine.v2.tree import NODE_BYTES, size_of
 
 EMPTY = Store().size
 

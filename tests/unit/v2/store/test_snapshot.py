@@ -20,7 +20,7 @@ from tests.unit.v2.store.support import (
     swept,
     watch,
 )
-from vard_http.v2.store import (
+from vard_http.statemachine.v2 import (
     Command,
     Set,
     Store,
@@ -28,8 +28,8 @@ from vard_http.v2.store import (
     digest_in_slices,
     encode_store_snapshot,
 )
-from vard_http.v2.store.event_history import MAX_HISTORY_EVENTS
-from vard_http.v2.store.store import NODES_PER_DIGEST_SLICE
+from vard_http.statemachine.v2.event_history import MAX_HISTORY_EVENTS
+from vard_http.statemachine.v2.store import NODES_PER_DIGEST_SLICE
 
 logs = st.lists(commands, max_size=40)
 

@@ -9,7 +9,7 @@ from contextlib import suppress
 import pytest
 
 from tests.unit.v2.store.support import NOW, store_with, watch
-from vard_http.v2.store import Store, StoreError
+from vard_http.statemachine.v2 import Store, StoreError
 
 COUNTS: list[tuple[str, Callable[[Store], object], dict[str, int]]] = [
     ("get", lambda s: s.get(b"/1/f", now=NOW), {"getsSuccess": 1}),

@@ -6,7 +6,7 @@ import gc
 import sys
 
 from tests.unit.v2.store.support import NOW, SECOND, store_with, swept
-from vard_http.v2.store import Directory, Store
+from vard_http.statemachine.v2 import Directory, Store
 
 
 def test_the_garbage_collector_tracks_no_part_of_the_tree() -> None:

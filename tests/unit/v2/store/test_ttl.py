@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from tests.unit.v2.store.support import NOW, SECOND, body_of, store_with, swept
-from vard_http.v2.store import Store, StoreError, expiration
-from vard_http.v2.store.ttl import TTLIndex, remaining_seconds
+from vard_http.statemachine.v2 import Store, StoreError, expiration
+from vard_http.statemachine.v2.ttl import TTLIndex, remaining_seconds
 
 YEAR_2000 = 946_684_800 * SECOND
 

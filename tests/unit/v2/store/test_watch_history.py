@@ -6,7 +6,7 @@ import pytest
 
 from tests.harness.stores import dump, load
 from tests.unit.v2.store.support import NOW, store_with, watch
-from vard_http.v2.store import Store, StoreError, event_history
+from vard_http.statemachine.v2 import Store, StoreError, event_history
 
 
 def test_the_first_match_in_the_history_is_delivered_immediately() -> None:

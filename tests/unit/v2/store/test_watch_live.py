@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 
 from tests.unit.v2.store.support import NOW, EventCollector, store_with, watch
-from vard_http.v2.store import Event, Store
+from vard_http.statemachine.v2 import Event, Store
 
 Write = Callable[[Store], Event]
 

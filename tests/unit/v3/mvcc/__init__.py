@@ -1,1 +1,1 @@
-"""These tests cover the v3 store in vard_http/v3/mvcc, with its rows held in memory."""
+"""These tests cover the v3 store in vard_http/statemachine/mvcc, with its rows held in memory."""

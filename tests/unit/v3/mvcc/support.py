@@ -5,13 +5,18 @@ from dataclasses import dataclass, field
 
 from tests.unit.v3.mvcc.outcomes import finished
 from tests.unit.v3.mvcc.rows import MemoryRows
-from vard_http.v3.mvcc.apply import V3Applier
-from vard_http.v3.mvcc.batches import encode_batch, encode_write
-from vard_http.v3.mvcc.commands import KIND_ACCESS, KIND_V3, encode_command, encode_user_command
-from vard_http.v3.mvcc.keyvalue import key_of
-from vard_http.v3.pb import messages as pb
-from vard_http.v3.pb.administration import PermissionType
-from vard_http.v3.pb.protobuf import Message, decode, encode
+from vard_http.pb import messages as pb
+from vard_http.pb.administration import PermissionType
+from vard_http.pb.protobuf import Message, decode, encode
+from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.mvcc.batches import encode_batch, encode_write
+from vard_http.statemachine.mvcc.commands import (
+    KIND_ACCESS,
+    KIND_V3,
+    encode_command,
+    encode_user_command,
+)
+from vard_http.statemachine.mvcc.keyvalue import key_of
 
 READ, WRITE, READWRITE = PermissionType
 

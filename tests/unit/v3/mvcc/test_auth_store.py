@@ -6,17 +6,8 @@ import pytest
 
 from tests.unit.v3.mvcc.rows import MemoryRows
 from tests.unit.v3.mvcc.support import READ, READWRITE, WRITE, Member
-from vard_http.v3.mvcc.apply import V3Applier
-from vard_http.v3.mvcc.commands import (
-    KIND_ACCESS,
-    check_command,
-    encode_command,
-    encode_user_command,
-)
-from vard_http.v3.mvcc.errors import DENIED, USER_EMPTY, USER_NOT_FOUND, StatusError
-from vard_http.v3.mvcc.permissions import RangeSet
-from vard_http.v3.pb import administration as pb
-from vard_http.v3.pb.messages import (
+from vard_http.pb import administration as pb
+from vard_http.pb.messages import (
     CompactionRequest,
     Compare,
     DeleteRangeRequest,
@@ -32,7 +23,16 @@ from vard_http.v3.pb.messages import (
     TxnRequest,
     WatchCreateRequest,
 )
-from vard_http.v3.pb.protobuf import Message
+from vard_http.pb.protobuf import Message
+from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.mvcc.commands import (
+    KIND_ACCESS,
+    check_command,
+    encode_command,
+    encode_user_command,
+)
+from vard_http.statemachine.mvcc.errors import DENIED, USER_EMPTY, USER_NOT_FOUND, StatusError
+from vard_http.statemachine.mvcc.permissions import RangeSet
 
 
 @pytest.fixture

@@ -12,16 +12,16 @@ from collections.abc import Callable
 import pytest
 
 from tests.unit.v3.mvcc.support import READ, READWRITE, WRITE, Member
-from vard_http.v3.mvcc.apply import V3Applier
-from vard_http.v3.mvcc.errors import StatusError
-from vard_http.v3.pb import administration as pb
-from vard_http.v3.pb.messages import (
+from vard_http.pb import administration as pb
+from vard_http.pb.messages import (
     LeaseGrantRequest,
     LeaseKeepAliveRequest,
     LeaseLeasesRequest,
     PutRequest,
     RangeRequest,
 )
+from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.mvcc.errors import StatusError
 
 
 def member_with_auth() -> Member:

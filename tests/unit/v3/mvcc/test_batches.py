@@ -8,15 +8,15 @@ import pytest
 from tests.unit.v3.mvcc.outcomes import finished
 from tests.unit.v3.mvcc.rows import MemoryRows
 from tests.unit.v3.mvcc.support import FakeWatchClient, Member, batch_of, create_watch, swap
-from vard_http.v3.mvcc import batches, errors
-from vard_http.v3.mvcc.apply import V3Applier
-from vard_http.v3.mvcc.batches import KIND_BATCH, TOO_COSTLY, WORK_BUDGET_KEYS
-from vard_http.v3.mvcc.errors import StatusError
-from vard_http.v3.mvcc.old_batches import KIND_PUTS, KIND_SWAPS
-from vard_http.v3.mvcc.watch_stream import WatchStream
-from vard_http.v3.pb import administration
-from vard_http.v3.pb import messages as pb
-from vard_http.v3.pb.protobuf import encode
+from vard_http.pb import administration
+from vard_http.pb import messages as pb
+from vard_http.pb.protobuf import encode
+from vard_http.statemachine.mvcc import batches, errors
+from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.mvcc.batches import KIND_BATCH, TOO_COSTLY, WORK_BUDGET_KEYS
+from vard_http.statemachine.mvcc.errors import StatusError
+from vard_http.statemachine.mvcc.old_batches import KIND_PUTS, KIND_SWAPS
+from vard_http.statemachine.mvcc.watch_stream import WatchStream
 
 KEYS = (b"a", b"ab", b"b" * 127, b"c")
 PUT = pb.PutRequest(b"k", b"v")

@@ -5,10 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.unit.v3.mvcc.rows import MemoryRows
-from vard_http.v3.mvcc.commands import apply_command, encode_command, request_size
-from vard_http.v3.mvcc.errors import CORRUPT, NO_SPACE, Status, StatusError
-from vard_http.v3.mvcc.store import MvccStore
-from vard_http.v3.pb.messages import (
+from vard_http.pb.messages import (
     AlarmAction,
     AlarmRequest,
     AlarmType,
@@ -16,7 +13,10 @@ from vard_http.v3.pb.messages import (
     PutRequest,
     PutResponse,
 )
-from vard_http.v3.pb.protobuf import Message, encode
+from vard_http.pb.protobuf import Message, encode
+from vard_http.statemachine.mvcc.commands import apply_command, encode_command, request_size
+from vard_http.statemachine.mvcc.errors import CORRUPT, NO_SPACE, Status, StatusError
+from vard_http.statemachine.mvcc.store import MvccStore
 
 
 def test_a_row_records_the_time_and_the_client_of_its_request() -> None:

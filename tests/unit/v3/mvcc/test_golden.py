@@ -15,11 +15,11 @@ from tests.conformance.v3client import expand, types_of
 from tests.conformance.v3golden import Step, load
 from tests.unit.v3.mvcc.outcomes import finished
 from tests.unit.v3.mvcc.rows import MemoryRows
-from vard_http.v3.mvcc import validation
-from vard_http.v3.mvcc.errors import StatusError
-from vard_http.v3.mvcc.store import MvccStore
-from vard_http.v3.pb.jsonpb import from_json, read_value, to_json
-from vard_http.v3.pb.protobuf import Message
+from vard_http.pb.jsonpb import from_json, read_value, to_json
+from vard_http.pb.protobuf import Message
+from vard_http.statemachine.mvcc import validation
+from vard_http.statemachine.mvcc.errors import StatusError
+from vard_http.statemachine.mvcc.store import MvccStore
 from vard_http.v3.rpc.json_paths import PATHS
 
 NEED_THE_SERVER = {"kv-size", "kv-size-flag", "txn-limits-flag"}

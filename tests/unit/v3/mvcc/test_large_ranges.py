@@ -6,25 +6,7 @@ import pytest
 
 from tests.unit.v3.mvcc.outcomes import finished, steps_of
 from tests.unit.v3.mvcc.rows import MemoryRows
-from vard_http.v3.mvcc import old_limits, ranges, readers
-from vard_http.v3.mvcc import store as store_module
-from vard_http.v3.mvcc.apply import V3Applier
-from vard_http.v3.mvcc.commands import (
-    KIND_BOUNDED,
-    KIND_V3,
-    apply_command,
-    encode_command,
-    encode_user_command,
-)
-from vard_http.v3.mvcc.errors import (
-    REVISION_GONE,
-    TOO_MANY_KEYS,
-    TOO_MANY_REQUESTS,
-    TOO_MANY_VALUES,
-    StatusError,
-)
-from vard_http.v3.mvcc.store import MvccStore
-from vard_http.v3.pb.messages import (
+from vard_http.pb.messages import (
     CompactionRequest,
     Compare,
     CompareResult,
@@ -39,7 +21,25 @@ from vard_http.v3.pb.messages import (
     SortTarget,
     TxnRequest,
 )
-from vard_http.v3.pb.protobuf import Message
+from vard_http.pb.protobuf import Message
+from vard_http.statemachine.mvcc import old_limits, ranges, readers
+from vard_http.statemachine.mvcc import store as store_module
+from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.mvcc.commands import (
+    KIND_BOUNDED,
+    KIND_V3,
+    apply_command,
+    encode_command,
+    encode_user_command,
+)
+from vard_http.statemachine.mvcc.errors import (
+    REVISION_GONE,
+    TOO_MANY_KEYS,
+    TOO_MANY_REQUESTS,
+    TOO_MANY_VALUES,
+    StatusError,
+)
+from vard_http.statemachine.mvcc.store import MvccStore
 
 ALL = b"\0"
 

@@ -4,14 +4,19 @@ from __future__ import annotations
 
 import pytest
 
-from vard_http.v3.mvcc.errors import LEASE_EXISTS, LEASE_TTL_TOO_LARGE, Status, StatusError
-from vard_http.v3.mvcc.lease_expiry import (
+from vard_http.statemachine.mvcc.errors import (
+    LEASE_EXISTS,
+    LEASE_TTL_TOO_LARGE,
+    Status,
+    StatusError,
+)
+from vard_http.statemachine.mvcc.lease_expiry import (
     MAX_EXAMINED_PER_CHECK,
     MAX_REVOKED_PER_CHECK,
     Deadlines,
     LeaseClock,
 )
-from vard_http.v3.mvcc.leases import MAX_TTL_SECONDS, Leases
+from vard_http.statemachine.mvcc.leases import MAX_TTL_SECONDS, Leases
 
 SECOND = 1_000_000_000  # in nanoseconds
 

@@ -8,13 +8,13 @@ from tests.unit.v3.mvcc.outcomes import finished, steps_of
 from tests.unit.v3.mvcc.rows import MemoryRows
 from tests.unit.v3.mvcc.support import batch_of
 from tests.unit.v3.mvcc.test_batches import WatchedMember, random_compare, random_request, visible
-from vard_http.insight.reports import SearchQuery
-from vard_http.insight.search import Search, describe_keys
-from vard_http.v3.mvcc import errors, old_limits, slice_budget, sliced_txn
-from vard_http.v3.mvcc import store as store_module
-from vard_http.v3.mvcc.sliced_txn import KIND_TXN
-from vard_http.v3.pb import administration as auth
-from vard_http.v3.pb import messages as pb
+from vard_http.monitoring.reports.messages import SearchQuery
+from vard_http.monitoring.reports.search import Search, describe_keys
+from vard_http.pb import administration as auth
+from vard_http.pb import messages as pb
+from vard_http.statemachine.mvcc import errors, old_limits, slice_budget, sliced_txn
+from vard_http.statemachine.mvcc import store as store_module
+from vard_http.statemachine.mvcc.sliced_txn import KIND_TXN
 from vard_http.v3.rpc.streaming import LargeResponse
 
 ALL = pb.RangeRequest(b"a", b"z")

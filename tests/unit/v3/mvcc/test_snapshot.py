@@ -3,9 +3,9 @@
 import pytest
 
 from tests.unit.v3.mvcc.support import Member
-from vard_http.v3.mvcc import snapshot
-from vard_http.v3.pb import administration as admin
-from vard_http.v3.pb import messages as pb
+from vard_http.pb import administration as admin
+from vard_http.pb import messages as pb
+from vard_http.statemachine.mvcc import snapshot
 
 CHUNK_BYTES = 200
 

@@ -8,13 +8,7 @@ import pytest
 
 from tests.unit.v3.mvcc.rows import MemoryRows
 from tests.unit.v3.mvcc.support import FakeWatchClient, create_watch
-from vard_http.v3.mvcc import watch_hub
-from vard_http.v3.mvcc.key_index import bounds
-from vard_http.v3.mvcc.store import MvccStore
-from vard_http.v3.mvcc.watch_hub import WATCHERS_PER_SLICE, WatchHub
-from vard_http.v3.mvcc.watch_stream import WatchStream
-from vard_http.v3.mvcc.watcher_index import WatcherIndex
-from vard_http.v3.pb.messages import (
+from vard_http.pb.messages import (
     CompactionRequest,
     DeleteRangeRequest,
     Event,
@@ -27,7 +21,13 @@ from vard_http.v3.pb.messages import (
     WatchProgressRequest,
     WatchRequest,
 )
-from vard_http.v3.pb.protobuf import decode
+from vard_http.pb.protobuf import decode
+from vard_http.statemachine.mvcc import watch_hub
+from vard_http.statemachine.mvcc.key_index import bounds
+from vard_http.statemachine.mvcc.store import MvccStore
+from vard_http.statemachine.mvcc.watch_hub import WATCHERS_PER_SLICE, WatchHub
+from vard_http.statemachine.mvcc.watch_stream import WatchStream
+from vard_http.statemachine.mvcc.watcher_index import WatcherIndex
 
 KEYS = (b"a", b"ab", b"abc", b"b", b"ba", b"c")
 RANGES = ((b"a", b""), (b"a", b"b"), (b"ab", b"ac"), (b"b", b"\0"), (b"\0", b"\0"), (b"aa", b"bb"))

@@ -8,9 +8,9 @@ from __future__ import annotations
 import pytest
 
 from vard_http.gocompat.gojson import GoJsonError
-from vard_http.v3.pb.jsonpb import from_json, read_value
-from vard_http.v3.pb.messages import Compare, RangeRequest, RequestOp, TxnRequest
-from vard_http.v3.pb.protobuf import MAX_DEPTH, Message, decode, encode
+from vard_http.pb.jsonpb import from_json, read_value
+from vard_http.pb.messages import Compare, RangeRequest, RequestOp, TxnRequest
+from vard_http.pb.protobuf import MAX_DEPTH, Message, decode, encode
 
 
 def read(kind: type[Message], text: str) -> Message:

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
-from vard_http.v3.pb import administration, messages, protobuf
-from vard_http.v3.pb.messages import Compare, PutRequest, RequestOp, TxnRequest, WatchCreateRequest
-from vard_http.v3.pb.protobuf import (
+from vard_http.pb import administration, messages, protobuf
+from vard_http.pb.messages import Compare, PutRequest, RequestOp, TxnRequest, WatchCreateRequest
+from vard_http.pb.protobuf import (
     UINT32,
     UINT64,
     DecodeError,
@@ -24,7 +24,7 @@ from vard_http.v3.pb.protobuf import (
     is_message,
     varint,
 )
-from vard_http.v3.pb.tags import tag_of
+from vard_http.pb.tags import tag_of
 
 ALL = [
     kind

@@ -3,8 +3,8 @@
 import pytest
 
 from vard_http.gocompat.gojson import GoJsonError
-from vard_http.v3.pb import messages as pb
-from vard_http.v3.pb.protojson import parse
+from vard_http.pb import messages as pb
+from vard_http.pb.protojson import parse
 
 
 @pytest.mark.parametrize(

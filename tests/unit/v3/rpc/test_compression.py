@@ -4,7 +4,7 @@ import gzip
 
 import pytest
 
-from vard_http.v3.mvcc.errors import INTERNAL, RESOURCE_EXHAUSTED, StatusError
+from vard_http.statemachine.mvcc.errors import INTERNAL, RESOURCE_EXHAUSTED, StatusError
 from vard_http.v3.rpc.grpc_wire import MAX_COMPRESSED_BYTES, compress_messages, decompress
 
 COMPRESSED = gzip.compress(bytes(1000))

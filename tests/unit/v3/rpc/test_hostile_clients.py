@@ -10,9 +10,7 @@ from tests.unit.v3.support import Client, call, head, message, run_loop
 from vard_http.net import http2_connection
 from vard_http.net.http2_connection import MAX_UNSENT_BYTES
 from vard_http.net.http2_frames import DATA, MAX_FRAME_BYTES, WINDOW_UPDATE, frame
-from vard_http.v3.mvcc.commands import KIND_V3, encode_command
-from vard_http.v3.mvcc.validation import check_txn
-from vard_http.v3.pb.messages import (
+from vard_http.pb.messages import (
     DeleteRangeRequest,
     PutRequest,
     PutResponse,
@@ -22,7 +20,9 @@ from vard_http.v3.pb.messages import (
     WatchCreateRequest,
     WatchRequest,
 )
-from vard_http.v3.pb.protobuf import DecodeError, decode
+from vard_http.pb.protobuf import DecodeError, decode
+from vard_http.statemachine.mvcc.commands import KIND_V3, encode_command
+from vard_http.statemachine.mvcc.validation import check_txn
 from vard_http.v3.rpc.grpc_call import MAX_FIELDS, MAX_MESSAGES_PER_BURST
 from vard_http.v3.rpc.grpc_wire import MESSAGE_PREFIX_BYTES
 

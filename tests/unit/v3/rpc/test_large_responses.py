@@ -23,10 +23,10 @@ from tests.unit.v3.support import (
 from vard_http.net.http2_connection import MAX_UNSENT_BYTES
 from vard_http.net.limits import ConnectionLimiter
 from vard_http.net.memory import DEFAULT_BUDGET_BYTES, MemoryBudget, Reservation
-from vard_http.v3.mvcc import deferred, errors
-from vard_http.v3.pb import messages as pb
-from vard_http.v3.pb.jsonpb import to_json
-from vard_http.v3.pb.protobuf import decode, encode
+from vard_http.pb import messages as pb
+from vard_http.pb.jsonpb import to_json
+from vard_http.pb.protobuf import decode, encode
+from vard_http.statemachine.mvcc import deferred, errors
 from vard_http.v3.rpc import streaming
 from vard_http.v3.rpc.grpc import GrpcLimits, GrpcServer
 from vard_http.v3.rpc.grpc_connection import GrpcConnection

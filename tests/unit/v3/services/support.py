@@ -2,9 +2,9 @@
 
 import msgspec
 
-from vard_http.v3.mvcc.auth_store import AuthStore
-from vard_http.v3.mvcc.commands import KIND_ACCESS, KIND_V3
-from vard_http.v3.pb import administration as pb
+from vard_http.pb import administration as pb
+from vard_http.statemachine.mvcc.auth_store import AuthStore
+from vard_http.statemachine.mvcc.commands import KIND_ACCESS, KIND_V3
 
 
 def drop_batch_support(replica):

@@ -6,12 +6,12 @@ import bcrypt
 import pytest
 
 from tests.unit.v3.services.support import enabled_auth
-from vard_http.claim import DEFAULT_CLAIM
-from vard_http.v2.api.passwords import PasswordChecker
-from vard_http.v3.mvcc.errors import AUTH_FAILED, StatusError
-from vard_http.v3.pb.administration import AuthenticateRequest
+from vard_http.config.claim import DEFAULT_CLAIM
+from vard_http.pb.administration import AuthenticateRequest
+from vard_http.statemachine.mvcc.errors import AUTH_FAILED, StatusError
 from vard_http.v3.rpc.calls import LocalCall
 from vard_http.v3.services.auth import AuthService
+from vard_http.web.passwords import PasswordChecker
 
 
 class FakeExecutor:

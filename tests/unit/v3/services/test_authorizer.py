@@ -5,8 +5,8 @@ import gc
 import sys
 
 from tests.unit.v3.support import FakeMember
-from vard_http.v3.mvcc.errors import USER_EMPTY
-from vard_http.v3.pb.messages import WatchCreateRequest
+from vard_http.pb.messages import WatchCreateRequest
+from vard_http.statemachine.mvcc.errors import USER_EMPTY
 from vard_http.v3.rpc.calls import LocalCall
 from vard_http.v3.services.authorizer import Authorizer
 

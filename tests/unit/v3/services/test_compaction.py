@@ -5,8 +5,8 @@ from types import SimpleNamespace
 
 from tests.unit.replica.support import AdjustableClock, until
 from tests.unit.v3.mvcc.rows import MemoryRows
-from vard_http.v3.mvcc.apply import V3Applier
-from vard_http.v3.pb.messages import CompactionRequest, PutRequest
+from vard_http.pb.messages import CompactionRequest, PutRequest
+from vard_http.statemachine.mvcc.apply import V3Applier
 from vard_http.v3.services.compaction import Compactor
 
 

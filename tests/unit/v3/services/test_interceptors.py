@@ -2,8 +2,8 @@
 
 import pytest
 
-from vard_http.v3.mvcc.errors import NO_LEADER, StatusError
-from vard_http.v3.pb.messages import RangeRequest, RangeResponse, WatchRequest
+from vard_http.pb.messages import RangeRequest, RangeResponse, WatchRequest
+from vard_http.statemachine.mvcc.errors import NO_LEADER, StatusError
 from vard_http.v3.rpc.calls import LocalCall, Streaming, Unary
 from vard_http.v3.services.interceptors import intercept
 

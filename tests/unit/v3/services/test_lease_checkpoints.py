@@ -8,14 +8,14 @@ import pytest
 from tests.unit.replica.support import make_replica, propose, until, wait_until_ready
 from tests.unit.v3.mvcc.rows import MemoryRows
 from tests.unit.v3.services.test_lessor import NO_ELECTIONS, RENEW, cluster, elect
+from vard_http.pb import messages as pb
 from vard_http.raft.messages import HardState, ReadIndex
 from vard_http.replica import await_callback
+from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.mvcc.checkpoints import KIND_CHECKPOINTS, Checkpoint, encode_checkpoints
+from vard_http.statemachine.mvcc.commands import KIND_V3, encode_command
+from vard_http.statemachine.mvcc.store import MvccStore
 from vard_http.storage import open_storage
-from vard_http.v3.mvcc.apply import V3Applier
-from vard_http.v3.mvcc.checkpoints import KIND_CHECKPOINTS, Checkpoint, encode_checkpoints
-from vard_http.v3.mvcc.commands import KIND_V3, encode_command
-from vard_http.v3.mvcc.store import MvccStore
-from vard_http.v3.pb import messages as pb
 from vard_http.v3.services import lease_checkpoints, lessor
 from vard_http.v3.services.lessor import UNDECIDED, LeaseQuery, Lessor
 

@@ -11,7 +11,7 @@ from aiohttp.test_utils import TestServer as HttpServer
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.unit.replica.support import until
 from tests.unit.v3.support import run_loop
-from vard_http.v3.mvcc.errors import NO_LEADER, TIMED_OUT, TOO_MANY_REQUESTS
+from vard_http.statemachine.mvcc.errors import NO_LEADER, TIMED_OUT, TOO_MANY_REQUESTS
 from vard_http.v3.services import lease_forwarding
 from vard_http.v3.services.lease_forwarding import LeaseForwarder, PeerClient
 from vard_http.v3.services.lessor import UNDECIDED, LeaseQuery

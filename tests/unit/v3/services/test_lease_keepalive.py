@@ -23,9 +23,9 @@ from vard_http.net.http2_frames import (
     WINDOW_UPDATE,
     frame,
 )
-from vard_http.v3.mvcc.errors import NO_LEADER
-from vard_http.v3.pb.messages import LeaseKeepAliveRequest, LeaseKeepAliveResponse
-from vard_http.v3.pb.protobuf import decode
+from vard_http.pb.messages import LeaseKeepAliveRequest, LeaseKeepAliveResponse
+from vard_http.pb.protobuf import decode
+from vard_http.statemachine.mvcc.errors import NO_LEADER
 from vard_http.v3.rpc.grpc import GrpcLimits, GrpcServer
 from vard_http.v3.services.lease_keepalive import MAX_RENEWALS_PER_STREAM
 

@@ -24,14 +24,14 @@ from tests.unit.replica.support import (
 )
 from tests.unit.v3.support import methods_of
 from vard_http.net.memory import MemoryBudget
+from vard_http.pb import administration as users
+from vard_http.pb import messages as pb
 from vard_http.raft import Propose, Settings
 from vard_http.raft.messages import TimeoutNow
 from vard_http.replica import NotLeader, await_callback
-from vard_http.v2.store import Set
-from vard_http.v3.mvcc import errors
-from vard_http.v3.mvcc.errors import StatusError
-from vard_http.v3.pb import administration as users
-from vard_http.v3.pb import messages as pb
+from vard_http.statemachine.mvcc import errors
+from vard_http.statemachine.mvcc.errors import StatusError
+from vard_http.statemachine.v2 import Set
 from vard_http.v3.rpc.calls import LocalCall
 from vard_http.v3.services import lessor
 from vard_http.v3.services.lease_forwarding import LeaseForwarder

@@ -7,20 +7,20 @@ from tests.unit.replica.support import until
 from tests.unit.v3.mvcc.outcomes import finished
 from tests.unit.v3.services.support import drop_batch_support
 from vard_http.net.memory import MemoryBudget
+from vard_http.pb import messages as pb
+from vard_http.pb.protobuf import encode
 from vard_http.statemachine import REQUEST_NUMBER_BYTES, appliers
-from vard_http.v3.mvcc import batches, old_limits
-from vard_http.v3.mvcc.batches import KIND_BATCH
-from vard_http.v3.mvcc.commands import KIND_V3
-from vard_http.v3.mvcc.errors import (
+from vard_http.statemachine.mvcc import batches, old_limits
+from vard_http.statemachine.mvcc.batches import KIND_BATCH
+from vard_http.statemachine.mvcc.commands import KIND_V3
+from vard_http.statemachine.mvcc.errors import (
     LEASE_NOT_FOUND,
     TOO_LARGE,
     TOO_MANY_OPERATIONS,
     TOO_MANY_REQUESTS,
     StatusError,
 )
-from vard_http.v3.mvcc.sliced_txn import KIND_TXN
-from vard_http.v3.pb import messages as pb
-from vard_http.v3.pb.protobuf import encode
+from vard_http.statemachine.mvcc.sliced_txn import KIND_TXN
 from vard_http.v3.services.proposals import Proposer
 
 MAX_REQUEST_BYTES = 200_000
@@ -153,7 +153,7 @@ async def test_a_txn_that_an_older_member_would_reject_stays_out_of_the_log(writ
 
 
 async def test_a_request_that_an_older_member_could_not_receive_is_rejected(writer, monkeypatch):
-    monkeypatch.setattr("vard_http.sizes.MAX_COMMAND_BYTES_BEFORE_0_8", len(LARGE_PUT.value))
+    monkeypatch.setattr("vard_http.util.sizes.MAX_COMMAND_BYTES_BEFORE_0_8", len(LARGE_PUT.value))
     drop_batch_support(writer.replica)
     with pytest.raises(StatusError, match=TOO_LARGE.text):
         writer.propose(LARGE_PUT)

@@ -15,10 +15,10 @@ from tests.unit.replica.support import (
 )
 from tests.unit.v3.replicas import put, write
 from vard_http.net.memory import MemoryBudget
+from vard_http.pb import administration as admin
+from vard_http.pb import messages as pb
 from vard_http.replica import await_callback
-from vard_http.v3.mvcc.errors import StatusError
-from vard_http.v3.pb import administration as admin
-from vard_http.v3.pb import messages as pb
+from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.v3.rpc.calls import LocalCall
 from vard_http.v3.services.authorizer import Authorizer
 from vard_http.v3.services.executor import RequestExecutor

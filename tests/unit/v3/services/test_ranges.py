@@ -20,11 +20,11 @@ from vard_http.net.http2_frames import (
     SETTINGS,
     frame,
 )
+from vard_http.pb.messages import PutRequest, RangeRequest
+from vard_http.pb.protobuf import Message, encode
 from vard_http.replica import ServerReplica, await_callback
 from vard_http.replica.reads import ReadCallback
-from vard_http.v3.mvcc.errors import INVALID_ARGUMENT
-from vard_http.v3.pb.messages import PutRequest, RangeRequest
-from vard_http.v3.pb.protobuf import Message, encode
+from vard_http.statemachine.mvcc.errors import INVALID_ARGUMENT
 from vard_http.v3.rpc.grpc import GrpcLimits, GrpcServer
 
 LINEARIZABLE = RangeRequest(key=b"k")

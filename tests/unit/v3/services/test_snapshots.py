@@ -27,26 +27,26 @@ from tests.unit.replica.support import put as v2_put
 from tests.unit.v3.mvcc.rows import MemoryRows
 from tests.unit.v3.replicas import command_of, put, stored_replica, write
 from tests.unit.v3.support import FakeMember
+from vard_http.backup import endpoint as backup_route
 from vard_http.backup.archive import ArchiveReader
 from vard_http.backup.etcd.bbolt import DatabaseReader
-from vard_http.httpapi import backup as backup_route
 from vard_http.httpapi.peers import PeerHandler
-from vard_http.httpapi.scans import flush_history, read_when_storage_idle
+from vard_http.pb import administration as admin
+from vard_http.pb import messages as pb
+from vard_http.pb.protobuf import decode
 from vard_http.replica import ServerReplica
 from vard_http.statemachine.appliers import chunk_kind
+from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.mvcc.commands import KIND_V3
+from vard_http.statemachine.mvcc.errors import StatusError
+from vard_http.statemachine.mvcc.etcd_rows import read_revision_key
+from vard_http.statemachine.mvcc.store import MvccStore
 from vard_http.storage.value_cache import ValueCache
-from vard_http.v3.mvcc.apply import V3Applier
-from vard_http.v3.mvcc.commands import KIND_V3
-from vard_http.v3.mvcc.errors import StatusError
-from vard_http.v3.mvcc.etcd_rows import read_revision_key
-from vard_http.v3.mvcc.store import MvccStore
-from vard_http.v3.pb import administration as admin
-from vard_http.v3.pb import messages as pb
-from vard_http.v3.pb.protobuf import decode
 from vard_http.v3.rpc.calls import LocalCall, ServerStream
 from vard_http.v3.services import maintenance
 from vard_http.v3.services.compaction_hash import CompactionHasher
 from vard_http.v3.services.maintenance import MaintenanceService
+from vard_http.web.scans import flush_history, read_when_storage_idle
 
 VALUE = bytes(100_000)
 KEYS = 50

@@ -16,7 +16,7 @@ from vard_http.replica.ready_handler import ReplicaReadyHandler
 from vard_http.replica.writer import StorageWriter, WrittenCallback
 from vard_http.statemachine import ServerMachine, members
 from vard_http.statemachine.machine import Command
-from vard_http.v2.store import Store, StoreError, Sync
+from vard_http.statemachine.v2 import Store, StoreError, Sync
 
 
 def respond_before_the_write(patch: pytest.MonkeyPatch) -> None:

@@ -1,0 +1,1 @@
+"""Puts the logging flags into effect. Components log through `util.logger`."""

@@ -1,0 +1,107 @@
+"""This module tracks long reads, so that compaction does not drop the rows that they still need.
+
+Such a read runs in slices: short steps, between which the event loop runs and writes are applied.
+The module also limits the total memory that these reads hold.
+"""
+
+from collections.abc import Sequence
+from typing import ClassVar, Final
+from weakref import WeakSet
+
+from vard_http.statemachine.mvcc.errors import REVISION_GONE, TOO_MANY_REQUESTS
+
+MAX_MEMORY_BYTES: Final = 256 << 20
+"""While the other readers hold more than this, a reader that needs much memory is rejected."""
+
+GUARANTEED_MEMORY_BYTES: Final = 1 << 20
+"""A reader may always hold this much."""
+
+
+class Pause:
+    """A long read yields a Pause to let other work run. The plain one is `Pause.SLICE`."""
+
+    __slots__ = ()
+
+    SLICE: ClassVar["Pause"]
+
+
+Pause.SLICE = Pause()
+
+
+class Fetch(Pause):
+    """A read yields this pause if it needs rows from the disk: `size` bytes, by their `numbers`.
+
+    Its scheduler reads them in another thread and sets `kvs`. If that is still None afterwards,
+    the read fetches the rows itself, and so gets the error if there is one.
+    """
+
+    __slots__ = ("kvs", "numbers", "size")
+
+    def __init__(self, numbers: Sequence[int], size: int) -> None:
+        self.numbers = numbers
+        self.size = size
+        self.kvs: list[bytes] | None = None
+
+
+class Reader:
+    """Keeps `revision` and all later revisions readable until it is closed."""
+
+    def __init__(self, revision: int, open_readers: "WeakSet[Reader]", max_bytes: int) -> None:
+        self._max_bytes = max_bytes
+        self.revision = revision
+        self.memory_bytes = 0
+        self.evictable = True
+        """This is False if the owner limits its own duration and detects a replaced store."""
+        self._open_readers = open_readers
+        self.is_open = True
+        open_readers.add(self)
+
+    def check(self) -> None:
+        """Raises StatusError if the reader was closed during a pause, as its rows may be gone."""
+        if not self.is_open:
+            raise REVISION_GONE.error()
+
+    def reserve(self, size: int, stored_bytes: int) -> None:
+        """Accounts for `size` more bytes of memory. Raises StatusError beyond the limits.
+
+        A lone reader may hold as much as the whole store, which a sort by value needs.
+        """
+        self.memory_bytes += size
+        if self.memory_bytes <= GUARANTEED_MEMORY_BYTES:
+            return
+        others = sum(reader.memory_bytes for reader in self._open_readers) - self.memory_bytes
+        if others > self._max_bytes or self.memory_bytes > self._max_bytes + stored_bytes:
+            raise TOO_MANY_REQUESTS.error()
+
+    def close(self) -> None:
+        """Allows the reader's rows to be dropped."""
+        self.is_open = False
+        self._open_readers.discard(self)
+
+
+class Readers:
+    """Tracks the open readers of a store. A reader that is garbage collected counts as closed."""
+
+    def __init__(self) -> None:
+        self._open: WeakSet[Reader] = WeakSet()
+        self.max_memory_bytes = MAX_MEMORY_BYTES
+        """The v3 API sets this to --max-read-memory-bytes."""
+
+    def open(self, revision: int) -> Reader:
+        """Opens a reader at `revision`, which must still be readable."""
+        return Reader(revision, self._open, self.max_memory_bytes)
+
+    @property
+    def is_full(self) -> bool:
+        """Returns whether a request whose response needs much memory has to be rejected."""
+        return sum(reader.memory_bytes for reader in self._open) > self.max_memory_bytes
+
+    def oldest(self, default: int) -> int:
+        """Returns the lowest revision of an open reader, or `default` if that is lower."""
+        return min([default, *(reader.revision for reader in self._open)])
+
+    def close_before(self, revision: int) -> None:
+        """Closes the evictable readers that need a revision before this one."""
+        for reader in list(self._open):
+            if reader.revision < revision and reader.evictable:
+                reader.close()

@@ -1,0 +1,94 @@
+"""The v3 section of a snapshot or a backup. Each chunk is one MessagePack value.
+
+| chunk | content |
+| --- | --- |
+| the header | the applied index, and a map with the metadata, or with its beginning |
+| further maps, since 0.8.0 | more metadata; a name that occurs again continues its value |
+| arrays | the rows, in order |
+"""
+
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+import msgspec
+
+from vard_http.statemachine.mvcc.rows import Row, Rows
+from vard_http.statemachine.mvcc.store import compacted_at, empty_metadata, stored_revision
+
+METADATA_CHUNK_BYTES: Final = 2 << 20
+"""This holds about 60,000 leases. Earlier versions can read a section that has no more."""
+
+
+class _SnapshotHeader(msgspec.Struct, array_like=True):
+    applied: int
+    metadata: dict[str, bytes]
+
+
+_encode: Final = msgspec.msgpack.Encoder().encode
+_decode_header: Final = msgspec.msgpack.Decoder(_SnapshotHeader).decode
+_decode_chunk: Final = msgspec.msgpack.Decoder(list[Row] | dict[str, bytes]).decode
+
+
+def encode_metadata(
+    applied: int, entries: Iterable[tuple[str, bytes]], *, may_split: bool
+) -> Iterator[bytes]:
+    """Yields the header and the further maps. The store's state must be the first entry."""
+    maps = _split(entries) if may_split else iter([dict(entries)])
+    yield _encode(_SnapshotHeader(applied, next(maps)))
+    yield from map(_encode, maps)
+
+
+def _split(entries: Iterable[tuple[str, bytes]]) -> Iterator[dict[str, bytes]]:
+    chunk: dict[str, bytes] = {}
+    size = 0
+    for name, value in entries:
+        # An empty value needs a part too.
+        for start in range(0, len(value) or 1, METADATA_CHUNK_BYTES):
+            if size >= METADATA_CHUNK_BYTES:
+                yield chunk
+                chunk = {}
+                size = 0
+            chunk[name] = value[start : start + METADATA_CHUNK_BYTES]
+            size += len(name) + len(chunk[name])
+    yield chunk
+
+
+def encode_rows(rows: list[Row]) -> bytes:
+    return _encode(rows)
+
+
+def load_section(first_chunk: bytes, other_chunks: Iterable[bytes], rows: Rows) -> None:
+    """Replaces the content of `rows`. The metadata goes last, because it makes the rows count."""
+    metadata = _decode_header(first_chunk).metadata
+    rows.clear()
+    for content in map(_decode_chunk, other_chunks):
+        if isinstance(content, dict):
+            for name, part in content.items():
+                metadata[name] = metadata.get(name, b"") + part
+        else:
+            rows.add(content)
+            rows.flush_excess()
+    for name, value in metadata.items():
+        rows.set_metadata(name, value)
+
+
+def snapshot_applied_index(first_chunk: bytes) -> int:
+    """Returns the index of the last log entry that a snapshot's v3 section covers."""
+    return _decode_header(first_chunk).applied
+
+
+def snapshot_revision(first_chunk: bytes) -> int:
+    """Returns the revision of a snapshot's v3 section."""
+    return stored_revision(_decode_header(first_chunk).metadata)
+
+
+def with_revision(first_chunk: bytes, revision: int) -> bytes:
+    """Returns the first chunk of a v3 section whose store is at `revision` and compacted there."""
+    header = _decode_header(first_chunk)
+    header.metadata = compacted_at(header.metadata, revision)
+    return _encode(header)
+
+
+def empty_snapshot() -> bytes:
+    """Returns the only chunk of a v3 section without keys, which covers the first log entry."""
+    return _encode(_SnapshotHeader(1, empty_metadata(1)))

@@ -1,0 +1,242 @@
+"""This module authorizes and executes /v2/keys requests, and turns their outcomes into responses.
+
+This is the v2 hot path, so it uses callbacks and starts no task for a request.
+"""
+
+import asyncio
+import time
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from functools import partial
+from time import monotonic
+from typing import Final
+
+import msgspec
+
+from vard_http.config.identity import format_id
+from vard_http.net import BrokenBody
+from vard_http.net.responses import SuccessResponse, header_block
+from vard_http.replica import REQUEST_BUCKETS_SECONDS, Histogram, ReplicaError, await_callback
+from vard_http.statemachine.v2 import Event, Listing, StoreError, errors
+from vard_http.v2 import keys as keyspace
+from vard_http.v2.authorizer import KeysAuthorizer
+from vard_http.v2.backend import Backend, Outcome
+from vard_http.v2.keys import Get, KeysRequest, Operation, Watch, Write, parse_operation
+from vard_http.v2.metering import KeysMeter, MeteredRequest
+from vard_http.web.accounting.recorder import Accounting
+from vard_http.web.request import JSON, Credentials, Request, Response
+
+Respond = Callable[[Response], None]
+StartWatch = Callable[[Watch], None]
+
+RENDER_SLICE_SECONDS: Final = 0.01
+"""Rendering a large directory yields to the event loop after this long."""
+
+_TOO_MANY_WATCHERS: Final = b"etcdserver: too many watchers"
+_UNAUTHORIZED: Final = b"Insufficient credentials"
+
+
+class ClientLimits(msgspec.Struct, frozen=True):
+    """Limits the size of a form, and the number of connections and watchers (0: no limit)."""
+
+    form_bytes: int = keyspace.MAX_FORM_BYTES
+    connections: int = 0
+    watchers: int = 0
+
+
+class KeysService:
+    """Serves /v2/keys on a `Backend`, and counts the requests for /metrics."""
+
+    def __init__(self, backend: Backend, limits: ClientLimits, accounting: Accounting) -> None:
+        self.backend = backend
+        self.limits = limits
+        self.authorizer = KeysAuthorizer(backend.accounts)
+        self.accounting = accounting
+        self.meter = KeysMeter(accounting, self.authorizer)
+        self.received = defaultdict[bytes, int](int)
+        """Counts requests other than watches by etcd's method name. QGET is a quorum GET."""
+        self.failed = defaultdict[tuple[bytes, int], int](int)
+        self.durations = defaultdict[bytes, Histogram](partial(Histogram, REQUEST_BUCKETS_SECONDS))
+        self.cluster_id = (b"X-Etcd-Cluster-Id", format_id(backend.cluster_id).encode())
+        self._error_headers = header_block(((b"Content-Type", JSON), self.cluster_id))
+        self._success_headers_template = (
+            self._error_headers.replace(b"%", b"%%")
+            + b"X-Etcd-Index: %d\r\nX-Raft-Index: %d\r\nX-Raft-Term: %d\r\n"
+        )
+
+    def handle_keys(
+        self,
+        keys_request: KeysRequest,
+        body: bytes | BrokenBody,
+        credentials: Credentials,
+        respond: Respond,
+        watch: StartWatch,
+    ) -> None:
+        """Executes a /v2/keys request.
+
+        Exactly one callback is called, immediately or later: `respond`, or `watch` for a watch,
+        which the caller starts because it owns the connection.
+        """
+        size = len(body) if type(body) is bytes else 0
+        request = MeteredRequest(self.meter, keys_request, size, credentials, respond, monotonic())
+        try:
+            # As in etcd, the form is parsed before permissions are checked. The check depends on
+            # `recursive`, and an invalid form gets a 400 even from an unauthorized client.
+            operation = keys_request.read or parse_operation(
+                keys_request, body, time.time_ns(), self.limits.form_bytes
+            )
+            if self.backend.accounts.enabled:
+                self._authorize_and_execute(keys_request, operation, credentials, request, watch)
+            else:
+                self._execute(keys_request.method, operation, credentials.address, request, watch)
+        except StoreError as error:
+            request.respond(self.error_response(error))
+
+    def _authorize_and_execute(
+        self,
+        keys_request: KeysRequest,
+        operation: Operation,
+        credentials: Credentials,
+        request: MeteredRequest,
+        watch: StartWatch,
+    ) -> None:
+        def on_decision(allowed: bool) -> None:
+            if allowed:
+                request.authorized_at = monotonic()
+                author = self.authorizer.author(credentials) if type(operation) is Write else ""
+                self._execute(keys_request.method, operation, author, request, watch)
+            else:
+                request.respond(
+                    self.error_response(StoreError(errors.UNAUTHORIZED, _UNAUTHORIZED, 0))
+                )
+
+        key = keys_request.path.removeprefix(keyspace.PREFIX)
+        recursive = operation.recursive
+        self.authorizer.authorize(
+            keys_request.method,
+            key,
+            recursive=recursive,
+            credentials=credentials,
+            on_decision=on_decision,
+        )
+
+    async def handle_keys_async(self, request: Request) -> Response | Watch:
+        """Awaits the result of `handle_keys`: the response, or a watch that is allowed to start."""
+        content_type = request.headers.get(b"content-type", b"")
+        keys_request = keyspace.parse_keys_head(
+            request.method, request.path, request.query, content_type
+        )
+        result: Response | Watch = await await_callback(
+            lambda resolve: self.handle_keys(
+                keys_request, request.body, request.credentials, resolve, resolve
+            )
+        )
+        return result
+
+    def _execute(
+        self,
+        method: bytes,
+        operation: Operation,
+        author: str,
+        request: MeteredRequest,
+        watch: StartWatch,
+    ) -> None:
+        """Executes an authorized operation. `author` identifies the client in the key history."""
+        backend = self.backend
+        started = time.perf_counter()
+        if type(operation) is Get:
+            if operation.quorum:
+                # etcd does not count a request with wait=true, even if it is served as a read.
+                if not operation.waits:
+                    self.received[b"QGET"] += 1
+                backend.read_index(partial(self._get, operation, b"QGET", started, request))
+            else:
+                self.received[method] += 1
+                self._get(operation, method, started, request, None)
+        elif type(operation) is Write:
+            self.received[method] += 1
+            callback = partial(
+                self._respond_with_outcome, method, started, request, operation.brief
+            )
+            backend.propose(operation.command, callback, author)
+        elif 0 < self.limits.watchers <= backend.store.watchers:
+            request.respond(
+                self.watch_error_response(StoreError(errors.RAFT_INTERNAL, _TOO_MANY_WATCHERS, 0))
+            )
+        else:
+            watch(operation)
+
+    def _get(
+        self,
+        get: Get,
+        method_label: bytes,
+        started: float,
+        request: MeteredRequest,
+        error: ReplicaError | None,
+    ) -> None:
+        """Reads a node and responds. `error` is set if the ReadIndex of a quorum read failed."""
+        try:
+            result = error or self.backend.get(
+                get.path, get.recursive, get.sorted, now=time.time_ns()
+            )
+        except StoreError as store_error:
+            self._respond_with_outcome(method_label, started, request, False, store_error)
+            return
+        if type(result) is Listing:
+            # A large directory is rendered in slices, and must not change between them.
+            request.listed_at = monotonic()
+            body = bytearray()
+            end = partial(
+                self._respond_with_outcome, method_label, started, request, False, result, body
+            )
+            if not self._render(result.render_in_slices(body), end):
+                self.backend.pin_reads()
+        else:
+            self._respond_with_outcome(method_label, started, request, False, result)
+
+    def _respond_with_outcome(
+        self,
+        method_label: bytes,
+        started: float,
+        request: MeteredRequest,
+        brief: bool,
+        outcome: Outcome,
+        listing: bytearray | None = None,
+    ) -> None:
+        """Responds, and records the request under `method_label` with its time since `started`."""
+        if isinstance(outcome, Event):
+            body = listing or (outcome.to_brief_json() if brief else outcome.to_json())
+            self.durations[method_label].observe(time.perf_counter() - started)
+            headers = self.success_headers(outcome.index)
+            request.respond(SuccessResponse(201 if outcome.is_new else 200, headers, body))
+        else:
+            response = self.error_response(outcome)
+            self.failed[method_label, response.status] += 1
+            request.respond(response)
+
+    def _render(self, slices: Iterator[None], end: Callable[[], None]) -> bool:
+        """Renders one time slice. Returns True after calling `end`, or reschedules itself."""
+        deadline = monotonic() + RENDER_SLICE_SECONDS
+        for _ in slices:
+            if monotonic() > deadline:
+                asyncio.get_running_loop().call_soon(self._render, slices, end)
+                return False
+        end()
+        return True
+
+    def success_headers(self, index: int) -> bytes:
+        """Returns the headers of every successful /v2/keys response (v2 contract 3)."""
+        commit, term = self.backend.raft_position()
+        return self._success_headers_template % (index, commit, term)
+
+    def watch_error_response(self, error: StoreError) -> Response:
+        """Returns the response to a rejected watch. Watches are counted only when they fail."""
+        self.failed[b"GET", error.status] += 1
+        return self.error_response(error)
+
+    def error_response(self, error: StoreError | ReplicaError) -> Response:
+        """Returns the v2 error response for a store error or a failure of the cluster."""
+        if isinstance(error, ReplicaError):
+            error = StoreError(errors.RAFT_INTERNAL, error.cause, 0)
+        headers = b"%bX-Etcd-Index: %d\r\n" % (self._error_headers, error.index)
+        return Response(error.status, headers, error.to_json())

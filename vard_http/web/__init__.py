@@ -1,0 +1,1 @@
+"""What the handlers of all APIs share: requests, routes, password checks and accounting."""

@@ -1,0 +1,92 @@
+"""This module reads large parts of a member's state in slices, while the member keeps serving.
+
+Snapshots, backups, hashes and history queries use it. A scan sees the state at its start, or fails.
+
+A slice is a short step of work, after which the event loop can run other tasks.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import closing, contextmanager
+from typing import Final, TypeVar
+
+from vard_http.replica import ServerReplica, await_callback
+from vard_http.statemachine.mvcc.errors import UNAVAILABLE, Status
+from vard_http.statemachine.mvcc.store import MvccStore
+
+T = TypeVar("T")
+
+REPLACED: Final = Status(UNAVAILABLE, "the leader has replaced this member's data")
+
+_FLUSH_POLL_SECONDS: Final = 0.001
+
+DOWNLOAD_BYTES_PER_SECOND: Final = 1 << 20
+
+
+def download_timeout_seconds(replica: ServerReplica, size: int) -> float:
+    """Returns how long a client may take to download `size` bytes.
+
+    The time is limited because compacted rows cannot be deleted during a download.
+    """
+    return replica.settings.download_timeout + size / DOWNLOAD_BYTES_PER_SECOND
+
+
+@contextmanager
+def pinned(store: MvccStore) -> Iterator[MvccStore]:
+    """Keeps all current revisions readable. Only later compactions wait for the block to end."""
+    reader = store.revisions.readers.open(store.revisions.compacted)
+    reader.evictable = False
+    with closing(reader):
+        yield store
+
+
+def unless_replaced(replica: ServerReplica, slices: Iterator[T]) -> Iterator[T]:
+    """Yields `slices`, which read the current v3 store and must not contain None.
+
+    Raises StatusError once a snapshot from the leader has replaced that store, because further
+    slices would read the rows of the new one.
+    """
+    store = replica.v3.store
+
+    def step() -> T | None:
+        if replica.v3.store is not store:
+            raise REPLACED.error()
+        return next(slices, None)
+
+    return iter(step, None)
+
+
+async def scan(replica: ServerReplica, slices: Iterator[T]) -> AsyncIterator[T]:
+    """Yields `unless_replaced(replica, slices)`, and lets other tasks run after each step."""
+    for item in unless_replaced(replica, slices):
+        yield item
+        await asyncio.sleep(0)
+
+
+async def flush_history(replica: ServerReplica) -> None:
+    """Waits until all recorded key history is on disk, unless the disk is full."""
+    while not (replica.quota.disk_full or replica.storage.request_history_flush()):
+        replica.schedule()
+        if not replica.storage.worker.is_busy_in_other_thread:
+            # The write may have been postponed for lack of disk space.
+            await asyncio.sleep(_FLUSH_POLL_SECONDS)
+        await await_callback(replica.when_free)
+
+
+async def read_when_storage_idle(replica: ServerReplica, read: Callable[[], T]) -> T:
+    """Calls `read` when no other thread is using the storage, and returns its result.
+
+    v2's key history needs this. The call comes before the next write, so writes cannot starve it.
+    """
+
+    def attempt(callback: Callable[[T | Exception], None]) -> None:
+        if replica.storage.worker.is_busy_in_other_thread:
+            replica.when_free(lambda _: attempt(callback))
+            return
+        try:
+            callback(read())
+        except Exception as error:
+            callback(error)
+
+    result: T = await await_callback(attempt)
+    return result
