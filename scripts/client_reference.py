@@ -15,7 +15,7 @@ from typing import Any, Final
 from tests.packaging.distributions import ROOT
 from vard_http import client
 from vard_http.client import v3
-from vard_http.client.living import Kept, Mirror
+from vard_http.client.legacy.living import Kept, Mirror
 from vard_http.client.v3.clients import Txn
 
 HEAD: Final = """# Reference of the Python clients

@@ -8,8 +8,8 @@ from typing import Any
 from urllib.parse import parse_qs, urlsplit
 
 from tests.client.steps import REFUSED, RESET, drive, error, form, make_response
-from vard_http.client.exchange import Attempt, Failure, Listen, Open, Operation, Outcome
 from vard_http.client.model import Response
+from vard_http.client.transport.exchange import Attempt, Failure, Listen, Open, Operation, Outcome
 
 DIRECTORY = "/v2/keys/_locks/l"
 

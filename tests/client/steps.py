@@ -7,7 +7,8 @@ from collections.abc import Callable, Mapping
 from typing import Any, TypeVar
 from urllib.parse import parse_qsl
 
-from vard_http.client.exchange import (
+from vard_http.client.model import Response
+from vard_http.client.transport.exchange import (
     Attempt,
     Failure,
     Listen,
@@ -17,7 +18,6 @@ from vard_http.client.exchange import (
     Pause,
     Step,
 )
-from vard_http.client.model import Response
 
 T = TypeVar("T")
 

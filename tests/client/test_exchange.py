@@ -24,10 +24,10 @@ from vard_http.client import (
     cluster,
     keys,
 )
-from vard_http.client.endpoints import Endpoints
-from vard_http.client.exchange import Attempt, Decision, Failure, decide, exchange
 from vard_http.client.model import Response
 from vard_http.client.requests import Call
+from vard_http.client.transport.endpoints import Endpoints
+from vard_http.client.transport.exchange import Attempt, Decision, Failure, decide, exchange
 
 A, B, C = "http://a:1", "http://b:1", "http://c:1"
 

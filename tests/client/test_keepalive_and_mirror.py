@@ -6,8 +6,8 @@ import pytest
 
 from tests.client.steps import error, make_response, play
 from vard_http.client import Client, KeyNotFound, Result
-from vard_http.client.endpoints import Endpoints
 from vard_http.client.key_api import KeyApi
+from vard_http.client.transport.endpoints import Endpoints
 
 
 def test_keep_restores_a_deleted_key_and_removes_it_at_the_end(client: Client) -> None:

@@ -6,10 +6,10 @@ import pytest
 
 from tests.client.queue_server import QueueServer
 from vard_http.client import ClusterUnavailable, NotHeld
-from vard_http.client.endpoints import Endpoints
-from vard_http.client.exchange import Attempt
 from vard_http.client.key_api import KeyApi
-from vard_http.client.queueing import Queue, QueueEntry
+from vard_http.client.recipes.queueing import Queue, QueueEntry
+from vard_http.client.transport.endpoints import Endpoints
+from vard_http.client.transport.exchange import Attempt
 
 TTL = 6  # seconds
 

@@ -17,7 +17,8 @@ import pytest
 from tests.client.clients import ClientKind, open_client
 from tests.harness.processes import Server
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from vard_http.client import AsyncClient, Client, ClusterUnavailable, sync, v3
+from vard_http.client import AsyncClient, Client, ClusterUnavailable, v3
+from vard_http.client.runtime import sync
 
 IMPORTS = """
 import sys, vard_http.client.v3

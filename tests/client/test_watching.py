@@ -19,9 +19,9 @@ from tests.client.steps import (
     targets,
 )
 from vard_http.client import EventIndexCleared, Result, Resync, Unauthorized
-from vard_http.client.endpoints import Endpoints
-from vard_http.client.exchange import Attempt, Listen, Outcome, Step
 from vard_http.client.model import Response
+from vard_http.client.transport.endpoints import Endpoints
+from vard_http.client.transport.exchange import Attempt, Listen, Outcome, Step
 from vard_http.client.watching import Item, Watcher
 
 A, B = "http://a:1", "http://b:1"

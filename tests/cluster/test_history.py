@@ -23,7 +23,7 @@ from vard_http.client import Client
 from vard_http.pb.messages import CompactionRequest, Headed, PutRequest
 from vard_http.statemachine import ServerMachine
 from vard_http.statemachine.key_history import HistoryApplier
-from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.mvcc.log.apply import V3Applier
 from vard_http.storage import Identity, open_storage
 
 

@@ -13,7 +13,7 @@ from tests.harness.processes import Server, start_server
 from tests.harness.v3 import post_v3, put
 from tests.unit.v3.mvcc.rows import MemoryRows
 from vard_http.backup.etcd.database import read_database
-from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.mvcc.log.apply import V3Applier
 
 TTL_SECONDS = 600
 FLAGS = [

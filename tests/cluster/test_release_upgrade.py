@@ -36,7 +36,7 @@ from vard_http.pb.messages import (
     RequestOp,
     TxnRequest,
 )
-from vard_http.replica.snapshotter import RETAINED_LOG_BYTES
+from vard_http.replica.disk.snapshotter import RETAINED_LOG_BYTES
 
 
 @pytest.fixture(scope="module")

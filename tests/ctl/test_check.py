@@ -6,7 +6,7 @@ import pytest
 
 from tests.unit.health.observations import observed
 from tests.unit.health.snapshots import healthy_metrics
-from vard_http.ctl.check import format_findings
+from vard_http.ctl.commands.monitoring.check import format_findings
 from vard_http.monitoring.diagnosis.rules import (
     Finding,
     Level,

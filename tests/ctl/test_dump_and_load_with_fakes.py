@@ -27,7 +27,7 @@ from vard_http.client import (
     Result,
 )
 from vard_http.client.requests import Call
-from vard_http.ctl.subtree import read_subtree
+from vard_http.ctl.apis.subtree import read_subtree
 from vard_http.statemachine.v2 import Store
 
 SECOND = 1_000_000_000  # in nanoseconds
@@ -67,7 +67,7 @@ def test_ttls_are_computed_with_the_server_clock(
     minutes_ahead: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     local_time = time.time()
-    monkeypatch.setattr("vard_http.ctl.subtree.time", SimpleNamespace(time=lambda: local_time))
+    monkeypatch.setattr("vard_http.ctl.apis.subtree.time", SimpleNamespace(time=lambda: local_time))
     now = local_time + 60 * minutes_ahead
     store = Store()
     store.set(b"/1/a/k", b"v", expires=int((now + 100) * SECOND), now=int(now * SECOND))

@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from vard_http.backup.tree import Tree, TreeEntry
-from vard_http.ctl.dump_format import (
+from vard_http.ctl.apis.dump_format import (
     Document,
     DocumentError,
     FileFormat,

@@ -15,8 +15,8 @@ from tests.ctl.in_process import run
 from tests.harness.processes import Server, start_server
 from vard_http.backup.status import print_status
 from vard_http.client import Client
-from vard_http.ctl.console import console
 from vard_http.ctl.main import main
+from vard_http.ctl.output.console import console
 from vard_http.util.terminal import escape_controls
 
 HOSTILE = "\x1b]0;title\x07\x9b2J\u202e"

@@ -10,7 +10,7 @@ import sys
 
 from vard_http import cli
 from vard_http.peer import codec, outbound
-from vard_http.replica import snapshotter
+from vard_http.replica.disk import snapshotter
 from vard_http.storage import log
 
 SMALL_LIMITS = (

@@ -25,11 +25,11 @@ from vard_http.pb.messages import (
     TxnRequest,
 )
 from vard_http.pb.protobuf import Message, encode
-from vard_http.statemachine.mvcc.apply import V3Applier
-from vard_http.statemachine.mvcc.batches import KIND_BATCH, WRITE_TYPES
-from vard_http.statemachine.mvcc.commands import KIND_V3, encode_command
-from vard_http.statemachine.mvcc.old_batches import KIND_PUTS, KIND_SWAPS
-from vard_http.statemachine.mvcc.sliced_txn import KIND_TXN
+from vard_http.statemachine.mvcc.log.apply import V3Applier
+from vard_http.statemachine.mvcc.log.batches import KIND_BATCH, WRITE_TYPES
+from vard_http.statemachine.mvcc.log.commands import KIND_V3, encode_command
+from vard_http.statemachine.mvcc.log.old_batches import KIND_PUTS, KIND_SWAPS
+from vard_http.statemachine.mvcc.log.sliced_txn import KIND_TXN
 from vard_http.statemachine.mvcc.store import MvccStore
 
 _key = st.sampled_from((b"a", b"b", b"ab", b"\0", b"\xff", b""))

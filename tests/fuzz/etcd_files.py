@@ -25,7 +25,7 @@ from vard_http.backup.etcd.requests import replay_log
 from vard_http.backup.etcd.snapshot import restore_snapshot
 from vard_http.backup.etcd.wal import read_wal, wal_files
 from vard_http.pb.protobuf import decode
-from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.mvcc.log.apply import V3Applier
 from vard_http.statemachine.v2 import Store
 
 _ROOT = Path(tempfile.mkdtemp(prefix="vard-http-fuzz-"))

@@ -7,8 +7,8 @@ from typing import cast
 from vard_http.net.render import DateClock
 from vard_http.replica import ServerReplica
 from vard_http.replica.callbacks import Callback
-from vard_http.replica.quota import Quota
-from vard_http.replica.reads import ReadCallback
+from vard_http.replica.disk.quota import Quota
+from vard_http.replica.requests.reads import ReadCallback
 from vard_http.replica.settings import ReplicaSettings
 from vard_http.statemachine import ServerMachine
 from vard_http.statemachine.v2 import Command

@@ -27,7 +27,7 @@ from pathlib import Path
 import coverage
 
 from tests.harness.children import die_with_parent
-from vard_http.ctl.pidfd import pidfd_open
+from vard_http.ctl.commands.coordination.pidfd import pidfd_open
 
 ROOT = Path(__file__).parents[2]
 

@@ -3,7 +3,7 @@
 import sys
 
 from vard_http import cli
-from vard_http.replica import snapshotter
+from vard_http.replica.disk import snapshotter
 
 if __name__ == "__main__":
     snapshotter.RETAINED_LOG_BYTES = 1 << 20

@@ -7,7 +7,7 @@ import pytest
 
 from tests.ctl.in_process import run_with_environment
 from tests.insight.support import enable_v3_auth, kubernetes_value, v2_client, v3_client
-from vard_http.ctl.objects import binary_object_notice
+from vard_http.ctl.output.objects import binary_object_notice
 from vard_http.embed import Server
 
 pytestmark = pytest.mark.smoke

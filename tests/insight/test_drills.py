@@ -22,7 +22,7 @@ from vard_http.monitoring.diagnosis import rules
 from vard_http.monitoring.reports import statistics
 from vard_http.replica import replica
 from vard_http.storage.log import LogTable
-from vard_http.v3.services import hash_check
+from vard_http.v3.integrity import hash_check
 
 each_api = pytest.mark.parametrize("api", ["v2", "v3"])
 

@@ -17,7 +17,7 @@ from tests.simulation.schedule import Action, Schedule, bits
 from tests.simulation.shrink import minimize, shrink
 from tests.verification.mutation.faults.replication import commit_by_counting
 from vard_http.replica import ServerReplica
-from vard_http.replica.reads import ReadCallback
+from vard_http.replica.requests.reads import ReadCallback
 
 PRINT_TRACE = (
     "from tests.simulation.run import play; print(play('{}', 7, {}, full_trace=True).trace)"

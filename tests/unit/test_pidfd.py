@@ -8,7 +8,7 @@ import subprocess
 import pytest
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from vard_http.ctl.pidfd import pidfd_open, pidfd_send_signal
+from vard_http.ctl.commands.coordination.pidfd import pidfd_open, pidfd_send_signal
 
 
 def test_a_process_is_signalled_through_its_pidfd():

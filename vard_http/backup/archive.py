@@ -20,7 +20,7 @@ from vard_http.backup.errors import TransferError
 from vard_http.gocompat.encoding import KEYS_PREFIX
 from vard_http.statemachine import ServerMachine
 from vard_http.statemachine.appliers import chunk_kind, decode_chunk
-from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.mvcc.log.apply import V3Applier
 from vard_http.statemachine.mvcc.snapshot import snapshot_applied_index
 from vard_http.statemachine.v2 import (
     Directory,

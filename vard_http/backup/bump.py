@@ -12,7 +12,7 @@ import msgspec
 from vard_http.backup.archive import Content
 from vard_http.backup.errors import TransferError
 from vard_http.statemachine.appliers import chunk_kind, decode_chunk, encode_chunk
-from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.mvcc.log.apply import V3Applier
 from vard_http.statemachine.mvcc.snapshot import empty_snapshot, snapshot_revision, with_revision
 
 MAX_REVISION: Final = (1 << 63) - (1 << 48)

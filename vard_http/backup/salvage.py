@@ -17,7 +17,7 @@ from vard_http.backup.tree import printable_path
 from vard_http.statemachine import ServerMachine, UnknownCommand, replay
 from vard_http.statemachine.appliers import chunk_kind, decode_chunk
 from vard_http.statemachine.key_history import HistoryApplier
-from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.mvcc.log.apply import V3Applier
 from vard_http.statemachine.mvcc.snapshot import snapshot_applied_index
 from vard_http.statemachine.mvcc.store import state_metadata, uncompacted_revisions
 from vard_http.statemachine.v2 import encode_store_snapshot

@@ -10,7 +10,7 @@ from vard_http.backup.archive import Content
 from vard_http.backup.errors import TransferError
 from vard_http.statemachine import ServerMachine, UnknownCommand, replay
 from vard_http.statemachine.key_history import HistoryApplier
-from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.mvcc.log.apply import V3Applier
 from vard_http.statemachine.v2.auth_json import encode_user
 from vard_http.statemachine.v2.auth_model import ROOT, User
 from vard_http.statemachine.v2.auth_store import USERS_PATH

@@ -9,18 +9,23 @@ from dataclasses import replace
 from typing import Any, Self, TypedDict, TypeVar, Unpack
 
 from vard_http.client import requests
-from vard_http.client.authorization import basic_auth_header
-from vard_http.client.connections import Connections
-from vard_http.client.endpoints import DEFAULT_ENDPOINTS, DEFAULT_TLS_ENDPOINT, Endpoints
-from vard_http.client.exchange import BodyReader, Operation, exchange
-from vard_http.client.keepalive import AsyncKeepAlive, KeepAlive
 from vard_http.client.key_api import KeyApi
-from vard_http.client.locks import AsyncElection, AsyncLock, Election, Lock
-from vard_http.client.methods import call_method, coroutine_method, factory_method, operation_method
-from vard_http.client.mirror import AsyncMirror, Mirror
+from vard_http.client.recipes.keepalive import AsyncKeepAlive, KeepAlive
+from vard_http.client.recipes.locks import AsyncElection, AsyncLock, Election, Lock
+from vard_http.client.recipes.mirror import AsyncMirror, Mirror
 from vard_http.client.requests import Call, Request
-from vard_http.client.streams import EventSource, stream_method
-from vard_http.client.sync import Asynchronous, Blocking, ClientResource
+from vard_http.client.runtime.methods import (
+    call_method,
+    coroutine_method,
+    factory_method,
+    operation_method,
+)
+from vard_http.client.runtime.streams import EventSource, stream_method
+from vard_http.client.runtime.sync import Asynchronous, Blocking, ClientResource
+from vard_http.client.transport.authorization import basic_auth_header
+from vard_http.client.transport.connections import Connections
+from vard_http.client.transport.endpoints import DEFAULT_ENDPOINTS, DEFAULT_TLS_ENDPOINT, Endpoints
+from vard_http.client.transport.exchange import BodyReader, Operation, exchange
 from vard_http.dial.tls import Tls
 
 T = TypeVar("T")

@@ -18,10 +18,6 @@ from vard_http.client.errors import OutcomeUnknown as OutcomeUnknown
 from vard_http.client.errors import RaftInternal as RaftInternal
 from vard_http.client.errors import RootReadOnly as RootReadOnly
 from vard_http.client.errors import Unauthorized as Unauthorized
-from vard_http.client.locks import AsyncElection as AsyncElection
-from vard_http.client.locks import AsyncLock as AsyncLock
-from vard_http.client.locks import Election as Election
-from vard_http.client.locks import Lock as Lock
 from vard_http.client.model import Health as Health
 from vard_http.client.model import Member as Member
 from vard_http.client.model import Node as Node
@@ -32,16 +28,20 @@ from vard_http.client.model import User as User
 from vard_http.client.model import Version as Version
 from vard_http.client.operations import AsyncClient as AsyncClient
 from vard_http.client.operations import Client as Client
-from vard_http.client.queueing import Leader as Leader
-from vard_http.client.streams import AsyncWatch as AsyncWatch
-from vard_http.client.streams import Watch as Watch
+from vard_http.client.recipes.locks import AsyncElection as AsyncElection
+from vard_http.client.recipes.locks import AsyncLock as AsyncLock
+from vard_http.client.recipes.locks import Election as Election
+from vard_http.client.recipes.locks import Lock as Lock
+from vard_http.client.recipes.queueing import Leader as Leader
+from vard_http.client.runtime.streams import AsyncWatch as AsyncWatch
+from vard_http.client.runtime.streams import Watch as Watch
 from vard_http.client.watching import Item as Item
 from vard_http.client.watching import Resync as Resync
 from vard_http.dial.tls import Tls as Tls
 
 # isort: split
 # `import vard_http.client` has always made these modules available as attributes.
-from vard_http.client import asking as asking
-from vard_http.client import faces as faces
-from vard_http.client import living as living
-from vard_http.client import space as space
+from vard_http.client.legacy import asking as asking
+from vard_http.client.legacy import faces as faces
+from vard_http.client.legacy import living as living
+from vard_http.client.legacy import space as space

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from vard_http.client import accounts, cluster, keys
 from vard_http.client.base import AsyncBaseClient, BaseClient, BlockingBaseClient
-from vard_http.client.exchange import Operation
-from vard_http.client.methods import call_method
-from vard_http.client.streams import stream_method
+from vard_http.client.runtime.methods import call_method
+from vard_http.client.runtime.streams import stream_method
+from vard_http.client.transport.exchange import Operation
 from vard_http.client.watching import OnGap, Watcher
 
 

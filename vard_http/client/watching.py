@@ -19,8 +19,10 @@ from http import HTTPStatus
 from typing import Generic, Literal, TypeAlias, TypeVar
 
 from vard_http.client import errors
-from vard_http.client.endpoints import Endpoints
-from vard_http.client.exchange import (
+from vard_http.client.model import Node, Response, Result, error_from_response, read_result
+from vard_http.client.requests import Call, Request, clean_key, get_request, key_path
+from vard_http.client.transport.endpoints import Endpoints
+from vard_http.client.transport.exchange import (
     Attempt,
     Listen,
     Open,
@@ -30,8 +32,6 @@ from vard_http.client.exchange import (
     exchange,
     send_with_redirects,
 )
-from vard_http.client.model import Node, Response, Result, error_from_response, read_result
-from vard_http.client.requests import Call, Request, clean_key, get_request, key_path
 
 T = TypeVar("T")
 

@@ -11,7 +11,7 @@ from typing import Any, Final, TypeVar
 
 import click
 
-from vard_http.ctl.console import CommandError, ExitCode, command_error
+from vard_http.ctl.output.console import CommandError, ExitCode, command_error
 from vard_http.ctl.session import V2, V3, Session
 
 F = TypeVar("F", bound=Callable[..., Any])

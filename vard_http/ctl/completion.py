@@ -8,10 +8,10 @@ import click
 from click.core import ParameterSource
 from click.shell_completion import CompletionItem, get_completion_class
 
-from vard_http.ctl.backends import keyspace_of
-from vard_http.ctl.console import echo
+from vard_http.ctl.apis.backends import keyspace_of
 from vard_http.ctl.contexts import resolve_options
 from vard_http.ctl.goflags import GoCommand
+from vard_http.ctl.output.console import echo
 from vard_http.ctl.session import Session
 
 COMPLETION_TIMEOUT_SECONDS: Final = 1.0

@@ -9,8 +9,8 @@ import click
 from click.core import ParameterSource
 
 from vard_http.ctl.api import api_flags, flagged_api
-from vard_http.ctl.console import ExitCode, command_error, echo
 from vard_http.ctl.goflags import GoGroup
+from vard_http.ctl.output.console import ExitCode, command_error, echo
 from vard_http.ctl.session import DEFAULT_ENDPOINTS, Options, Session, pass_session
 
 _FILE_OPTIONS: Final = ("cert_file", "key_file", "ca_file")

@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 
 import click
 
-from vard_http.ctl.console import CommandError, echo
+from vard_http.ctl.output.console import CommandError, echo
 from vard_http.gocompat.govalues import parse_bool, parse_duration, parse_signed, quote
 
 T = TypeVar("T")

@@ -20,9 +20,9 @@ import click
 from vard_http import __version__
 from vard_http.client import ClientError
 from vard_http.ctl.api import api_flags
-from vard_http.ctl.console import CommandError, ExitCode, echo, echo_error, from_client_error
 from vard_http.ctl.contexts import resolve_options
 from vard_http.ctl.goflags import GO_DURATION, GoCommand, GoGroup
+from vard_http.ctl.output.console import CommandError, ExitCode, echo, echo_error, from_client_error
 from vard_http.ctl.session import DEFAULT_ENDPOINTS, V2, V3, Options, Session
 
 _INTERRUPTED_EXIT_CODE: Final = 130  # 128 + SIGINT, as shells report it
@@ -30,53 +30,61 @@ _SHORT_HELP_COLUMNS: Final = 100
 
 SECTIONS: Final[Mapping[str, Mapping[str, str]]] = {
     "Keys": {
-        "get": "keys:get",
-        "set": "keys:set_key",
-        "put": "keys:set_key",  # vard's name for `set`
-        "mk": "keys:mk",
-        "update": "keys:update",
-        "rm": "keys:rm",
-        "ls": "keys:ls",
-        "mkdir": "directories:mkdir",
-        "setdir": "directories:setdir",
-        "updatedir": "directories:updatedir",
-        "rmdir": "directories:rmdir",
-        "watch": "watch:watch",
-        "exec-watch": "watch:exec_watch",
-        "find": "find:find",
-        "history": "history:history",
-        "diff": "diff:diff",
-        "restore": "restore:restore",
+        "get": "commands.data.keys:get",
+        "set": "commands.data.keys:set_key",
+        "put": "commands.data.keys:set_key",  # vard's name for `set`
+        "mk": "commands.data.keys:mk",
+        "update": "commands.data.keys:update",
+        "rm": "commands.data.keys:rm",
+        "ls": "commands.data.keys:ls",
+        "mkdir": "commands.data.directories:mkdir",
+        "setdir": "commands.data.directories:setdir",
+        "updatedir": "commands.data.directories:updatedir",
+        "rmdir": "commands.data.directories:rmdir",
+        "watch": "commands.data.watch:watch",
+        "exec-watch": "commands.data.watch:exec_watch",
+        "find": "commands.data.find:find",
+        "history": "commands.data.history:history",
+        "diff": "commands.data.diff:diff",
+        "restore": "commands.data.restore:restore",
     },
     "Cluster": {
-        "cluster-health": "cluster_health:cluster_health",
-        "member": "members:member",
-        "backup": "backup:backup",
-        "import": "import_snapshot:import_snapshot",
+        "cluster-health": "commands.cluster.cluster_health:cluster_health",
+        "member": "commands.cluster.members:member",
+        "backup": "commands.cluster.backup:backup",
+        "import": "commands.data.import_snapshot:import_snapshot",
     },
-    "Access": {"user": "auth:user", "role": "auth:role", "auth": "auth:auth", "why": "why:why"},
+    "Access": {
+        "user": "commands.cluster.auth:user",
+        "role": "commands.cluster.auth:role",
+        "auth": "commands.cluster.auth:auth",
+        "why": "commands.cluster.why:why",
+    },
     "Subtrees and values": {
-        "tree": "tree:tree",
-        "dump": "dump:dump",
-        "load": "load:load",
-        "edit": "edit:edit",
+        "tree": "commands.data.tree:tree",
+        "dump": "commands.data.dump:dump",
+        "load": "commands.data.load:load",
+        "edit": "commands.data.edit:edit",
     },
-    "Locks and elections": {"lock": "lock:lock", "elect": "lock:elect"},
+    "Locks and elections": {
+        "lock": "commands.coordination.lock:lock",
+        "elect": "commands.coordination.lock:elect",
+    },
     "Leases and maintenance (v3)": {
-        "lease": "lease:lease",
-        "alarm": "maintenance:alarm",
-        "compact": "maintenance:compact",
-        "defragment": "maintenance:defragment",
-        "defrag": "maintenance:defragment",  # etcdctl's name
+        "lease": "commands.coordination.lease:lease",
+        "alarm": "commands.cluster.maintenance:alarm",
+        "compact": "commands.cluster.maintenance:compact",
+        "defragment": "commands.cluster.maintenance:defragment",
+        "defrag": "commands.cluster.maintenance:defragment",  # etcdctl's name
     },
     "Monitoring": {
-        "status": "status:status",
-        "check": "check:check",
-        "top": "top:top",
-        "slow": "slow:slow",
-        "watchers": "watchers:watchers",
-        "du": "du:du",
-        "bench": "bench:bench",
+        "status": "commands.monitoring.status:status",
+        "check": "commands.monitoring.check:check",
+        "top": "commands.monitoring.top:top",
+        "slow": "commands.monitoring.slow:slow",
+        "watchers": "commands.monitoring.watchers:watchers",
+        "du": "commands.monitoring.du:du",
+        "bench": "commands.monitoring.bench:bench",
     },
     "Shell": {"context": "contexts:context", "completion": "completion:completion"},
 }

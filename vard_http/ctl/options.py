@@ -6,11 +6,11 @@ from typing import Any, TypeVar
 
 import click
 
+from vard_http.ctl.apis.keyspace import Scope
+from vard_http.ctl.apis.v3.leases import parse_lease
 from vard_http.ctl.completion import complete_key
-from vard_http.ctl.console import CommandError, ExitCode, command_error
 from vard_http.ctl.goflags import GO_INT, GoValue
-from vard_http.ctl.keyspace import Scope
-from vard_http.ctl.v3.leases import parse_lease
+from vard_http.ctl.output.console import CommandError, ExitCode, command_error
 
 F = TypeVar("F", bound=Callable[..., Any])
 

@@ -12,10 +12,10 @@ import click
 
 from vard_http.client import ApiError, Client, ClientError, ClusterUnavailable, Tls, v3
 from vard_http.client.base import BaseClient
-from vard_http.client.endpoints import DEFAULT_TLS_ENDPOINT
-from vard_http.client.exchange import Operation
 from vard_http.client.requests import Call
-from vard_http.ctl.console import (
+from vard_http.client.transport.endpoints import DEFAULT_TLS_ENDPOINT
+from vard_http.client.transport.exchange import Operation
+from vard_http.ctl.output.console import (
     CommandError,
     ExitCode,
     command_error,

@@ -23,7 +23,7 @@ from vard_http.pb.messages import AlarmType
 from vard_http.raft import NOBODY
 from vard_http.replica import MemberConflict, ReplicaError
 from vard_http.statemachine import Cluster, Member
-from vard_http.statemachine.mvcc.permissions import RangeAccess, UserPermissions
+from vard_http.statemachine.mvcc.auth.permissions import RangeAccess, UserPermissions
 from vard_http.statemachine.v2 import (
     Command,
     Create,

@@ -21,7 +21,7 @@ from vard_http.gateway.layout import subtree_end
 from vard_http.gateway.upstream import UpstreamWatcher
 from vard_http.pb import administration as pb
 from vard_http.replica import ServerReplica
-from vard_http.statemachine.mvcc.permissions import RangeSet, UserPermissions
+from vard_http.statemachine.mvcc.auth.permissions import RangeSet, UserPermissions
 from vard_http.statemachine.v2 import Store, StoreError, auth_json, auth_model, auth_store, errors
 from vard_http.v2 import auth as endpoints
 from vard_http.v2.authorizer import KeysAuthorizer

@@ -16,7 +16,7 @@ from vard_http.httpapi.history_queries import (
     values_at,
 )
 from vard_http.replica import await_callback
-from vard_http.statemachine.mvcc.key_history import V2, V3
+from vard_http.statemachine.mvcc.keys.key_history import V2, V3
 from vard_http.statemachine.v2 import StoreError, errors
 from vard_http.v2.service import Service
 from vard_http.web.request import CONTENT_JSON, Request, Response, message_response, not_found

@@ -14,23 +14,23 @@ from typing import Final, Generic, TypeVar
 
 from vard_http.peer import Handshake, InboundConnection, Transport, check
 from vard_http.raft import Raft
-from vard_http.replica.admission import Admission
 from vard_http.replica.callbacks import Callback, await_callback
 from vard_http.replica.clock import Clock
-from vard_http.replica.full_disk import FullDiskHandler
+from vard_http.replica.cluster.admission import Admission
+from vard_http.replica.cluster.presence import Presence
+from vard_http.replica.cluster.reconfiguration import Reconfiguration
+from vard_http.replica.cycle.full_disk import FullDiskHandler
+from vard_http.replica.cycle.loop import RaftLoop
+from vard_http.replica.cycle.ready_handler import ReplicaReadyHandler
+from vard_http.replica.cycle.scheduler import CycleScheduler
+from vard_http.replica.disk.quota import Quota, free_bytes
+from vard_http.replica.disk.snapshotter import Snapshotter
+from vard_http.replica.disk.writer import StorageWriter
 from vard_http.replica.leadership import Leadership
-from vard_http.replica.loop import RaftLoop
 from vard_http.replica.metrics import Metrics, Traffic
-from vard_http.replica.presence import Presence
-from vard_http.replica.proposals import COUNTER_BITS, PendingProposals, Proposals
-from vard_http.replica.quota import Quota, free_bytes
-from vard_http.replica.reads import LinearizableReads, ReadCallback
-from vard_http.replica.ready_handler import ReplicaReadyHandler
-from vard_http.replica.reconfiguration import Reconfiguration
-from vard_http.replica.scheduler import CycleScheduler
+from vard_http.replica.requests.proposals import COUNTER_BITS, PendingProposals, Proposals
+from vard_http.replica.requests.reads import LinearizableReads, ReadCallback
 from vard_http.replica.settings import ReplicaSettings
-from vard_http.replica.snapshotter import Snapshotter
-from vard_http.replica.writer import StorageWriter
 from vard_http.statemachine import Cluster, M
 from vard_http.storage import Storage
 from vard_http.util.logger import Logger

@@ -20,13 +20,13 @@ from vard_http.dial.tls import SYSTEM_TLS
 from vard_http.peer import Transport
 from vard_http.raft.messages import NOOP
 from vard_http.replica.clock import Clock
+from vard_http.replica.cluster.join import SslContextFactory, is_bootstrapped, join
 from vard_http.replica.errors import StartError
-from vard_http.replica.join import SslContextFactory, is_bootstrapped, join
 from vard_http.replica.replica import Replica
 from vard_http.replica.settings import ReplicaSettings
 from vard_http.statemachine import ChangeContext, ServerMachine, encode_change_context
 from vard_http.statemachine.key_history import HistoryApplier
-from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.mvcc.log.apply import V3Applier
 from vard_http.statemachine.v2 import Store
 from vard_http.storage import Durable, Identity, Storage, exists, open_storage
 from vard_http.util.logger import Logger

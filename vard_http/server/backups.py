@@ -24,7 +24,7 @@ from vard_http.config import Config
 from vard_http.httpapi.metrics import family
 from vard_http.pb.messages import AlarmType
 from vard_http.replica import ReplicaError, ServerReplica
-from vard_http.replica.quota import RESERVE_BYTES
+from vard_http.replica.disk.quota import RESERVE_BYTES
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.util.logger import Logger
 from vard_http.web.scans import download_timeout_seconds, scan

@@ -11,7 +11,7 @@ import click
 from vard_http.backup import options
 from vard_http.backup.options import ConnectionOptions
 from vard_http.client import Client, v3
-from vard_http.client.endpoints import Endpoints
+from vard_http.client.transport.endpoints import Endpoints
 from vard_http.server.gateway import UpstreamConfig, parse_prefix
 from vard_http.server.moving import move_keys
 

@@ -8,7 +8,7 @@ from contextlib import AsyncExitStack
 import msgspec
 import orjson
 
-from vard_http.client.endpoints import Endpoints
+from vard_http.client.transport.endpoints import Endpoints
 from vard_http.client.v3 import AsyncClient
 from vard_http.config import Config
 from vard_http.config.identity import format_id, member_id

@@ -31,11 +31,11 @@ from vard_http.net.tls import TlsContexts, TlsSettings, client_settings, peer_se
 from vard_http.net.tls.server import max_handshakes
 from vard_http.peer import HandshakeGuard, PeerListener
 from vard_http.replica import ServerReplica, StartError, start_replica
-from vard_http.replica.free_space import keep_file_small
-from vard_http.replica.history_erasure import HistoryEraser
-from vard_http.replica.join import SslContextFactory
-from vard_http.replica.log_gap import close_log_gap
-from vard_http.replica.scrub import scrub
+from vard_http.replica.cluster.join import SslContextFactory
+from vard_http.replica.maintenance.free_space import keep_file_small
+from vard_http.replica.maintenance.history_erasure import HistoryEraser
+from vard_http.replica.maintenance.log_gap import close_log_gap
+from vard_http.replica.maintenance.scrub import scrub
 from vard_http.server.backups import ScheduledBackups
 from vard_http.server.discovery import discover_cluster
 from vard_http.server.process import max_connections
@@ -49,13 +49,13 @@ from vard_http.v2.backend import MemberBackend
 from vard_http.v2.execution import ClientLimits
 from vard_http.v2.keys import MAX_FORM_BYTES
 from vard_http.v2.service import Service
+from vard_http.v3.assembly import NANOSECONDS_PER_SECOND, V3Api
+from vard_http.v3.backend.tokens import JwtTokens, SimpleTokens, make_tokens
+from vard_http.v3.integrity.hash_check import HashCheck, Triggers
+from vard_http.v3.integrity.peer_hashes import PATH as HASH_PATH
+from vard_http.v3.integrity.peer_hashes import PeerHashes
+from vard_http.v3.leases.lease_forwarding import PATH as LEASES_PATH
 from vard_http.v3.rpc.grpc_only import GrpcOnlyHandler
-from vard_http.v3.services.api import NANOSECONDS_PER_SECOND, V3Api
-from vard_http.v3.services.hash_check import HashCheck, Triggers
-from vard_http.v3.services.lease_forwarding import PATH as LEASES_PATH
-from vard_http.v3.services.peer_hashes import PATH as HASH_PATH
-from vard_http.v3.services.peer_hashes import PeerHashes
-from vard_http.v3.services.tokens import JwtTokens, SimpleTokens, make_tokens
 from vard_http.vard import VardServer
 from vard_http.web.accounting.recorder import Accounting
 from vard_http.web.accounting.slow import SlowLog, Thresholds

@@ -16,7 +16,7 @@ from vard_http.backup.options import REQUEST_TIMEOUT_SECONDS
 from vard_http.backup.plan import Plan, Step
 from vard_http.backup.tree import parents
 from vard_http.client import Client, ClientError, OutcomeUnknown, v3
-from vard_http.client.sync import wait_for
+from vard_http.client.runtime.sync import wait_for
 from vard_http.config import load
 from vard_http.gateway.layout import Transaction
 from vard_http.gateway.upstream import UpstreamWatcher

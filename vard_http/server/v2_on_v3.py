@@ -14,7 +14,7 @@ from vard_http.net.responses import Response
 from vard_http.replica import ServerReplica
 from vard_http.statemachine.v2 import Command
 from vard_http.v2.backend import MemberBackend, OutcomeCallback
-from vard_http.v3.services.api import V3Api
+from vard_http.v3.assembly import V3Api
 
 T = TypeVar("T")
 

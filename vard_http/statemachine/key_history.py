@@ -11,7 +11,7 @@ from typing import Final, final
 import msgspec
 
 from vard_http.statemachine import appliers
-from vard_http.statemachine.mvcc.key_history import V2, Change, KeyHistory, Span
+from vard_http.statemachine.mvcc.keys.key_history import V2, Change, KeyHistory, Span
 from vard_http.statemachine.v2 import Command, Directory, Event
 
 KIND: Final = "by 0.3.0"

@@ -25,7 +25,7 @@ from vard_http.statemachine import appliers, key_history, members, vard_sessions
 from vard_http.statemachine.appliers import Applier, ApplierCommand
 from vard_http.statemachine.key_history import AuthoredCommand, HistoryApplier
 from vard_http.statemachine.members import SYSTEM_PREFIX, read_cluster
-from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.mvcc.log.apply import V3Applier
 from vard_http.statemachine.protocol import MORE_DUE, UNFINISHED, Cluster, UnsupportedByCluster
 from vard_http.statemachine.purges import PurgeApplier
 from vard_http.statemachine.v2 import Command as StoreCommand

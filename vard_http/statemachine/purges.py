@@ -2,7 +2,7 @@
 
 Applying a purge hides the affected changes immediately. It also drops v2's recent events, which
 hold old values too. Each member then erases the bytes from its own file
-(replica/history_erasure.py).
+(replica/maintenance/history_erasure.py).
 
 Every snapshot includes the purges. So a member that was down receives them either way, from the log
 or from a snapshot.
@@ -15,7 +15,7 @@ from typing import Final
 import msgspec
 
 from vard_http.statemachine.key_history import USER_KEYS_PREFIX
-from vard_http.statemachine.mvcc.key_history import KeyHistory, Purge
+from vard_http.statemachine.mvcc.keys.key_history import KeyHistory, Purge
 from vard_http.statemachine.v2 import Store
 from vard_http.statemachine.v2.event_history import EventHistory
 

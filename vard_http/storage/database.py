@@ -17,7 +17,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from vard_http.storage import auto_vacuum, files, schema_script
+from vard_http.storage import files, schema_script
 from vard_http.storage.drafts import PAGE_SIZE, draft_path, remove_draft
 from vard_http.storage.errors import (
     StorageError,
@@ -27,6 +27,7 @@ from vard_http.storage.errors import (
     explain,
     is_full,
 )
+from vard_http.storage.legacy import auto_vacuum
 from vard_http.storage.mark import Mark
 from vard_http.storage.read_pool import ReadPool
 from vard_http.storage.sql import BUSY_TIMEOUT_MS, connect, connect_for_reading

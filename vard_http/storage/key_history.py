@@ -1,6 +1,6 @@
 """This module stores v2's key history in SQLite: which key changed, when, and by which client.
 
-statemachine/mvcc/key_history.py defines the records and the interface. The tables also hold the changes of v3
+statemachine/mvcc/keys/key_history.py defines the records and the interface. The tables also hold the changes of v3
 keys that version 0.6 or older has compacted, until they expire.
 
 Changes are encoded and buffered in memory. A few hundred are written together with a log append,
@@ -34,7 +34,7 @@ from zlib import crc32
 
 import msgspec
 
-from vard_http.statemachine.mvcc.key_history import (
+from vard_http.statemachine.mvcc.keys.key_history import (
     DEFAULT_EXCLUDED_PREFIXES,
     V2,
     Change,

@@ -12,7 +12,7 @@ from msgspec.structs import astuple
 
 from vard_http.raft.log import find_batch_end
 from vard_http.raft.messages import Entry, HardState, SnapshotMeta
-from vard_http.statemachine.mvcc.stamps import count_fitting
+from vard_http.statemachine.mvcc.keys.stamps import count_fitting
 from vard_http.storage.database import Database
 from vard_http.storage.durable import INSERT_HARD_STATE, hard_state_row, read_hard_state
 from vard_http.storage.errors import damaged

@@ -1,4 +1,4 @@
-"""This module implements the Rows protocol of statemachine/mvcc/rows.py: the v3 store's rows and metadata.
+"""This module implements the Rows protocol of statemachine/mvcc/keys/rows.py: the v3 store's rows and metadata.
 
 A row is one change of one key. Rows and metadata are buffered in memory and written, a few hundred
 at a time, in the transaction of a log append, so they cost no fsync of their own. Whatever a crash
@@ -30,8 +30,8 @@ from zlib import crc32
 
 from msgspec.structs import astuple
 
-from vard_http.statemachine.mvcc.rows import MetadataValue, Row
-from vard_http.statemachine.mvcc.stamps import count_fitting
+from vard_http.statemachine.mvcc.keys.rows import MetadataValue, Row
+from vard_http.statemachine.mvcc.keys.stamps import count_fitting
 from vard_http.storage.database import Database
 from vard_http.storage.errors import StorageFull, damaged
 from vard_http.storage.key_history import SqliteKeyHistory

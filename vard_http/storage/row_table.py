@@ -9,7 +9,7 @@ Rows that an earlier version wrote are in the table `change` (old_rows.py). `mig
 here, highest numbers first, so the old table always holds the lowest ones. A reader looks there
 first: a row that it does not find has been moved already.
 
-A row is the stored form of one change of one v3 key (statemachine/mvcc/rows.py).
+A row is the stored form of one change of one v3 key (statemachine/mvcc/keys/rows.py).
 """
 
 import sqlite3
@@ -23,13 +23,14 @@ import msgspec
 from google_crc32c import value as crc32c
 from msgspec.structs import astuple
 
-from vard_http.statemachine.mvcc.keyvalue import locate_value, with_value
-from vard_http.statemachine.mvcc.rows import Row
-from vard_http.storage import codec, old_rows, values
+from vard_http.statemachine.mvcc.keys.keyvalue import locate_value, with_value
+from vard_http.statemachine.mvcc.keys.rows import Row
+from vard_http.storage import codec, values
 from vard_http.storage.blobs import BlobTable, id_list
 from vard_http.storage.database import Database
 from vard_http.storage.drafts import PAGE_SIZE
 from vard_http.storage.errors import damaged
+from vard_http.storage.legacy import old_rows
 from vard_http.storage.sql import Query
 from vard_http.storage.value_cache import ValueCache
 from vard_http.storage.values import LargeValues, NewValue

@@ -5,7 +5,7 @@
 rows share (values.py) and v2's key history (key_history.py). It runs the transactions that span
 several of them.
 
-A row is the stored form of one change of one v3 key (statemachine/mvcc/rows.py).
+A row is the stored form of one change of one v3 key (statemachine/mvcc/keys/rows.py).
 """
 
 from collections.abc import Callable, Collection, Iterator, Sequence
@@ -14,7 +14,7 @@ from time import perf_counter
 from typing import TypeVar
 
 from vard_http.raft.messages import Entry, HardState, SnapshotMeta
-from vard_http.statemachine.mvcc.rows import Rows
+from vard_http.statemachine.mvcc.keys.rows import Rows
 from vard_http.storage.database import Database, FreeSpace
 from vard_http.storage.durable import Durable, Identity, read_hard_state
 from vard_http.storage.errors import StorageError, StorageFull, damaged

@@ -21,7 +21,7 @@ from typing import Final
 import msgspec
 from google_crc32c import value as crc32c
 
-from vard_http.statemachine.mvcc.stamps import count_fitting
+from vard_http.statemachine.mvcc.keys.stamps import count_fitting
 from vard_http.storage.blobs import IDS, BlobTable, id_list
 from vard_http.storage.database import Database
 from vard_http.storage.sql import Query
@@ -29,7 +29,7 @@ from vard_http.storage.sql import Query
 LARGE_VALUE_BYTES = 1100
 """A smaller value is cheaper to write twice than to give a table row of its own."""
 
-# In a batch of writes (statemachine/mvcc/batches.py), a put's value follows the MessagePack string "value"
+# In a batch of writes (statemachine/mvcc/log/batches.py), a put's value follows the MessagePack string "value"
 # (0xA5 and five letters). It is a "bin 16" (0xC5) or a "bin 32" (0xC6), with a big-endian length.
 _VALUE_HEADER: Final = re.compile(rb"\xa5value(?:\xc5..|\xc6....)", re.DOTALL)
 _LENGTH_OFFSET: Final = len(b"\xa5value\xc5")

@@ -7,7 +7,7 @@ Each function returns the response that rejects a request, or None if it is allo
 
 from typing import Final
 
-from vard_http.statemachine.mvcc.auth_store import ROOT, AuthStore
+from vard_http.statemachine.mvcc.auth.auth_store import ROOT, AuthStore
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.statemachine.v2 import StoreError
 from vard_http.v2.service import Service

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from functools import partial
 
 from vard_http.replica import await_callback
-from vard_http.statemachine.mvcc.key_history import author_of
+from vard_http.statemachine.mvcc.keys.key_history import author_of
 from vard_http.statemachine.v2.auth_model import GUEST, ROOT, User, allows
 from vard_http.statemachine.v2.auth_store import Accounts
 from vard_http.web.basic_auth import parse_basic_auth

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 from vard_http.net import Cors, DateClock, MemoryBudget
 from vard_http.net.urls import without_port
 from vard_http.replica import ServerReplica
-from vard_http.statemachine.mvcc.auth_store import AuthStore
+from vard_http.statemachine.mvcc.auth.auth_store import AuthStore
 from vard_http.v2.administration import AuthAdministration
 from vard_http.v2.backend import Backend
 from vard_http.v2.execution import ClientLimits, KeysService

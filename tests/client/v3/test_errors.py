@@ -9,11 +9,11 @@ import pytest
 from tests.client.steps import make_response, play
 from tests.client.v3.test_watching import event, revision_response
 from vard_http.client import ClusterUnavailable
-from vard_http.client.endpoints import Endpoints
-from vard_http.client.exchange import Attempt, Open
 from vard_http.client.key_api import Lease
 from vard_http.client.model import Response
 from vard_http.client.requests import json_request
+from vard_http.client.transport.endpoints import Endpoints
+from vard_http.client.transport.exchange import Attempt, Open
 from vard_http.client.v3 import Refused, V3Missing, leases
 from vard_http.client.v3.clients import V3KeyApi
 from vard_http.client.v3.messages import Api, AuthenticatedBodyReader, read_response

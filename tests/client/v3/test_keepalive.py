@@ -6,7 +6,7 @@ import contextlib
 import json
 
 from tests.client.steps import RESET, drive, make_response
-from vard_http.client.exchange import Attempt, Listen, Outcome
+from vard_http.client.transport.exchange import Attempt, Listen, Outcome
 from vard_http.client.v3 import Client
 
 

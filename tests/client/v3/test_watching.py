@@ -7,9 +7,9 @@ import json
 import pytest
 
 from tests.client.steps import REFUSED, RESET, attempted_endpoints, make_response, play
-from vard_http.client.endpoints import Endpoints
-from vard_http.client.exchange import Attempt, Open, Outcome, Step
 from vard_http.client.model import Response
+from vard_http.client.transport.endpoints import Endpoints
+from vard_http.client.transport.exchange import Attempt, Open, Outcome, Step
 from vard_http.client.v3 import Compacted, Refused
 from vard_http.client.v3.messages import Api, to_base64
 from vard_http.client.v3.watching import Watcher

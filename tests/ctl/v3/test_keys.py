@@ -104,7 +104,7 @@ def test_json_has_the_lease_and_encodes_binary_values(vardctl, client):
 
 @pytest.mark.usefixtures("app")
 def test_slashes_are_listed_as_directories_across_pages(vardctl, monkeypatch):
-    monkeypatch.setattr("vard_http.ctl.v3.ranges._NAMES_PER_PAGE", 1)
+    monkeypatch.setattr("vard_http.ctl.apis.v3.ranges._NAMES_PER_PAGE", 1)
     assert vardctl("ls --v3").out.split() == ["/", "top"]
     assert vardctl("ls --v3 /").out.split() == ["/app", "/app/", "/apple"]
     assert vardctl("ls --v3 /app/").out.split() == ["/app/db/", "/app/name"]

@@ -11,8 +11,8 @@ from vard_http.pb.messages import PutRequest
 from vard_http.raft import NORMAL, Configuration, Entry, HardState, SnapshotMeta
 from vard_http.replica.start import start_replica
 from vard_http.statemachine import REQUEST_NUMBER_BYTES, appliers, replay
-from vard_http.statemachine.mvcc.batches import KIND_BATCH, encode_batch, encode_write
-from vard_http.statemachine.mvcc.keyvalue import fields_of
+from vard_http.statemachine.mvcc.keys.keyvalue import fields_of
+from vard_http.statemachine.mvcc.log.batches import KIND_BATCH, encode_batch, encode_write
 from vard_http.statemachine.v2 import Set, encode
 
 TERM = 1

@@ -25,12 +25,12 @@ from vard_http.raft import AnyMessage, Configuration, Entry, HardState
 from vard_http.replica import ServerReplica
 from vard_http.replica.settings import ReplicaSettings
 from vard_http.replica.start import bootstrap_entries, resume
-from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.mvcc.log.apply import V3Applier
 from vard_http.storage import Identity, StorageFailed
 from vard_http.storage.revisions import SqliteRevisions
-from vard_http.v3.services.lease_forwarding import LeaseForwarder
-from vard_http.v3.services.lessor import LeaseQuery, Lessor
-from vard_http.v3.services.member import MemberHost
+from vard_http.v3.backend.backend import MemberHost
+from vard_http.v3.leases.lease_forwarding import LeaseForwarder
+from vard_http.v3.leases.lessor import LeaseQuery, Lessor
 from vard_http.vard.requests import RequestProposer
 
 if TYPE_CHECKING:

@@ -25,7 +25,7 @@ from vard_http.pb.messages import (
 )
 from vard_http.pb.protobuf import Message
 from vard_http.statemachine.mvcc.errors import StatusError
-from vard_http.v3.services.lessor import LeaseQuery
+from vard_http.v3.leases.lessor import LeaseQuery
 
 if TYPE_CHECKING:
     from tests.simulation.nodes.world import World

@@ -13,10 +13,10 @@ from vard_http.pb.messages import (
 from vard_http.pb.protobuf import Message, encode
 from vard_http.raft import Entry
 from vard_http.statemachine import ServerMachine, replay
-from vard_http.statemachine.mvcc.apply import V3Applier
-from vard_http.statemachine.mvcc.batches import KIND_BATCH, TOO_COSTLY, decode_batch
 from vard_http.statemachine.mvcc.errors import StatusError
-from vard_http.statemachine.mvcc.events import encode_event
+from vard_http.statemachine.mvcc.log.apply import V3Applier
+from vard_http.statemachine.mvcc.log.batches import KIND_BATCH, TOO_COSTLY, decode_batch
+from vard_http.statemachine.mvcc.watch.events import encode_event
 from vard_http.statemachine.v2 import Event, digest_in_slices
 
 USER_KEYS = b"/1/"

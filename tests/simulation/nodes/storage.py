@@ -16,7 +16,7 @@ from tests.simulation.nodes.disk import Change, Disk, Image
 from tests.unit.storage.in_memory import MemoryDatabase
 from vard_http.raft import Entry, HardState, SnapshotMeta
 from vard_http.raft.log import find_batch_end
-from vard_http.statemachine.mvcc.key_history import HistoryRules, Span
+from vard_http.statemachine.mvcc.keys.key_history import HistoryRules, Span
 from vard_http.storage import Durable, FreeSpace, Identity, SnapshotWriter, Storage, StorageFailed
 from vard_http.storage.key_history import SqliteKeyHistory
 from vard_http.storage.revisions import SqliteRevisions

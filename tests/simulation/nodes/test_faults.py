@@ -14,13 +14,13 @@ from tests.simulation.run import SimulationFailed, play
 from tests.unit.storage.in_memory import discard_unwritten_rows_immediately
 from vard_http.raft import Entry, Ready
 from vard_http.replica import ServerReplica
-from vard_http.replica.loop import RaftLoop
-from vard_http.replica.proposals import PendingProposals, Proposals
-from vard_http.replica.reads import ReadCallback
-from vard_http.replica.ready_handler import ReplicaReadyHandler
-from vard_http.replica.snapshotter import Snapshotter
-from vard_http.replica.writer import StorageWriter, WrittenCallback
-from vard_http.statemachine.mvcc.watch_hub import WatchHub
+from vard_http.replica.cycle.loop import RaftLoop
+from vard_http.replica.cycle.ready_handler import ReplicaReadyHandler
+from vard_http.replica.disk.snapshotter import Snapshotter
+from vard_http.replica.disk.writer import StorageWriter, WrittenCallback
+from vard_http.replica.requests.proposals import PendingProposals, Proposals
+from vard_http.replica.requests.reads import ReadCallback
+from vard_http.statemachine.mvcc.watch.watch_hub import WatchHub
 from vard_http.statemachine.v2 import Store
 from vard_http.statemachine.v2.ttl import TTLIndex
 from vard_http.statemachine.v2.watch import WatcherHub

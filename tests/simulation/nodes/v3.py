@@ -32,8 +32,8 @@ from vard_http.pb.messages import (
 from vard_http.pb.protobuf import Message
 from vard_http.replica import ServerReplica
 from vard_http.statemachine.mvcc.errors import UNAVAILABLE, UNKNOWN, StatusError
-from vard_http.statemachine.mvcc.pending import PendingResponse
-from vard_http.statemachine.mvcc.watch_stream import WatchStream
+from vard_http.statemachine.mvcc.reads.pending import PendingResponse
+from vard_http.statemachine.mvcc.watch.watch_stream import WatchStream
 
 if TYPE_CHECKING:
     from tests.simulation.nodes.world import World

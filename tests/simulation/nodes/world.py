@@ -30,7 +30,7 @@ from tests.simulation.scheduler import Scheduler
 from vard_http.raft import AnyMessage, HardState, Settings
 from vard_http.raft.messages import RequestVoteReply
 from vard_http.replica import ServerReplica
-from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.mvcc.log.apply import V3Applier
 
 EPOCH: Final = 1_750_000_000 * 10**9  # Unix time in nanoseconds
 MAX_DOWNTIME: Final = 1_200 * MILLISECOND

@@ -9,7 +9,7 @@ from vard_http.backup.etcd.bbolt import DatabaseWriter
 from vard_http.pb.administration import StoredLease
 from vard_http.pb.messages import KeyValue
 from vard_http.pb.protobuf import encode
-from vard_http.statemachine.mvcc.etcd_rows import revision_key
+from vard_http.statemachine.mvcc.keys.etcd_rows import revision_key
 
 Pairs = list[tuple[bytes, bytes]]
 

@@ -16,8 +16,12 @@ from vard_http.backup.new_cluster import make_data_directory, plan_cluster
 from vard_http.cli import main
 from vard_http.pb.administration import AuthUserAddRequest, User, UserAddOptions
 from vard_http.statemachine import ServerMachine
-from vard_http.statemachine.mvcc.apply import V3Applier
-from vard_http.statemachine.mvcc.commands import KIND_ACCESS, encode_command, encode_user_command
+from vard_http.statemachine.mvcc.log.apply import V3Applier
+from vard_http.statemachine.mvcc.log.commands import (
+    KIND_ACCESS,
+    encode_command,
+    encode_user_command,
+)
 from vard_http.statemachine.v2.auth_store import Accounts
 
 IMPORT_NEEDS = "give --from and --to, or --data-dir and --into"

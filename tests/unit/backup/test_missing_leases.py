@@ -8,7 +8,7 @@ from tests.unit.backup.etcd_files import write_file
 from tests.unit.v3.mvcc.rows import MemoryRows
 from vard_http.backup.etcd import read_snapshot_file
 from vard_http.statemachine import ServerMachine
-from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.mvcc.log.apply import V3Applier
 
 
 def test_the_keys_are_kept_and_the_lease_is_granted_with_a_notice(tmp_path: Path) -> None:

@@ -15,7 +15,7 @@ from vard_http.backup.etcd.requests import CONFIGURATION, NORMAL, command_of, re
 from vard_http.pb.administration import AuthUserAddRequest
 from vard_http.pb.protobuf import decode, encode
 from vard_http.statemachine.members import read_cluster
-from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.mvcc.log.apply import V3Applier
 from vard_http.statemachine.v2 import (
     Command,
     CompareAndDelete,

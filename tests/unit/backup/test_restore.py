@@ -14,7 +14,7 @@ from vard_http.backup.archive import write_archive
 from vard_http.backup.stopped_member import read_member
 from vard_http.statemachine import ServerMachine
 from vard_http.statemachine.members import read_cluster
-from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.mvcc.log.apply import V3Applier
 
 BUMP = ("--bump-revision", "1000", "--mark-compacted")
 

@@ -8,9 +8,9 @@ from typing import cast
 import pytest
 
 from vard_http.backup.v3_server import V3Server
-from vard_http.client.endpoints import Endpoints
 from vard_http.client.model import Response
 from vard_http.client.requests import Call
+from vard_http.client.transport.endpoints import Endpoints
 from vard_http.client.v3 import Client
 from vard_http.client.v3.messages import Api, Refused, V3Missing
 

@@ -11,7 +11,7 @@ from vard_http.backup.etcd.wal import entries_after
 from vard_http.pb import messages as pb
 from vard_http.pb.administration import AuthUserAddRequest
 from vard_http.pb.protobuf import encode
-from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.mvcc.log.apply import V3Applier
 from vard_http.statemachine.v2 import Store
 
 INNER = pb.TxnRequest(success=[pb.RequestOp(request_put=pb.PutRequest(b"k"))])

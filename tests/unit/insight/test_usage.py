@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from vard_http.monitoring.reports import usage
 from vard_http.monitoring.reports.messages import UsageQuery
-from vard_http.statemachine.mvcc.revisions import Revisions
+from vard_http.statemachine.mvcc.keys.revisions import Revisions
 from vard_http.web.accounting.prefixes import end_of
 
 KEYS = st.text("a/b", min_size=1, max_size=5).map(str.encode)

@@ -26,13 +26,13 @@ from vard_http.raft import (
 from vard_http.raft.messages import TimeoutNow
 from vard_http.replica import ReplicaError, ServerReplica
 from vard_http.replica.clock import Clock
-from vard_http.replica.quota import Quota
+from vard_http.replica.disk.quota import Quota
+from vard_http.replica.disk.snapshotter import Snapshotter
 from vard_http.replica.replica import Replica
 from vard_http.replica.settings import CATCH_UP_ENTRIES, ReplicaSettings
-from vard_http.replica.snapshotter import Snapshotter
 from vard_http.replica.start import bootstrap_entries
 from vard_http.statemachine import ServerMachine
-from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.mvcc.log.apply import V3Applier
 from vard_http.statemachine.v2 import Command, Event, Set, StoreError
 from vard_http.storage import Identity, Storage, open_storage
 

@@ -33,7 +33,8 @@ from vard_http.raft import (
     SnapshotMeta,
 )
 from vard_http.raft.messages import RequestVoteReply
-from vard_http.replica import ServerReplica, snapshotter
+from vard_http.replica import ServerReplica
+from vard_http.replica.disk import snapshotter
 from vard_http.statemachine import REQUEST_NUMBER_BYTES
 from vard_http.statemachine.key_history import AuthoredCommand
 from vard_http.statemachine.v2 import Delete, Event, encode, event_history

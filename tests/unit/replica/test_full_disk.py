@@ -25,11 +25,13 @@ from tests.unit.replica.support import (
 from tests.unit.storage.full_disk import FillableDisk
 from vard_http.pb.messages import PutRequest
 from vard_http.raft import NOBODY, InstallSnapshot
-from vard_http.replica import DiskFull, full_disk, loop, snapshotter
-from vard_http.replica.free_space import shrink_file
+from vard_http.replica import DiskFull
+from vard_http.replica.cycle import full_disk, loop
+from vard_http.replica.disk import snapshotter
+from vard_http.replica.maintenance.free_space import shrink_file
 from vard_http.replica.start import resume
 from vard_http.statemachine import ApplierCommand, replay
-from vard_http.statemachine.mvcc.commands import KIND_V3, encode_command
+from vard_http.statemachine.mvcc.log.commands import KIND_V3, encode_command
 from vard_http.statemachine.v2 import Event
 from vard_http.storage import StorageFull, key_history, open_storage, revisions
 

@@ -15,9 +15,9 @@ from tests.unit.replica.support import (
     until,
 )
 from tests.unit.v3.replicas import put, stored_replica
-from vard_http.replica import history_erasure
+from vard_http.replica.maintenance import history_erasure
 from vard_http.statemachine import ApplierCommand, purges
-from vard_http.statemachine.mvcc.key_history import Purge
+from vard_http.statemachine.mvcc.keys.key_history import Purge
 
 
 async def test_waiting_for_disk_space_causes_no_election_or_extra_snapshot(tmp_path, monkeypatch):

@@ -11,7 +11,7 @@ import pytest
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.replica import StartError
-from vard_http.replica.join import (
+from vard_http.replica.cluster.join import (
     MAX_RESPONSE_BYTES,
     RemoteMember,
     assign_ids,

@@ -7,8 +7,13 @@ from collections.abc import Mapping
 import pytest
 
 from vard_http.raft import CONFIGURATION, NORMAL, Change, Operation, Proposal, encode_change
+from vard_http.replica.cluster.membership import (
+    check_add,
+    check_remove,
+    filter_admissible,
+    validate,
+)
 from vard_http.replica.errors import MemberConflict, MemberRemoved, MembershipError, MemberUnknown
-from vard_http.replica.membership import check_add, check_remove, filter_admissible, validate
 from vard_http.statemachine import ChangeContext, Cluster, Member, encode_change_context
 
 

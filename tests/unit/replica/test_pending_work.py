@@ -13,8 +13,8 @@ from tests.unit.replica.support import (
     until,
     wait_until_ready,
 )
-from vard_http.replica import loop
-from vard_http.replica.snapshotter import RETAINED_LOG_BYTES
+from vard_http.replica.cycle import loop
+from vard_http.replica.disk.snapshotter import RETAINED_LOG_BYTES
 from vard_http.statemachine.v2 import Update
 from vard_http.storage import open_storage
 
@@ -80,7 +80,7 @@ async def test_the_log_stays_small_while_every_cycle_appends_megabytes(
     storage, stored_keys, monkeypatch
 ):
     # The result must not depend on the machine's speed.
-    monkeypatch.setattr("vard_http.replica.snapshotter.MAX_PAUSE_FRACTION", math.inf)
+    monkeypatch.setattr("vard_http.replica.disk.snapshotter.MAX_PAUSE_FRACTION", math.inf)
     replica = make_replica(storage)
     replica.start()
     await wait_until_ready(replica)

@@ -9,7 +9,7 @@ from structlog.testing import capture_logs
 
 from tests.unit.replica.support import make_snapshotter, propose, put
 from vard_http.replica import ServerReplica
-from vard_http.replica.quota import RESERVE_BYTES, WAL_RESERVE_BYTES, Quota
+from vard_http.replica.disk.quota import RESERVE_BYTES, WAL_RESERVE_BYTES, Quota
 from vard_http.statemachine import ServerMachine
 from vard_http.statemachine.v2 import (
     NODE_BYTES,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.unit.raft.support import THREE, entries, server
 from vard_http.raft import AppendEntries, InstallSnapshot, SnapshotMeta
-from vard_http.replica.ready import process_ready
+from vard_http.replica.cycle.ready import process_ready
 
 
 class RecordingHandler:

@@ -23,10 +23,10 @@ from vard_http.backup.new_cluster import make_data_directory, plan_cluster
 from vard_http.backup.stopped_member import read_member
 from vard_http.pb.messages import PutRequest
 from vard_http.raft import Configuration, HardState, SnapshotMeta
-from vard_http.replica.log_gap import close_log_gap
+from vard_http.replica.maintenance.log_gap import close_log_gap
 from vard_http.replica.start import bootstrap_entries, force_new_cluster
 from vard_http.statemachine import ServerMachine, replay
-from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.mvcc.log.apply import V3Applier
 from vard_http.storage import Identity, Storage, open_storage
 
 OLD = [b"old%02d" % number for number in range(60)]

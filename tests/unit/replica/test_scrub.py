@@ -3,7 +3,7 @@
 import pytest
 
 from tests.unit.replica.support import make_replica, propose, wait_until_ready
-from vard_http.replica import scrub
+from vard_http.replica.maintenance import scrub
 from vard_http.storage import StorageFailed
 from vard_http.storage.storage import STARTUP_VERIFY_SLICES
 

@@ -11,8 +11,8 @@ import pytest
 from tests.unit.replica.support import new_storage
 from tests.unit.replica.words import Words
 from vard_http.raft import NORMAL, Configuration, Entry, SnapshotMeta
-from vard_http.replica import snapshot_sender
-from vard_http.replica.snapshot_sender import TRANSFER_IDLE_TIMEOUT_SECONDS, SnapshotSender
+from vard_http.replica.disk import snapshot_sender
+from vard_http.replica.disk.snapshot_sender import TRANSFER_IDLE_TIMEOUT_SECONDS, SnapshotSender
 from vard_http.storage import Storage
 
 META = SnapshotMeta(3, 1, Configuration((1, 2)))

@@ -25,8 +25,8 @@ from tests.unit.replica.support import (
 from vard_http.raft import ReadState, Settings
 from vard_http.raft.messages import ReadIndex
 from vard_http.replica import ReplicaError, ServerReplica
-from vard_http.replica.proposals import PendingProposals
-from vard_http.replica.reads import READ_BATCH_SECONDS, LinearizableReads
+from vard_http.replica.requests.proposals import PendingProposals
+from vard_http.replica.requests.reads import READ_BATCH_SECONDS, LinearizableReads
 
 TIMED_OUT = b"etcdserver: request timed out"
 

@@ -8,8 +8,8 @@ from types import SimpleNamespace
 from typing import cast
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from vard_http.replica.disk.writer import StorageWriter
 from vard_http.replica.metrics import Metrics
-from vard_http.replica.writer import StorageWriter
 from vard_http.storage import Storage
 from vard_http.storage.worker import Worker
 

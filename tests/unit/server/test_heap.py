@@ -5,8 +5,8 @@ import gc
 
 from tests.unit.v3.mvcc.rows import MemoryRows
 from vard_http.server import heap
-from vard_http.statemachine.mvcc.apply import V3Applier
-from vard_http.statemachine.mvcc.key_index import MAX_CHUNK_KEYS
+from vard_http.statemachine.mvcc.keys.key_index import MAX_CHUNK_KEYS
+from vard_http.statemachine.mvcc.log.apply import V3Applier
 
 
 def is_traversed(target):

@@ -18,7 +18,7 @@ from vard_http.statemachine import (
 )
 from vard_http.statemachine.key_history import KIND, AuthoredCommand, HistoryApplier
 from vard_http.statemachine.members import attributes, attributes_path
-from vard_http.statemachine.mvcc.key_history import V2, Change, Purge
+from vard_http.statemachine.mvcc.keys.key_history import V2, Change, Purge
 from vard_http.statemachine.v2 import Command, CompareAndSwap, Delete, Set, Sync
 from vard_http.storage import Identity, Storage, open_storage
 

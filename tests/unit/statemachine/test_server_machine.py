@@ -22,10 +22,10 @@ from vard_http.statemachine import (
 )
 from vard_http.statemachine import machine as machine_module
 from vard_http.statemachine.machine import Command
-from vard_http.statemachine.mvcc.apply import V3Applier
-from vard_http.statemachine.mvcc.commands import KIND_V3 as V3_KIND
-from vard_http.statemachine.mvcc.commands import encode_command
 from vard_http.statemachine.mvcc.errors import TIMED_OUT
+from vard_http.statemachine.mvcc.log.apply import V3Applier
+from vard_http.statemachine.mvcc.log.commands import KIND_V3 as V3_KIND
+from vard_http.statemachine.mvcc.log.commands import encode_command
 from vard_http.statemachine.v2 import Event, Set, StoreError, Sync, encode
 
 NOW = 1_700_000_000 * 10**9

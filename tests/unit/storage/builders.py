@@ -8,8 +8,8 @@ from pathlib import Path
 from sqlite_utils import Migrations
 
 from vard_http.raft.messages import NORMAL, Configuration, Entry, HardState, SnapshotMeta
-from vard_http.statemachine.mvcc.keyvalue import encode_kv
-from vard_http.statemachine.mvcc.rows import Row
+from vard_http.statemachine.mvcc.keys.keyvalue import encode_kv
+from vard_http.statemachine.mvcc.keys.rows import Row
 from vard_http.storage import Durable, Identity, Storage, open_storage, schema
 from vard_http.storage.database import Database
 from vard_http.storage.revisions import SqliteRevisions

@@ -9,7 +9,9 @@ import sqlite3
 from contextlib import contextmanager
 from pathlib import Path
 
-from vard_http.statemachine.mvcc import apply, store, watch_hub
+from vard_http.statemachine.mvcc import store
+from vard_http.statemachine.mvcc.log import apply
+from vard_http.statemachine.mvcc.watch import watch_hub
 from vard_http.storage import revisions, row_table, schema, values
 
 

@@ -20,11 +20,16 @@ from tests.unit.storage.in_memory import (
 )
 from vard_http.pb import messages as pb
 from vard_http.raft import NORMAL, Entry, HardState
-from vard_http.statemachine.mvcc.apply import V3Applier
-from vard_http.statemachine.mvcc.batches import KIND_BATCH, WRITE_TYPES, encode_batch, encode_write
-from vard_http.statemachine.mvcc.commands import KIND_V3, encode_command
-from vard_http.statemachine.mvcc.keyvalue import fields_of, key_of
-from vard_http.statemachine.mvcc.obsolete import ROW_OVERHEAD_BYTES
+from vard_http.statemachine.mvcc.keys.keyvalue import fields_of, key_of
+from vard_http.statemachine.mvcc.keys.obsolete import ROW_OVERHEAD_BYTES
+from vard_http.statemachine.mvcc.log.apply import V3Applier
+from vard_http.statemachine.mvcc.log.batches import (
+    KIND_BATCH,
+    WRITE_TYPES,
+    encode_batch,
+    encode_write,
+)
+from vard_http.statemachine.mvcc.log.commands import KIND_V3, encode_command
 from vard_http.storage import values
 from vard_http.storage.durable import INSERT_HARD_STATE, hard_state_row
 from vard_http.storage.key_history import SqliteKeyHistory

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from sqlite_utils import Database as SqliteUtils
 
-from vard_http.statemachine.mvcc.key_history import V2, V3, Change, Purge
+from vard_http.statemachine.mvcc.keys.key_history import V2, V3, Change, Purge
 from vard_http.storage import StorageFull, drafts, key_history
 from vard_http.storage.database import Database
 from vard_http.storage.key_history import SqliteKeyHistory

@@ -10,8 +10,9 @@ import pytest
 from msgspec.structs import astuple
 
 from tests.unit.storage.builders import CACHE_BYTES, build_migrations, row, write
-from vard_http.storage import StorageError, auto_vacuum, codec, files, old_rows, row_table, schema
+from vard_http.storage import StorageError, codec, files, row_table, schema
 from vard_http.storage.database import Database
+from vard_http.storage.legacy import auto_vacuum, old_rows
 from vard_http.storage.revisions import SqliteRevisions
 from vard_http.storage.schema import MIGRATIONS
 

@@ -16,9 +16,9 @@ from tests.unit.storage.builders import CACHE_BYTES, IDENTITY, row, write
 from tests.unit.storage.full_disk import FillableDisk
 from tests.unit.v3.mvcc.rows import MemoryRows
 from vard_http.pb.messages import DeleteRangeRequest, PutRequest
-from vard_http.statemachine.mvcc.apply import V3Applier
-from vard_http.statemachine.mvcc.commands import KIND_V3, encode_command
-from vard_http.statemachine.mvcc.revisions import Revisions
+from vard_http.statemachine.mvcc.keys.revisions import Revisions
+from vard_http.statemachine.mvcc.log.apply import V3Applier
+from vard_http.statemachine.mvcc.log.commands import KIND_V3, encode_command
 from vard_http.storage import StorageError, StorageFull, drafts, open_storage
 from vard_http.storage.database import Database
 from vard_http.storage.revisions import FLUSH_THRESHOLD_ROWS, SqliteRevisions

@@ -8,7 +8,7 @@ import random
 import pytest
 
 from tests.unit.storage.builders import CACHE_BYTES, row, write
-from vard_http.statemachine.mvcc.rows import Row
+from vard_http.statemachine.mvcc.keys.rows import Row
 from vard_http.storage import StorageError, revisions
 from vard_http.storage.database import Database
 from vard_http.storage.drafts import PAGE_SIZE

@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 from tests.unit.storage.builders import IDENTITY, snapshot
 from vard_http.pb import messages as pb
 from vard_http.raft import NORMAL, Entry
-from vard_http.statemachine.mvcc.apply import V3Applier
-from vard_http.statemachine.mvcc.batches import KIND_BATCH, encode_batch, encode_write
+from vard_http.statemachine.mvcc.log.apply import V3Applier
+from vard_http.statemachine.mvcc.log.batches import KIND_BATCH, encode_batch, encode_write
 from vard_http.storage import StorageError, open_storage
 from vard_http.storage.values import LARGE_VALUE_BYTES, find_large_values
 

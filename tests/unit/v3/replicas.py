@@ -18,7 +18,7 @@ from vard_http.replica import ServerReplica, await_callback
 from vard_http.replica.clock import Clock
 from vard_http.replica.start import resume
 from vard_http.statemachine import ApplierCommand
-from vard_http.statemachine.mvcc.commands import (
+from vard_http.statemachine.mvcc.log.commands import (
     AUTH_AND_ALARM_REQUESTS,
     KIND_ACCESS,
     KIND_V3,

@@ -42,7 +42,7 @@ from vard_http.raft import (
     SnapshotMeta,
 )
 from vard_http.raft.messages import NORMAL, RequestVote, RequestVoteReply
-from vard_http.replica.ready import process_ready
+from vard_http.replica.cycle.ready import process_ready
 
 Kind = Literal[
     "deliver",
@@ -297,7 +297,7 @@ class _Step:
         for progress in self.raft.state.progress.values():
             progress.in_last_quorum |= not self._model.holds_back
 
-    # The methods below implement the Ready handler of vard_http/replica/ready.py.
+    # The methods below implement the Ready handler of vard_http/replica/cycle/ready.py.
 
     def replicate(self, appends: Sequence[tuple[int, AnyMessage]]) -> None:
         self._observe()

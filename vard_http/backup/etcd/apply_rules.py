@@ -15,7 +15,7 @@ from vard_http.backup.etcd.messages import Header
 from vard_http.pb import administration
 from vard_http.pb import messages as pb
 from vard_http.pb.protobuf import Message
-from vard_http.statemachine.mvcc.auth_store import ROOT
+from vard_http.statemachine.mvcc.auth.auth_store import ROOT
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.statemachine.mvcc.store import MvccStore
 

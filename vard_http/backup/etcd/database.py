@@ -11,10 +11,10 @@ from vard_http.backup.tree import pluralize, summarize_paths
 from vard_http.pb import administration as pb
 from vard_http.pb.messages import AlarmMember, AlarmType, KeyValue
 from vard_http.pb.protobuf import DecodeError, decode, encode
-from vard_http.statemachine.mvcc.apply import V3Applier
-from vard_http.statemachine.mvcc.etcd_rows import read_revision_key
-from vard_http.statemachine.mvcc.keyvalue import encode_deletion, parse_index_fields
-from vard_http.statemachine.mvcc.rows import Row
+from vard_http.statemachine.mvcc.keys.etcd_rows import read_revision_key
+from vard_http.statemachine.mvcc.keys.keyvalue import encode_deletion, parse_index_fields
+from vard_http.statemachine.mvcc.keys.rows import Row
+from vard_http.statemachine.mvcc.log.apply import V3Applier
 from vard_http.statemachine.mvcc.store import MvccStore
 
 _ROWS_PER_BATCH: Final = 500

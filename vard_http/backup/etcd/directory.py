@@ -26,8 +26,8 @@ from vard_http.config.identity import format_id
 from vard_http.gocompat.encoding import KEYS_PREFIX
 from vard_http.statemachine import ServerMachine
 from vard_http.statemachine.members import read_cluster
-from vard_http.statemachine.mvcc.apply import V3Applier
-from vard_http.statemachine.mvcc.revisions import FIRST_REVISION
+from vard_http.statemachine.mvcc.keys.revisions import FIRST_REVISION
+from vard_http.statemachine.mvcc.log.apply import V3Applier
 from vard_http.statemachine.v2 import Directory, Store
 from vard_http.statemachine.v2.auth_store import ROLES_PATH, USERS_PATH
 from vard_http.storage import Identity, open_storage

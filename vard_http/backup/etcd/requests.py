@@ -21,7 +21,7 @@ from vard_http.pb.protobuf import DecodeError, decode
 from vard_http.raft import Change
 from vard_http.statemachine import members
 from vard_http.statemachine import v2 as v2
-from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.mvcc.log.apply import V3Applier
 from vard_http.statemachine.protocol import ChangeContext, encode_change_context
 from vard_http.statemachine.v2 import Store, StoreError
 

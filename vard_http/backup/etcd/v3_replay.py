@@ -16,10 +16,11 @@ from vard_http.backup.etcd.messages import EtcdEntry, Header, InternalRequest
 from vard_http.pb import messages as pb
 from vard_http.pb.administration import AuthUserAddRequest, AuthUserChangePasswordRequest
 from vard_http.pb.protobuf import Message
-from vard_http.statemachine.mvcc import commands, validation
-from vard_http.statemachine.mvcc.checkpoints import Checkpoint
+from vard_http.statemachine.mvcc import validation
 from vard_http.statemachine.mvcc.errors import StatusError
-from vard_http.statemachine.mvcc.key_history import author_of
+from vard_http.statemachine.mvcc.keys.key_history import author_of
+from vard_http.statemachine.mvcc.lease.checkpoints import Checkpoint
+from vard_http.statemachine.mvcc.log import commands
 from vard_http.statemachine.mvcc.store import MvccStore
 
 _MIN_LEASE_SECONDS: Final = 2

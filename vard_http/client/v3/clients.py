@@ -7,13 +7,13 @@ from typing import Generic, TypeVar
 
 from vard_http.client.base import AsyncBaseClient, BaseClient, BlockingBaseClient
 from vard_http.client.errors import ClusterUnavailable, InvalidAnswer, KeyNotFound
-from vard_http.client.exchange import Operation
 from vard_http.client.key_api import KeyApi, Lease
-from vard_http.client.methods import call_method, operation_method
 from vard_http.client.model import Node
 from vard_http.client.requests import Call, Data, Request, raw
-from vard_http.client.streams import EventSource, stream_method
-from vard_http.client.sync import Asynchronous, Blocking, ClientResource
+from vard_http.client.runtime.methods import call_method, operation_method
+from vard_http.client.runtime.streams import EventSource, stream_method
+from vard_http.client.runtime.sync import Asynchronous, Blocking, ClientResource
+from vard_http.client.transport.exchange import Operation
 from vard_http.client.v3 import keys, leases, maintenance
 from vard_http.client.v3.keys import Range
 from vard_http.client.v3.messages import (

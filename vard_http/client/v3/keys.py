@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from vard_http.client.errors import ClientError
-from vard_http.client.exchange import Operation
 from vard_http.client.requests import Call, Data, raw
+from vard_http.client.transport.exchange import Operation
 from vard_http.client.v3.messages import (
     COMPACTED,
     Api,

@@ -10,11 +10,11 @@ from dataclasses import replace
 from http import HTTPStatus
 from typing import Any, NamedTuple, TypeVar
 
-from vard_http.client.endpoints import Endpoints
 from vard_http.client.errors import ApiError, ClientError, InvalidAnswer
-from vard_http.client.exchange import BodyReader, Operation, exchange
 from vard_http.client.model import Response
 from vard_http.client.requests import Call, Request, json_request
+from vard_http.client.transport.endpoints import Endpoints
+from vard_http.client.transport.exchange import BodyReader, Operation, exchange
 
 UNKNOWN = 2
 INVALID_ARGUMENT = 3

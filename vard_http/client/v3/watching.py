@@ -12,9 +12,9 @@ from http import HTTPStatus
 from typing import Any, NamedTuple
 
 from vard_http.client.errors import ClientError, ClusterUnavailable
-from vard_http.client.exchange import Open, Operation
 from vard_http.client.model import Response
 from vard_http.client.requests import Data, json_request
+from vard_http.client.transport.exchange import Open, Operation
 from vard_http.client.v3.keys import key_range
 from vard_http.client.v3.messages import (
     Api,

@@ -10,8 +10,8 @@ from contextlib import asynccontextmanager
 from http import HTTPStatus
 from typing import Final
 
-from vard_http.statemachine.mvcc.auth_store import ROOT, AuthStore
-from vard_http.statemachine.mvcc.key_index import KeyRange
+from vard_http.statemachine.mvcc.auth.auth_store import ROOT, AuthStore
+from vard_http.statemachine.mvcc.keys.key_index import KeyRange
 from vard_http.statemachine.v2.auth_model import ROOT as V2_ROOT
 from vard_http.v2.admin_access import TOKEN_HEADER, v3_caller
 from vard_http.v2.service import Service

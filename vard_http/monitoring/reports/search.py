@@ -8,10 +8,10 @@ from typing import Final, Literal
 
 from vard_http.monitoring.reports.messages import Match, SearchQuery
 from vard_http.pb.kubernetes import StoredObject, describe
-from vard_http.statemachine.mvcc.key_index import Item, KeyRange
-from vard_http.statemachine.mvcc.keyvalue import fields_of
-from vard_http.statemachine.mvcc.revisions import Revisions
-from vard_http.statemachine.mvcc.stamps import is_deletion, revision_of
+from vard_http.statemachine.mvcc.keys.key_index import Item, KeyRange
+from vard_http.statemachine.mvcc.keys.keyvalue import fields_of
+from vard_http.statemachine.mvcc.keys.revisions import Revisions
+from vard_http.statemachine.mvcc.keys.stamps import is_deletion, revision_of
 
 SLICE_BYTES: Final = 1 << 20
 """A slice examines about this many bytes, counting the two fixed costs below."""

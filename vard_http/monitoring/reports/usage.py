@@ -13,9 +13,9 @@ from operator import add, attrgetter, sub
 from typing import Final
 
 from vard_http.monitoring.reports.messages import LargeKey, UsageNode, UsageQuery
-from vard_http.statemachine.mvcc.key_index import Item, KeyRange
-from vard_http.statemachine.mvcc.revisions import Revisions
-from vard_http.statemachine.mvcc.stamps import is_deletion, sizes_of, start_of, total_size
+from vard_http.statemachine.mvcc.keys.key_index import Item, KeyRange
+from vard_http.statemachine.mvcc.keys.revisions import Revisions
+from vard_http.statemachine.mvcc.keys.stamps import is_deletion, sizes_of, start_of, total_size
 
 SLICE_KEYS: Final = 4096
 SLICE_OLD_ROWS: Final = 50_000

@@ -9,7 +9,7 @@ import msgspec
 
 from vard_http.httpapi.keys import EventStream
 from vard_http.monitoring.reports.messages import WatcherGroup
-from vard_http.statemachine.mvcc.watch_hub import WatchHub
+from vard_http.statemachine.mvcc.watch.watch_hub import WatchHub
 from vard_http.v2.metering import range_of
 from vard_http.v2.service import Service
 from vard_http.v3.rpc.metering import client_of

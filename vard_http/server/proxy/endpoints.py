@@ -12,7 +12,7 @@ import msgspec
 
 from vard_http.config import Config
 from vard_http.net.tls import TlsContexts
-from vard_http.replica.join import RemoteMember
+from vard_http.replica.cluster.join import RemoteMember
 from vard_http.util.files import atomic_write
 from vard_http.util.logger import Logger
 from vard_http.util.randomness import rng

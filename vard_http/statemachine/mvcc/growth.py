@@ -4,9 +4,9 @@ from typing import Final
 
 from vard_http.pb import administration
 from vard_http.pb import messages as pb
-from vard_http.statemachine.mvcc.auth_store import AuthStore
-from vard_http.statemachine.mvcc.revisions import Revisions
-from vard_http.statemachine.mvcc.stamps import size_of
+from vard_http.statemachine.mvcc.auth.auth_store import AuthStore
+from vard_http.statemachine.mvcc.keys.revisions import Revisions
+from vard_http.statemachine.mvcc.keys.stamps import size_of
 
 ACCOUNT_ADDITIONS: Final = frozenset(
     {

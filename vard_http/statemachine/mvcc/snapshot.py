@@ -12,7 +12,7 @@ from typing import Final
 
 import msgspec
 
-from vard_http.statemachine.mvcc.rows import Row, Rows
+from vard_http.statemachine.mvcc.keys.rows import Row, Rows
 from vard_http.statemachine.mvcc.store import compacted_at, empty_metadata, stored_revision
 
 METADATA_CHUNK_BYTES: Final = 2 << 20

@@ -21,22 +21,23 @@ from vard_http.pb import messages as pb
 from vard_http.pb.administration import Headed
 from vard_http.pb.protobuf import Message
 from vard_http.statemachine.mvcc.alarms import AlarmStore
-from vard_http.statemachine.mvcc.auth_store import AuthStore
-from vard_http.statemachine.mvcc.checkpoints import Checkpoint
-from vard_http.statemachine.mvcc.deferred import DeferredValues
+from vard_http.statemachine.mvcc.auth.auth_store import AuthStore
 from vard_http.statemachine.mvcc.errors import KEY_NOT_FOUND
-from vard_http.statemachine.mvcc.key_index import Item
-from vard_http.statemachine.mvcc.keyvalue import fields_of
-from vard_http.statemachine.mvcc.leases import Lease, Leases
-from vard_http.statemachine.mvcc.pending import PendingResponse, UncachedKey
-from vard_http.statemachine.mvcc.ranges import is_single_key_read
-from vard_http.statemachine.mvcc.revisions import (
+from vard_http.statemachine.mvcc.keys.key_index import Item
+from vard_http.statemachine.mvcc.keys.keyvalue import fields_of
+from vard_http.statemachine.mvcc.keys.revisions import (
     FIRST_REVISION,
     NEVER_COMPACTED,
     PRELOAD_ROWS,
     Revisions,
 )
-from vard_http.statemachine.mvcc.rows import Row, Rows
+from vard_http.statemachine.mvcc.keys.rows import Row, Rows
+from vard_http.statemachine.mvcc.keys.stamps import count_fitting, size_of
+from vard_http.statemachine.mvcc.lease.checkpoints import Checkpoint
+from vard_http.statemachine.mvcc.lease.leases import Lease, Leases
+from vard_http.statemachine.mvcc.reads.deferred import DeferredValues
+from vard_http.statemachine.mvcc.reads.pending import PendingResponse, UncachedKey
+from vard_http.statemachine.mvcc.reads.ranges import is_single_key_read
 from vard_http.statemachine.mvcc.slice_budget import (
     OPERATION_KEYS,
     ROW_READ_KEYS,
@@ -44,7 +45,6 @@ from vard_http.statemachine.mvcc.slice_budget import (
     Sliced,
     run_all,
 )
-from vard_http.statemachine.mvcc.stamps import count_fitting, size_of
 from vard_http.statemachine.mvcc.transactions import ChosenBranch, Evaluation
 from vard_http.statemachine.mvcc.validation import count_operations
 

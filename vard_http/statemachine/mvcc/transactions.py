@@ -11,12 +11,12 @@ import msgspec
 
 from vard_http.pb import messages as pb
 from vard_http.statemachine.mvcc.errors import COMPACTED, FUTURE_REVISION, KEY_NOT_FOUND, Status
-from vard_http.statemachine.mvcc.key_index import Item, bounds
-from vard_http.statemachine.mvcc.keyvalue import fields_of
-from vard_http.statemachine.mvcc.leases import Leases
-from vard_http.statemachine.mvcc.revisions import PRELOAD_ROWS, Revisions, mod_revision_of
+from vard_http.statemachine.mvcc.keys.key_index import Item, bounds
+from vard_http.statemachine.mvcc.keys.keyvalue import fields_of
+from vard_http.statemachine.mvcc.keys.revisions import PRELOAD_ROWS, Revisions, mod_revision_of
+from vard_http.statemachine.mvcc.keys.stamps import DELETION
+from vard_http.statemachine.mvcc.lease.leases import Leases
 from vard_http.statemachine.mvcc.slice_budget import ROW_READ_KEYS, SliceBudget, Sliced
-from vard_http.statemachine.mvcc.stamps import DELETION
 
 VALUE_TARGET: Final = pb.CompareTarget.VALUE.value
 """This is a plain integer, because looking up a member of an enum is slow."""

@@ -11,7 +11,7 @@ from typing import Final
 from vard_http.pb import messages as pb
 from vard_http.pb.protobuf import MAX_DEPTH
 from vard_http.statemachine.mvcc import errors
-from vard_http.statemachine.mvcc.leases import LEASE_BYTES
+from vard_http.statemachine.mvcc.lease.leases import LEASE_BYTES
 
 MAX_TXN_OPERATIONS: Final = 128
 """This is etcd's default of --max-txn-ops."""

@@ -6,12 +6,13 @@ from pathlib import Path
 from typing import NamedTuple
 
 from vard_http.raft.messages import Entry, HardState
-from vard_http.statemachine.mvcc.keyvalue import key_of
-from vard_http.storage import old_rows, snapshots
+from vard_http.statemachine.mvcc.keys.keyvalue import key_of
+from vard_http.storage import snapshots
 from vard_http.storage.database import Database
 from vard_http.storage.durable import INSERT_HARD_STATE, hard_state_row, read_hard_state
 from vard_http.storage.errors import StorageDamaged
 from vard_http.storage.key_history import SqliteKeyHistory
+from vard_http.storage.legacy import old_rows
 from vard_http.storage.lock import locked_for_reading
 from vard_http.storage.log import LogTable
 from vard_http.storage.opening import DATABASE, read_identity, require_database

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import Protocol
 
 from vard_http.statemachine.mvcc.errors import StatusError
-from vard_http.statemachine.mvcc.readers import Pause
+from vard_http.statemachine.mvcc.keys.readers import Pause
 from vard_http.v3.rpc.calls import status_of
 from vard_http.v3.rpc.grpc_wire import MESSAGE_PREFIX_BYTES
 from vard_http.v3.rpc.slices import SliceScheduler

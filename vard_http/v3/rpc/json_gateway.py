@@ -24,7 +24,7 @@ from vard_http.pb.jsonpb import skip_whitespace, to_json
 from vard_http.pb.protobuf import Message, decode, encode
 from vard_http.statemachine.mvcc import errors
 from vard_http.statemachine.mvcc.errors import StatusError
-from vard_http.statemachine.mvcc.readers import Pause
+from vard_http.statemachine.mvcc.keys.readers import Pause
 from vard_http.v3.rpc.calls import (
     NO_SUFFIXES,
     Call,

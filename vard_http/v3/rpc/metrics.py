@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 from vard_http.httpapi.metrics import family
 from vard_http.replica.metrics import REQUEST_BUCKETS_SECONDS, Histogram, exponential_buckets
-from vard_http.statemachine.mvcc.apply import V3Applier
+from vard_http.statemachine.mvcc.log.apply import V3Applier
 from vard_http.v3.rpc.calls import Call, CallObserver, Method, Methods, Unary
 from vard_http.v3.rpc.grpc_wire import OK_CODE
 

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Final, TypeVar
 
-from vard_http.statemachine.mvcc.readers import Fetch, Pause
+from vard_http.statemachine.mvcc.keys.readers import Fetch, Pause
 from vard_http.util.logger import Logger
 
 log = Logger("v3")

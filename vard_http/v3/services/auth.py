@@ -10,7 +10,11 @@ from typing import Any, Final
 from vard_http.config.claim import Claim
 from vard_http.pb import administration as pb
 from vard_http.pb.protobuf import Message
-from vard_http.statemachine.mvcc.auth_store import AUTH_READ_REQUESTS, AUTH_WRITE_REQUESTS, ROOT
+from vard_http.statemachine.mvcc.auth.auth_store import (
+    AUTH_READ_REQUESTS,
+    AUTH_WRITE_REQUESTS,
+    ROOT,
+)
 from vard_http.statemachine.mvcc.errors import (
     AUTH_DISABLED,
     AUTH_FAILED,
@@ -23,6 +27,8 @@ from vard_http.statemachine.mvcc.errors import (
 from vard_http.statemachine.mvcc.store import MvccStore
 from vard_http.statemachine.v2 import StoreError
 from vard_http.statemachine.v2.auth_model import ACCEPTED_BCRYPT_HASH
+from vard_http.v3.backend.authorizer import Authorizer
+from vard_http.v3.backend.executor import RequestExecutor
 from vard_http.v3.rpc.calls import (
     Call,
     Method,
@@ -32,8 +38,6 @@ from vard_http.v3.rpc.calls import (
     service_methods,
     task_handler,
 )
-from vard_http.v3.services.authorizer import Authorizer
-from vard_http.v3.services.executor import RequestExecutor
 from vard_http.web.passwords import NO_HASH, PasswordChecker, as_v3_user
 
 _BCRYPT_PREFIX: Final = "$2"

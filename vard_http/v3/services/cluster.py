@@ -12,17 +12,17 @@ from vard_http.pb.messages import Member, MemberListRequest, MemberListResponse,
 from vard_http.replica import MembershipError, ServerReplica
 from vard_http.statemachine import UnsupportedByCluster
 from vard_http.statemachine.mvcc import errors
-from vard_http.statemachine.mvcc.commands import KIND_ACCESS
 from vard_http.statemachine.mvcc.errors import (
     FAILED_PRECONDITION,
     INVALID_ARGUMENT,
     UNAVAILABLE,
     StatusError,
 )
+from vard_http.statemachine.mvcc.log.commands import KIND_ACCESS
+from vard_http.v3.backend.authorizer import Authorizer
+from vard_http.v3.backend.backend import MemberHost
+from vard_http.v3.backend.write_errors import not_capable
 from vard_http.v3.rpc.calls import Call, Methods, Unary, service_methods, task_handler
-from vard_http.v3.services.authorizer import Authorizer
-from vard_http.v3.services.member import MemberHost
-from vard_http.v3.services.write_errors import not_capable
 
 _TRANSLATED_ERRORS: Final = {
     "membership: ID exists": (FAILED_PRECONDITION, "member ID already exist"),

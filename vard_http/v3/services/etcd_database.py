@@ -14,7 +14,7 @@ from vard_http.pb import administration as pb
 from vard_http.pb.messages import AlarmMember
 from vard_http.pb.protobuf import Message, encode
 from vard_http.statemachine import Cluster, Member
-from vard_http.statemachine.mvcc.etcd_rows import Pair, checksums, revision_key, stored_pairs
+from vard_http.statemachine.mvcc.keys.etcd_rows import Pair, checksums, revision_key, stored_pairs
 from vard_http.statemachine.mvcc.store import MvccStore
 
 _LEASES_PER_SLICE: Final = 1000

@@ -10,16 +10,16 @@ from vard_http.pb import messages as pb
 from vard_http.pb.protobuf import Message, encode
 from vard_http.statemachine.mvcc import validation
 from vard_http.statemachine.mvcc.errors import TOO_LARGE, TOO_MANY_REQUESTS, StatusError
-from vard_http.statemachine.mvcc.pending import UncachedKey
-from vard_http.statemachine.mvcc.sliced_txn import parts_of
+from vard_http.statemachine.mvcc.log.sliced_txn import parts_of
+from vard_http.statemachine.mvcc.reads.pending import UncachedKey
+from vard_http.v3.backend.authorizer import Authorizer
+from vard_http.v3.backend.backend import MemberHost
+from vard_http.v3.backend.deferred_responses import SMALL_RESPONSE_BYTES
+from vard_http.v3.backend.executor import RequestExecutor
+from vard_http.v3.backend.proposals import ETCD_PROPOSAL_OVERHEAD_BYTES
 from vard_http.v3.rpc.calls import Call, Methods, Unary, service_methods
 from vard_http.v3.rpc.request_worker import RequestWorker
-from vard_http.v3.services.authorizer import Authorizer
-from vard_http.v3.services.deferred_responses import SMALL_RESPONSE_BYTES
-from vard_http.v3.services.executor import RequestExecutor
 from vard_http.v3.services.limits import ServiceLimits
-from vard_http.v3.services.member import MemberHost
-from vard_http.v3.services.proposals import ETCD_PROPOSAL_OVERHEAD_BYTES
 
 
 class KvService:

@@ -10,13 +10,13 @@ from typing import Final
 from vard_http.pb import messages as pb
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.util.randomness import rng
+from vard_http.v3.backend.authorizer import Authorizer
+from vard_http.v3.backend.backend import MemberHost
+from vard_http.v3.backend.executor import RequestExecutor
+from vard_http.v3.leases.lease_forwarding import LeaseForwarder
+from vard_http.v3.leases.lease_keepalive import KeepAliveStream
+from vard_http.v3.leases.lessor import TTL_NOT_FOUND, LeaseQuery, Lessor
 from vard_http.v3.rpc.calls import Call, Methods, Streaming, Unary, service_methods
-from vard_http.v3.services.authorizer import Authorizer
-from vard_http.v3.services.executor import RequestExecutor
-from vard_http.v3.services.lease_forwarding import LeaseForwarder
-from vard_http.v3.services.lease_keepalive import KeepAliveStream
-from vard_http.v3.services.lessor import TTL_NOT_FOUND, LeaseQuery, Lessor
-from vard_http.v3.services.member import MemberHost
 
 # A generated lease id is shaped like etcd's: 15 bits of the member's id, a 1, and 47 random bits.
 _ID_MEMBER_MASK: Final = 0x7FFF << 48

@@ -16,7 +16,7 @@ from vard_http.pb import messages
 from vard_http.pb.messages import RangeRequest, RequestOp, TxnRequest, TxnResponse
 from vard_http.pb.protobuf import Message, decode
 from vard_http.statemachine.mvcc.errors import UNKNOWN, Status, StatusError
-from vard_http.statemachine.mvcc.keyvalue import Fields, fields_of, key_of
+from vard_http.statemachine.mvcc.keys.keyvalue import Fields, fields_of, key_of
 from vard_http.v3.rpc.calls import (
     Call,
     LocalCall,

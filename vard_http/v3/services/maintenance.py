@@ -22,11 +22,15 @@ from vard_http.pb.messages import (
     StatusResponse,
 )
 from vard_http.replica import ServerReplica, await_callback
-from vard_http.replica.free_space import shrink_file
+from vard_http.replica.maintenance.free_space import shrink_file
 from vard_http.statemachine.mvcc import errors
 from vard_http.statemachine.mvcc.errors import UNAVAILABLE, Status, StatusError
-from vard_http.statemachine.mvcc.etcd_rows import hash_kv
+from vard_http.statemachine.mvcc.keys.etcd_rows import hash_kv
 from vard_http.storage import StorageError
+from vard_http.v3.backend.authorizer import Authorizer
+from vard_http.v3.backend.backend import MemberHost
+from vard_http.v3.backend.compaction_hash import KeysHash
+from vard_http.v3.backend.executor import RequestExecutor
 from vard_http.v3.rpc.calls import (
     Call,
     Methods,
@@ -37,11 +41,7 @@ from vard_http.v3.rpc.calls import (
     service_methods,
     task_handler,
 )
-from vard_http.v3.services.authorizer import Authorizer
-from vard_http.v3.services.compaction_hash import KeysHash
 from vard_http.v3.services.etcd_database import EtcdDatabase
-from vard_http.v3.services.executor import RequestExecutor
-from vard_http.v3.services.member import MemberHost
 from vard_http.web.scans import download_timeout_seconds, pinned, scan
 
 _BLOB_BYTES: Final = 32 << 10

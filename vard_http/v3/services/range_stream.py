@@ -14,13 +14,13 @@ import msgspec
 
 from vard_http.pb import messages as pb
 from vard_http.statemachine.mvcc import errors, validation
-from vard_http.statemachine.mvcc.deferred import BATCH_BYTES, Deferred
 from vard_http.statemachine.mvcc.errors import UNIMPLEMENTED, Status, StatusError
-from vard_http.statemachine.mvcc.pending import PendingResponse
-from vard_http.statemachine.mvcc.readers import Pause
+from vard_http.statemachine.mvcc.keys.readers import Pause
+from vard_http.statemachine.mvcc.reads.deferred import BATCH_BYTES, Deferred
+from vard_http.statemachine.mvcc.reads.pending import PendingResponse
+from vard_http.v3.backend.authorizer import Authorizer
+from vard_http.v3.backend.backend import MemberHost
 from vard_http.v3.rpc.calls import Call, Methods, Streaming, service_methods, status_of
-from vard_http.v3.services.authorizer import Authorizer
-from vard_http.v3.services.member import MemberHost
 
 FIRST_PIECE_KEYS: Final = 10
 """As in etcd, the pieces start this small and then double. None is larger than a batch."""

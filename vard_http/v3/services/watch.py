@@ -12,16 +12,16 @@ from typing import Final
 from vard_http.pb.messages import WatchRequest, WatchResponse
 from vard_http.pb.protobuf import encode
 from vard_http.statemachine.mvcc.errors import COMPACTED, INTERNAL, StatusError
-from vard_http.statemachine.mvcc.pending import PendingResponse
-from vard_http.statemachine.mvcc.watch_stream import WatchStream
+from vard_http.statemachine.mvcc.reads.pending import PendingResponse
+from vard_http.statemachine.mvcc.watch.watch_stream import WatchStream
 from vard_http.util.logger import Logger
 from vard_http.util.randomness import rng
+from vard_http.v3.backend.authorizer import Authorizer
+from vard_http.v3.backend.backend import MemberHost
 from vard_http.v3.rpc.calls import NO_SUFFIXES, Call, Methods, Streaming, service_methods
 from vard_http.v3.rpc.metrics import CODE_NAMES
 from vard_http.v3.rpc.streaming import LargeResponse
-from vard_http.v3.services.authorizer import Authorizer
 from vard_http.v3.services.limits import GRPC_OVERHEAD_BYTES, ServiceLimits
-from vard_http.v3.services.member import MemberHost
 
 log = Logger("v3")
 

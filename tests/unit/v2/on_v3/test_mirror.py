@@ -22,7 +22,7 @@ from vard_http.gateway.planning import PlannedWrite
 from vard_http.pb import messages
 from vard_http.pb.jsonpb import from_json, read_value
 from vard_http.pb.protobuf import decode
-from vard_http.statemachine.mvcc import old_limits
+from vard_http.statemachine.mvcc.log import old_limits
 from vard_http.statemachine.mvcc.store import MvccStore as V3Store
 from vard_http.statemachine.v2 import (
     Command,

@@ -2,7 +2,7 @@
 
 from contextlib import closing
 
-from vard_http.statemachine.mvcc.pending import PendingResponse
+from vard_http.statemachine.mvcc.reads.pending import PendingResponse
 
 
 def steps_of(pending):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from vard_http.statemachine.mvcc.rows import MetadataValue, Row
+from vard_http.statemachine.mvcc.keys.rows import MetadataValue, Row
 
 
 class MemoryRows:

@@ -8,15 +8,15 @@ from tests.unit.v3.mvcc.rows import MemoryRows
 from vard_http.pb import messages as pb
 from vard_http.pb.administration import PermissionType
 from vard_http.pb.protobuf import Message, decode, encode
-from vard_http.statemachine.mvcc.apply import V3Applier
-from vard_http.statemachine.mvcc.batches import encode_batch, encode_write
-from vard_http.statemachine.mvcc.commands import (
+from vard_http.statemachine.mvcc.keys.keyvalue import key_of
+from vard_http.statemachine.mvcc.log.apply import V3Applier
+from vard_http.statemachine.mvcc.log.batches import encode_batch, encode_write
+from vard_http.statemachine.mvcc.log.commands import (
     KIND_ACCESS,
     KIND_V3,
     encode_command,
     encode_user_command,
 )
-from vard_http.statemachine.mvcc.keyvalue import key_of
 
 READ, WRITE, READWRITE = PermissionType
 

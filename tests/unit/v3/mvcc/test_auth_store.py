@@ -24,15 +24,15 @@ from vard_http.pb.messages import (
     WatchCreateRequest,
 )
 from vard_http.pb.protobuf import Message
-from vard_http.statemachine.mvcc.apply import V3Applier
-from vard_http.statemachine.mvcc.commands import (
+from vard_http.statemachine.mvcc.auth.permissions import RangeSet
+from vard_http.statemachine.mvcc.errors import DENIED, USER_EMPTY, USER_NOT_FOUND, StatusError
+from vard_http.statemachine.mvcc.log.apply import V3Applier
+from vard_http.statemachine.mvcc.log.commands import (
     KIND_ACCESS,
     check_command,
     encode_command,
     encode_user_command,
 )
-from vard_http.statemachine.mvcc.errors import DENIED, USER_EMPTY, USER_NOT_FOUND, StatusError
-from vard_http.statemachine.mvcc.permissions import RangeSet
 
 
 @pytest.fixture

@@ -20,8 +20,8 @@ from vard_http.pb.messages import (
     PutRequest,
     RangeRequest,
 )
-from vard_http.statemachine.mvcc.apply import V3Applier
 from vard_http.statemachine.mvcc.errors import StatusError
+from vard_http.statemachine.mvcc.log.apply import V3Applier
 
 
 def member_with_auth() -> Member:

@@ -11,12 +11,13 @@ from tests.unit.v3.mvcc.support import FakeWatchClient, Member, batch_of, create
 from vard_http.pb import administration
 from vard_http.pb import messages as pb
 from vard_http.pb.protobuf import encode
-from vard_http.statemachine.mvcc import batches, errors
-from vard_http.statemachine.mvcc.apply import V3Applier
-from vard_http.statemachine.mvcc.batches import KIND_BATCH, TOO_COSTLY, WORK_BUDGET_KEYS
+from vard_http.statemachine.mvcc import errors
 from vard_http.statemachine.mvcc.errors import StatusError
-from vard_http.statemachine.mvcc.old_batches import KIND_PUTS, KIND_SWAPS
-from vard_http.statemachine.mvcc.watch_stream import WatchStream
+from vard_http.statemachine.mvcc.log import batches
+from vard_http.statemachine.mvcc.log.apply import V3Applier
+from vard_http.statemachine.mvcc.log.batches import KIND_BATCH, TOO_COSTLY, WORK_BUDGET_KEYS
+from vard_http.statemachine.mvcc.log.old_batches import KIND_PUTS, KIND_SWAPS
+from vard_http.statemachine.mvcc.watch.watch_stream import WatchStream
 
 KEYS = (b"a", b"ab", b"b" * 127, b"c")
 PUT = pb.PutRequest(b"k", b"v")

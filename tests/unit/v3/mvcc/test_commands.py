@@ -14,8 +14,8 @@ from vard_http.pb.messages import (
     PutResponse,
 )
 from vard_http.pb.protobuf import Message, encode
-from vard_http.statemachine.mvcc.commands import apply_command, encode_command, request_size
 from vard_http.statemachine.mvcc.errors import CORRUPT, NO_SPACE, Status, StatusError
+from vard_http.statemachine.mvcc.log.commands import apply_command, encode_command, request_size
 from vard_http.statemachine.mvcc.store import MvccStore
 
 

@@ -22,16 +22,7 @@ from vard_http.pb.messages import (
     TxnRequest,
 )
 from vard_http.pb.protobuf import Message
-from vard_http.statemachine.mvcc import old_limits, ranges, readers
 from vard_http.statemachine.mvcc import store as store_module
-from vard_http.statemachine.mvcc.apply import V3Applier
-from vard_http.statemachine.mvcc.commands import (
-    KIND_BOUNDED,
-    KIND_V3,
-    apply_command,
-    encode_command,
-    encode_user_command,
-)
 from vard_http.statemachine.mvcc.errors import (
     REVISION_GONE,
     TOO_MANY_KEYS,
@@ -39,6 +30,17 @@ from vard_http.statemachine.mvcc.errors import (
     TOO_MANY_VALUES,
     StatusError,
 )
+from vard_http.statemachine.mvcc.keys import readers
+from vard_http.statemachine.mvcc.log import old_limits
+from vard_http.statemachine.mvcc.log.apply import V3Applier
+from vard_http.statemachine.mvcc.log.commands import (
+    KIND_BOUNDED,
+    KIND_V3,
+    apply_command,
+    encode_command,
+    encode_user_command,
+)
+from vard_http.statemachine.mvcc.reads import ranges
 from vard_http.statemachine.mvcc.store import MvccStore
 
 ALL = b"\0"

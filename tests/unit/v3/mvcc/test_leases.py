@@ -10,13 +10,13 @@ from vard_http.statemachine.mvcc.errors import (
     Status,
     StatusError,
 )
-from vard_http.statemachine.mvcc.lease_expiry import (
+from vard_http.statemachine.mvcc.lease.lease_expiry import (
     MAX_EXAMINED_PER_CHECK,
     MAX_REVOKED_PER_CHECK,
     Deadlines,
     LeaseClock,
 )
-from vard_http.statemachine.mvcc.leases import MAX_TTL_SECONDS, Leases
+from vard_http.statemachine.mvcc.lease.leases import MAX_TTL_SECONDS, Leases
 
 SECOND = 1_000_000_000  # in nanoseconds
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from vard_http.statemachine.mvcc.retention import (
+from vard_http.statemachine.mvcc.keys.retention import (
     HOUR_SECONDS,
     PeriodicRetention,
     Retention,

@@ -13,12 +13,12 @@ from tests.unit.v3.mvcc.rows import MemoryRows
 from vard_http.pb.messages import KeyValue, RangeRequest
 from vard_http.pb.protobuf import encode
 from vard_http.statemachine.mvcc.errors import COMPACTED, FUTURE_REVISION, StatusError
-from vard_http.statemachine.mvcc.key_history import HistoryRules, Purge
-from vard_http.statemachine.mvcc.key_index import Item
-from vard_http.statemachine.mvcc.keyvalue import encode_kv, fields_of, key_of
-from vard_http.statemachine.mvcc.pending import PendingResponse
-from vard_http.statemachine.mvcc.revisions import Revisions
-from vard_http.statemachine.mvcc.stamps import ABSENT, stamp_of
+from vard_http.statemachine.mvcc.keys.key_history import HistoryRules, Purge
+from vard_http.statemachine.mvcc.keys.key_index import Item
+from vard_http.statemachine.mvcc.keys.keyvalue import encode_kv, fields_of, key_of
+from vard_http.statemachine.mvcc.keys.revisions import Revisions
+from vard_http.statemachine.mvcc.keys.stamps import ABSENT, stamp_of
+from vard_http.statemachine.mvcc.reads.pending import PendingResponse
 
 State = dict[bytes, tuple[int, int, int, bytes]]
 """A state maps each key to its create revision, mod revision, version and value."""

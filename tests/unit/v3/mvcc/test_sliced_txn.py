@@ -12,9 +12,10 @@ from vard_http.monitoring.reports.messages import SearchQuery
 from vard_http.monitoring.reports.search import Search, describe_keys
 from vard_http.pb import administration as auth
 from vard_http.pb import messages as pb
-from vard_http.statemachine.mvcc import errors, old_limits, slice_budget, sliced_txn
+from vard_http.statemachine.mvcc import errors, slice_budget
 from vard_http.statemachine.mvcc import store as store_module
-from vard_http.statemachine.mvcc.sliced_txn import KIND_TXN
+from vard_http.statemachine.mvcc.log import old_limits, sliced_txn
+from vard_http.statemachine.mvcc.log.sliced_txn import KIND_TXN
 from vard_http.v3.rpc.streaming import LargeResponse
 
 ALL = pb.RangeRequest(b"a", b"z")

@@ -22,12 +22,12 @@ from vard_http.pb.messages import (
     WatchRequest,
 )
 from vard_http.pb.protobuf import decode
-from vard_http.statemachine.mvcc import watch_hub
-from vard_http.statemachine.mvcc.key_index import bounds
+from vard_http.statemachine.mvcc.keys.key_index import bounds
 from vard_http.statemachine.mvcc.store import MvccStore
-from vard_http.statemachine.mvcc.watch_hub import WATCHERS_PER_SLICE, WatchHub
-from vard_http.statemachine.mvcc.watch_stream import WatchStream
-from vard_http.statemachine.mvcc.watcher_index import WatcherIndex
+from vard_http.statemachine.mvcc.watch import watch_hub
+from vard_http.statemachine.mvcc.watch.watch_hub import WATCHERS_PER_SLICE, WatchHub
+from vard_http.statemachine.mvcc.watch.watch_stream import WatchStream
+from vard_http.statemachine.mvcc.watch.watcher_index import WatcherIndex
 
 KEYS = (b"a", b"ab", b"abc", b"b", b"ba", b"c")
 RANGES = ((b"a", b""), (b"a", b"b"), (b"ab", b"ac"), (b"b", b"\0"), (b"\0", b"\0"), (b"aa", b"bb"))

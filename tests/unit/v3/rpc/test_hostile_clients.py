@@ -21,7 +21,7 @@ from vard_http.pb.messages import (
     WatchRequest,
 )
 from vard_http.pb.protobuf import DecodeError, decode
-from vard_http.statemachine.mvcc.commands import KIND_V3, encode_command
+from vard_http.statemachine.mvcc.log.commands import KIND_V3, encode_command
 from vard_http.statemachine.mvcc.validation import check_txn
 from vard_http.v3.rpc.grpc_call import MAX_FIELDS, MAX_MESSAGES_PER_BURST
 from vard_http.v3.rpc.grpc_wire import MESSAGE_PREFIX_BYTES

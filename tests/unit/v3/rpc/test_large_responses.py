@@ -26,7 +26,8 @@ from vard_http.net.memory import DEFAULT_BUDGET_BYTES, MemoryBudget, Reservation
 from vard_http.pb import messages as pb
 from vard_http.pb.jsonpb import to_json
 from vard_http.pb.protobuf import decode, encode
-from vard_http.statemachine.mvcc import deferred, errors
+from vard_http.statemachine.mvcc import errors
+from vard_http.statemachine.mvcc.reads import deferred
 from vard_http.v3.rpc import streaming
 from vard_http.v3.rpc.grpc import GrpcLimits, GrpcServer
 from vard_http.v3.rpc.grpc_connection import GrpcConnection

@@ -3,8 +3,8 @@
 import msgspec
 
 from vard_http.pb import administration as pb
-from vard_http.statemachine.mvcc.auth_store import AuthStore
-from vard_http.statemachine.mvcc.commands import KIND_ACCESS, KIND_V3
+from vard_http.statemachine.mvcc.auth.auth_store import AuthStore
+from vard_http.statemachine.mvcc.log.commands import KIND_ACCESS, KIND_V3
 
 
 def drop_batch_support(replica):

@@ -7,8 +7,8 @@ import sys
 from tests.unit.v3.support import FakeMember
 from vard_http.pb.messages import WatchCreateRequest
 from vard_http.statemachine.mvcc.errors import USER_EMPTY
+from vard_http.v3.backend.authorizer import Authorizer
 from vard_http.v3.rpc.calls import LocalCall
-from vard_http.v3.services.authorizer import Authorizer
 
 
 async def test_a_rejection_keeps_no_reference_to_its_request():

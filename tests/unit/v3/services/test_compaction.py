@@ -6,8 +6,8 @@ from types import SimpleNamespace
 from tests.unit.replica.support import AdjustableClock, until
 from tests.unit.v3.mvcc.rows import MemoryRows
 from vard_http.pb.messages import CompactionRequest, PutRequest
-from vard_http.statemachine.mvcc.apply import V3Applier
-from vard_http.v3.services.compaction import Compactor
+from vard_http.statemachine.mvcc.log.apply import V3Applier
+from vard_http.v3.backend.compaction import Compactor
 
 
 def compacted_applier(rows):

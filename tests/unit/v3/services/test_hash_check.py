@@ -19,18 +19,18 @@ from tests.unit.replica.support import (
 from tests.unit.v3.mvcc.rows import MemoryRows
 from tests.unit.v3.replicas import command_of, put, stored_replica, write
 from vard_http.pb import messages as pb
-from vard_http.statemachine.mvcc.apply import V3Applier
-from vard_http.statemachine.mvcc.commands import KIND_V3
 from vard_http.statemachine.mvcc.errors import StatusError
-from vard_http.statemachine.mvcc.etcd_rows import hash_kv
-from vard_http.v3.services import hash_check, peer_hashes
-from vard_http.v3.services.hash_check import (
+from vard_http.statemachine.mvcc.keys.etcd_rows import hash_kv
+from vard_http.statemachine.mvcc.log.apply import V3Applier
+from vard_http.statemachine.mvcc.log.commands import KIND_V3
+from vard_http.v3.integrity import hash_check, peer_hashes
+from vard_http.v3.integrity.hash_check import (
     UNKNOWN_MEMBER,
     HashCheck,
     Triggers,
     find_corrupt_members,
 )
-from vard_http.v3.services.peer_hashes import HashQuery, HashReply, PeerHashes, Unsupported
+from vard_http.v3.integrity.peer_hashes import HashQuery, HashReply, PeerHashes, Unsupported
 from vard_http.web.scans import read_when_storage_idle
 
 

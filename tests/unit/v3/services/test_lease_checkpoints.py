@@ -11,13 +11,17 @@ from tests.unit.v3.services.test_lessor import NO_ELECTIONS, RENEW, cluster, ele
 from vard_http.pb import messages as pb
 from vard_http.raft.messages import HardState, ReadIndex
 from vard_http.replica import await_callback
-from vard_http.statemachine.mvcc.apply import V3Applier
-from vard_http.statemachine.mvcc.checkpoints import KIND_CHECKPOINTS, Checkpoint, encode_checkpoints
-from vard_http.statemachine.mvcc.commands import KIND_V3, encode_command
+from vard_http.statemachine.mvcc.lease.checkpoints import (
+    KIND_CHECKPOINTS,
+    Checkpoint,
+    encode_checkpoints,
+)
+from vard_http.statemachine.mvcc.log.apply import V3Applier
+from vard_http.statemachine.mvcc.log.commands import KIND_V3, encode_command
 from vard_http.statemachine.mvcc.store import MvccStore
 from vard_http.storage import open_storage
-from vard_http.v3.services import lease_checkpoints, lessor
-from vard_http.v3.services.lessor import UNDECIDED, LeaseQuery, Lessor
+from vard_http.v3.leases import lease_checkpoints, lessor
+from vard_http.v3.leases.lessor import UNDECIDED, LeaseQuery, Lessor
 
 TTL = 10_000
 """This is so long that the real time which a test takes does not matter."""

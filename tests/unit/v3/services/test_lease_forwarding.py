@@ -12,9 +12,9 @@ from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.unit.replica.support import until
 from tests.unit.v3.support import run_loop
 from vard_http.statemachine.mvcc.errors import NO_LEADER, TIMED_OUT, TOO_MANY_REQUESTS
-from vard_http.v3.services import lease_forwarding
-from vard_http.v3.services.lease_forwarding import LeaseForwarder, PeerClient
-from vard_http.v3.services.lessor import UNDECIDED, LeaseQuery
+from vard_http.v3.leases import lease_forwarding
+from vard_http.v3.leases.lease_forwarding import LeaseForwarder, PeerClient
+from vard_http.v3.leases.lessor import UNDECIDED, LeaseQuery
 
 RENEW = LeaseQuery(1, True, b"user")
 NEVER = 3600

@@ -26,8 +26,8 @@ from vard_http.net.http2_frames import (
 from vard_http.pb.messages import LeaseKeepAliveRequest, LeaseKeepAliveResponse
 from vard_http.pb.protobuf import decode
 from vard_http.statemachine.mvcc.errors import NO_LEADER
+from vard_http.v3.leases.lease_keepalive import MAX_RENEWALS_PER_STREAM
 from vard_http.v3.rpc.grpc import GrpcLimits, GrpcServer
-from vard_http.v3.services.lease_keepalive import MAX_RENEWALS_PER_STREAM
 
 MAX_REQUEST_BYTES = 10
 

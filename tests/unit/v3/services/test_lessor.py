@@ -32,11 +32,11 @@ from vard_http.replica import NotLeader, await_callback
 from vard_http.statemachine.mvcc import errors
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.statemachine.v2 import Set
+from vard_http.v3.backend.backend import MemberHost
+from vard_http.v3.leases import lessor
+from vard_http.v3.leases.lease_forwarding import LeaseForwarder
+from vard_http.v3.leases.lessor import UNDECIDED, LeaseQuery, Lessor
 from vard_http.v3.rpc.calls import LocalCall
-from vard_http.v3.services import lessor
-from vard_http.v3.services.lease_forwarding import LeaseForwarder
-from vard_http.v3.services.lessor import UNDECIDED, LeaseQuery, Lessor
-from vard_http.v3.services.member import MemberHost
 
 NO_ELECTIONS = Settings(heartbeat_interval=10, election_timeout=3_600_000)
 RENEW = LeaseQuery(7, renew=True)

@@ -8,7 +8,7 @@ from tests.unit.v3.support import FakeMember, Services
 from vard_http.pb import administration as pb
 from vard_http.pb.messages import LeaseGrantRequest, LeaseRevokeRequest, RangeRequest
 from vard_http.statemachine.mvcc.errors import StatusError
-from vard_http.statemachine.mvcc.keyvalue import key_of
+from vard_http.statemachine.mvcc.keys.keyvalue import key_of
 from vard_http.v3.rpc.calls import LocalCall, call_locally
 from vard_http.v3.services.locks import LockService
 

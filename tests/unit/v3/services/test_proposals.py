@@ -10,9 +10,6 @@ from vard_http.net.memory import MemoryBudget
 from vard_http.pb import messages as pb
 from vard_http.pb.protobuf import encode
 from vard_http.statemachine import REQUEST_NUMBER_BYTES, appliers
-from vard_http.statemachine.mvcc import batches, old_limits
-from vard_http.statemachine.mvcc.batches import KIND_BATCH
-from vard_http.statemachine.mvcc.commands import KIND_V3
 from vard_http.statemachine.mvcc.errors import (
     LEASE_NOT_FOUND,
     TOO_LARGE,
@@ -20,8 +17,11 @@ from vard_http.statemachine.mvcc.errors import (
     TOO_MANY_REQUESTS,
     StatusError,
 )
-from vard_http.statemachine.mvcc.sliced_txn import KIND_TXN
-from vard_http.v3.services.proposals import Proposer
+from vard_http.statemachine.mvcc.log import batches, old_limits
+from vard_http.statemachine.mvcc.log.batches import KIND_BATCH
+from vard_http.statemachine.mvcc.log.commands import KIND_V3
+from vard_http.statemachine.mvcc.log.sliced_txn import KIND_TXN
+from vard_http.v3.backend.proposals import Proposer
 
 MAX_REQUEST_BYTES = 200_000
 LARGE_PUT = pb.PutRequest(b"k", bytes(100_000))

@@ -19,14 +19,14 @@ from vard_http.pb import administration as admin
 from vard_http.pb import messages as pb
 from vard_http.replica import await_callback
 from vard_http.statemachine.mvcc.errors import StatusError
+from vard_http.v3.backend.authorizer import Authorizer
+from vard_http.v3.backend.backend import MemberHost
+from vard_http.v3.backend.executor import RequestExecutor
+from vard_http.v3.backend.proposals import Proposer
+from vard_http.v3.backend.quota import SpaceQuota
 from vard_http.v3.rpc.calls import LocalCall
-from vard_http.v3.services.authorizer import Authorizer
-from vard_http.v3.services.executor import RequestExecutor
 from vard_http.v3.services.kv import KvService
 from vard_http.v3.services.limits import ServiceLimits
-from vard_http.v3.services.member import MemberHost
-from vard_http.v3.services.proposals import Proposer
-from vard_http.v3.services.quota import SpaceQuota
 
 QUOTA_BYTES = 10_000
 VALUE = bytes(6000)
@@ -197,7 +197,7 @@ async def test_writes_that_add_less_than_they_might_are_all_accepted(members):
 
 
 async def test_a_role_cannot_outgrow_its_record(members, monkeypatch):
-    monkeypatch.setattr("vard_http.v3.services.quota.MAX_ACCOUNT_BYTES", QUOTA_BYTES)
+    monkeypatch.setattr("vard_http.v3.backend.quota.MAX_ACCOUNT_BYTES", QUOTA_BYTES)
     await members.write(admin.AuthRoleAddRequest("r"))
     await members.write(admin.AuthRoleGrantPermissionRequest("r", admin.Permission(key=VALUE)))
     another = admin.Permission(key=b"k", range_end=VALUE)

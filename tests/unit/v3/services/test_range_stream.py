@@ -8,7 +8,7 @@ from tests.unit.v3.rpc.test_large_responses import H2Client, read_until
 from tests.unit.v3.support import FakeMember, methods_of, run_loop
 from vard_http.net.limits import ConnectionLimiter
 from vard_http.pb import messages as pb
-from vard_http.statemachine.mvcc.keyvalue import fields_of, key_of
+from vard_http.statemachine.mvcc.keys.keyvalue import fields_of, key_of
 from vard_http.v3.rpc.grpc import GrpcLimits, GrpcServer
 
 KEYS = [b"%03d" % number for number in range(200)]

@@ -23,7 +23,7 @@ from vard_http.net.http2_frames import (
 from vard_http.pb.messages import PutRequest, RangeRequest
 from vard_http.pb.protobuf import Message, encode
 from vard_http.replica import ServerReplica, await_callback
-from vard_http.replica.reads import ReadCallback
+from vard_http.replica.requests.reads import ReadCallback
 from vard_http.statemachine.mvcc.errors import INVALID_ARGUMENT
 from vard_http.v3.rpc.grpc import GrpcLimits, GrpcServer
 
@@ -84,7 +84,7 @@ async def reader(replica: ServerReplica) -> AsyncIterator[Reader]:
 async def test_reads_share_a_confirmation_only_until_it_is_requested(
     reader: Reader, replica: ServerReplica, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("vard_http.v3.services.member.READ_BATCH_SECONDS", 1000)
+    monkeypatch.setattr("vard_http.v3.backend.backend.READ_BATCH_SECONDS", 1000)
     reader.send(reader.calls("KV/Range", LINEARIZABLE, 3), reader.calls("KV/Range", SERIALIZABLE))
     assert (reader.open_streams, len(reader.confirmations)) == (3, 1)
     await await_callback(partial(ServerReplica.read, replica))  # This sends a ReadIndex request.

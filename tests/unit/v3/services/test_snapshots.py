@@ -36,15 +36,15 @@ from vard_http.pb import messages as pb
 from vard_http.pb.protobuf import decode
 from vard_http.replica import ServerReplica
 from vard_http.statemachine.appliers import chunk_kind
-from vard_http.statemachine.mvcc.apply import V3Applier
-from vard_http.statemachine.mvcc.commands import KIND_V3
 from vard_http.statemachine.mvcc.errors import StatusError
-from vard_http.statemachine.mvcc.etcd_rows import read_revision_key
+from vard_http.statemachine.mvcc.keys.etcd_rows import read_revision_key
+from vard_http.statemachine.mvcc.log.apply import V3Applier
+from vard_http.statemachine.mvcc.log.commands import KIND_V3
 from vard_http.statemachine.mvcc.store import MvccStore
 from vard_http.storage.value_cache import ValueCache
+from vard_http.v3.backend.compaction_hash import CompactionHasher
 from vard_http.v3.rpc.calls import LocalCall, ServerStream
 from vard_http.v3.services import maintenance
-from vard_http.v3.services.compaction_hash import CompactionHasher
 from vard_http.v3.services.maintenance import MaintenanceService
 from vard_http.web.scans import flush_history, read_when_storage_idle
 

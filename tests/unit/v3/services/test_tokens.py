@@ -15,9 +15,9 @@ from tests.unit.v3.services.support import enabled_auth
 from vard_http.config import ConfigError, load
 from vard_http.pb import administration as pb
 from vard_http.pb.protobuf import Message
-from vard_http.statemachine.mvcc.auth_store import AuthStore
+from vard_http.statemachine.mvcc.auth.auth_store import AuthStore
 from vard_http.statemachine.mvcc.errors import INVALID_TOKEN, StatusError
-from vard_http.v3.services.tokens import JwtTokens, SimpleTokens, make_tokens
+from vard_http.v3.backend.tokens import JwtTokens, SimpleTokens, make_tokens
 
 
 class ManualClock:

@@ -7,9 +7,9 @@ import pytest
 from tests.unit.v3.mvcc.rows import MemoryRows
 from tests.unit.v3.support import FakeMember, Services, run_loop
 from vard_http.pb.messages import PutRequest, RangeRequest
-from vard_http.statemachine.mvcc.apply import V3Applier
-from vard_http.statemachine.mvcc.keyvalue import fields_of
-from vard_http.statemachine.mvcc.readers import Fetch
+from vard_http.statemachine.mvcc.keys.keyvalue import fields_of
+from vard_http.statemachine.mvcc.keys.readers import Fetch
+from vard_http.statemachine.mvcc.log.apply import V3Applier
 from vard_http.v3.rpc import streaming
 from vard_http.v3.rpc.calls import LocalCall
 

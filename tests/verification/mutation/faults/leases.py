@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from vard_http.replica.proposals import Proposals
-from vard_http.v3.services import lessor
-from vard_http.v3.services.lessor import Lessor
-from vard_http.v3.services.unapplied_leases import UnappliedLeaseChanges
+from vard_http.replica.requests.proposals import Proposals
+from vard_http.v3.leases import lessor
+from vard_http.v3.leases.lessor import Lessor
+from vard_http.v3.leases.unapplied_leases import UnappliedLeaseChanges
 
 
 def age_leases_during_a_stall(patch: pytest.MonkeyPatch) -> None:

@@ -8,12 +8,12 @@ from collections.abc import Iterator, Sequence
 import pytest
 
 from vard_http.raft import Change, InstallSnapshot, Proposal, Raft, Ready
-from vard_http.replica import ready as ready_cycle
-from vard_http.replica.loop import RaftLoop
-from vard_http.replica.proposals import PendingProposal, PendingProposals, Proposals
-from vard_http.replica.reads import LinearizableReads, PendingRead
-from vard_http.replica.ready_handler import ReplicaReadyHandler
-from vard_http.replica.writer import StorageWriter, WrittenCallback
+from vard_http.replica.cycle import ready as ready_cycle
+from vard_http.replica.cycle.loop import RaftLoop
+from vard_http.replica.cycle.ready_handler import ReplicaReadyHandler
+from vard_http.replica.disk.writer import StorageWriter, WrittenCallback
+from vard_http.replica.requests.proposals import PendingProposal, PendingProposals, Proposals
+from vard_http.replica.requests.reads import LinearizableReads, PendingRead
 from vard_http.statemachine import ServerMachine, members
 from vard_http.statemachine.machine import Command
 from vard_http.statemachine.v2 import Store, StoreError, Sync

@@ -1,9 +1,0 @@
-"""This module only re-exports the names that it had in earlier releases.
-
-The code is now in locks.py.
-"""
-
-from vard_http.client import locks
-
-AsyncElection = locks.AsyncElection
-AsyncLock = locks.AsyncLock

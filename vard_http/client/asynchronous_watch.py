@@ -1,8 +1,0 @@
-"""This module only re-exports the names that it had in earlier releases.
-
-The code is now in streams.py.
-"""
-
-from vard_http.client import streams
-
-AsyncWatch = streams.AsyncWatch

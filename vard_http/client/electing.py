@@ -1,9 +1,0 @@
-"""This module only re-exports the names that it had in earlier releases.
-
-The code is now in queueing.py.
-"""
-
-from vard_http.client import queueing
-
-Leader = queueing.Leader
-Observing = queueing.LeaderObserver

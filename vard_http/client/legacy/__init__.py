@@ -1,0 +1,1 @@
+"""Names of earlier releases. moved.py makes these modules importable under their old paths."""

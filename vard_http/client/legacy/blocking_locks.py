@@ -1,0 +1,9 @@
+"""This module only re-exports the names that it had in earlier releases.
+
+The code is now in locks.py.
+"""
+
+from vard_http.client.recipes import locks
+
+Election = locks.Election
+Lock = locks.Lock

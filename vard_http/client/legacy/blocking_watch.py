@@ -1,0 +1,8 @@
+"""This module only re-exports the names that it had in earlier releases.
+
+The code is now in streams.py.
+"""
+
+from vard_http.client.runtime import streams
+
+Watch = streams.Watch

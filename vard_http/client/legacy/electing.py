@@ -1,0 +1,9 @@
+"""This module only re-exports the names that it had in earlier releases.
+
+The code is now in queueing.py.
+"""
+
+from vard_http.client.recipes import queueing
+
+Leader = queueing.Leader
+Observing = queueing.LeaderObserver

@@ -1,0 +1,1 @@
+"""Locks, elections, keepalives and mirrors, built on `KeyApi` so that both APIs have them."""

@@ -1,0 +1,276 @@
+"""This module implements the queue of keys on which locks and elections are built.
+
+Each contender writes its own key into the lock's directory. The key with the lowest `createdIndex`
+holds the lock, and every other contender watches only the key before its own. All keys have a TTL
+and are refreshed, so the keys of dead contenders expire.
+
+A key is named after a random token and is created only if it does not exist. A write whose response
+was lost can therefore be repeated without creating a second entry.
+"""
+
+import contextlib
+import math
+import os
+import socket
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import TypeVar
+
+from vard_http.client import errors
+from vard_http.client.compat import renamed_keywords
+from vard_http.client.key_api import KeyApi, Lease
+from vard_http.client.model import Node
+from vard_http.client.transport.exchange import Operation, Pause
+from vard_http.client.watching import LEADER_CHECK_INTERVAL_SECONDS
+
+T = TypeVar("T")
+
+LOCKS = "/_locks"
+ELECTIONS = "/_elections"
+"""In v2, these hidden directories hold the queues by default."""
+
+RETRY_SECONDS = 0.2
+REFRESHES_PER_TTL = 3
+"""A key is refreshed after a third of its TTL, which leaves two thirds for retries."""
+
+_MIN_REFRESH_TIMEOUT_SECONDS = 0.05
+
+
+def now() -> float:
+    """Returns the seconds on a clock that, like the server's TTLs, runs during a suspend."""
+    return time.clock_gettime(time.CLOCK_BOOTTIME)
+
+
+def owner() -> str:
+    """Returns the default text of an entry: this host's name and the process ID."""
+    return f"{socket.gethostname()}:{os.getpid()}"
+
+
+@dataclass(frozen=True, slots=True)
+class Leader:
+    """A Leader has the value given to `campaign`, and an index that grows with each leader."""
+
+    value: str
+    fencing_index: int
+
+
+@dataclass(frozen=True, slots=True)
+class Queue:
+    """A Queue consists of the keys that begin with `prefix`; `space` is the API to reach them.
+
+    This client's own keys begin with `entry_prefix`, if that is given.
+    """
+
+    space: KeyApi
+    prefix: str
+    entry_prefix: str = ""
+
+    def read(self) -> Operation[tuple[list[Node], int]]:
+        """Returns the entries in queue order, and the index at which they were read."""
+        entries, index = yield from self.space.read(self.prefix)
+        return sorted(entries, key=lambda entry: entry.created_index), index
+
+
+@renamed_keywords(ask="attempt")
+def retry_while_unavailable(
+    attempt: Callable[[], Operation[T]],
+    deadline: float | None = None,
+    clock: Callable[[], float] = now,
+) -> Operation[T | None]:
+    """Repeats an operation while no member responds. Returns None if `deadline` passes first.
+
+    Raises OutcomeUnknown and the operation's other errors.
+    """
+    while True:
+        try:
+            return (yield from attempt())
+        except errors.OutcomeUnknown:  # a ClusterUnavailable, but not safe to repeat
+            raise
+        except errors.ClusterUnavailable:
+            if deadline is not None and clock() >= deadline:
+                return None
+            yield Pause(RETRY_SECONDS)
+
+
+@dataclass
+class QueueEntry:
+    """A QueueEntry is this client's key in a queue. It is used once: `enter`, `keep`, `leave`.
+
+    `ttl` is in whole seconds. `timeout` is the client's timeout for one request.
+    """
+
+    queue: Queue
+    text: str
+    ttl: int
+    timeout: float
+    clock: Callable[[], float] = now
+
+    def __post_init__(self) -> None:
+        self._lease = Lease(self.ttl)
+        self._key = f"{self.queue.entry_prefix or self.queue.prefix}{self._lease.id:x}"
+        self._posted = False
+        self._lost = False
+        self._refreshed_at = 0.0
+        self._first: Node | None = None
+
+    @property
+    def held(self) -> bool:
+        """Returns whether this entry is first in the queue, judged without sending a request."""
+        return self._first is not None and not self._lost and self.clock() < self._valid_until
+
+    @property
+    def first(self) -> Node:
+        """Returns the entry's node from when it becomes first until it leaves. Raises NotHeld."""
+        if self._first is None:
+            raise errors.NotHeld(f"{self.queue.prefix[:-1]} is not held")
+        return self._first
+
+    def enter(self, deadline: float | None = None) -> Operation[bool]:
+        """Joins the queue and waits to be first. Returns False if `deadline` passes before that.
+
+        Raises EtcdError, and ClusterUnavailable if no member responds to the first request.
+        """
+        suffix = f"/{self._lease.id:x}"
+        yield from self._post()
+        while True:
+            listing = yield from retry_while_unavailable(self.queue.read, deadline, self.clock)
+            if listing is None:
+                return False
+            entries, index = listing
+            ours = (at for at, entry in enumerate(entries) if entry.key.endswith(suffix))
+            position = next(ours, None)
+            if position is None:
+                # The write was lost, or the key has expired or been deleted: queue up again.
+                yield from retry_while_unavailable(self._post, deadline, self.clock)
+            elif position > 0:
+                yield from self._wait_for(entries[position - 1], index, deadline)
+            elif self.clock() < self._refresh_due or (yield from self._refresh()):
+                # An overdue key is refreshed first, so that the lock does not start out expiring.
+                self._first = entries[0]
+                return True
+            if deadline is not None and self.clock() >= deadline:
+                return False
+
+    def keep(self) -> Operation[str]:
+        """Refreshes the key until it is lost, and returns the reason."""
+        while True:
+            yield Pause(max(self._refresh_due - self.clock(), 0.0))
+            try:
+                refreshed = yield from self._refresh(self._valid_until - self.clock())
+            except errors.ClientError as error:
+                self._lost = True
+                return str(error)
+            if self._lost:
+                return "its key was deleted, or has expired"
+            if not refreshed:
+                if self.clock() >= self._valid_until:
+                    return f"no refresh succeeded for {self.ttl} s"
+                yield Pause(RETRY_SECONDS)
+
+    def leave(self) -> Operation[None]:
+        """Deletes the key. If that fails, the key expires with its TTL.
+
+        Other contenders are waiting for the deletion, so it is repeated once if it is interrupted.
+        """
+        self._first = None
+        if not self._posted:
+            return
+        with contextlib.suppress(errors.ClientError):
+            try:
+                yield from self.queue.space.remove(self._key, self._lease)
+            except (GeneratorExit, errors.ClientError):
+                raise
+            except BaseException:  # Ctrl-C or a cancellation
+                yield from self.queue.space.remove(self._key, self._lease)
+                raise
+
+    def _post(self) -> Operation[None]:
+        """Creates the key. If the response is lost, the next listing shows whether it exists."""
+        self._posted = True
+        self._lost = False
+        self._refreshed_at = self.clock()
+        try:
+            yield from self.queue.space.post(self._key, self.text, self._lease)
+        except errors.OutcomeUnknown:
+            yield Pause(RETRY_SECONDS)
+
+    def _wait_for(self, predecessor: Node, index: int, deadline: float | None) -> Operation[None]:
+        """Waits until the preceding entry changes or ours is lost, and keeps refreshing ours."""
+        watch = self.queue.space.watch(predecessor.key, index)
+        end = math.inf if deadline is None else deadline
+        while not self._lost and (current := self.clock()) < end:
+            if current < self._refresh_due:
+                seconds = min(
+                    self._refresh_due - current, end - current, LEADER_CHECK_INTERVAL_SECONDS
+                )
+                if (yield from self.queue.space.has_changed(watch, seconds)):
+                    return
+            elif not (yield from self._refresh()):
+                yield Pause(RETRY_SECONDS)
+
+    @property
+    def _valid_until(self) -> float:
+        """Returns the time until which the key exists, unless another client deletes it.
+
+        We count the TTL from sending a request and the server from receiving it, so this is safe.
+        """
+        return self._refreshed_at + self.ttl
+
+    @property
+    def _refresh_due(self) -> float:
+        return self._refreshed_at + self.ttl / REFRESHES_PER_TTL
+
+    def _refresh(self, within: float = math.inf) -> Operation[bool]:
+        """Resets the key's TTL. Returns False if no member could do so, or if the key is gone."""
+        # Every endpoint must get its try within half the TTL, and within `within` seconds.
+        count = len(self.queue.space.endpoints.urls)
+        timeout = min(self.timeout, self.ttl / 2 / count, within / count)
+        timeout = max(timeout, _MIN_REFRESH_TIMEOUT_SECONDS)
+        sent_at = self.clock()
+        try:
+            yield from self.queue.space.refresh(self._key, self._lease, timeout)
+        except errors.KeyNotFound:
+            self._lost = True
+            return False
+        except (errors.ClusterUnavailable, errors.RaftInternal):
+            return False
+        self._refreshed_at = sent_at
+        return True
+
+
+@dataclass
+class LeaderObserver:
+    """A LeaderObserver reports the successive leaders of an election."""
+
+    queue: Queue
+    _index: int | None = None
+    _leader: Leader | None = None
+
+    def start(self) -> Operation[None]:
+        yield from ()
+
+    def next(self) -> Operation[Leader | None]:
+        """Returns the current leader on the first call; later calls wait until it has changed."""
+        if self._index is None:
+            return (yield from self._read())
+        previous = self._leader
+        key_api = self.queue.space
+        while self._leader == previous:
+            yield from key_api.change(key_api.watch(self.queue.prefix, self._index))
+            yield from retry_while_unavailable(self._read)
+        return self._leader
+
+    def _read(self) -> Operation[Leader | None]:
+        entries, self._index = yield from self.queue.read()
+        self._leader = None
+        if entries:
+            value = self.queue.space.posted(entries[0].value or "")
+            self._leader = Leader(value, entries[0].created_index)
+        return self._leader
+
+
+# Earlier releases used these names, and programs may still import them.
+Place = QueueEntry
+Observing = LeaderObserver
+patiently = retry_while_unavailable

@@ -1,0 +1,1 @@
+"""Derives the blocking and the async interface from one asyncio implementation."""

@@ -1,0 +1,1 @@
+"""Gets a call to a member: endpoints, failover, credentials and connections."""

@@ -1,0 +1,221 @@
+"""This module decides which endpoint a call tries next, and when a retry would be unsafe.
+
+It does no I/O. An operation is a generator that yields steps (`Attempt`, `Listen`, `Pause`), is
+sent the outcome of each, and returns its result. The `Executor` in connections.py performs the
+steps for both the blocking and the async client, and tests supply outcomes directly.
+"""
+
+from collections.abc import Generator
+from dataclasses import dataclass, replace
+from enum import Enum, auto
+from http import HTTPStatus
+from typing import TypeAlias, TypeVar
+from urllib.parse import urljoin, urlsplit
+
+from vard_http.client.compat import renamed_keywords
+from vard_http.client.errors import ClusterUnavailable, EtcdError, OutcomeUnknown
+from vard_http.client.model import Response, error_from_response
+from vard_http.client.requests import Call, Request
+from vard_http.client.transport.endpoints import Endpoints
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True)
+class Attempt:
+    """An Attempt is the step that sends `request` to `endpoint`.
+
+    `timeout` limits the wait for the response headers, in seconds; None means the client's timeout.
+    Credentials are sent only if the endpoint is `trusted`.
+    """
+
+    endpoint: str
+    request: Request
+    timeout: float | None = None
+    trusted: bool = True
+
+
+@dataclass(frozen=True, slots=True)
+class Pause:
+    """A Pause is the step that sleeps."""
+
+    seconds: float
+
+
+@dataclass(frozen=True, slots=True)
+class Failure:
+    """A Failure is the outcome of an attempt that got no complete response.
+
+    `sent` is False only if the server cannot have seen the whole request: there was no connection,
+    or it broke before the last byte was written.
+    """
+
+    reason: str
+    sent: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Open:
+    """Open is the outcome of a long poll (a request with `hold`) whose response has not ended yet.
+
+    The body of `head` is what has arrived since the previous outcome. The executor keeps one such
+    response open until it ends, a `Listen` finds it broken, or another long poll replaces it.
+    """
+
+    head: Response
+
+
+@dataclass(frozen=True, slots=True)
+class Listen:
+    """A Listen is the step that waits up to `seconds` for the open long poll to end."""
+
+    seconds: float
+
+
+Step: TypeAlias = Attempt | Listen | Pause
+Outcome: TypeAlias = Response | Failure | Open | None
+"""An Outcome is the result of a step. That of a Pause is None."""
+
+Operation: TypeAlias = Generator[Step, Outcome, T]
+
+
+class Decision(Enum):
+    """A Decision says how a call continues after an attempt."""
+
+    DONE = auto()
+    """The response is final, even if it is an error."""
+    FOLLOW = auto()
+    """The server did nothing and redirected the request."""
+    NEXT = auto()
+    """The request can safely be sent to another endpoint."""
+    UNKNOWN = auto()
+    """The request may have been applied, or may be yet, and must not be sent again."""
+
+
+_MAX_REDIRECTS = 5
+"""This allows one redirect to a cleaned path, one to another member, and a margin."""
+
+_REDIRECT_STATUSES = (301, 302, 307, 308)
+
+# With these causes of error 300, the server has rejected the request before proposing anything.
+_REJECTED_BEFORE_PROPOSAL = (
+    "etcdserver: too many requests",
+    "etcdserver: too many watchers",
+    "etcdserver: mvcc: database space exceeded",
+)
+
+
+def decide(outcome: Response | Failure, *, repeatable: bool, final: bool = False) -> Decision:
+    """Returns how a call continues after `outcome`.
+
+    "Request timed out" (error 300) is not a rejection: the proposal is in flight and may still
+    commit (v2 contract 11). A proxy's 502, 503 or 504 leaves the outcome just as open.
+    """
+    if isinstance(outcome, Failure):
+        return Decision.NEXT if repeatable or not outcome.sent else Decision.UNKNOWN
+    if outcome.status in _REDIRECT_STATUSES and "location" in outcome.headers:
+        return Decision.FOLLOW
+    if outcome.status < HTTPStatus.INTERNAL_SERVER_ERROR or final:
+        return Decision.DONE
+    error = error_from_response(outcome)
+    if isinstance(error, EtcdError) and error.cause in _REJECTED_BEFORE_PROPOSAL:
+        return Decision.DONE
+    return Decision.NEXT if repeatable else Decision.UNKNOWN
+
+
+def exchange(call: Call[T], endpoints: Endpoints, timeout: float | None = None) -> Operation[T]:
+    """Tries each endpoint once, until one gives a final response. Returns the call's result.
+
+    Raises the errors of `call.read`, OutcomeUnknown, and ClusterUnavailable if all endpoints fail.
+    """
+    errors: dict[str, str] = {}
+    timeout = call.timeout if timeout is None else timeout
+    order = endpoints.order() if call.endpoint is None else (endpoints.normalize(call.endpoint),)
+    for endpoint in order:
+        attempt = Attempt(endpoint, call.request, timeout)
+        outcome = yield from send_with_redirects(attempt, endpoints)
+        assert not isinstance(outcome, Open)
+        decision = decide(outcome, repeatable=call.request.repeatable, final=call.final)
+        if decision is Decision.DONE:
+            assert isinstance(outcome, Response)
+            if call.endpoint is None:
+                endpoints.prefer(endpoint)
+            return call.read(outcome)
+        if isinstance(outcome, Failure):
+            errors[endpoint] = outcome.reason
+        else:
+            errors[endpoint] = str(error_from_response(outcome))
+        endpoints.avoid(endpoint)
+        if decision is Decision.UNKNOWN:
+            raise OutcomeUnknown(errors)
+    raise ClusterUnavailable(errors)
+
+
+def send_with_redirects(
+    attempt: Attempt, endpoints: Endpoints
+) -> Operation[Response | Failure | Open]:
+    """Makes an attempt, follows its redirects, and returns the last outcome."""
+    for _ in range(_MAX_REDIRECTS):
+        outcome = yield attempt
+        assert outcome is not None
+        if isinstance(outcome, Open) or decide(outcome, repeatable=True) is not Decision.FOLLOW:
+            return outcome
+        assert isinstance(outcome, Response)
+        attempt = _redirected(attempt, outcome.headers["location"], endpoints)
+    return Failure(f"more than {_MAX_REDIRECTS} redirects", sent=False)
+
+
+class BodyReader:
+    """A BodyReader yields one endpoint's response body in pieces.
+
+    `timeout` limits the wait for each piece, in seconds. After the body ends, the client prefers
+    another endpoint. Raises ApiError if the request is rejected, and ClusterUnavailable if the
+    response is missing or incomplete.
+    """
+
+    @renamed_keywords(patience="timeout")
+    def __init__(
+        self, endpoints: Endpoints, endpoint: str, request: Request, timeout: float
+    ) -> None:
+        self._endpoints = endpoints
+        self._attempt = Attempt(endpoint, replace(request, hold=timeout, streamed=True))
+        self._outcome: Outcome = None
+
+    def start(self) -> Operation[None]:
+        self._outcome = yield self._attempt
+
+    def raise_if_rejected(self) -> None:
+        """Raises ApiError if the response that `start` received has an error status."""
+        if isinstance(self._outcome, Response) and self._outcome.status != HTTPStatus.OK:
+            raise error_from_response(self._outcome)
+
+    def next(self) -> Operation[bytes]:
+        assert self._attempt.request.hold is not None
+        outcome = self._outcome  # the first piece arrives together with the headers
+        if outcome is None:
+            outcome = yield Listen(self._attempt.request.hold)
+        self._outcome = None
+        if isinstance(outcome, Open) and outcome.head.body:
+            return outcome.head.body
+        endpoint = self._attempt.endpoint
+        self._endpoints.avoid(endpoint)
+        if not isinstance(outcome, Response):
+            reason = outcome.reason if isinstance(outcome, Failure) else "timed out"
+            raise ClusterUnavailable({endpoint: reason})
+        if outcome.status != HTTPStatus.OK:
+            raise error_from_response(outcome)
+        raise StopAsyncIteration
+
+
+def _redirected(attempt: Attempt, location: str, endpoints: Endpoints) -> Attempt:
+    """Returns the attempt for a redirect. Credentials go only to configured endpoints."""
+    parts = urlsplit(urljoin(attempt.endpoint + attempt.request.target, location))
+    origin = f"{parts.scheme}://{parts.netloc}"
+    target = parts._replace(scheme="", netloc="", fragment="").geturl() or "/"
+    request = replace(attempt.request, target=target)
+    return replace(attempt, endpoint=origin, request=request, trusted=origin in endpoints.urls)
+
+
+# Earlier releases used these names, and programs may still import them.
+ask = send_with_redirects
+Reading = BodyReader

@@ -1,0 +1,91 @@
+"""This module lists and changes the members through either API.
+
+Both APIs show the same members. So unless the user has chosen one, a request that finds v2 disabled
+is repeated through v3.
+"""
+
+from collections.abc import Callable, Container, Sequence
+from http import HTTPStatus
+from typing import Final, TypeVar
+
+from vard_http.client import ClientError, Member, cluster
+from vard_http.client.requests import Call
+from vard_http.client.v3 import maintenance
+from vard_http.ctl.output.console import CommandError, ExitCode, explain, is_v2_disabled
+from vard_http.ctl.session import V2, V3, Session
+
+T = TypeVar("T")
+
+_DETAILED_STATUSES: Final = (HTTPStatus.BAD_REQUEST, HTTPStatus.NOT_FOUND, HTTPStatus.CONFLICT)
+"""v2 responses with these statuses explain what is wrong with an ID or a URL."""
+
+
+class Membership:
+    """A Membership sends the requests of `vardctl member`. Its methods raise CommandError."""
+
+    def __init__(self, session: Session) -> None:
+        self._session = session
+        self._uses_v3 = session.options.api == V3
+
+    def members(self, error_prefix: str = "") -> Sequence[Member]:
+        """Returns the members."""
+        return self._call(
+            cluster.members,
+            lambda: maintenance.members().returning(tuple),
+            error_prefix=error_prefix,
+        )
+
+    def leader_id(self) -> str | None:
+        """Returns the leader's ID. During an election, v3 returns None and v2 fails."""
+
+        def v2_call() -> Call[str | None]:
+            return cluster.leader().returning(lambda leader: leader.id)
+
+        return self._call(v2_call, maintenance.leader_id, error_prefix="Failed to get leader:  ")
+
+    def add(self, peer_urls: Sequence[str]) -> Member:
+        """Adds a member and returns it."""
+        return self._call(
+            lambda: cluster.add_member(peer_urls),
+            lambda: maintenance.add_member(peer_urls),
+            _DETAILED_STATUSES,
+        )
+
+    def update(self, id: str, peer_urls: Sequence[str]) -> None:
+        """Changes a member's peer URLs."""
+        self._call(
+            lambda: cluster.update_member(id, peer_urls),
+            lambda: maintenance.update_member(id, peer_urls),
+            _DETAILED_STATUSES,
+        )
+
+    def remove(self, id: str) -> None:
+        """Removes a member."""
+        self._call(
+            lambda: cluster.remove_member(id),
+            lambda: maintenance.remove_member(id),
+            error_prefix=f"Received an error trying to remove member {id}: ",
+        )
+
+    def _call(
+        self,
+        v2_call: Callable[[], Call[T]],
+        v3_call: Callable[[], Call[T]],
+        detailed_statuses: Container[int] = (),
+        error_prefix: str = "",
+    ) -> T:
+        """Builds and sends one of the calls. See `Session.admin_call` for the other arguments."""
+        session = self._session
+        try:
+            if not self._uses_v3:
+                try:
+                    return session.admin_call(v2_call(), detailed_statuses, error_prefix)
+                except CommandError as error:
+                    if session.options.api == V2 or not is_v2_disabled(error.__cause__):
+                        raise
+                self._uses_v3 = True
+            return session.v3.call(v3_call())
+        except ClientError as error:
+            raise CommandError(ExitCode.BAD_ARGUMENTS, error_prefix + explain(error)) from error
+        except ValueError as error:  # a malformed ID
+            raise CommandError(ExitCode.BAD_ARGUMENTS, str(error)) from error

@@ -1,0 +1,43 @@
+"""This module implements `Locks` with the v2 API."""
+
+from vard_http.client import ApiError, Election, Lock
+from vard_http.ctl.api import needs_api
+from vard_http.ctl.apis.hints import v3_lock_hint
+from vard_http.ctl.apis.lock_api import Locks
+from vard_http.ctl.output.console import ExitCode, command_error, echo, echo_error
+from vard_http.ctl.session import V3
+
+
+class V2Locks(Locks):
+    """V2Locks keeps its queues in the hidden directories /_locks and /_elections."""
+
+    def lock(self, name: str, ttl: int) -> Lock:
+        return self._session.client.lock(_normalize_name(name), ttl=ttl)
+
+    def election(self, name: str, ttl: int) -> Election:
+        return self._session.client.election(_normalize_name(name), ttl=ttl)
+
+    def show(self, name: str) -> None:
+        try:
+            holder = self.lock(name, ttl=1).holder()  # the TTL is unused, as nothing is written
+        except ApiError:  # the server may have no v2 API
+            self._print_hint(name)
+            raise
+        echo(holder.value if holder else "-")
+        if holder is None:
+            self._print_hint(name)
+
+    def revoke(self, name: str, *, confirmed: bool) -> None:
+        raise needs_api(V3, "--revoke")
+
+    def _print_hint(self, name: str) -> None:
+        if hint := v3_lock_hint(self._session, name):
+            echo_error(hint)
+
+
+def _normalize_name(name: str) -> str:
+    """Removes redundant slashes from a lock or election name. Raises CommandError if invalid."""
+    segments = [segment for segment in name.split("/") if segment]
+    if not segments or "." in segments or ".." in segments:
+        raise command_error(ExitCode.BAD_ARGUMENTS, f"{name!r} is not a valid name")
+    return "/".join(segments)

@@ -1,0 +1,1 @@
+"""One module for each command or group. `main.SECTIONS` lists them and imports them on demand."""

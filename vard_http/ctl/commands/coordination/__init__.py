@@ -1,0 +1,1 @@
+"""Commands for locks, elections and leases."""

@@ -1,0 +1,90 @@
+"""This module implements `vardctl diff`, which compares keys with their values in the past."""
+
+import difflib
+import time
+from collections.abc import Iterator
+from contextlib import suppress
+from datetime import datetime
+from typing import Final, NamedTuple
+
+import click
+
+from vard_http.backup.tree import printable_path, text_of
+from vard_http.ctl.apis.backends import pass_keyspace
+from vard_http.ctl.apis.keyspace import Keyspace, KeyState, Moment
+from vard_http.ctl.completion import complete_key
+from vard_http.ctl.goflags import parse_seconds
+from vard_http.ctl.output.console import ExitCode, command_error, echo_error
+from vard_http.util.terminal import Styled, write
+
+_LINE_COLOURS: Final = {"+": "green", "-": "red"}
+
+
+class ChangedKey(NamedTuple):
+    """Holds a key whose value has changed. `old_value` is None if the key did not exist."""
+
+    key: bytes
+    old_value: bytes | None
+    current: KeyState
+
+
+@click.command()
+@click.argument("key_at_time", metavar="KEY@WHEN", shell_complete=complete_key)
+@pass_keyspace
+def diff(keyspace: Keyspace, key_at_time: str) -> None:
+    """Show how KEY and the keys below it have changed since WHEN.
+
+    WHEN is an index from `vardctl history`, a time such as 2026-12-24T18:00, or an age such as
+    1h30m.
+    """
+    key, when = split_key_at_time(key_at_time)
+    for changed in find_changed_keys(keyspace, key, when):
+        print_diff(changed.key, changed.old_value, changed.current.value, when, "now")
+
+
+def split_key_at_time(argument: str) -> tuple[str, str]:
+    """Splits KEY@WHEN at its last `@`. Raises CommandError if either side is empty."""
+    key, _, when = argument.rpartition("@")
+    if not (key and when):
+        raise command_error(ExitCode.BAD_ARGUMENTS, "expected KEY@INDEX, KEY@TIME or KEY@1h")
+    return key, when
+
+
+def find_changed_keys(keyspace: Keyspace, key: str, when: str) -> Iterator[ChangedKey]:
+    """Yields the keys at or below `key` that had another value at `when`. Raises CommandError."""
+    old_values = keyspace.values_at(key, _parse_when(when))
+    if not old_values and (hint := keyspace.miss_hint(key)):
+        echo_error(f"Nothing has changed in {keyspace.name}{hint}")
+    for path, old_value in old_values.items():
+        current = keyspace.read(text_of(path))
+        if current.value != old_value:
+            yield ChangedKey(path, old_value, current)
+
+
+def _parse_when(when: str) -> Moment:
+    """Parses an index, a time or an age. Raises CommandError."""
+    if when.isascii() and when.isdigit():
+        return Moment(revision=int(when))
+    with suppress(ValueError):
+        return Moment(at=datetime.fromisoformat(when).timestamp())
+    with suppress(ValueError):
+        return Moment(at=time.time() - parse_seconds(when))
+    raise command_error(ExitCode.BAD_ARGUMENTS, f"{when!r} is not an index, a time or a duration")
+
+
+def print_diff(
+    key: bytes, old: bytes | None, new: bytes | None, old_label: str, new_label: str
+) -> None:
+    """Prints the difference between two values in the format of `diff -u`."""
+    old_name, old_lines = _diff_side(key, old, old_label)
+    new_name, new_lines = _diff_side(key, new, new_label)
+    for line in difflib.unified_diff(old_lines, new_lines, old_name, new_name, lineterm=""):
+        is_header = line.startswith(("+++", "---"))
+        write(Styled(line, None if is_header else _LINE_COLOURS.get(line[:1])))
+
+
+def _diff_side(key: bytes, value: bytes | None, label: str) -> tuple[str, list[str]]:
+    """Returns the file name and the lines for one side of a diff."""
+    if value is None:
+        return "/dev/null", []
+    return f"{printable_path(key)}@{label}", text_of(value).split("\n")

@@ -1,0 +1,98 @@
+"""This module implements `vardctl history`, which lists the recorded changes of a key."""
+
+from typing import Any, Final
+
+import click
+
+from vard_http.backup.tree import printable_path
+from vard_http.client.history import Change
+from vard_http.client.requests import raw
+from vard_http.ctl.apis.backends import pass_keyspace
+from vard_http.ctl.apis.keyspace import Keyspace
+from vard_http.ctl.commands.data.purge import purge
+from vard_http.ctl.completion import complete_key
+from vard_http.ctl.output.console import ExitCode, command_error, echo, echo_json
+from vard_http.ctl.output.formatting import encode_field, format_table, format_time
+from vard_http.ctl.output.objects import preview
+from vard_http.ctl.session import Session, pass_session
+
+_HEADER: Final = ("INDEX", "WHEN", "BY", "CHANGE", "VALUE")
+_VALUE_COLUMNS: Final = 60
+
+
+class HistoryCommand(click.Command):
+    """Dispatches `history purge` to its own command, and treats any other argument as a key.
+
+    `purge` is a key too if one of `history`'s own options is present.
+    """
+
+    def make_context(
+        self,
+        info_name: str | None,
+        args: list[str],
+        parent: click.Context | None = None,
+        **extra: Any,
+    ) -> click.Context:
+        flags = tuple(name for param in self.params for name in param.opts if name.startswith("-"))
+        if args[:1] == ["purge"] and not any(argument.startswith(flags) for argument in args):
+            return purge.make_context(f"{info_name} purge", args[1:], parent, **extra)
+        return super().make_context(info_name, args, parent, **extra)
+
+
+@click.command(cls=HistoryCommand)
+@click.argument("key", shell_complete=complete_key)
+@click.option(
+    "-n",
+    "count",
+    type=click.IntRange(min=1),
+    metavar="N",
+    default=20,
+    help="Number of changes to show. [default: 20]",
+)
+@pass_keyspace
+@pass_session
+def history(session: Session, keyspace: Keyspace, key: str, count: int) -> None:
+    """Show who changed KEY, when, and to what, newest first.
+
+    With `-o json`, values are not shortened. `diff` and `restore` accept an index from this list as
+    KEY@INDEX.
+
+    See `vardctl history purge --help` for how to delete history.
+    """
+    recent = _fetch_changes(keyspace, key, count)
+    if not recent:
+        name = printable_path(raw(keyspace.normalize(key)))
+        reason = f"no history for {name}{keyspace.miss_hint(key)}"
+        raise command_error(ExitCode.SERVER_ERROR, reason)
+    if session.wants_json():
+        for change in recent:
+            record = change._asdict()
+            if change.value is not None:
+                record |= encode_field("value", record.pop("value"))
+            echo_json(record, ensure_ascii=False)
+        return
+    echo(format_table(_HEADER, [_table_row(change) for change in recent]))
+
+
+def _fetch_changes(keyspace: Keyspace, key: str, count: int) -> list[Change]:
+    """Returns up to `count` changes, newest first. The server sends them in pages."""
+    fetched: list[Change] = []
+    before = None
+    while len(fetched) < count:
+        page = keyspace.changes(key, before)
+        if not page:
+            break
+        fetched += page
+        before = page[-1].revision
+    return fetched[:count]
+
+
+def _table_row(change: Change) -> tuple[str, ...]:
+    if change.at:
+        when = format_time(change.at)
+        author = change.by or "the cluster"  # no client is involved when a TTL expires
+    else:
+        when = "earlier"
+        author = change.by or ""
+    value = "" if change.value is None else preview(change.value, _VALUE_COLUMNS)
+    return str(change.revision), when, printable_path(author.encode()), change.action, value

@@ -1,0 +1,1 @@
+"""Commands that observe or measure a cluster."""

@@ -1,0 +1,1 @@
+"""Membership: joining, announcing this member, and checking and proposing changes."""

@@ -1,0 +1,110 @@
+"""This module validates forwarded proposals and membership changes before they enter the log.
+
+An entry that members cannot apply would stop all of them, so the check has to come first.
+"""
+
+from collections import deque
+from collections.abc import Callable, Sequence
+
+import msgspec
+
+from vard_http.raft import (
+    CONFIGURATION,
+    NORMAL,
+    Change,
+    Proposal,
+    Propose,
+    Raft,
+    decode_change,
+    encode_change,
+)
+from vard_http.replica.cluster.membership import filter_admissible
+from vard_http.replica.leadership import Leadership
+from vard_http.statemachine import (
+    REQUEST_NUMBER_BYTES,
+    Machine,
+    UnknownCommand,
+    decode_change_context,
+)
+from vard_http.util.logger import Logger
+
+log = Logger("node")
+
+
+class Admission:
+    """Admits only commands that every member can apply, and membership changes that are not stale.
+
+    Proposals that peers forward during an election are held for up to `hold_seconds`. After that
+    they are dropped, and the member that forwarded them times them out.
+    """
+
+    def __init__(
+        self,
+        *,
+        me: int,
+        raft: Raft,
+        machine: Machine,
+        leadership: Leadership,
+        schedule: Callable[[], None],
+        hold_seconds: float,
+    ) -> None:
+        self._me = me
+        self._raft = raft
+        self._machine = machine
+        self._leadership = leadership
+        self._schedule = schedule
+        self._hold_seconds = hold_seconds
+        self.changes: list[Proposal] = []
+        """This member's own membership changes wait here for the next `flush`."""
+        self.forwarded: deque[tuple[float, Propose]] = deque()
+        """Proposals of peers wait here for a leader, each with the time of its arrival."""
+
+    def propose_change(self, change: Change) -> None:
+        """Queues a membership change. It is dropped if no leader can accept it right away."""
+        self.changes.append(Proposal(CONFIGURATION, encode_change(change)))
+        self._schedule()
+
+    def receive(self, source: int, message: Propose, now: float) -> None:
+        """Handles proposals that the peer `source` has forwarded, and drops the invalid ones."""
+        proposals = [proposal for proposal in message.proposals if self._is_valid(proposal)]
+        if len(proposals) < len(message.proposals):
+            log.warning("dropped an invalid proposal from a peer", peer=f"{source:x}")
+        message = Propose(tuple(self._filter_admissible(proposals)))
+        if self._raft.accepts_proposals:
+            self._raft.step(source, message)
+        else:
+            self.forwarded.append((now, message))
+
+    def flush(self, now: float) -> None:
+        """Passes the queued proposals and changes to the Raft core if the leader is reachable."""
+        forwarded = self.forwarded
+        while forwarded and now - forwarded[0][0] > self._hold_seconds:
+            forwarded.popleft()
+        reachable = self._leadership.leader_reachable
+        while forwarded and reachable:
+            _, message = forwarded.popleft()
+            self._raft.step(self._me, message)
+        if self.changes:
+            if reachable:
+                self._raft.propose(self._filter_admissible(self.changes))
+            # Reconfiguration validates and proposes a dropped change again.
+            self.changes = []
+
+    def _is_valid(self, proposal: Proposal) -> bool:
+        """Returns whether `proposal` is a well-formed command or membership change."""
+        try:
+            if proposal.kind == NORMAL:
+                self._machine.check(proposal.data[REQUEST_NUMBER_BYTES:])
+            else:
+                decode_change_context(decode_change(proposal.data).context)
+        except (UnknownCommand, ValueError, msgspec.MsgspecError, RecursionError):
+            return False
+        return proposal.kind in (NORMAL, CONFIGURATION)
+
+    def _filter_admissible(self, proposals: Sequence[Proposal]) -> Sequence[Proposal]:
+        """Returns the proposals that a leader may append. A follower leaves this to the leader."""
+        if not self._raft.is_leader or all(proposal.kind == NORMAL for proposal in proposals):
+            return proposals
+        # Raft allows one membership change at a time.
+        basis = None if self._raft.change_pending else self._machine.cluster.changed_at
+        return filter_admissible(proposals, basis, self._raft.is_in_sync)

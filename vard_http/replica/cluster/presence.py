@@ -1,0 +1,115 @@
+"""This module announces this member to the cluster and reacts to membership changes.
+
+It publishes the member's name and client URLs through the log, updates the peer transport when the
+membership changes, and shuts the member down after its removal.
+"""
+
+import asyncio
+from collections.abc import Callable
+from typing import Final
+
+from vard_http.peer import Transport
+from vard_http.raft import Raft
+from vard_http.replica.clock import Clock
+from vard_http.replica.cluster.reconfiguration import Reconfiguration
+from vard_http.replica.cycle.scheduler import CycleScheduler
+from vard_http.replica.errors import DiskFull, ReplicaError
+from vard_http.replica.metrics import Traffic
+from vard_http.replica.requests.proposals import Proposals
+from vard_http.replica.settings import ReplicaSettings
+from vard_http.statemachine import Machine
+from vard_http.util.logger import Logger
+
+log = Logger("node")
+
+REMOVAL_GRACE_SECONDS: Final = 1.0
+"""As in etcd, a removed member keeps running for this long to finish the requests in flight."""
+
+FULL_DISK_RETRY_SECONDS: Final = 0.5
+
+
+class Presence:
+    """Publishes this member, and keeps the transport in sync with the state machine's members."""
+
+    def __init__(
+        self,
+        *,
+        me: int,
+        settings: ReplicaSettings,
+        clock: Clock,
+        raft: Raft,
+        machine: Machine,
+        transport: Transport,
+        traffic: Traffic,
+        scheduler: CycleScheduler,
+        proposals: Proposals,
+        reconfiguration: Reconfiguration,
+        get_applied: Callable[[], int],
+        finished: asyncio.Future[None],
+    ) -> None:
+        """`get_applied` returns the applied index. `finished` is completed after a removal."""
+        self._me = me
+        self._settings = settings
+        self._clock = clock
+        self._raft = raft
+        self._machine = machine
+        self._transport = transport
+        self._traffic = traffic
+        self._scheduler = scheduler
+        self._proposals = proposals
+        self._reconfiguration = reconfiguration
+        self._get_applied = get_applied
+        self._finished = finished
+        self._loop = asyncio.get_running_loop()
+        self.published: asyncio.Future[None] = self._loop.create_future()
+        """This completes when the cluster has recorded this member's name and client URLs.
+
+        It also completes if this member is the only voter and its disk is too full to record them.
+        """
+        self.known_cluster = machine.cluster
+        """This is the membership that `update_peers` saw last."""
+
+    def publish(self) -> None:
+        """Proposes this member's name and client URLs, and retries until they are applied."""
+        settings = self._settings
+        command = self._machine.publish_command(
+            self._clock.time_ns(), self._me, settings.name, settings.client_urls
+        )
+        self._proposals.propose(command, self._on_published)
+
+    def _on_published(self, outcome: object) -> None:
+        if isinstance(outcome, DiskFull):
+            self._loop.call_later(FULL_DISK_RETRY_SECONDS, self.publish)
+            # The only voter has the latest state without a write, so it can serve reads.
+            is_current = self._raft.is_leader and self._get_applied() >= self._raft.commit_index
+            if is_current and not self.published.done():
+                self.published.set_result(None)
+        elif isinstance(outcome, ReplicaError):
+            log.warning("publishing failed", cause=str(outcome))
+            self.publish()
+        elif not self.published.done():
+            self.published.set_result(None)
+
+    def update_peers(self) -> None:
+        """Gives the transport the current members, and schedules the exit of a removed member."""
+        cluster = self._machine.cluster
+        self.known_cluster = cluster
+        self._traffic.retain_members(cluster.members)
+        peer_urls = {member.id: member.peer_urls for member in cluster.members.values()}
+        self._transport.set_peers(peer_urls, cluster.removed)
+        if self._me in cluster.removed:
+            self._loop.call_later(REMOVAL_GRACE_SECONDS, self.leave)
+        # The change may make a command due, such as the one that sets the cluster version.
+        self._scheduler.schedule_leader_tick()
+
+    def on_removed(self) -> None:
+        """Handles a peer's report that this member was removed; the entry may never arrive here."""
+        self._reconfiguration.on_removed()
+        self._loop.call_later(REMOVAL_GRACE_SECONDS, self.leave)
+
+    def leave(self) -> None:
+        """Logs etcd's messages for a removed member, and signals that the replica has finished."""
+        if not self._finished.done():
+            log.error("the member has been permanently removed from the cluster")
+            log.info("the data-dir used by this member must be removed.")
+            self._finished.set_result(None)

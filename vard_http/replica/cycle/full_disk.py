@@ -1,0 +1,190 @@
+"""This module keeps a member running from the moment its disk is full until a write succeeds.
+
+The failed write was rolled back, so it can be retried. The first retry is immediate and follows a
+checkpoint, which lets SQLite's write-ahead log reuse its file. If that retry also fails, the member
+behaves as follows:
+
+| | the only voter | a member of a larger cluster |
+| --- | --- | --- |
+| Raft core | is not stepped; stays leader | is not stepped; stops leading or following |
+| peer messages | are dropped | are dropped; the leader resends them later |
+| writes | fail with DiskFull | fail with DiskFull |
+| linearizable reads | are served | fail with DiskFull |
+| other reads | are served | are served from the member's current state |
+
+Reads can use the storage between two retries. The entries of the failed write stay in the core's
+log, so a client that received an error may see its write take effect later, as after a timeout.
+"""
+
+import math
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from vard_http.peer import Transport
+from vard_http.raft import Raft, ReadState, Ready, suspension
+from vard_http.replica.callbacks import run_callback
+from vard_http.replica.clock import Clock
+from vard_http.replica.cluster.admission import Admission
+from vard_http.replica.cycle.ready_handler import ReplicaReadyHandler
+from vard_http.replica.disk.quota import Quota
+from vard_http.replica.disk.writer import StorageWriter
+from vard_http.replica.errors import DiskFull
+from vard_http.replica.leadership import Leadership
+from vard_http.replica.metrics import Metrics
+from vard_http.replica.requests.proposals import Proposals
+from vard_http.replica.requests.reads import READ_BATCH_SECONDS, LinearizableReads
+from vard_http.storage import Storage, StorageFull
+from vard_http.util.logger import Logger
+
+log = Logger("node")
+
+RETRY_SECONDS: Final = 0.5
+
+RecoveredCallback = Callable[[Ready | None, float, BaseException | None], None]
+"""A RecoveredCallback receives the retried Ready, the seconds for which the disk was full, and
+None if the write has succeeded or else the fatal error that ended the retries."""
+
+
+class FullDiskHandler:
+    """A FullDiskHandler replaces the normal Ready cycle while it is `active`."""
+
+    def __init__(
+        self,
+        *,
+        clock: Clock,
+        raft: Raft,
+        storage: Storage,
+        writer: StorageWriter,
+        quota: Quota,
+        transport: Transport,
+        metrics: Metrics,
+        leadership: Leadership,
+        admission: Admission,
+        proposals: Proposals,
+        reads: LinearizableReads,
+        handler: ReplicaReadyHandler,
+        wake: Callable[[], None],
+    ) -> None:
+        """`wake` requests a call of `run_cycle`, even if a cycle was requested during a write."""
+        self.active = False
+        self.since: float | None = None
+        """This is the monotonic() time at which the disk was found full, or None if it is not."""
+        self.next_attempt = 0.0
+        self._clock = clock
+        self._raft = raft
+        self._storage = storage
+        self._writer = writer
+        self._quota = quota
+        self._transport = transport
+        self._metrics = metrics
+        self._leadership = leadership
+        self._admission = admission
+        self._proposals = proposals
+        self._reads = reads
+        self._handler = handler
+        self._wake = wake
+        self._ready: Ready | None = None
+        self._on_recovered: RecoveredCallback = lambda ready, seconds, error: None
+
+    def recover(self, ready: Ready | None, on_recovered: RecoveredCallback) -> None:
+        """Retries a write that raised StorageFull, and calls `on_recovered` when retrying ends.
+
+        `ready` is None if the write was not that of a Ready, for example a slice of a snapshot.
+        """
+        self.active = True
+        self._ready = ready
+        self._on_recovered = on_recovered
+        self._retry_write()
+
+    def run_cycle(self, now: float) -> None:
+        """Completes or fails all waiting requests, and retries the write if a retry is due."""
+        handler = self._handler
+        if handler.unapplied:
+            handler.apply_pending()
+        if handler.unapplied and not handler.pending_snapshot:
+            self._wake()  # A long command has more slices.
+        self._admission.changes.clear()
+        for proposal in self._proposals.pop_expired(math.inf):
+            self._metrics.proposals_failed += 1
+            run_callback(proposal.done, DiskFull())
+        self._serve_reads(now)
+        if now >= self.next_attempt:
+            self._retry_write()
+
+    def stop(self) -> None:
+        """Stops retrying. The result of a retry that is in progress is ignored."""
+        self.active = False
+
+    def _serve_reads(self, now: float) -> None:
+        """Serves the waiting linearizable reads on the only voter, and fails them elsewhere."""
+        reads = self._reads
+        if not self._raft.is_leader:
+            for read in list(reads.pop_expired(math.inf)):
+                self._metrics.reads_failed += 1
+                run_callback(read.done, DiskFull())
+            return
+        # A member that still leads here is the only voter. Nothing can be committed without it,
+        # so its commit index is current and needs no confirmation by a quorum.
+        for context in list(reads.contexts_to_request(now + READ_BATCH_SECONDS, math.inf)):
+            reads.confirm(ReadState(context, self._raft.commit_index))
+        for read in list(reads.pop_ready(self._handler.applied)):
+            run_callback(read.done, None)
+
+    def _retry_write(self) -> None:
+        self._writer.run(partial(self._write, self._ready), self._on_retry_done)
+
+    def _write(self, ready: Ready | None) -> None:
+        self._storage.checkpoint()
+        if ready is not None:
+            self._writer.persist(ready)
+
+    def _on_retry_done(self, error: BaseException | None) -> None:
+        if not self.active:
+            return
+        try:
+            if error is None:
+                error = self._handler.resume_install()
+            if isinstance(error, StorageFull):
+                self._wait_for_space(error)
+                return
+        except Exception as failure:
+            error = failure
+        seconds = 0.0
+        # `since` is still None if the immediate retry has succeeded.
+        if error is None and self.since is not None:
+            seconds = self._clock.monotonic() - self.since
+            self._quota.disk_full = False
+            log.info("disk space is available again: resuming", seconds=round(seconds, 1))
+        ready = self._ready
+        self._ready = None
+        self.active = False
+        self.since = None
+        self._on_recovered(ready, seconds, error)
+
+    def _wait_for_space(self, error: StorageFull) -> None:
+        """Sets the time of the next retry. After the first failure it also suspends the member."""
+        now = self._clock.monotonic()
+        self.next_attempt = now + RETRY_SECONDS
+        if self.since is None:
+            self.since = now
+            self._quota.disk_full = True
+            log.error("the disk is full: suspending writes until space is freed", cause=str(error))
+            self._suspend()
+        self._wake()
+
+    def _suspend(self) -> None:
+        """Withdraws the member from the cluster, or prepares the only voter to serve reads."""
+        state = self._raft.state
+        if suspension.leads_alone(state):
+            # After a restart, the tail of the log is not yet known to be committed, but reads
+            # must see it. The entries are taken from the Ready so that they are applied once.
+            committed = []
+            if self._ready is not None:
+                committed = self._ready.committed
+                self._ready.committed = []
+            self._handler.apply([*committed, *suspension.commit_alone(state)])
+        else:
+            self._transport.send(suspension.withdraw(state))
+        if state.leader_id != self._leadership.leader:
+            self._leadership.record_change()

@@ -1,0 +1,200 @@
+"""This module implements the steps of the Ready cycle (see ready.py) for a real server.
+
+It sends messages through the peer transport, persists through the storage writer, applies committed
+entries to the state machine, and passes each outcome to the client that is waiting for it.
+"""
+
+from collections import deque
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from vard_http.peer import Transport
+from vard_http.raft import CONFIGURATION, NORMAL, Raft, Ready, decode_data
+from vard_http.raft.log import data_bytes
+from vard_http.raft.messages import AnyMessage, Entry, InstallSnapshot, ReadState, SnapshotMeta
+from vard_http.replica.callbacks import run_callback
+from vard_http.replica.clock import Clock
+from vard_http.replica.cluster.presence import Presence
+from vard_http.replica.cluster.reconfiguration import Reconfiguration
+from vard_http.replica.disk.snapshotter import Snapshotter
+from vard_http.replica.disk.writer import StorageWriter, WrittenCallback
+from vard_http.replica.metrics import Metrics, Traffic
+from vard_http.replica.requests.proposals import Proposals
+from vard_http.replica.requests.reads import LinearizableReads
+from vard_http.statemachine import REQUEST_NUMBER_BYTES, UNFINISHED, Machine
+from vard_http.storage import Storage, StorageFull
+from vard_http.util.logger import Logger
+
+log = Logger("node")
+
+SNAPSHOT_BYTES_PER_LOG_BYTE: Final = 2
+"""A snapshot is sent this much faster than the log grows, if its receiver keeps up.
+
+The leader retains all that is written during a transfer, and the receiver has to apply it.
+"""
+
+
+class ReplicaReadyHandler:
+    """A ReplicaReadyHandler is the server's `ready.ReadyHandler`, which documents the steps."""
+
+    def __init__(
+        self,
+        *,
+        applied: int,
+        clock: Clock,
+        raft: Raft,
+        machine: Machine,
+        storage: Storage,
+        writer: StorageWriter,
+        snapshotter: Snapshotter,
+        transport: Transport,
+        traffic: Traffic,
+        metrics: Metrics,
+        slow_apply_seconds: float,
+        proposals: Proposals,
+        reads: LinearizableReads,
+        presence: Presence,
+        reconfiguration: Reconfiguration,
+    ) -> None:
+        self.applied = applied
+        """This is the index of the last entry that the state machine has applied."""
+        self.unapplied: deque[Entry] = deque()
+        """Committed entries wait here while a long command is applied in slices."""
+        self.pending_snapshot: SnapshotMeta | None = None
+        """A received snapshot waits here if the disk is too full to restore it.
+
+        No entry is applied until it has been restored.
+        """
+        self._clock = clock
+        self._raft = raft
+        self._machine = machine
+        self._storage = storage
+        self._writer = writer
+        self._snapshotter = snapshotter
+        self._transport = transport
+        self._traffic = traffic
+        self._metrics = metrics
+        self._slow_apply_seconds = slow_apply_seconds
+        self._apply_seconds = 0.0
+        """The slices of the entry that is being applied have taken this long so far."""
+        self._proposals = proposals
+        self._reads = reads
+        self._presence = presence
+        self._reconfiguration = reconfiguration
+        self._new_entries: Sequence[Entry] = ()
+        """These are the entries of the current Ready."""
+        self._on_written: WrittenCallback = lambda ready, error: None
+
+    def register_written_callback(self, on_written: WrittenCallback) -> None:
+        """Sets the function that resumes a cycle after a write. The Raft loop registers it."""
+        self._on_written = on_written
+
+    def replicate(self, appends: Sequence[tuple[int, AnyMessage]]) -> None:
+        self._traffic.send(self._transport, appends, self._clock.monotonic())
+
+    def write(self, ready: Ready) -> bool:
+        self._new_entries = ready.entries
+        return self._writer.write(ready, self._on_written)
+
+    def send(self, messages: Sequence[tuple[int, AnyMessage]]) -> None:
+        outgoing: list[tuple[int, AnyMessage]] = []
+        for to, message in messages:
+            if type(message) is InstallSnapshot:
+                outgoing += [(to, chunk) for chunk in self._filled_chunks(to, message)]
+            else:
+                outgoing.append((to, message))
+        self._transport.send(outgoing)
+
+    def _filled_chunks(self, to: int, first: InstallSnapshot) -> Iterator[InstallSnapshot]:
+        """Yields `first` with its data, and further chunks if the log has just grown by more.
+
+        It restarts the transfer if a chunk is no longer available.
+        """
+        sender = self._snapshotter.sender
+        remaining = SNAPSHOT_BYTES_PER_LOG_BYTE * data_bytes(self._new_entries)
+        message: InstallSnapshot | None = first
+        while message is not None:
+            chunk = sender.chunk(to, message.meta, message.chunk, self._clock.monotonic())
+            if chunk is None:
+                self._raft.restart_snapshot_transfer(to)
+                return
+            data, is_last = chunk
+            yield self._raft.fill_chunk(to, message, data, is_last, sender.transfer_number(to))
+            remaining -= len(data)
+            message = self._raft.next_snapshot_chunk(to) if remaining > 0 else None
+
+    def install(self, meta: SnapshotMeta) -> None:
+        self.unapplied.clear()  # The snapshot covers these entries.
+        self._snapshotter.abandon()
+        self.pending_snapshot = meta
+        self.resume_install()
+
+    def resume_install(self) -> StorageFull | None:
+        """Restores the state machine from `pending_snapshot`, if there is one.
+
+        Returns the error if the disk is full. The snapshot then stays pending.
+        """
+        meta = self.pending_snapshot
+        if meta is None:
+            return None
+        try:
+            self._machine.restore(self._storage.read_snapshot(meta))
+        except StorageFull as error:
+            return error
+        self.applied = meta.index
+        self.pending_snapshot = None
+        self._presence.update_peers()
+        self._reconfiguration.on_snapshot_installed()
+        log.info("snapshot installed", index=meta.index)
+        return None
+
+    def apply(self, entries: Sequence[Entry]) -> None:
+        self.unapplied.extend(entries)
+        self.apply_pending()
+
+    def apply_pending(self) -> None:
+        """Applies the `unapplied` entries, and passes each outcome to its waiting proposer.
+
+        A long command is applied one slice per call, and the next cycle continues it.
+        """
+        if self.pending_snapshot is not None:
+            return
+        machine = self._machine
+        committed = self.unapplied
+        pending = self._proposals.pending
+        decode = machine.decode
+        monotonic = self._clock.monotonic
+        while committed:
+            entry = committed[0]
+            if entry.kind == NORMAL:
+                data = entry.data
+                number = data[:REQUEST_NUMBER_BYTES]
+                proposal = pending.get(number)
+                # A command that was proposed here is still in memory and needs no decoding.
+                command = proposal.command if proposal else decode(data[REQUEST_NUMBER_BYTES:])
+                started = monotonic()
+                outcome = machine.apply(entry.index, command)
+                self._apply_seconds += monotonic() - started
+                if outcome is UNFINISHED:
+                    break
+                if self._apply_seconds > self._slow_apply_seconds:
+                    self._metrics.slow_applies += 1
+                    now = monotonic()
+                    self._metrics.applying.add(now - self._apply_seconds, now)
+                self._apply_seconds = 0.0
+                self.applied = entry.index
+                if proposal is not None:
+                    run_callback(pending.pop(number).done, outcome)
+            else:
+                if entry.kind == CONFIGURATION:
+                    change = decode_data(entry.data).change
+                    machine.reconfigure(entry.index, change)
+                    self._reconfiguration.on_applied(change)
+                self.applied = entry.index
+            committed.popleft()
+        # The machine replaces its Cluster object whenever the members change.
+        if machine.cluster is not self._presence.known_cluster:
+            self._presence.update_peers()
+
+    def confirm(self, state: ReadState) -> None:
+        self._reads.confirm(state)

@@ -1,0 +1,162 @@
+"""This module supplies the chunks of the snapshots that a leader sends to followers.
+
+A stored snapshot omits the state that is already persistent, mainly the v3 rows. For a follower,
+that state is streamed after the stored chunks, as of the moment when its first chunk is sent. It is
+therefore newer than the snapshot's index, and it skips the entries that it already covers. A
+restarted transfer reads a still newer state. So each transfer has its own number, which the
+follower uses to keep their chunks apart.
+
+| requested chunk | source |
+| --- | --- |
+| one of the stored chunks | the storage |
+| one that was sent recently | a buffer in memory, since the follower may request it again |
+| the next one | the state machine |
+| any other | none: the follower restarts with the first chunk of the newest snapshot |
+
+Rows cannot be deleted while a transfer reads them. So a transfer is dropped if the follower
+requests no new chunk for TRANSFER_IDLE_TIMEOUT_SECONDS.
+
+The follower then needs the log from the snapshot on, however much has been written meanwhile. The
+leader retains that log on disk for as long as the follower makes progress; see `entries_needed`.
+
+A row is the stored form of one change of one v3 key (statemachine/mvcc/keys/rows.py).
+"""
+
+from collections import deque
+from collections.abc import Iterator
+from itertools import count
+from typing import Final
+
+import msgspec
+
+from vard_http.raft import Raft, SnapshotMeta
+from vard_http.statemachine import Machine
+from vard_http.storage import Storage
+
+TRANSFER_IDLE_TIMEOUT_SECONDS: Final = 60.0
+
+SLOWEST_INSTALL_BYTES_PER_SECOND: Final = 4 << 20
+"""A follower is silent while it installs a snapshot, so the timeout grows with the size."""
+
+RESEND_BUFFER_BYTES: Final = 16 << 20
+"""This many sent bytes stay in memory. It must exceed `raft.Settings.max_inflight_bytes`."""
+
+
+class _Transfer(msgspec.Struct):
+    """A _Transfer tracks the sending of the snapshot at `index` to one follower."""
+
+    number: int
+    index: int
+    progressed_at: float
+    end: int = 0
+    """This is the number of the first chunk that has never been sent."""
+    remaining: Iterator[bytes] = iter(())
+    """This yields the state machine's chunks that follow `next`."""
+    next: bytes | None = None
+    """This chunk is read ahead, to find out whether the one before it is the last."""
+    recent: deque[bytes] = msgspec.field(default_factory=deque)
+    """These are the most recently sent chunks of the state machine, oldest first."""
+    recent_bytes: int = 0
+    total_bytes: int = 0
+    match_index: int = 0
+    """The follower had acknowledged this entry at the last check."""
+
+    def advance(self, chunk: bytes) -> None:
+        """Moves `chunk` into the resend buffer, and reads the following chunk ahead."""
+        self.recent.append(chunk)
+        self.recent_bytes += len(chunk)
+        self.total_bytes += len(chunk)
+        while self.recent_bytes > RESEND_BUFFER_BYTES and len(self.recent) > 1:
+            self.recent_bytes -= len(self.recent.popleft())
+        self.next = next(self.remaining, None)
+
+
+class SnapshotSender:
+    """A SnapshotSender tracks one snapshot transfer per follower."""
+
+    def __init__(self, storage: Storage, machine: Machine) -> None:
+        self._storage = storage
+        self._machine = machine
+        self._transfers: dict[int, _Transfer] = {}
+        self._numbers = count(1)
+
+    def chunk(
+        self, to: int, meta: SnapshotMeta, number: int, now: float
+    ) -> tuple[bytes, bool] | None:
+        """Returns chunk `number` for the follower `to`, and whether it is the last one.
+
+        Returns None if the chunk is unavailable and the transfer has to restart.
+        """
+        # Chunk 0 starts a new transfer.
+        if not number:
+            self._transfers[to] = _Transfer(next(self._numbers), meta.index, now)
+        transfer = self._transfers.get(to)
+        stored_count = self._storage.snapshot_chunk_count(meta.index)
+        if transfer is None or transfer.index != meta.index or stored_count is None:
+            return None
+        if number > transfer.end:
+            return None
+        is_new = number == transfer.end
+        if is_new:
+            transfer.end = number + 1
+            transfer.progressed_at = now
+        if number < stored_count:
+            data = self._storage.snapshot_chunk(meta.index, number)
+            assert data is not None
+            transfer.total_bytes += len(data)
+            return data, number == stored_count - 1 and self._ends_snapshot(data)
+        if is_new:
+            if number == stored_count:
+                # The stored chunks have been sent, and the persistent state follows.
+                transfer.remaining = self._machine.freeze_persistent()
+                transfer.next = next(transfer.remaining, None)
+            if transfer.next is None:
+                return None
+            transfer.advance(transfer.next)
+        # The distance is 1 for the newest chunk in the resend buffer.
+        distance = transfer.end - number
+        if distance > len(transfer.recent):
+            return None
+        return transfer.recent[-distance], distance == 1 and transfer.next is None
+
+    def transfer_number(self, to: int) -> int:
+        """Returns the number of the transfer from which `chunk` has just served follower `to`."""
+        return self._transfers[to].number
+
+    def _ends_snapshot(self, last: bytes) -> bool:
+        """Returns whether no persistent state has to follow the `last` stored chunk."""
+        return (
+            self._machine.is_persistent_chunk(last)
+            or next(self._machine.freeze_persistent(), None) is None
+        )
+
+    def entries_needed(self, raft: Raft, index: int) -> int:
+        """Returns how many entries up to `index` the slowest recent snapshot receiver needs."""
+        # A follower that never got past the first chunk may be down, so it holds back no log.
+        snapshot_indexes = {
+            to: transfer.index for to, transfer in self._transfers.items() if transfer.end > 1
+        }
+        progress = raft.state.progress
+        reached = (
+            max(snapshot_indexes[to], progress[to].match_index)
+            for to in snapshot_indexes.keys() & progress
+        )
+        lowest = min(reached, default=index)
+        # The next message also names the term of the last entry that the follower has.
+        return index - lowest + 1 if lowest < index else 0
+
+    def expire_idle(self, raft: Raft, now: float) -> None:
+        """Drops the transfers whose followers have stopped making progress or have caught up."""
+        state = raft.state
+        for to, transfer in list(self._transfers.items()):
+            progress = state.progress.get(to)
+            timeout = TRANSFER_IDLE_TIMEOUT_SECONDS
+            if progress is not None and progress.snapshot is not None:
+                if transfer.next is None:
+                    timeout += transfer.total_bytes / SLOWEST_INSTALL_BYTES_PER_SECOND
+            elif progress is not None and transfer.match_index < progress.match_index:
+                transfer.match_index = progress.match_index
+                if progress.match_index < state.snapshot.index:
+                    transfer.progressed_at = now
+            if now - transfer.progressed_at > timeout:
+                del self._transfers[to]

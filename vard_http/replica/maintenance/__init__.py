@@ -1,0 +1,1 @@
+"""Background tasks on top of a running replica. The Raft loop does not depend on them."""

@@ -1,0 +1,1 @@
+"""v3's users, roles and permissions."""

@@ -1,0 +1,1 @@
+"""Keys and their revisions: the index in memory, the stored rows, and compaction."""

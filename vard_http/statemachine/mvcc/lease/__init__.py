@@ -1,0 +1,1 @@
+"""Leases. Their keys and TTLs are replicated, but only the leader knows their deadlines."""

@@ -1,0 +1,1 @@
+"""Range reads. Keys are selected from the index, and large values are read while they are sent."""

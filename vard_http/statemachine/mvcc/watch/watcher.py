@@ -1,0 +1,116 @@
+"""This module defines RangeWatcher, the state of a single v3 watch (v3 contract 4).
+
+A WatchStream (watch_stream.py) creates watchers for its client, and the member's WatchHub
+(watch_hub.py) decides which events each of them gets. The two protocols here describe where those
+events go: first to the watcher's stream, and from there to the client.
+"""
+
+from collections.abc import Sequence
+from typing import Final, Protocol
+
+from vard_http.pb import messages as pb
+from vard_http.pb.protobuf import encode
+from vard_http.statemachine.mvcc.keys.key_index import bounds
+from vard_http.statemachine.mvcc.keys.rows import Row
+from vard_http.statemachine.mvcc.reads.pending import PendingResponse
+from vard_http.statemachine.mvcc.watch.events import DeferredEvents
+from vard_http.statemachine.mvcc.watch.watcher_index import is_key_or_prefix
+
+_WATCHER_BYTES: Final = 1 << 10
+"""A watcher of a key or a prefix is charged this much against the memory limit."""
+
+_RANGE_WATCHER_BYTES: Final = 24 << 10
+"""A watcher of any other range is charged more, because every change is compared with it."""
+
+
+class WatchClient(Protocol):
+    """Sends the responses of one watch stream to its client, and reports backpressure."""
+
+    @property
+    def busy(self) -> bool:
+        """Returns whether the client should be sent no more events for now."""
+
+    def accepts(self, size: int) -> bool:
+        """Returns whether `size` bytes of events may be sent now. If not, it becomes `busy`."""
+
+    def send_pending(self, response: PendingResponse) -> None:
+        """Sends a WatchResponse whose events are read from storage while it is being sent."""
+
+    def send(self, response: pb.WatchResponse, numbers: Sequence[bytes] = (b"",)) -> None:
+        """Sends a response once for each of `numbers`, which are `RangeWatcher.encoded_id` values.
+
+        Concatenated protobuf messages merge, so appending one to the encoded response sets its
+        watch_id without encoding the events again.
+        """
+
+
+class EventSink(Protocol):
+    """Describes what the hub needs from a watcher's stream. WatchStream implements it."""
+
+    client: WatchClient
+    max_response: int
+    """A response with more bytes than this is fragmented, if the watch allows that."""
+    unsynced_count: int
+    """The hub maintains this count of the stream's unsynced watchers."""
+
+    def deliver(self, watchers: "list[RangeWatcher]", revision: int, events: list[bytes]) -> None:
+        """Sends the same encoded events to several watchers of the stream."""
+
+    def deliver_large(
+        self, watcher: "RangeWatcher", revision: int, responses: list[DeferredEvents]
+    ) -> None:
+        """Sends the events of a revision that is too large to hold in memory."""
+
+    def compacted(self, watcher: "RangeWatcher", revision: int) -> None:
+        """Cancels a watcher whose next events have been compacted."""
+
+    def send_progress_if_synced(self) -> None:
+        """Responds to an outstanding progress request if all the stream's watchers are synced."""
+
+
+class RangeWatcher:
+    """Holds one watch's key range, its options, and the next revision that it is to receive."""
+
+    def __init__(
+        self,
+        number: int,
+        request: pb.WatchCreateRequest,
+        stream: EventSink,
+        start_revision: int,
+    ) -> None:
+        self.number = number
+        """This is the watch ID, which is unique within the stream."""
+        self.encoded_id = encode(pb.WatchResponse(watch_id=number))
+        self.stream = stream
+        self.key = request.key
+        self.range_end = request.range_end
+        self.next_revision = request.start_revision
+        self.start_revision = start_revision
+        """This is what the client requested. A progress response must not move it back."""
+        self.prev_kv = request.prev_kv
+        self.fragment_bytes = stream.max_response if request.fragment else None
+        self.progress_notify = request.progress_notify
+        self.quiet = True
+        """This is True if no event was sent in the current progress notification interval."""
+        self._no_put = pb.FilterType.NOPUT in request.filters
+        self._no_delete = pb.FilterType.NODELETE in request.filters
+
+    @property
+    def memory_bytes(self) -> int:
+        """Returns what this watcher is charged against the memory limit of all watchers."""
+        is_indexed = is_key_or_prefix(self.key, self.range_end)
+        overhead = _WATCHER_BYTES if is_indexed else _RANGE_WATCHER_BYTES
+        return overhead + len(self.key) + len(self.range_end)
+
+    def wants(self, row: Row) -> bool:
+        """Returns whether to send a change, given that its key is in the watched range."""
+        if row.revision < self.next_revision:
+            return False
+        return not (self._no_delete if row.deleted else self._no_put)
+
+    def matches(self, row: Row) -> bool:
+        """Returns whether a change passes the watcher's range and filters, at any revision."""
+        first, end = bounds(self.key, self.range_end)
+        key = row.key
+        filtered = self._no_delete if row.deleted else self._no_put
+        return not filtered and first <= key and (end is None or key < end)

@@ -1,0 +1,188 @@
+"""This module connects the v3 services to the member on which they run.
+
+`MemberHost` gives the services the store, linearizable reads, proposals and response headers. It
+also owns the store's background work: compaction, watcher catch-up and the quota check.
+"""
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final
+
+import msgspec
+
+from vard_http.net.memory import MemoryBudget
+from vard_http.pb.messages import ResponseHeader
+from vard_http.raft import NOBODY
+from vard_http.replica import ReplicaError, ServerReplica
+from vard_http.replica.callbacks import run_callback
+from vard_http.replica.requests.reads import READ_BATCH_SECONDS
+from vard_http.statemachine.mvcc import errors
+from vard_http.statemachine.mvcc.errors import StatusError
+from vard_http.statemachine.mvcc.reads.pending import PendingResponse
+from vard_http.statemachine.mvcc.store import MvccStore
+from vard_http.statemachine.mvcc.watch.watch_hub import WatchHub
+from vard_http.v3.backend.compaction import Compactor
+from vard_http.v3.backend.compaction_hash import CompactionHasher
+from vard_http.v3.backend.deferred_responses import send_deferred
+from vard_http.v3.backend.proposals import (
+    ETCD_PROPOSAL_OVERHEAD_BYTES,
+    Proposer,
+)
+from vard_http.v3.backend.quota import SpaceQuota
+from vard_http.v3.backend.watcher_sync import WatcherSyncer
+from vard_http.v3.rpc.calls import Call
+from vard_http.v3.rpc.slices import SliceScheduler
+
+TICK_INTERVAL_SECONDS: Final = 0.5
+
+ReadCallback = Callable[[StatusError | None], None]
+
+
+class _ReadGroup(msgspec.Struct):
+    """Holds linearizable reads that wait for the same confirmation, as one read of the replica."""
+
+    callbacks: list[ReadCallback]
+    context: int
+    leader_changes: int
+    started: float
+
+
+class MemberHost:
+    """Provides what the v3 services need from the local member."""
+
+    def __init__(
+        self, replica: ServerReplica, max_request_bytes: int, quota_bytes: int, memory: MemoryBudget
+    ) -> None:
+        """The two limits are the values of --max-request-bytes and --quota-backend-bytes."""
+        self._replica = replica
+        self._loop = asyncio.get_running_loop()
+        self._read_group: _ReadGroup | None = None
+        self.applier = replica.v3
+        self.claim = replica.settings.claim
+        self.slices = SliceScheduler(replica.read_rows, replica.clock.monotonic)
+
+        request_limit = max_request_bytes - ETCD_PROPOSAL_OVERHEAD_BYTES
+        proposer = Proposer(replica, request_limit, memory)
+        self._quota = SpaceQuota(replica, proposer, quota_bytes, request_limit)
+        self._compactor = Compactor(replica, self.applier)
+        self.compaction_hasher = CompactionHasher(replica, self._compactor.wake)
+
+        # These are bound methods rather than wrappers, which saves a call for each request.
+        self.propose = self._quota.propose
+        self.has_space = self._quota.has_space
+        self.confirm_space = self._quota.confirm_space
+        self.catch_up = WatcherSyncer(self.applier, self.slices, replica.when_free).wake
+
+        self.applier.set_work_listener(self._wake_background_work)
+        self._tick()
+
+    def close(self) -> None:
+        """Stops the background work."""
+        self._timer.cancel()
+        self._compactor.close()
+        self.compaction_hasher.close()
+
+    @property
+    def store(self) -> MvccStore:
+        """Returns the current store. A snapshot from the leader replaces it, so do not keep it."""
+        return self.applier.store
+
+    @property
+    def hub(self) -> WatchHub:
+        return self.applier.hub
+
+    @property
+    def has_leader(self) -> bool:
+        return self._replica.leader != NOBODY
+
+    def is_learner(self) -> bool:
+        """Returns whether this member is a learner, which has no vote until it is promoted."""
+        me = self._replica.machine.cluster.members.get(self._replica.me)
+        return me is not None and me.learner
+
+    # Reads.
+
+    def read(self, done: ReadCallback) -> None:
+        """Calls `done` with None when the store may be read linearizably, or else with an error.
+
+        As in etcd, a read fails if the leader changes meanwhile, and the client has to retry.
+        """
+        replica = self._replica
+        group = self._read_group
+        now = replica.clock.monotonic()
+        leader_changes = replica.metrics.leader_changes
+        # A group is open until the replica requests its confirmation. Its reads also share one
+        # timeout, so it closes soon even if a hanging disk delays that request.
+        if (
+            group is not None
+            and group.context == replica.reads.next_context
+            and group.leader_changes == leader_changes
+            and now - group.started < READ_BATCH_SECONDS
+        ):
+            group.callbacks.append(done)
+        else:
+            self._read_group = _ReadGroup([done], replica.reads.next_context, leader_changes, now)
+            replica.read(partial(self._finish_reads, self._read_group))
+
+    def _finish_reads(self, group: _ReadGroup, error: ReplicaError | None) -> None:
+        if group is self._read_group:
+            self._read_group = None
+        status = None
+        if error is not None:
+            status = errors.Status(errors.UNAVAILABLE, error.cause.decode())
+        elif self._replica.metrics.leader_changes != group.leader_changes:
+            status = errors.LEADER_CHANGED
+        for done in group.callbacks:
+            run_callback(done, None if status is None else status.error())
+
+    def when_free(self, callback: Callable[[None], None]) -> None:
+        """Calls `callback` when a read that has found a write half applied may be retried."""
+        self._replica.when_free(callback)
+
+    # Responses.
+
+    def header(self) -> ResponseHeader:
+        """Returns a response header with the store's current revision."""
+        header = ResponseHeader(revision=self.applier.store.revisions.revision)
+        self.identify(header)
+        return header
+
+    def identify(self, header: ResponseHeader) -> None:
+        """Sets the cluster id, the member id and the term in `header`."""
+        replica = self._replica
+        header.cluster_id = replica.cluster_id
+        header.member_id = replica.me
+        header.raft_term = replica.raft.state.current_term
+
+    def fill_header(self, response: Any) -> None:
+        """Completes the header of a response from the store, if it has a header."""
+        if response.header is not None:
+            self.identify(response.header)
+
+    def respond(self, call: Call, response: Any) -> None:
+        """Sends a Message, or a PendingResponse whose values still have to be read."""
+        if type(response) is PendingResponse:
+            self.fill_header(response.message)
+            send_deferred(call, response, self.slices)
+            return
+        if response.header is not None:
+            self.identify(response.header)
+        call.respond(response)
+
+    # Background work.
+
+    def when_compacted(self, done: Callable[[], None]) -> None:
+        """Calls `done` once the rows freed by all compactions so far have been swept."""
+        self._compactor.when_done(done)
+
+    def _wake_background_work(self) -> None:
+        self.compaction_hasher.notice_compaction()
+        self._compactor.wake()
+        self.catch_up()
+
+    def _tick(self) -> None:
+        self._timer = self._loop.call_later(TICK_INTERVAL_SECONDS, self._tick)
+        self._compactor.wake()  # A read that was blocking compaction may have finished.
+        self._quota.check_growth()
+        self._quota.disarm_if_possible()

@@ -1,0 +1,103 @@
+"""This module drives the work that follows a compaction, in the background.
+
+Applying a Compact request only records the revision. The compactor derives its work from the
+store's state, so it also finishes what a restart, a snapshot or a long read has interrupted,
+without waiting for another write.
+
+It alternates between sweeping the index, which finds the rows to drop (statemachine/mvcc/keys/obsolete.py), and
+deleting these in the storage thread. Both are done in slices of a few milliseconds.
+
+A row is the stored form of one change of one v3 key (statemachine/mvcc/keys/rows.py).
+"""
+
+import asyncio
+from collections.abc import Callable
+from typing import Final
+
+from vard_http.replica import ServerReplica
+from vard_http.replica.maintenance.free_space import run_paced
+from vard_http.statemachine.mvcc.log.apply import V3Applier
+from vard_http.storage import StorageError
+from vard_http.util.logger import Logger
+
+log = Logger("compaction")
+
+RETRY_SECONDS: Final = 5.0
+"""A deletion that has failed, as on a full disk, is retried after this long."""
+
+
+class Compactor:
+    """Finds and drops compacted rows (a sweep) in slices, between which the event loop runs."""
+
+    def __init__(self, replica: ServerReplica, applier: V3Applier) -> None:
+        self._replica = replica
+        self._applier = applier
+        self._loop = asyncio.get_running_loop()
+        self._scheduled = False
+        self._closed = False
+        self._waiting: list[tuple[int, Callable[[], None]]] = []
+        """Each callback is stored with the compaction revision that it waits for."""
+        self._held_back: tuple[int, float] | None = None
+        """If readers block a compaction, this has its revision and the time when that began."""
+
+    def wake(self) -> None:
+        """Schedules a sweep, unless one is running."""
+        if not self._scheduled:
+            self._scheduled = True
+            self._loop.call_soon(self._work)
+
+    def when_done(self, done: Callable[[], None]) -> None:
+        """Calls `done` once the rows freed by all compactions so far have been swept."""
+        self._waiting.append((self._applier.store.revisions.compacted, done))
+        self.wake()
+
+    def close(self) -> None:
+        self._closed = True
+
+    def _work(self, _: None = None) -> None:
+        """Sweeps one slice, then schedules the next step or notifies the waiting callbacks."""
+        if self._closed:
+            return
+        replica = self._replica
+        if replica.is_writing:
+            replica.when_free(self._work)
+            return
+        self._end_slow_readers()
+        if self._applier.sweep(replica.clock.time_ns()):
+            self._loop.call_soon(self._work)
+            return
+        self._notify()
+        if replica.storage.has_cleanup:
+            run_paced(replica, replica.storage.clean_up, self._on_cleaned_up)
+        else:
+            self._scheduled = False
+
+    def _on_cleaned_up(self, outcome: object) -> None:
+        if isinstance(outcome, StorageError):
+            log.warning("compacted rows are not deleted yet", cause=str(outcome))
+            self._loop.call_later(RETRY_SECONDS, self._work)
+        else:
+            self._work()
+
+    def _notify(self) -> None:
+        """Runs the callbacks whose compaction has been swept."""
+        applier = self._applier
+        waiting = self._waiting
+        self._waiting = []
+        for revision, done in waiting:
+            if applier.has_swept(revision):
+                done()
+            else:
+                self._waiting.append((revision, done))
+
+    def _end_slow_readers(self) -> None:
+        """Aborts the reads that have blocked a compaction for --compacted-read-timeout."""
+        revisions = self._applier.store.revisions
+        now = self._replica.clock.monotonic()
+        revision, since = self._held_back or (revisions.compacted, now)
+        if revisions.readers.oldest(revision) == revision:  # No reader needs an older revision.
+            self._held_back = None
+        elif now - since >= self._replica.settings.compacted_read_timeout:
+            revisions.readers.close_before(revision)
+        else:
+            self._held_back = revision, since

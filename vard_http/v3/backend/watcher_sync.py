@@ -1,0 +1,44 @@
+"""This module sends past events to unsynced watchers in the background.
+
+A watcher is unsynced if it starts at an old revision or has fallen behind. Its events must be read
+from storage, which happens in short slices so that other requests are not delayed.
+"""
+
+from collections.abc import Callable
+
+from vard_http.statemachine.mvcc.keys.revisions import WriteInProgress
+from vard_http.statemachine.mvcc.log.apply import V3Applier
+from vard_http.v3.rpc.slices import SliceScheduler
+
+
+class WatcherSyncer:
+    """Schedules slices of catch-up work until no watcher can make progress."""
+
+    def __init__(
+        self,
+        applier: V3Applier,
+        slices: SliceScheduler,
+        when_free: Callable[[Callable[[None], None]], None],
+    ) -> None:
+        """`when_free` calls back when a write in progress has had time to advance."""
+        self._when_free = when_free
+        self._applier = applier
+        self._slices = slices
+        self._scheduled = False
+
+    def wake(self) -> None:
+        """Schedules the next slice, unless one is scheduled already."""
+        if not self._scheduled:
+            self._scheduled = True
+            self._slices.schedule(self._run_slice)
+
+    def _run_slice(self) -> None:
+        self._scheduled = False
+        try:
+            has_more = self._applier.catch_up()
+        except WriteInProgress:
+            self._scheduled = True
+            self._when_free(lambda _: self._slices.schedule(self._run_slice))
+            return
+        if has_more:
+            self.wake()

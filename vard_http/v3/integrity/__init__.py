@@ -1,0 +1,1 @@
+"""Detects members whose data has diverged, by comparing hashes."""
