@@ -9,6 +9,12 @@ specify the behaviour of etcd that this server reproduces.
 "vard" is the key-value store of the Verdi project, whose wire protocol is served too.
 """
 
+import sys as _sys
+
+from vard_http import moved as _moved
+
+_sys.meta_path.insert(0, _moved.MovedModules())
+
 __version__ = "0.8.0"
 
 ETCD_VERSION = "3.4.23"

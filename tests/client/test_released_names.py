@@ -7,14 +7,13 @@ import importlib
 from pathlib import Path
 
 import pytest
+from vard_http.client.endpoints import Endpoints
+from vard_http.client.exchange import Reading
+from vard_http.client.queueing import patiently
 
 from tests.client.steps import drive
-from vard_http.client import Client
-from vard_http.client.legacy import faces, living
-from vard_http.client.recipes.queueing import patiently
+from vard_http.client import Client, faces, living
 from vard_http.client.requests import get_request
-from vard_http.client.transport.endpoints import Endpoints
-from vard_http.client.transport.exchange import Reading
 from vard_http.client.v3.messages import Api, Refused
 
 pytestmark = pytest.mark.smoke

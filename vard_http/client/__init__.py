@@ -3,15 +3,40 @@
 `Client` blocks and `AsyncClient` is for asyncio. Both need only the standard library.
 docs/python-client.md is the user guide, and the subpackage `v3` has the clients for the v3 API.
 
-operations.py assembles the clients from the calls in keys.py, cluster.py and accounts.py.
-exchange.py decides on retries without doing I/O, and connections.py speaks HTTP.
+operations.py assembles the clients from the calls in keys.py, cluster.py and accounts.py, and
+transport/ sends them.
 
 exports.py lists the names of this package. They are imported on first use, because the server needs
-only the modules for TLS and for connecting, and starts a tenth faster without the rest.
+only a few modules, and starts a tenth faster without the rest.
 """
 
 from importlib import import_module, util
 from typing import TYPE_CHECKING
+
+_ALWAYS_IMPORTED = (
+    "asking",
+    "authorization",
+    "connections",
+    "dialing",
+    "endpoints",
+    "exchange",
+    "faces",
+    "hostnames",
+    "keepalive",
+    "living",
+    "locks",
+    "methods",
+    "mirror",
+    "pem",
+    "queueing",
+    "sockets",
+    "space",
+    "streams",
+    "sync",
+    "tls",
+    "tls_context",
+)
+"""The old paths of the modules that `import *` provided in earlier releases."""
 
 if TYPE_CHECKING:
     from vard_http.client.exports import *  # noqa: F403
@@ -35,6 +60,8 @@ def _import_exports() -> None:
     """Adds the exported names to this package. `import *` also gets the imported submodules."""
     exports = vars(import_module(f"{__name__}.exports"))
     names = globals()
+    for name in _ALWAYS_IMPORTED:
+        import_module(f"{__name__}.{name}")
     names.update({name: value for name, value in exports.items() if not name.startswith("_")})
     internal = {"TYPE_CHECKING", "exports", "import_module", "util"}
     names["__all__"] = [name for name in list(names) if name[0] != "_" and name not in internal]

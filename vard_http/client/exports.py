@@ -38,10 +38,3 @@ from vard_http.client.runtime.streams import Watch as Watch
 from vard_http.client.watching import Item as Item
 from vard_http.client.watching import Resync as Resync
 from vard_http.dial.tls import Tls as Tls
-
-# isort: split
-# `import vard_http.client` has always made these modules available as attributes.
-from vard_http.client.legacy import asking as asking
-from vard_http.client.legacy import faces as faces
-from vard_http.client.legacy import living as living
-from vard_http.client.legacy import space as space

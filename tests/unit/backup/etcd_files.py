@@ -5,7 +5,7 @@ from pathlib import Path
 
 from google_crc32c import extend
 
-from vard_http.backup.etcd.bbolt import DatabaseWriter
+from vard_http.gocompat.bbolt import DatabaseWriter
 from vard_http.pb.administration import StoredLease
 from vard_http.pb.messages import KeyValue
 from vard_http.pb.protobuf import encode

@@ -8,8 +8,8 @@ from typing import Final
 
 import orjson
 
-from vard_http.backup.etcd.bbolt import DatabaseWriter
 from vard_http.config.identity import format_id
+from vard_http.gocompat.bbolt import DatabaseWriter
 from vard_http.pb import administration as pb
 from vard_http.pb.messages import AlarmMember
 from vard_http.pb.protobuf import Message, encode
