@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit.health.observations import observed
-from tests.unit.health.snapshots import healthy_metrics
+from tests.unit.monitoring.diagnosis.observations import observed
+from tests.unit.monitoring.diagnosis.snapshots import healthy_metrics
 from vard_http.ctl.commands.monitoring.check import format_findings
 from vard_http.monitoring.diagnosis.rules import (
     Finding,

@@ -14,7 +14,7 @@ import pytest
 
 from tests.ctl.in_process import run, run_with_environment
 from tests.harness.cluster import Cluster, running_cluster
-from tests.unit.health.snapshots import healthy_metrics, snapshot
+from tests.unit.monitoring.diagnosis.snapshots import healthy_metrics, snapshot
 from vard_http.ctl.commands.monitoring.status import format_table, is_healthy
 
 

@@ -10,9 +10,9 @@ from hypothesis import strategies as st
 
 from tests.fuzz.mutations import mutated
 from tests.fuzz.target import Target
-from tests.unit.v3.mvcc.outcomes import finished
-from tests.unit.v3.mvcc.rows import MemoryRows
-from tests.unit.v3.mvcc.support import batch_of
+from tests.unit.statemachine.mvcc.outcomes import finished
+from tests.unit.statemachine.mvcc.rows import MemoryRows
+from tests.unit.statemachine.mvcc.support import batch_of
 from vard_http.pb.messages import (
     CompactionRequest,
     Compare,

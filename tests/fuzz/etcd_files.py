@@ -17,7 +17,7 @@ from tests.fuzz.target import Target
 from tests.harness.stores import digest
 from tests.unit.backup.etcd_files import Writer, message, put
 from tests.unit.backup.support import unpack
-from tests.unit.v3.mvcc.rows import MemoryRows
+from tests.unit.statemachine.mvcc.rows import MemoryRows
 from vard_http.backup import TransferError
 from vard_http.backup.etcd.directory import read_data_directory
 from vard_http.backup.etcd.messages import EtcdSnapshot, Position, SnapshotFile, SnapshotMetadata

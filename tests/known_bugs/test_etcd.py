@@ -23,7 +23,7 @@ from tests.unit.replica.support import (
     until,
     wait_until_ready,
 )
-from tests.unit.v2.store.support import NOW, SECOND, watch
+from tests.unit.statemachine.v2.support import NOW, SECOND, watch
 from vard_http.raft import AppendEntries, AppendEntriesReply, Entry, HardState
 from vard_http.replica import ServerReplica
 from vard_http.statemachine.v2 import CompareAndSwap, Create, Event, Store, StoreError, apply

@@ -17,7 +17,7 @@ import hpack
 from tests.harness.wire import FORM, request_bytes
 from tests.unit.httpapi.support import Client, make_service, running_replica
 from tests.unit.replica.support import until
-from tests.unit.v3.mvcc.support import swap
+from tests.unit.statemachine.mvcc.support import swap
 from tests.unit.v3.support import Client as V3Client
 from tests.unit.v3.support import headers, message, server_of
 from vard_http.httpapi.handler import ClientHandler

@@ -11,7 +11,7 @@ from playwright.sync_api import Browser, Page, expect
 
 from tests.harness.cluster import Cluster
 from tests.harness.processes import Server
-from tests.insight.support import enable_v3_auth
+from tests.monitoring.support import enable_v3_auth
 from tests.ui.browser import open_page
 from tests.ui.steps import (
     call_v3,

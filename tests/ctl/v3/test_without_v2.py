@@ -7,7 +7,7 @@ import pytest
 
 from tests.ctl.in_process import run_with_environment
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from tests.insight.support import enable_v3_auth, v3_client
+from tests.monitoring.support import enable_v3_auth, v3_client
 from vard_http.embed import Cluster, Server
 
 

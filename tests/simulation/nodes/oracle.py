@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Hashable, Sequence
 
 from tests.simulation.durability import require
-from tests.unit.v3.mvcc.outcomes import finished
-from tests.unit.v3.mvcc.rows import MemoryRows
+from tests.unit.statemachine.mvcc.outcomes import finished
+from tests.unit.statemachine.mvcc.rows import MemoryRows
 from vard_http.pb.messages import (
     RangeRequest,
 )

@@ -15,7 +15,7 @@ from tests.simulation.durability import require
 from tests.simulation.nodes.host import Host, Process
 from tests.simulation.nodes.oracle import encode_outcome
 from tests.simulation.nodes.watchers import ROUND_TRIP_MICROSECONDS, WatchingClient
-from tests.unit.v3.mvcc.outcomes import finished
+from tests.unit.statemachine.mvcc.outcomes import finished
 from vard_http.pb.messages import (
     CompactionRequest,
     Compare,

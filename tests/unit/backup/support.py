@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 
 from tests.cluster.etcd_content import RECORDED, Observed
-from tests.unit.v2.store.support import NOW, SECOND
+from tests.unit.statemachine.v2.support import NOW, SECOND
 from vard_http.backup.archive import Content
 from vard_http.statemachine import ServerMachine
 from vard_http.statemachine.v2 import Store, StoreError

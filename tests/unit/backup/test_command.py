@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from tests.unit.backup.support import files, sample_content, unpack
-from tests.unit.v3.mvcc.rows import MemoryRows
+from tests.unit.statemachine.mvcc.rows import MemoryRows
 from vard_http.backup.archive import read_backup, write_archive
 from vard_http.backup.new_cluster import make_data_directory, plan_cluster
 from vard_http.cli import main

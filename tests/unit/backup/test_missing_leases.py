@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from tests.unit.backup.etcd_files import write_file
-from tests.unit.v3.mvcc.rows import MemoryRows
+from tests.unit.statemachine.mvcc.rows import MemoryRows
 from vard_http.backup.etcd import read_snapshot_file
 from vard_http.statemachine import ServerMachine
 from vard_http.statemachine.mvcc.log.apply import V3Applier

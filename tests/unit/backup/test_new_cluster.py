@@ -10,7 +10,7 @@ import pytest
 
 from tests.harness.stores import digest
 from tests.unit.backup.support import sample_content, tree_json
-from tests.unit.v2.store.support import NOW
+from tests.unit.statemachine.v2.support import NOW
 from vard_http.backup import TransferError
 from vard_http.backup.archive import Content
 from vard_http.backup.new_cluster import make_data_directory, plan_cluster

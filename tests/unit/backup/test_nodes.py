@@ -6,7 +6,7 @@ import pytest
 
 from tests.harness.stores import dump
 from tests.unit.backup.support import sample_content
-from tests.unit.v2.store.support import NOW
+from tests.unit.statemachine.v2.support import NOW
 from vard_http.backup import TransferError
 from vard_http.backup.archive import Header, read_nodes, write_archive
 from vard_http.statemachine.v2 import Store

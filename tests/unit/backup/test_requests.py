@@ -7,8 +7,8 @@ from base64 import b64encode
 import pytest
 
 from tests.unit.backup.etcd_files import K, message, put
-from tests.unit.v2.store.support import NOW
-from tests.unit.v3.mvcc.rows import MemoryRows
+from tests.unit.statemachine.mvcc.rows import MemoryRows
+from tests.unit.statemachine.v2.support import NOW
 from vard_http.backup import TransferError
 from vard_http.backup.etcd.messages import EtcdEntry, EtcdRequest, InternalRequest
 from vard_http.backup.etcd.requests import CONFIGURATION, NORMAL, command_of, replay_log

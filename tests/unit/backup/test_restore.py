@@ -9,7 +9,7 @@ import pytest
 from tests.cluster.transfers import run
 from tests.unit.backup.etcd_files import write_file
 from tests.unit.backup.support import sample_content
-from tests.unit.v3.mvcc.rows import MemoryRows
+from tests.unit.statemachine.mvcc.rows import MemoryRows
 from vard_http.backup.archive import write_archive
 from vard_http.backup.stopped_member import read_member
 from vard_http.statemachine import ServerMachine

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tests.unit.v3.mvcc.rows import MemoryRows
+from tests.unit.statemachine.mvcc.rows import MemoryRows
 from vard_http.backup.etcd.messages import EtcdEntry, InternalRequest
 from vard_http.backup.etcd.requests import replay_log
 from vard_http.backup.etcd.wal import entries_after

@@ -12,7 +12,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from tests.unit.v3.mvcc.rows import MemoryRows
+from tests.unit.statemachine.mvcc.rows import MemoryRows
 from vard_http.peer import Transport
 from vard_http.raft import (
     AnyMessage,

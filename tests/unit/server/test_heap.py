@@ -3,7 +3,7 @@
 import asyncio
 import gc
 
-from tests.unit.v3.mvcc.rows import MemoryRows
+from tests.unit.statemachine.mvcc.rows import MemoryRows
 from vard_http.server import heap
 from vard_http.statemachine.mvcc.keys.key_index import MAX_CHUNK_KEYS
 from vard_http.statemachine.mvcc.log.apply import V3Applier

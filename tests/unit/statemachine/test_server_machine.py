@@ -7,7 +7,7 @@ from itertools import pairwise
 import pytest
 
 from tests.unit.statemachine.list_applier import KIND, Lists
-from tests.unit.v3.mvcc.rows import MemoryRows
+from tests.unit.statemachine.mvcc.rows import MemoryRows
 from vard_http import __version__
 from vard_http.pb.messages import PutRequest
 from vard_http.raft import Change

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.unit.v2.store.support import NOW, SECOND, EventCollector
+from tests.unit.statemachine.v2.support import NOW, SECOND, EventCollector
 from vard_http.statemachine import ServerMachine
 from vard_http.statemachine.v2 import Node, Store, StoreSnapshotError, encode_store_snapshot
 from vard_http.statemachine.vard_sessions import (

@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.unit.statemachine.mvcc.rows import MemoryRows
 from tests.unit.storage.builders import CACHE_BYTES, IDENTITY, row, write
 from tests.unit.storage.full_disk import FillableDisk
-from tests.unit.v3.mvcc.rows import MemoryRows
 from vard_http.pb.messages import DeleteRangeRequest, PutRequest
 from vard_http.statemachine.mvcc.keys.revisions import Revisions
 from vard_http.statemachine.mvcc.log.apply import V3Applier

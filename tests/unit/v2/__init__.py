@@ -1,1 +1,1 @@
-"""These tests cover the v2 store, the v2 HTTP API, and the v2 API on top of v3 keys."""
+"""These tests cover the v2 HTTP API: request parsing, passwords and authorization."""

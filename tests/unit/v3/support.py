@@ -5,7 +5,7 @@ import contextlib
 import ssl
 import time
 
-from tests.unit.v3.mvcc.rows import MemoryRows
+from tests.unit.statemachine.mvcc.rows import MemoryRows
 from vard_http.config.claim import DEFAULT_CLAIM
 from vard_http.net.hpack import Encoder
 from vard_http.net.http2 import PREFACE

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.v2.store.support import NOW
+from tests.unit.statemachine.v2.support import NOW
 from vard_http.statemachine import ServerMachine
 from vard_http.statemachine.vard_sessions import ClientRequest, Operation
 from vard_http.vard.codec import encode_response, parse_client_id, parse_request

@@ -10,7 +10,7 @@ import pytest
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.unit.replica.support import until
-from tests.unit.v3.mvcc.outcomes import finished
+from tests.unit.statemachine.mvcc.outcomes import finished
 from tests.unit.v3.support import (
     FakeMember,
     FakeTransport,

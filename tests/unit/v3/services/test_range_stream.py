@@ -3,7 +3,7 @@ reads."""
 
 import pytest
 
-from tests.unit.v3.mvcc.outcomes import finished
+from tests.unit.statemachine.mvcc.outcomes import finished
 from tests.unit.v3.rpc.test_large_responses import H2Client, read_until
 from tests.unit.v3.support import FakeMember, methods_of, run_loop
 from vard_http.net.limits import ConnectionLimiter

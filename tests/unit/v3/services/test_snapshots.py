@@ -24,7 +24,7 @@ from tests.unit.replica.support import (
     wait_until_ready,
 )
 from tests.unit.replica.support import put as v2_put
-from tests.unit.v3.mvcc.rows import MemoryRows
+from tests.unit.statemachine.mvcc.rows import MemoryRows
 from tests.unit.v3.replicas import command_of, put, stored_replica, write
 from tests.unit.v3.support import FakeMember
 from vard_http.backup import endpoint as backup_route

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.unit.v3.mvcc.rows import MemoryRows
+from tests.unit.statemachine.mvcc.rows import MemoryRows
 from tests.unit.v3.support import FakeMember, Services, run_loop
 from vard_http.pb.messages import PutRequest, RangeRequest
 from vard_http.statemachine.mvcc.keys.keyvalue import fields_of

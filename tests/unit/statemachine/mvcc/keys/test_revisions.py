@@ -1,0 +1,237 @@
+"""These tests compare the MVCC core with a model that keeps the full state of every revision."""
+
+from __future__ import annotations
+
+import hashlib
+import itertools
+import random
+
+import pytest
+
+from tests.unit.statemachine.mvcc.outcomes import finished
+from tests.unit.statemachine.mvcc.rows import MemoryRows
+from vard_http.pb.messages import KeyValue, RangeRequest
+from vard_http.pb.protobuf import encode
+from vard_http.statemachine.mvcc.errors import COMPACTED, FUTURE_REVISION, StatusError
+from vard_http.statemachine.mvcc.keys.key_history import HistoryRules, Purge
+from vard_http.statemachine.mvcc.keys.key_index import Item
+from vard_http.statemachine.mvcc.keys.keyvalue import encode_kv, fields_of, key_of
+from vard_http.statemachine.mvcc.keys.revisions import Revisions
+from vard_http.statemachine.mvcc.keys.stamps import ABSENT, stamp_of
+from vard_http.statemachine.mvcc.reads.pending import PendingResponse
+
+State = dict[bytes, tuple[int, int, int, bytes]]
+"""A state maps each key to its create revision, mod revision, version and value."""
+
+KEYS = [b"%c%c" % (first, second) for first in b"abc" for second in b"\x00xyz\xff"]
+
+
+def write(revisions: Revisions, state: State, rng: random.Random) -> State:
+    """Commits a random write and returns the model's state after it."""
+    state = dict(state)
+    new = revisions.revision + 1
+    for key in rng.sample(KEYS, rng.randint(1, 3)):
+        item = revisions.get_live(key)
+        if item is not None and rng.random() < 0.4:
+            revisions.delete([item])
+            del state[key]
+        elif rng.random() < 0.8:
+            value = b"%d" % rng.randint(0, 99)
+            created, _, version, _ = state.get(key, (new, 0, 0, b""))
+            revisions.put(key, value, 0)
+            state[key] = (created, new, version + 1, value)
+    revisions.commit()
+    return state
+
+
+def read(revisions: Revisions, revision: int) -> State:
+    """Reads all keys at `revision`, and checks that a count-only Range agrees."""
+    revision = revision if revision > 0 else revisions.current
+    kvs = [revisions.kv(stamp) for stamp in revisions.stamps_at(b"", None, revision, 1 << 30)[0]]
+    counting = RangeRequest(key=b"\x00", range_end=b"\x00", revision=revision, count_only=True)
+    pending = PendingResponse(revisions, revision)
+    counted = finished(pending.wrap(pending.add_range(counting, revisions.end, revision)))
+    assert counted.count == len(kvs)
+    return {key_of(kv): fields_of(kv)[:4] for kv in kvs}
+
+
+def fingerprint(revisions: Revisions) -> str:
+    digest = hashlib.sha256()
+    for _ in revisions.fingerprint(digest):
+        pass
+    return digest.hexdigest()
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_every_revision_is_readable_until_it_is_compacted(seed: int) -> None:
+    rng = random.Random(seed)
+    rows = MemoryRows()
+    revisions = Revisions(rows)
+    states: dict[int, State] = {1: {}}
+    for _ in range(150):
+        state = write(revisions, states[revisions.revision], rng)
+        states[revisions.revision] = state
+        if rng.random() < 0.05:
+            revisions.compact(rng.randint(revisions.compacted + 1, revisions.revision))
+        if rng.random() < 0.2:
+            revisions.sweep(rng.randint(1, 20))
+        if rng.random() < 0.05:
+            loaded = Revisions(rows)
+            list(loaded.load(*revisions.state()))
+            assert fingerprint(loaded) == fingerprint(revisions)
+            revisions = loaded
+        for revision in rng.sample(sorted(states), min(5, len(states))):
+            if revision >= revisions.compacted:
+                assert read(revisions, revision) == states[revision]
+    while revisions.sweep(1000):
+        pass
+    revisions.compact(revisions.revision)
+    while revisions.sweep(1000):
+        pass
+    deletions = [row for row in rows.read(0) if row.deleted]
+    assert all(row.revision == revisions.compacted for row in deletions), "watchers need these"
+    assert len(rows) - len(deletions) == len(states[revisions.revision])
+
+
+def test_forgetting_the_revisions_of_one_key_moves_each_a_bounded_number_of_times():
+    class Counting(list):
+        moved = 0
+
+        def __delitem__(self, where):
+            Counting.moved += len(self)
+            super().__delitem__(where)
+
+    stamps = [stamp_of(revision, revision) for revision in range(2, 2002)]
+    item = Item(b"k", stamps[-1], Counting(stamps[:-1]))
+    for old, new in itertools.pairwise(stamps):
+        older = item.older
+        assert item.forget(new) == [old]
+        assert (item.oldest, item.before(new)) == (new, ABSENT)
+        if item.older and item.older is not older:
+            Counting.moved += len(item.older)
+            item.older = Counting(item.older)
+    assert Counting.moved <= 2 * len(stamps)
+
+
+def overwritten(rows, keys, times):
+    """Returns a store in which each key was put `times` times, a second apart, and compacted."""
+    revisions = Revisions(rows)
+    for _ in range(times):
+        for key in keys:
+            revisions.at += 10**9
+            revisions.put(key, bytes(780), 0)
+            revisions.commit()
+    revisions.compact(revisions.revision)
+    return revisions
+
+
+def sweep_all(revisions, rules):
+    while revisions.sweep(3, rules, revisions.at):
+        pass
+    return [row.revision for row in revisions.rows.read(0)]
+
+
+def test_a_sweep_reads_no_row_and_stays_within_its_limit(monkeypatch):
+    rows = MemoryRows()
+    revisions = overwritten(rows, [b"k"], 20)
+    for method in ("kv", "row", "read", "summaries"):
+        monkeypatch.delattr(MemoryRows, method)
+    assert revisions.sweep(4)
+    assert 16 <= len(rows) < 20
+
+
+@pytest.mark.parametrize(
+    ("rules", "remaining", "start"),
+    [
+        (HistoryRules(10**6, 10**12), [2, 3, 4, 5, 6, 7], 0),
+        (HistoryRules(2000, 10**12), [4, 5, 6, 7], 5),
+        (HistoryRules(10**6, 25 * 10**8), [3, 4, 5, 6, 7], 4),
+        (HistoryRules(10**6, 10**12, excluded=(b"a",)), [3, 5, 6, 7], 0),
+        (HistoryRules(10**6, 10**12, purges=[Purge(b"b", 0, 5, 0)]), [2, 4, 5, 6, 7], 0),
+        (HistoryRules(), [6, 7], 7),
+    ],
+)
+def test_compacted_rows_stay_as_history_but_leave_the_quota(rules, remaining, start):
+    revisions = overwritten(MemoryRows(), [b"a", b"b"], 3)
+    assert sweep_all(revisions, rules) == remaining
+    assert revisions.obsolete.history_start == start
+    assert revisions.size == sum(row.size for row in revisions.since(6))
+
+
+def test_a_purge_drops_rows_that_were_history_already():
+    revisions = overwritten(MemoryRows(), [b"a", b"b"], 3)
+    assert sweep_all(revisions, HistoryRules(10**6, 10**12)) == [2, 3, 4, 5, 6, 7]
+    purged = HistoryRules(10**6, 10**12, purges=[Purge(b"a", 0, 7, 0)])
+    hidden = [row.revision for row in revisions.since(0) if revisions.is_hidden(row, 7, purged)]
+    assert hidden == [2, 4]
+    assert sweep_all(revisions, purged) == [3, 5, 6, 7]
+
+
+def test_a_sweep_keeps_the_rows_that_an_open_reader_needs():
+    rows = MemoryRows()
+    revisions = Revisions(rows)
+    for value in (b"1", b"2", b"3"):
+        revisions.put(b"k", value, 0)
+        revisions.commit()
+    reader = revisions.readers.open(3)
+    revisions.compact(4)
+    assert not revisions.sweep(500)
+    assert [row.revision for row in rows.read(0)] == [3, 4]
+    reader.close()
+    assert not revisions.sweep(500)
+    assert [row.revision for row in rows.read(0)] == [4]
+
+
+def test_compacted_and_future_revisions_are_rejected() -> None:
+    revisions = Revisions(MemoryRows())
+    for value in (b"1", b"2", b"3"):
+        revisions.put(b"a", value, 0)
+        revisions.commit()
+    revisions.compact(3)
+    for revision, error in ((2, COMPACTED), (5, FUTURE_REVISION)):
+        with pytest.raises(StatusError) as raised:
+            revisions.check(revision)
+        assert raised.value.status == error
+    for revision in (-1, 0, 3, 4):
+        revisions.check(revision)
+
+
+def test_a_write_that_changes_nothing_makes_no_revision() -> None:
+    revisions = Revisions(MemoryRows())
+    assert revisions.commit() == []
+    assert revisions.revision == 1
+
+
+@pytest.mark.parametrize(
+    ("value", "lease"), [(b"", 0), (b"v", 0), (b"", -5), (b"v" * 300, 1 << 40)]
+)
+def test_the_hand_written_keyvalue_encoding_matches_the_codec(value: bytes, lease: int) -> None:
+    kv = encode_kv(b"k" * 200, 3, 1 << 33, 1, value, lease)
+    message = KeyValue(
+        key=b"k" * 200, create_revision=3, mod_revision=1 << 33, version=1, value=value, lease=lease
+    )
+    assert kv == encode(message)
+    assert fields_of(kv)[:5] == (3, 1 << 33, 1, value, lease)
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_all_stored_changes_of_a_key_are_returned_newest_first(seed: int) -> None:
+    rng = random.Random(seed)
+    revisions = Revisions(MemoryRows())
+    states: dict[int, State] = {1: {}}
+    for _ in range(60):
+        state = write(revisions, states[revisions.revision], rng)
+        states[revisions.revision] = state
+    revisions.compact(rng.randint(2, revisions.revision))
+    for key in KEYS:
+        readable: list[tuple[int, object]] = []
+        for revision in range(2, revisions.revision + 1):
+            state = states[revision]
+            if state.get(key) != states[revision - 1].get(key):
+                readable.append((revision, state.get(key)))
+        for limit in (rng.randint(1, revisions.revision + 1), 1 << 62):
+            returned = [
+                (row.revision, None if row.deleted else fields_of(row.kv)[:4])
+                for row in revisions.changes(key, limit)
+            ]
+            assert returned == [change for change in reversed(readable) if change[0] < limit]

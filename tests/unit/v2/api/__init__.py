@@ -1,1 +1,0 @@
-"""These tests cover the v2 HTTP API: request parsing, passwords and authorization."""
