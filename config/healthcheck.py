@@ -1,4 +1,4 @@
-"""This script exits with status 0 if a member is healthy. Container images have no curl.
+"""Exits with status 0 if a member is healthy. Container images have no curl.
 
 The URL is the first argument, or else $HEALTH_URL, or else the image's own metrics listener.
 """

@@ -1,4 +1,4 @@
-"""This package benchmarks vard_http against a real etcd.
+"""Benchmarks vard_http against a real etcd.
 
 compare.py runs the groups of rows in cases/ on each server, and report.py formats the results. The
 v3 load comes from the Go program in workloads/, the v2 load from wrk, and simulated users from

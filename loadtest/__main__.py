@@ -1,4 +1,4 @@
-"""This module dispatches `python -m loadtest compare | report | sizing | locust | setup |
+"""Dispatches `python -m loadtest compare | report | sizing | locust | setup |
 bench`."""
 
 from __future__ import annotations

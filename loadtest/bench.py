@@ -1,4 +1,4 @@
-r"""This command reproduces the options and output of verdi-raft's extraction/vard/bench.
+r"""Reproduces the options and output of verdi-raft's extraction/vard/bench.
 
     python -m loadtest.bench setup --service vard --keys 50 --cluster HOST:PORT,...
     python -m loadtest.bench bench --service vard --keys 50 --cluster HOST:PORT,... \
@@ -31,7 +31,7 @@ _PROGRESS_SECONDS = 5.0
 
 
 class Sample(NamedTuple):
-    """A Sample records a request's thread, its end as a Unix time, and its latency in seconds."""
+    """Records a request's thread, its end as a Unix time, and its latency in seconds."""
 
     thread: int
     time: float
@@ -40,7 +40,7 @@ class Sample(NamedTuple):
 
 
 class Client:
-    """A Client uses one persistent connection. Its GETs are linearizable, as those of vard are."""
+    """Uses one persistent connection. Its GETs are linearizable, as those of vard are."""
 
     def __init__(self, host: str, port: int) -> None:
         self._connection = HTTPConnection(host, port, timeout=30)
@@ -69,7 +69,7 @@ class Client:
 
 @dataclass
 class Load:
-    """A Load sends requests from several threads. `requests` is the total for all of them."""
+    """Sends requests from several threads. `requests` is the total for all of them."""
 
     leader: Address
     requests: int

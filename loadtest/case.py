@@ -1,4 +1,4 @@
-"""This module defines the rows of the benchmark, and the groups in which they are measured."""
+"""The rows of the benchmark, and the groups in which they are measured."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ RATE = "ops/s"
 
 @dataclass(frozen=True)
 class Row:
-    """A Row is one line of the report.
+    """One line of the report.
 
     With `by_latency`, the row's main result is its p99 latency and not its rate. A row with a
     `baseline` is compared with that other row of the references.
@@ -35,7 +35,7 @@ class Row:
 
 @dataclass(frozen=True)
 class Bench:
-    """A Bench measures one server in one round. Its members store their data below `data`."""
+    """Measures one server in one round. Its members store their data below `data`."""
 
     server: Server
     round: int
@@ -61,7 +61,7 @@ class Bench:
 
 @dataclass(frozen=True)
 class Group:
-    """A Group is a list of rows that are measured in order, on the same new members.
+    """A list of rows that are measured in order, on the same new members.
 
     `run` receives the names of the selected rows, and yields one result for each.
     """

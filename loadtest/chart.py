@@ -1,4 +1,4 @@
-"""This module draws the ratios of the v3 rows as one SVG bar chart, on a logarithmic scale."""
+"""Draws the ratios of the v3 rows as one SVG bar chart, on a logarithmic scale."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ text { fill: #e8eaf0 } .paper { fill: #1e2129 } .axis { stroke: #a3a9b8 }
 
 
 class Bar(NamedTuple):
-    """A Bar shows how many times better vard_http is. Below 1, the reference is better."""
+    """Shows how many times better vard_http is. Below 1, the reference is better."""
 
     label: str
     advantage: float

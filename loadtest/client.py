@@ -1,4 +1,4 @@
-"""This module sends single HTTP requests, for the setup steps that are not measured."""
+"""Sends single HTTP requests, for the setup steps that are not measured."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ FORM = {"Content-Type": "application/x-www-form-urlencoded"}
 
 
 class Response(NamedTuple):
-    """A Response holds the status and the body of an HTTP response."""
+    """Holds the status and the body of an HTTP response."""
 
     status: int
     body: bytes

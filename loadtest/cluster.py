@@ -1,4 +1,4 @@
-"""This module runs local clusters of etcd or vard_http, with the same flags for both."""
+"""Runs local clusters of etcd or vard_http, with the same flags for both."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ class NoLeader(RuntimeError):
 
 
 class Member:
-    """A Member is one server process. It leads a process group, whose ID is its `pid`."""
+    """One server process. It leads a process group, whose ID is its `pid`."""
 
     def __init__(self, name: str, directory: Path, scheme: str) -> None:
         self.name = name
@@ -107,7 +107,7 @@ class Member:
 
 
 class Cluster:
-    """A Cluster runs new members for the duration of a `with` block, then deletes their data.
+    """Runs new members for the duration of a `with` block, then deletes their data.
 
     With `certificates`, a directory that has ca, member and client as .crt and .key, clients and
     peers use mutual TLS. The members are killed when the thread that started them exits, so use the
@@ -124,7 +124,7 @@ class Cluster:
     ) -> None:
         self.certificates = certificates
         self.start_seconds = 0.0
-        """This is the time that the last start took, until all members were healthy."""
+        """The time that the last start took, until all members were healthy."""
         self._server = server
         self._tls = _client_context(certificates) if certificates else None
         self._directory = Path(tempfile.mkdtemp(prefix="loadtest-", dir=parent)).absolute()

@@ -1,4 +1,4 @@
-"""This command measures vard_http and real etcd servers alternately on this machine.
+"""Measures vard_http and real etcd servers alternately on this machine.
 
 It saves OUT/results.json after each group. New results replace those of the same rows, and the
 other rows stay. Ctrl-C ends the run and still writes the report; --resume continues it.
@@ -38,7 +38,7 @@ _INTERRUPTED_STATUS = 130
 
 @dataclass(frozen=True)
 class Step:
-    """A Step runs one group on one server in one round."""
+    """Runs one group on one server in one round."""
 
     group: Group
     server: Server

@@ -1,4 +1,4 @@
-"""This module runs Locust against both HTTP servers of vard_http and against etcd.
+"""Runs Locust against both HTTP servers of vard_http and against etcd.
 
 It keeps Locust's HTML report of each run, and prints a table of the totals.
 """

@@ -1,4 +1,4 @@
-"""This module describes the hardware and the software of a run, for the readers of its results."""
+"""Describes the hardware and the software of a run, for the readers of its results."""
 
 from __future__ import annotations
 

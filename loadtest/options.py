@@ -1,4 +1,4 @@
-"""This module has the types of command-line options that several commands share."""
+"""The types of command-line options that several commands share."""
 
 from __future__ import annotations
 

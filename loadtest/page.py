@@ -1,4 +1,4 @@
-"""This module writes Markdown tables, and inserts generated text into a page of the manual."""
+"""Writes Markdown tables, and inserts generated text into a page of the manual."""
 
 from __future__ import annotations
 

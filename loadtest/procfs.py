@@ -1,4 +1,4 @@
-"""This module reads the CPU and memory usage of processes, and machine details, from /proc."""
+"""Reads the CPU and memory usage of processes, and machine details, from /proc."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This command generates the tables and the chart of a comparison from its results.json."""
+"""Generates the tables and the chart of a comparison from its results.json."""
 
 from __future__ import annotations
 

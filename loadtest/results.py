@@ -1,4 +1,4 @@
-"""This module defines the format of results.json, and compares servers over several rounds."""
+"""Defines the format of results.json, and compares servers over several rounds."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import msgspec
 
 
 class Measurement(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """A Measurement is the result of one row on one server in one round.
+    """The result of one row on one server in one round.
 
     The CPU times are per operation: of all members, of the busiest one, and of the load generator.
     `write_amplification` is the bytes that a member writes to its disk for each byte of value.
@@ -31,11 +31,11 @@ class Measurement(msgspec.Struct, kw_only=True, omit_defaults=True):
     elections: int = 0
     first_error: str = ""
     steal_percent: float = 0.0
-    """This is the share of the CPU time that the hypervisor withheld during the row's group."""
+    """The share of the CPU time that the hypervisor withheld during the row's group."""
 
 
 class Failure(msgspec.Struct, kw_only=True):
-    """A Failure records why a row could not be measured."""
+    """Records why a row could not be measured."""
 
     row: str
     server: str
@@ -44,7 +44,7 @@ class Failure(msgspec.Struct, kw_only=True):
 
 
 class Run(msgspec.Struct, kw_only=True):
-    """A Run records one invocation of the benchmark that contributed to the results."""
+    """Records one invocation of the benchmark that contributed to the results."""
 
     started: str
     version: str
@@ -57,7 +57,7 @@ Metric = Callable[[Measurement], float | None]
 
 
 class Results(msgspec.Struct, kw_only=True):
-    """Results holds all measurements, with the machine and the runs that they come from."""
+    """Holds all measurements, with the machine and the runs that they come from."""
 
     machine: dict[str, str] = {}
     runs: list[Run] = []

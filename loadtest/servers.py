@@ -1,4 +1,4 @@
-"""This module finds the programs under test: this checkout of vard_http, and its references."""
+"""Finds the programs under test: this checkout of vard_http, and its references."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class ServerMissing(RuntimeError):
 
 @dataclass(frozen=True)
 class Server:
-    """A Server is a command that accepts etcd's flags. Its name identifies it in the results."""
+    """A command that accepts etcd's flags. Its name identifies it in the results."""
 
     name: str
     command: tuple[str, ...]

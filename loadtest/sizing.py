@@ -1,4 +1,4 @@
-"""This command grows one member to 5 million keys and 8 GiB of values, and measures it on the way.
+"""Grows one member to 5 million keys and 8 GiB of values, and measures it on the way.
 
 A last step gives one key a million revisions. After each step the member is killed and restarted,
 and one client times single requests. The table is rewritten after each step.

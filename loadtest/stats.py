@@ -1,4 +1,4 @@
-"""This module formats the numbers of a report."""
+"""Formats the numbers of a report."""
 
 from __future__ import annotations
 

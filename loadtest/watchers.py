@@ -1,4 +1,4 @@
-"""This module opens thousands of v2 watchers from one thread, using plain sockets and epoll."""
+"""Opens thousands of v2 watchers from one thread, using plain sockets and epoll."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class WatchFailed(RuntimeError):
 
 
 class Watchers:
-    """Watchers holds many long polls (`wait=true`) on one key, each on a separate connection."""
+    """Holds many long polls (`wait=true`) on one key, each on a separate connection."""
 
     def __init__(self, port: int, path: str) -> None:
         self._port = port

@@ -1,4 +1,4 @@
-"""This module builds and runs the Go program in workloads/, which generates the v3 load."""
+"""Builds and runs the Go program in workloads/, which generates the v3 load."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class WorkloadFailed(RuntimeError):
 
 
 class CellResult(msgspec.Struct):
-    """A CellResult is the program's output; see `result` in workloads/result.go."""
+    """The program's output; see `result` in workloads/result.go."""
 
     operations: int
     seconds: float
@@ -42,7 +42,7 @@ class CellResult(msgspec.Struct):
 
 
 class Workloads:
-    """Workloads holds the compiled program and its certificates in a temporary directory."""
+    """Holds the compiled program and its certificates in a temporary directory."""
 
     def __init__(self) -> None:
         """Builds the program. Raises WorkloadFailed."""

@@ -1,4 +1,4 @@
-"""This module runs the load generator wrk with the Lua scripts in wrk/, and parses its output."""
+"""Runs the load generator wrk with the Lua scripts in wrk/, and parses its output."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _SOCKET_ERRORS = re.compile(r"Socket errors: connect (\d+), read (\d+), write (\
 
 
 class LoadResult(NamedTuple):
-    """A LoadResult describes one run. `errors` counts socket errors and statuses from 400 up."""
+    """Describes one run. `errors` counts socket errors and statuses from 400 up."""
 
     requests: int
     seconds: float

@@ -1,4 +1,4 @@
-"""This script writes vard_http/embed/settings.py from the table of settings.
+"""Writes vard_http/embed/settings.py from the table of settings.
 
 Run `python -m scripts.embed_settings` after adding a setting. A test checks that it was run.
 """
@@ -11,7 +11,7 @@ from vard_http.embed.keywords import annotation_of
 PATH = Path(__file__).parents[1] / "vard_http" / "embed" / "settings.py"
 
 _HEAD = '''\
-"""This module declares the keyword arguments of `Server` and `Cluster` for type checkers.
+"""The keyword arguments of `Server` and `Cluster` for type checkers.
 
 `python -m scripts.embed_settings` generates it from config/settings.toml.
 """

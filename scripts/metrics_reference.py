@@ -1,4 +1,4 @@
-"""This script writes docs/metrics.md from the definitions of the metrics.
+"""Writes docs/metrics.md from the definitions of the metrics.
 
 Run `python -m scripts.metrics_reference` after changing vard_http/httpapi/metrics.txt. A test
 checks that it was run.

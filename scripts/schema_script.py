@@ -1,4 +1,4 @@
-"""This script writes vard_http/storage/schema.sql, the result of the migrations in schema.py.
+"""Writes vard_http/storage/schema.sql, the result of the migrations in schema.py.
 
 Run `python -m scripts.schema_script` after changing schema.py. A test checks that it was run.
 """

@@ -1,4 +1,4 @@
-"""This module simulates the clients that are seen in the screenshots.
+"""Simulates the clients that are seen in the screenshots.
 
 Most use v3 as Kubernetes does. One floods a prefix, one lists everything in a loop, and one uses
 v2. Each connects from a loopback address of its own.
@@ -52,7 +52,7 @@ RECONNECT_DELAY_SECONDS: Final = 0.2
 
 
 class Session:
-    """A Session is one client's connection to a member."""
+    """One client's connection to a member."""
 
     def __init__(self, server: Server, address: str, agent: str) -> None:
         self.rng = random.Random()

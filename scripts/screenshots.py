@@ -1,4 +1,4 @@
-"""This script takes the screenshots docs/images/ui-*.png of a three-member cluster under load.
+"""Takes the screenshots docs/images/ui-*.png of a three-member cluster under load.
 
 Run it with `python -m scripts.screenshots`. Clients read and write for two minutes, and the leader
 is killed and restarted, so that the charts and the election timeline have real content.

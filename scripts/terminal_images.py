@@ -1,4 +1,4 @@
-"""This script writes docs/images/terminal-*.svg, the pictures of vardctl in a terminal.
+"""Writes docs/images/terminal-*.svg, the pictures of vardctl in a terminal.
 
 Run it as `python -m scripts.terminal_images`. It types the scenarios of tests/ctl/scenarios.py into
 tmux and renders the screen.

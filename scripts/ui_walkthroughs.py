@@ -1,4 +1,4 @@
-"""This script records the walkthroughs of tests/ui/jobs.py as the animated docs/images/page-*.png.
+"""Records the walkthroughs of tests/ui/jobs.py as the animated docs/images/page-*.png.
 
 Run it with `python -m scripts.ui_walkthroughs`. Each step becomes one frame with a caption.
 """

@@ -1,4 +1,4 @@
-"""This package holds all tests of vard_http, and the tools that they share.
+"""Holds all tests of vard_http, and the tools that they share.
 
 As a kind of server, as in `start_server("vard")`, "vard" means vard_http and "etcd" a real etcd.
 Paths in the v2 store start with "/1", which is etcd's internal prefix for user keys.

@@ -1,4 +1,4 @@
-"""This module sorts the tests into tiers, and gives them the same environment however they start.
+"""Sorts the tests into tiers, and gives them the same environment however they start.
 
 Two markers, both assigned here by folder, make four groups that run one after another:
 

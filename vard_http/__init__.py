@@ -1,4 +1,4 @@
-"""This package is a key-value server that is compatible with etcd's v2 and v3 APIs.
+"""A key-value server that is compatible with etcd's v2 and v3 APIs.
 
 It replicates with a Raft implementation that follows Verdi's, stores its data in SQLite, and uses
 aiohttp.

@@ -1,4 +1,4 @@
-"""This module holds the entry points of `vard-http` (also `python -m vard_http`) and `vardctl`.
+"""The entry points of `vard-http` (also `python -m vard_http`) and `vardctl`.
 
 Importing a command takes a second on a slow machine. During that time Ctrl-C kills the process
 directly, because Python would otherwise print a traceback from inside some library.

@@ -1,4 +1,4 @@
-"""This module is the `vard-http` command: it runs a subcommand, or else a member or a proxy.
+"""The `vard-http` command: it runs a subcommand, or else a member or a proxy.
 
 Subcommands and the proxy are imported only when they are used, so that a member starts sooner.
 The server's own flags have etcd's syntax and are parsed in config/.

@@ -1,4 +1,4 @@
-"""This module is the pytest plugin, with fixtures that run servers inside the test process.
+"""The pytest plugin, with fixtures that run servers inside the test process.
 
 pytest loads it in every run, so the server is imported only when a test uses a fixture.
 """

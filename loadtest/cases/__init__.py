@@ -1,4 +1,4 @@
-"""This package defines what is measured. `GROUPS` lists the rows in the order of the report."""
+"""What is measured. `GROUPS` lists the rows in the order of the report."""
 
 from __future__ import annotations
 

@@ -22,7 +22,7 @@ WATCHERS = 10_000
 
 @dataclass(frozen=True)
 class Load:
-    """A Load is a script in wrk/ that picks random keys, with its argument after their number."""
+    """A script in wrk/ that picks random keys, with its argument after their number."""
 
     name: str
     title: str

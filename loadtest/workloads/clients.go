@@ -1,4 +1,4 @@
-// This file connects clients to the members. Connection i goes to member i mod the cluster's size.
+// Connects clients to the members. Connection i goes to member i mod the cluster's size.
 
 package main
 

@@ -1,4 +1,4 @@
-// This file has the cell that measures small requests during a large compaction.
+// The cell that measures small requests during a large compaction.
 
 package main
 

@@ -1,4 +1,4 @@
-// This file has the cells that imitate a Kubernetes API server.
+// The cells that imitate a Kubernetes API server.
 
 package main
 

@@ -1,4 +1,4 @@
-// This file has the cells of single gets, puts and transactions.
+// The cells of single gets, puts and transactions.
 
 package main
 

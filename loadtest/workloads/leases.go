@@ -1,4 +1,4 @@
-// This file has the cells of leases and locks.
+// The cells of leases and locks.
 
 package main
 

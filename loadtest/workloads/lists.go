@@ -1,4 +1,4 @@
-// This file has the cells that write and read 50,000 pods of 3 KB.
+// The cells that write and read 50,000 pods of 3 KB.
 
 package main
 

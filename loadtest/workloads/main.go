@@ -1,4 +1,4 @@
-// This program generates the load of one benchmark cell with etcd's Go client, against members that
+// Generates the load of one benchmark cell with etcd's Go client, against members that
 // are already running. It checks every response, and prints its result as one line of JSON.
 package main
 

@@ -1,4 +1,4 @@
-// This file counts operations, errors and latencies, and measures a workload.
+// Counts operations, errors and latencies, and measures a workload.
 
 package main
 

@@ -1,4 +1,4 @@
-// This file decides when operations run: in a closed loop, or at a fixed rate.
+// Decides when operations run: in a closed loop, or at a fixed rate.
 
 package main
 

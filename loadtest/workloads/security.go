@@ -1,4 +1,4 @@
-// This file prepares the cells that use authentication or TLS.
+// Prepares the cells that use authentication or TLS.
 
 package main
 

@@ -1,4 +1,4 @@
-// This file has the cells of loadtest/sizing.py, which grow one member and time single requests.
+// The cells of loadtest/sizing.py, which grow one member and time single requests.
 
 package main
 

@@ -1,4 +1,4 @@
-// This file reads the CPU time and the disk writes of processes.
+// Reads the CPU time and the disk writes of processes.
 
 package main
 

@@ -1,4 +1,4 @@
-// This file writes and reads values that contain a checksum, so that every read can be checked.
+// Writes and reads values that contain a checksum, so that every read can be checked.
 
 package main
 

@@ -1,4 +1,4 @@
-// This file has the cells of watches. In them, an operation is an event that a watcher received.
+// The cells of watches. In them, an operation is an event that a watcher received.
 
 package main
 

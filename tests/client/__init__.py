@@ -1,1 +1,1 @@
-"""These tests cover the Python client, `vard_http.client`, against vard_http and etcd."""
+"""The Python client, `vard_http.client`, against vard_http and etcd."""

@@ -1,4 +1,4 @@
-"""This module opens the blocking or the async client behind one blocking interface.
+"""Opens the blocking or the async client behind one blocking interface.
 
 A test that is written against that interface therefore checks both clients.
 """

@@ -1,4 +1,4 @@
-"""These fixtures run each test with both clients, against a shared etcd and a shared vard_http."""
+"""Fixtures that run each test with both clients, against a shared etcd and a shared vard_http."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module provides a proxy that drops responses after the server has applied the request."""
+"""A proxy that drops responses after the server has applied the request."""
 
 from __future__ import annotations
 

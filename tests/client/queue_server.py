@@ -1,4 +1,4 @@
-"""This module simulates a v2 server with one lock queue, in memory and in virtual time."""
+"""Simulates a v2 server with one lock queue, in memory and in virtual time."""
 
 from __future__ import annotations
 

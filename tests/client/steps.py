@@ -1,4 +1,4 @@
-"""This module drives the client's operations without I/O, by supplying the outcome of each step."""
+"""Drives the client's operations without I/O, by supplying the outcome of each step."""
 
 from __future__ import annotations
 

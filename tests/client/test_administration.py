@@ -1,4 +1,4 @@
-"""These tests cover the calls for members, health, statistics and auth, on etcd and vard_http."""
+"""The calls for members, health, statistics and auth, on etcd and vard_http."""
 
 from __future__ import annotations
 

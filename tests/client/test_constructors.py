@@ -1,4 +1,4 @@
-"""These tests check the arguments of the clients' constructors."""
+"""The arguments of the clients' constructors."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests run the v2 examples of docs/python-client.md, with only the port changed."""
+"""Tests that run the v2 examples of docs/python-client.md, with only the port changed."""
 
 from __future__ import annotations
 

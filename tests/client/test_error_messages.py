@@ -1,4 +1,4 @@
-"""These tests check that connection errors use the system's message, without addresses."""
+"""Checks that connection errors use the system's message, without addresses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check, without a server, when a call is retried, redirected or given up."""
+"""Tests that check, without a server, when a call is retried, redirected or given up."""
 
 from __future__ import annotations
 

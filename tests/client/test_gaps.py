@@ -1,4 +1,4 @@
-"""These tests cover watches that start before the server's event history, on etcd and vard_http."""
+"""Tests of watches that start before the server's event history, on etcd and vard_http."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests cover `keep` and `mirror` of the v2 clients, on etcd and on vard_http."""
+"""`keep` and `mirror` of the v2 clients, on etcd and on vard_http."""
 
 from __future__ import annotations
 

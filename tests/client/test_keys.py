@@ -1,4 +1,4 @@
-"""These tests cover the client's methods for /v2/keys, on etcd and on vard_http."""
+"""The client's methods for /v2/keys, on etcd and on vard_http."""
 
 from __future__ import annotations
 

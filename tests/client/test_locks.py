@@ -1,4 +1,4 @@
-"""These tests cover v2 locks and elections between real clients, on etcd and on vard_http."""
+"""v2 locks and elections between real clients, on etcd and on vard_http."""
 
 from __future__ import annotations
 

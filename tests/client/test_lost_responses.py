@@ -1,4 +1,4 @@
-"""These tests break real connections and check that only reads are retried."""
+"""Tests that break real connections and check that only reads are retried."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests cover v2 watches on a cluster whose members are killed or paused."""
+"""v2 watches on a cluster whose members are killed or paused."""
 
 from __future__ import annotations
 

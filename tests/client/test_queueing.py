@@ -1,4 +1,4 @@
-"""These tests cover the lock queue against a simulated server, with lost responses and expiry."""
+"""The lock queue against a simulated server, with lost responses and expiry."""
 
 from __future__ import annotations
 
@@ -209,7 +209,7 @@ def test_refreshing_and_leaving_are_sent_to_the_next_member(
 
 
 def test_held_is_false_after_the_ttl(server: QueueServer) -> None:
-    """This holds even if the refreshing task has not been scheduled in time."""
+    """Holds even if the refreshing task has not been scheduled in time."""
     ours = make_entry(server)
     server.run(ours.enter())
     server.now += TTL

@@ -1,4 +1,4 @@
-"""These tests check that the client's modules keep the names that earlier releases had.
+"""Checks that the client's modules keep the names that earlier releases had.
 
 released_names.txt lists the public module-level names. Never remove a line from it.
 """

@@ -1,4 +1,4 @@
-"""These tests cover what all calls share: imports, forks, Ctrl-C, callbacks and the environment."""
+"""What all calls share: imports, forks, Ctrl-C, callbacks and the environment."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests cover the client's TLS options against a server that requires client certificates."""
+"""The client's TLS options against a server that requires client certificates."""
 
 from __future__ import annotations
 

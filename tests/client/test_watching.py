@@ -1,4 +1,4 @@
-"""These tests check, without a server, which request a v2 watcher sends after each response."""
+"""Tests that check, without a server, which request a v2 watcher sends after each response."""
 
 from __future__ import annotations
 

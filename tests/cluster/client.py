@@ -1,4 +1,4 @@
-"""This module sends v2 requests to members, inspects their state, and waits for conditions."""
+"""Sends v2 requests to members, inspects their state, and waits for conditions."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ FIRST_ATTEMPT_TIMEOUT_SECONDS = 0.5
 
 
 class AppliedState(msgspec.Struct, frozen=True):
-    """An AppliedState describes a member's state machine, as reported on its peer port."""
+    """Describes a member's state machine, as reported on its peer port."""
 
     raft_index: int
     raft_term: int

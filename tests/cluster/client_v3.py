@@ -1,4 +1,4 @@
-"""This module adds retries and watches to the v3 JSON client of tests/harness/v3.py."""
+"""Adds retries and watches to the v3 JSON client of tests/harness/v3.py."""
 
 from __future__ import annotations
 

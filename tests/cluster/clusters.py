@@ -1,4 +1,4 @@
-"""This module starts clusters that keep their leader even on an overloaded machine."""
+"""Starts clusters that keep their leader even on an overloaded machine."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module starts members that bootstrap through etcd's v2 discovery protocol."""
+"""Starts members that bootstrap through etcd's v2 discovery protocol."""
 
 from __future__ import annotations
 

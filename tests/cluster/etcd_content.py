@@ -1,4 +1,4 @@
-"""This module fills a real etcd with every kind of v2 data, and records what it then serves.
+"""Fills a real etcd with every kind of v2 data, and records what it then serves.
 
 The import tests compare an imported cluster with that record.
 `python -m tests.cluster.etcd_content` regenerates the files in tests/data/etcd-3.4.23.
@@ -61,7 +61,7 @@ ACCOUNTS = (
 
 
 class Observed(msgspec.Struct, frozen=True):
-    """An Observed records a server's index, its visible and hidden trees, its users and its roles.
+    """Records a server's index, its visible and hidden trees, its users and its roles.
 
     `events` maps each index in the history to the event that a watch from that index receives.
     """

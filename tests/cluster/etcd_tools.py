@@ -1,4 +1,4 @@
-"""This module runs etcd's own command-line tools."""
+"""Runs etcd's own command-line tools."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module provides v2 clients that fail over between members, as etcd's own clients do."""
+"""Provides v2 clients that fail over between members, as etcd's own clients do."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ class FailoverClient:
 
 
 class AutoSyncClient(FailoverClient):
-    """An AutoSyncClient refreshes `ports` from the member list every REQUESTS_PER_SYNC requests.
+    """Refreshes `ports` from the member list every REQUESTS_PER_SYNC requests.
 
     The Go client does this every few seconds (`AutoSync`), etcdctl before each command, and
     python-etcd after each failover.

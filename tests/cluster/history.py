@@ -1,4 +1,4 @@
-"""This module queries the history of keys with POST /vard/history."""
+"""Queries the history of keys with POST /vard/history."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module runs v2 clients in the background, and checks that no acknowledged write is lost."""
+"""Runs v2 clients in the background, and checks that no acknowledged write is lost."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _RUNS = itertools.count(1)
 
 
 class Writer(msgspec.Struct):
-    """A Writer writes each key only once, so that no later write can hide a lost one.
+    """Writes each key only once, so that no later write can hide a lost one.
 
     `acknowledged` maps keys to their values and indexes, and `attempted` holds the value of every
     write that was sent. `newest` is the key and value of the last acknowledged write.
@@ -72,7 +72,7 @@ class Writer(msgspec.Struct):
 
 
 class Reader(msgspec.Struct):
-    """A Reader reads the last acknowledged write of each writer with `quorum=true`.
+    """Reads the last acknowledged write of each writer with `quorum=true`.
 
     A read fails only if it fails on every known member in a row. `failed` holds the errors of those
     reads, and `stale` holds the responses that lacked the acknowledged value.
@@ -115,7 +115,7 @@ class Reader(msgspec.Struct):
 
 
 class Load(msgspec.Struct):
-    """A Load holds all background clients of a test."""
+    """Holds all background clients of a test."""
 
     writers: Sequence[Writer]
     readers: Sequence[Reader] = ()

@@ -1,4 +1,4 @@
-"""This module runs v3 clients over gRPC in the background, and checks their guarantees.
+"""Runs v3 clients over gRPC in the background, and checks their guarantees.
 
 Like etcd's own client, each of them fails over to another member when a call fails.
 """
@@ -51,7 +51,7 @@ class Client:
     def __init__(self, ports: Sequence[int]) -> None:
         self.ports = deque(ports)
         self.done = 0
-        """This counts the operations that have completed."""
+        """Counts the operations that have completed."""
         self.violations: list[str] = []
         """Each entry describes a guarantee that the cluster broke."""
         self._calls = 0
@@ -102,7 +102,7 @@ class Client:
 
 
 class Writer(Client):
-    """A Writer writes each key once, and records the revisions in `acknowledged`."""
+    """Writes each key once, and records the revisions in `acknowledged`."""
 
     def __init__(self, ports: Sequence[int], name: str) -> None:
         super().__init__(ports)
@@ -126,7 +126,7 @@ class Writer(Client):
 
 
 class Reader(Client):
-    """A Reader reads the last acknowledged key of each writer.
+    """Reads the last acknowledged key of each writer.
 
     A read fails only if it fails on every known member in a row.
     """
@@ -152,7 +152,7 @@ class Reader(Client):
 
 
 class LeaseHolder(Client):
-    """A LeaseHolder keeps a lease alive, and checks that it never expires before its TTL."""
+    """Keeps a lease alive, and checks that it never expires before its TTL."""
 
     def __init__(self, ports: Sequence[int]) -> None:
         super().__init__(ports)
@@ -174,12 +174,12 @@ class LeaseHolder(Client):
 
 
 class Watcher(Client):
-    """A Watcher watches all writes up to END_MARKER, and resumes after the last revision it saw."""
+    """Watches all writes up to END_MARKER, and resumes after the last revision it saw."""
 
     def __init__(self, ports: Sequence[int]) -> None:
         super().__init__(ports)
         self.seen: list[tuple[bytes, int]] = []
-        """This holds the key and revision of each event, in the order received."""
+        """Holds the key and revision of each event, in the order received."""
         self.finished = False
 
     def work(self) -> None:
@@ -200,7 +200,7 @@ class Watcher(Client):
 
 
 class Load(NamedTuple):
-    """A Load holds all background clients of a test."""
+    """Holds all background clients of a test."""
 
     writers: Sequence[Writer]
     readers: Sequence[Reader]

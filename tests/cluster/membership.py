@@ -1,4 +1,4 @@
-"""This module adds, removes and updates members through the v2 members API."""
+"""Adds, removes and updates members through the v2 members API."""
 
 from __future__ import annotations
 
@@ -97,7 +97,7 @@ def joining_server(through: Server, endpoint: Endpoint, flags: Sequence[str] = (
 
 
 class DynamicCluster:
-    """A DynamicCluster starts members one at a time, and closes them all when `stack` closes."""
+    """Starts members one at a time, and closes them all when `stack` closes."""
 
     def __init__(self, kind: Kind, stack: ExitStack) -> None:
         self.kind: Kind = kind

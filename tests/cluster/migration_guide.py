@@ -1,4 +1,4 @@
-"""This module extracts the example commands from docs/migration.md."""
+"""Extracts the example commands from docs/migration.md."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module runs a member of a simulated future version, which supports one more log command.
+"""Runs a member of a simulated future version, which supports one more log command.
 
 test_upgrade.py starts it with `python -m tests.cluster.next_version`. `PUT /lists` appends the
 request body to a replicated list, and `GET /lists` returns the list.
@@ -24,7 +24,7 @@ from vard_http.web.route_table import Route
 
 
 class ListsService(Service):
-    """A ListsService serves /lists in addition to the normal API."""
+    """Serves /lists in addition to the normal API."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)

@@ -1,4 +1,4 @@
-"""This module reads a server's memory and CPU usage from /proc."""
+"""Reads a server's memory and CPU usage from /proc."""
 
 from __future__ import annotations
 

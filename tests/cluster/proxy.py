@@ -1,4 +1,4 @@
-"""This module runs etcd or vard_http as a v2 proxy."""
+"""Runs etcd or vard_http as a v2 proxy."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ NO_ENDPOINTS = b'{"message":"httpproxy: zero endpoints currently available"}'
 
 
 class Proxy(Server):
-    """A Proxy forwards requests to the members at `peer_urls`."""
+    """Forwards requests to the members at `peer_urls`."""
 
     def __init__(self, kind: Kind, peer_urls: Sequence[str], *flags: str) -> None:
         cluster = ",".join(f"m{number}={url}" for number, url in enumerate(peer_urls))

@@ -1,4 +1,4 @@
-"""This module unpacks earlier releases, and writes and reads the data that an upgrade must keep."""
+"""Unpacks earlier releases, and writes and reads the data that an upgrade must keep."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module issues certificates, runs members that use TLS, and sends HTTPS requests."""
+"""Issues certificates, runs members that use TLS, and sends HTTPS requests."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.unit.net.tls.support import CertificateFiles, issue
 
 
 class Authority:
-    """An Authority is a CA that writes the certificates it issues to a directory."""
+    """A CA that writes the certificates it issues to a directory."""
 
     def __init__(self, directory: Path, name: str = "ca") -> None:
         self._directory = directory / name

@@ -1,4 +1,4 @@
-"""These tests run real members with --http-server=aiohttp."""
+"""Tests that run real members with --http-server=aiohttp."""
 
 from __future__ import annotations
 

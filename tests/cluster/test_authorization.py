@@ -1,4 +1,4 @@
-"""These tests check access to every HTTP route and RPC, with v2 auth, v3 auth and v2 on or off.
+"""Tests of access to every HTTP route and RPC, with v2 auth, v3 auth and v2 on or off.
 
 The routes and RPCs come from the member's own tables, so a new one fails here until ROUTES or RPCS
 states its access rule. docs/security.md gives the same rules for operators.
@@ -32,7 +32,7 @@ from vard_http.pb.protobuf import Message, encode
 
 
 class Access(enum.Enum):
-    """An Access states what a caller needs in order to use a route or an RPC."""
+    """States what a caller needs in order to use a route or an RPC."""
 
     PUBLIC = "is open even with auth on"
     V2_USER = "needs a valid v2 password, even while auth is off"
@@ -45,7 +45,7 @@ class Access(enum.Enum):
 
 
 class Probe(NamedTuple):
-    """A Probe is a request that changes nothing important if it is accepted."""
+    """A request that changes nothing important if it is accepted."""
 
     method: str
     target: str
@@ -215,7 +215,7 @@ RPCS = {
     for allowed, requests in _REQUESTS.items()
     for name, request in requests.items()
 }
-"""This maps "Service/Method" to its rule and a request. As in etcd, v2 auth protects no RPC."""
+"""Maps "Service/Method" to its rule and a request. As in etcd, v2 auth protects no RPC."""
 
 
 def short_name(rpc: str) -> str:
@@ -223,7 +223,7 @@ def short_name(rpc: str) -> str:
 
 
 class Setup(NamedTuple):
-    """A Setup states which kinds of auth are enabled, and whether the v2 API is served."""
+    """States which kinds of auth are enabled, and whether the v2 API is served."""
 
     v2_auth: bool
     v3_auth: bool

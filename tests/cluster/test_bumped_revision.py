@@ -1,4 +1,4 @@
-"""This test follows a store that was restored with --bump-revision through a member's life."""
+"""Follows a store that was restored with --bump-revision through a member's life."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check that a client certificate has its user's permissions with each HTTP server."""
+"""Checks that a client certificate has its user's permissions with each HTTP server."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check that a diverged member is detected, and rebuilt as `vardctl check` advises."""
+"""Checks that a diverged member is detected, and rebuilt as `vardctl check` advises."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests bootstrap clusters through a discovery service, which is an etcd or a vard_http."""
+"""Tests that bootstrap clusters through a discovery service, which is an etcd or a vard_http."""
 
 from __future__ import annotations
 

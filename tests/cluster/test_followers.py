@@ -1,4 +1,4 @@
-"""These tests check requests that are sent to a follower, and the indexes of a new cluster."""
+"""Tests of requests that are sent to a follower, and the indexes of a new cluster."""
 
 from __future__ import annotations
 

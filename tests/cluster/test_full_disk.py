@@ -1,4 +1,4 @@
-"""These tests check that a member with a full disk reports it, serves reads and loses no write."""
+"""Checks that a member with a full disk reports it, serves reads and loses no write."""
 
 from __future__ import annotations
 

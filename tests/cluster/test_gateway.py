@@ -1,4 +1,4 @@
-"""These tests check `vard-http gateway`, which serves the v2 API on top of a v3-only server."""
+"""`vard-http gateway`, which serves the v2 API on top of a v3-only server."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check --v2-data=v3:PREFIX, with which members serve v2 from their own v3 store."""
+"""Tests of --v2-data=v3:PREFIX, with which members serve v2 from their own v3 store."""
 
 from __future__ import annotations
 

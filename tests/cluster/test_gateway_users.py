@@ -1,4 +1,4 @@
-"""These tests check that v3 users and roles govern v2 requests, in a gateway and with --v2-data."""
+"""Checks that v3 users and roles govern v2 requests, in a gateway and with --v2-data."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ USERS = {
     "eve": ["writer"],
     "gate": ["gate", "guest"],
 }
-"""This maps users to their roles. Each password equals the user name."""
+"""Maps users to their roles. Each password equals the user name."""
 
 Pair = tuple[Server, Server]
 """A Pair holds the server for v3 requests and the server for v2 requests."""

@@ -1,4 +1,4 @@
-"""This test checks that a member whose disk hangs still serves reads and can be stopped."""
+"""Checks that a member whose disk hangs still serves reads and can be stopped."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ MIN_REQUEST_TIMEOUT_SECONDS = 5
 
 
 class ServerOnShim(Server):
-    """A ServerOnShim runs with a preloaded library that can delay its disk syncs."""
+    """Runs with a preloaded library that can delay its disk syncs."""
 
     shim: Shim
 

@@ -1,4 +1,4 @@
-"""These tests check POST /vard/history, which returns the changes to a v2 or v3 key."""
+"""Tests of POST /vard/history, which returns the changes to a v2 or v3 key."""
 
 from __future__ import annotations
 

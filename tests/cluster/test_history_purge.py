@@ -1,4 +1,4 @@
-"""These tests check that --history-exclude and `vardctl history purge` remove old values."""
+"""Checks that --history-exclude and `vardctl history purge` remove old values."""
 
 from __future__ import annotations
 

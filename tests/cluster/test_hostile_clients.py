@@ -1,4 +1,4 @@
-"""These tests check that malformed, slow or excessive requests do not affect other clients."""
+"""Checks that malformed, slow or excessive requests do not affect other clients."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check that invalid connections to the peer port are rejected, logged and harmless."""
+"""Checks that invalid connections to the peer port are rejected, logged and harmless."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.wire import Connection, request_bytes
 
 TLS_HELLO = bytes.fromhex("16030100c8010000c40303") + bytes(range(193))
-"""This is the start of a TLS ClientHello record."""
+"""The start of a TLS ClientHello record."""
 
 
 @pytest.fixture(scope="module")

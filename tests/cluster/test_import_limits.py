@@ -1,4 +1,4 @@
-"""These tests check that `vard-http import` respects the limits of both servers."""
+"""Checks that `vard-http import` respects the limits of both servers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This test kills a single member repeatedly while clients write to it."""
+"""Kills a single member repeatedly while clients write to it."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ KEYS = 40
 
 
 class Client(msgspec.Struct):
-    """A Client overwrites its keys in rotation.
+    """Overwrites its keys in rotation.
 
     `acknowledged` holds the last acknowledged value and index of each key. `unacknowledged` holds
     the later values that were sent but got no response.

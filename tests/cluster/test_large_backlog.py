@@ -1,4 +1,4 @@
-"""This test checks that a follower catches up on more log than a message or buffer can hold."""
+"""Checks that a follower catches up on more log than a message or buffer can hold."""
 
 from __future__ import annotations
 

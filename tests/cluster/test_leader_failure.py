@@ -1,4 +1,4 @@
-"""These tests kill, pause and terminate members, and check that no acknowledged write is lost."""
+"""Tests that kill, pause and terminate members, and check that no acknowledged write is lost."""
 
 from __future__ import annotations
 

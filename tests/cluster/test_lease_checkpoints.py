@@ -1,4 +1,4 @@
-"""This test checks that a lease keeps its remaining time over a crash, and in a snapshot."""
+"""Checks that a lease keeps its remaining time over a crash, and in a snapshot."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check the limits on data size, open files, connections, watches and request size."""
+"""The limits on data size, open files, connections, watches and request size."""
 
 from __future__ import annotations
 

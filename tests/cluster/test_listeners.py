@@ -1,4 +1,4 @@
-"""These tests check what each kind of listener of a real member serves, and over which protocol."""
+"""What each kind of listener of a real member serves, and over which protocol."""
 
 import json
 import re

@@ -1,4 +1,4 @@
-"""These tests check the flags for log output, format and level, on both etcd and vard_http."""
+"""The flags for log output, format and level, on both etcd and vard_http."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests add, remove and update members of a running cluster (v2 contract 13)."""
+"""Tests that add, remove and update members of a running cluster (v2 contract 13)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests run the commands in docs/migration.md, with only addresses and paths replaced."""
+"""Tests that run the commands in docs/migration.md, with only addresses and paths replaced."""
 
 from __future__ import annotations
 

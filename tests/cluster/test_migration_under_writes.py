@@ -1,4 +1,4 @@
-"""This test migrates active clients to a gateway and back, with the commands in docs/migration.md.
+"""Migrates active clients to a gateway and back, with the commands in docs/migration.md.
 
 Set MOVED_KEYS, for example to 100000, to change the number of keys.
 """
@@ -49,7 +49,7 @@ def write_until_applied(
 
 
 class Writer:
-    """A Writer changes its own keys, and checks by compare-and-swap that no write was lost."""
+    """Changes its own keys, and checks by compare-and-swap that no write was lost."""
 
     def __init__(self, number: int) -> None:
         self.directory = f"client/{number}"
@@ -108,7 +108,7 @@ class Writer:
 
 
 class MoveProcess:
-    """A MoveProcess runs the migration command on a pseudo-terminal and collects its output."""
+    """Runs the migration command on a pseudo-terminal and collects its output."""
 
     def __init__(self, command: str) -> None:
         terminal, process_end = os.openpty()

@@ -1,4 +1,4 @@
-"""These tests check `vard-http move`, and how it handles timed-out writes and missed events."""
+"""`vard-http move`, and how it handles timed-out writes and missed events."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ def test_exactly_one_side_must_have_a_prefix(prefixes: tuple[str, ...]) -> None:
 
 
 class TimeoutClient(Client):
-    """A TimeoutClient makes its next write time out, unless `arrives` is None.
+    """Makes its next write time out, unless `arrives` is None.
 
     `arrives` decides whether the server still applies that write.
     """

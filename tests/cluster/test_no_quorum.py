@@ -1,4 +1,4 @@
-"""These tests check a member that has lost contact with the majority."""
+"""A member that has lost contact with the majority."""
 
 from __future__ import annotations
 

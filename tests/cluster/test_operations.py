@@ -1,4 +1,4 @@
-"""These tests check statistics, peer metrics, the metrics port and systemd notifications."""
+"""Tests of statistics, peer metrics, the metrics port and systemd notifications."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check the probes of members that lack a quorum or are learners, and their metrics."""
+"""The probes of members that lack a quorum or are learners, and their metrics."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check the v2 proxy mode, and compare its responses with those of etcd's proxy."""
+"""Tests of the v2 proxy mode, and compare its responses with those of etcd's proxy."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check a proxy's timeouts against endpoints that are down, silent or not reading.
+"""A proxy's timeouts against endpoints that are down, silent or not reading.
 
 Where a flag has a finite default, the test sets a longer time and asserts a lower bound. That shows
 that the flag has an effect, however slow the machine is.
@@ -30,7 +30,7 @@ DIAL_TIMEOUT_MS = 1500
 
 
 class FakeMember:
-    """A FakeMember serves a member list with one client URL, whose `socket` the test controls."""
+    """Serves a member list with one client URL, whose `socket` the test controls."""
 
     def __init__(self) -> None:
         self.socket = socket.socket()

@@ -1,4 +1,4 @@
-"""These tests check that a member and `vard-http restore` write only to the data directory."""
+"""Checks that a member and `vard-http restore` write only to the data directory."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ test ! -w /tmp
 test -w "$0"
 exec "$@"
 """
-"""This script runs a command for which only the directory `$0` is writable.
+"""Runs a command for which only the directory `$0` is writable.
 
 It remounts every place where SQLite and Python look for a temporary directory as read-only.
 """

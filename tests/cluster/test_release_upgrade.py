@@ -1,4 +1,4 @@
-"""These tests upgrade members from earlier releases, whose code comes from the Git history."""
+"""Tests that upgrade members from earlier releases, whose code comes from the Git history."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check the metrics about requests, and that etcd's alerts and dashboards find
+"""The metrics about requests, and that etcd's alerts and dashboards find
 theirs."""
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""These tests check the data, the indexes and the identity of a member after a restart."""
+"""The data, the indexes and the identity of a member after a restart."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This test runs a member with --backup-dir, as an operator would."""
+"""Runs a member with --backup-dir, as an operator would."""
 
 from __future__ import annotations
 

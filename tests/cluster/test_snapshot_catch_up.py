@@ -1,4 +1,4 @@
-"""These tests check that a follower that is behind the leader's log catches up by a snapshot."""
+"""Checks that a follower that is behind the leader's log catches up by a snapshot."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check that a member that cannot start logs why, exits with 1 and changes no file."""
+"""Checks that a member that cannot start logs why, exits with 1 and changes no file."""
 
 from __future__ import annotations
 

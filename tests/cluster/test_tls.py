@@ -1,4 +1,4 @@
-"""These tests check TLS for clients and between peers (v2 contract 16.4)."""
+"""Tests of TLS for clients and between peers (v2 contract 16.4)."""
 
 from __future__ import annotations
 

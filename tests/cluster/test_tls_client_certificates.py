@@ -1,4 +1,4 @@
-"""These tests check which certificates etcd and vard_http accept on the client and peer ports."""
+"""Which certificates etcd and vard_http accept on the client and peer ports."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check backups of running and stopped members, restores, and imports over HTTP."""
+"""Tests of backups of running and stopped members, restores, and imports over HTTP."""
 
 from __future__ import annotations
 

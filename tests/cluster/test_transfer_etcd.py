@@ -1,4 +1,4 @@
-"""These tests import data from running and stopped etcd servers, and export it back to them."""
+"""Tests that import data from running and stopped etcd servers, and export it back to them."""
 
 from __future__ import annotations
 

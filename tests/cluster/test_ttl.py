@@ -1,4 +1,4 @@
-"""These tests check that v2 keys expire consistently, across leader failures and restarts."""
+"""Checks that v2 keys expire consistently, across leader failures and restarts."""
 
 from __future__ import annotations
 

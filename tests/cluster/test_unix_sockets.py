@@ -1,4 +1,4 @@
-"""These tests check client URLs such as unix://name:1, which name a socket in the working
+"""Tests of client URLs such as unix://name:1, which name a socket in the working
 directory.
 """
 

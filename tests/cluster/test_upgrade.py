@@ -1,4 +1,4 @@
-"""This test checks a rolling upgrade: a new log command is rejected until all members support
+"""Checks a rolling upgrade: a new log command is rejected until all members support
 it."""
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""These tests check v3 keys, watches and leases through failures, snapshots and backups."""
+"""v3 keys, watches and leases through failures, snapshots and backups."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check that compaction frees space and does not bring deleted keys back."""
+"""Checks that compaction frees space and does not bring deleted keys back."""
 
 import time
 

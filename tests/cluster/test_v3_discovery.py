@@ -1,4 +1,4 @@
-"""These tests bootstrap clusters through a v3 discovery service, an etcd or a vard_http."""
+"""Tests that bootstrap clusters through a v3 discovery service, an etcd or a vard_http."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check that each flag of the v3 API has its effect on a running member.
+"""Checks that each flag of the v3 API has its effect on a running member.
 
 --experimental-watch-progress-notify-interval is covered by the v3 golden records in
 tests/conformance.

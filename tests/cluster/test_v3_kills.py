@@ -1,4 +1,4 @@
-"""This test kills members during writes, compactions and snapshots, and checks keys and watches."""
+"""Kills members during writes, compactions and snapshots, and checks keys and watches."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check that responses of hundreds of megabytes arrive without harming other
+"""Checks that responses of hundreds of megabytes arrive without harming other
 clients."""
 
 import queue

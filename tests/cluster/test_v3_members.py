@@ -1,4 +1,4 @@
-"""These tests add, promote and remove members, and transfer leadership, through the v3 API."""
+"""Tests that add, promote and remove members, and transfer leadership, through the v3 API."""
 
 from __future__ import annotations
 

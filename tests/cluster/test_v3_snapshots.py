@@ -1,4 +1,4 @@
-"""These tests move v3 data between etcd and vard_http as snapshot files and data directories."""
+"""Tests that move v3 data between etcd and vard_http as snapshot files and data directories."""
 
 from __future__ import annotations
 

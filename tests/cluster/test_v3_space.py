@@ -1,4 +1,4 @@
-"""These tests check that a member needs no maintenance to return and account for its disk space."""
+"""Checks that a member needs no maintenance to return and account for its disk space."""
 
 import os
 from contextlib import suppress

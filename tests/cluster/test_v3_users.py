@@ -1,4 +1,4 @@
-"""These tests check v3 auth across members, with client certificates and with hashed passwords."""
+"""v3 auth across members, with client certificates and with hashed passwords."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check vard's client protocol over TCP, including retries across leader failures."""
+"""Tests of vard's client protocol over TCP, including retries across leader failures."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module runs `vard-http backup`, `restore` and `import`, and starts the restored clusters."""
+"""Runs `vard-http backup`, `restore` and `import`, and starts the restored clusters."""
 
 from __future__ import annotations
 

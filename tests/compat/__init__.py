@@ -1,1 +1,1 @@
-"""These tests run real etcd clients against vard_http, mostly side by side with etcd."""
+"""Tests that run real etcd clients against vard_http, mostly side by side with etcd."""

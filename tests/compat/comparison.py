@@ -1,4 +1,4 @@
-"""This module runs the same step with two clients and compares the outcomes.
+"""Runs the same step with two clients and compares the outcomes.
 
 tests/compat uses it to compare two servers, and tests/ctl uses it to compare two clients.
 """

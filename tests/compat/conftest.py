@@ -1,4 +1,4 @@
-"""This module makes pytest explain failed assertions in the shared python-etcd tests."""
+"""Makes pytest explain failed assertions in the shared python-etcd tests."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""This module sets up a command-line client that discovers its endpoints in DNS SRV records.
+"""Sets up a command-line client that discovers its endpoints in DNS SRV records.
 
 etcdctl queries the name servers in /etc/resolv.conf, on port 53. The client therefore runs in a
 mount namespace with a private copy of that file. This needs root and a kernel that allows it.

@@ -1,4 +1,4 @@
-"""This script compares the results of Python's `etcd3` test suite on etcd and on vard_http.
+"""Compares the results of Python's `etcd3` test suite on etcd and on vard_http.
 
     pip install etcd3 'protobuf<3.21' 'tenacity<7' 'hypothesis<5' mock 'pytest<8'  # not in .venv
     pip download --no-deps --no-binary etcd3 etcd3==0.12.0 && tar xf etcd3-0.12.0.tar.gz

@@ -1,4 +1,4 @@
-"""This module runs etcdctl with the v2 API and normalizes its output.
+"""Runs etcdctl with the v2 API and normalizes its output.
 
 Normalizing replaces what differs between any two clusters (IDs, ports, times and TTLs), so that
 the output for vard_http can be compared with the output for etcd.
@@ -21,7 +21,7 @@ from tests.harness.processes import EtcdMissing, Server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 
 TIMEOUT = f"{TIMEOUT_SECONDS:g}s"
-"""This replaces etcdctl's default timeouts of 2 s and 5 s, which a busy machine can exceed."""
+"""Replaces etcdctl's default timeouts of 2 s and 5 s, which a busy machine can exceed."""
 
 _TIME = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d[.\d]*Z")
 _TTL = re.compile(r"(TTL: |\"ttl\":|<nil> )\d{3}\b")
@@ -32,7 +32,7 @@ _ID_PADDING = re.compile(r"(?<=\w ) +(?=<id)")
 
 @dataclass(frozen=True)
 class Command:
-    """A Command is one command line and its input.
+    """One command line and its input.
 
     In an argument, `{id:NAME}`, `{client:NAME}` and `{peer:NAME}` expand to the ID and the URLs of
     the member NAME, and `{endpoints}` expands to the client's endpoints. Set `any_order` if etcd
@@ -49,7 +49,7 @@ class Command:
 
 @dataclass(frozen=True)
 class Watch:
-    """A Watch is a command that waits for events, plus the commands that trigger those events.
+    """A command that waits for events, plus the commands that trigger those events.
 
     If `until` is set, the command is interrupted after it prints that line. Otherwise it must exit
     by itself.
@@ -68,7 +68,7 @@ Step = Command | Watch
 
 @dataclass(frozen=True)
 class Outcome:
-    """An Outcome holds the exit status and the normalized output lines of a command."""
+    """Holds the exit status and the normalized output lines of a command."""
 
     status: int
     stdout: tuple[str, ...]

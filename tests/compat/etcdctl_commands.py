@@ -1,4 +1,4 @@
-"""This module lists command lines that cover every subcommand and flag of etcdctl's v2 API.
+"""Lists command lines that cover every subcommand and flag of etcdctl's v2 API.
 
 The steps of a table run in order on a new cluster, so later steps depend on earlier ones.
 test_etcdctl_coverage.py checks that nothing is missing. See v2 contract 18.

@@ -1,4 +1,4 @@
-"""This module runs etcdctl with the v3 API and normalizes its output, as etcdctl.py does for v2."""
+"""Runs etcdctl with the v3 API and normalizes its output, as etcdctl.py does for v2."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module lists command lines that cover every subcommand and flag of etcdctl's v3 API.
+"""Lists command lines that cover every subcommand and flag of etcdctl's v3 API.
 
 The steps of a table run in order on a new cluster, so later steps depend on earlier ones. Members
 are listed in the order of their IDs, which differ between clusters, so those commands use

@@ -1,4 +1,4 @@
-"""This module runs one etcd or vard_http member that requires client certificates."""
+"""Runs one etcd or vard_http member that requires client certificates."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.harness.processes import Endpoint, Kind, Server
 
 
 class HttpsServer(Server):
-    """An HttpsServer advertises a TLS port, and also listens on a plain port for the harness."""
+    """Advertises a TLS port, and also listens on a plain port for the harness."""
 
     def __init__(self, kind: Kind, flags: Sequence[str]) -> None:
         endpoint = Endpoint()

@@ -1,4 +1,4 @@
-"""This module imitates the storage layer and the watch cache of Kubernetes' apiserver.
+"""Imitates the storage layer and the watch cache of Kubernetes' apiserver.
 
 It sends the same requests as the real apiserver (v3 contract 9.1), so tests can cover them without
 installing Kubernetes. tests/kubernetes runs the real one.
@@ -32,7 +32,7 @@ Json = dict[str, Any]
 
 
 class Object(NamedTuple):
-    """An Object is a stored Kubernetes object and the revision of its last change."""
+    """A stored Kubernetes object and the revision of its last change."""
 
     key: str
     value: str
@@ -57,7 +57,7 @@ def _decode(data: str) -> str:
 
 
 class Storage:
-    """A Storage is one apiserver's connection to the store."""
+    """One apiserver's connection to the store."""
 
     def __init__(self, server: Server, timeout: float = TIMEOUT_SECONDS) -> None:
         """Connects to `server`. `timeout` is the deadline of each request, in seconds."""
@@ -156,7 +156,7 @@ class Informer:
         self.objects: dict[str, Object] = {}
         self.revision = since
         self.events: list[tuple[Object, str]] = []
-        """This holds the object and the previous value of each event received."""
+        """Holds the object and the previous value of each event received."""
         if not since:
             for revision, page in storage.pages(prefix, INFORMER_PAGE_SIZE):
                 self.revision = revision

@@ -1,4 +1,4 @@
-"""This module runs a small DNS server on loopback, for the tests of SRV discovery."""
+"""Runs a small DNS server on loopback, for the tests of SRV discovery."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-// This program checks the methods of node-etcd against a server. test_node_etcd.py runs it.
+// Checks the methods of node-etcd against a server. test_node_etcd.py runs it.
 // Usage: NODE_PATH=node_modules node node_etcd.js 127.0.0.1:2379
 const assert = require("assert").strict;
 const Etcd = require("node-etcd");

@@ -1,4 +1,4 @@
-"""This script tests Patroni and PostgreSQL on a three-member cluster (`make patroni`).
+"""Tests Patroni and PostgreSQL on a three-member cluster (`make patroni`).
 
 Three Patroni nodes elect a primary. The primary is killed, and a replica must take over. Then the
 leader of the store is killed, and the primary must keep its lock by renewing it through the new
@@ -69,7 +69,7 @@ class Failed(Exception):
 
 
 class Node:
-    """A Node is one Patroni process and its PostgreSQL."""
+    """One Patroni process and its PostgreSQL."""
 
     def __init__(self, name: str, directory: Path, section: str, hosts: str) -> None:
         self.name = name
@@ -225,11 +225,11 @@ class Node:
 
 
 class Lock(NamedTuple):
-    """A Lock is the primary's leader key in the store. All fields are empty if there is none."""
+    """The primary's leader key in the store. All fields are empty if there is none."""
 
     holder: str = ""
     created: int = 0
-    """This is the v2 index or v3 revision at which the lock was acquired."""
+    """The v2 index or v3 revision at which the lock was acquired."""
     remaining_seconds: int = 0
 
 

@@ -1,4 +1,4 @@
-"""This module holds the python-etcd tests that every v2 server must pass.
+"""The python-etcd tests that every v2 server must pass.
 
 test_python_etcd.py runs them on members, and test_gateway.py runs them on v2 emulated over v3.
 """

@@ -1,4 +1,4 @@
-"""These tests run every v2 subcommand and flag of etcdctl on vard_http and on etcd.
+"""Tests that run every v2 subcommand and flag of etcdctl on vard_http and on etcd.
 
 The steps of a table run in order on one new member of each kind. Exit status, stdout and stderr
 must be equal after normalization (v2 contract 18). Backup, DNS and TLS need a different set-up and

@@ -1,4 +1,4 @@
-"""These tests cover `etcdctl backup`, which reads an etcd data directory and needs no server."""
+"""`etcdctl backup`, which reads an etcd data directory and needs no server."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This test checks that the command tables use every subcommand and flag in etcdctl's help.
+"""Checks that the command tables use every subcommand and flag in etcdctl's help.
 
 v3's `--help` is exempt, because this test itself uses it for every subcommand.
 """

@@ -1,4 +1,4 @@
-"""These tests compare etcdctl's v2 DNS discovery on vard_http and on etcd."""
+"""Tests that compare etcdctl's v2 DNS discovery on vard_http and on etcd."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests run etcdctl's v3 commands on vard_http and on etcd, and compare the output.
+"""Tests that run etcdctl's v3 commands on vard_http and on etcd, and compare the output.
 
 The commands run in order on one new cluster of each kind. IDs, ports, sizes and times are
 normalized before the comparison.

@@ -1,4 +1,4 @@
-"""These tests compare etcdctl's v3 certificate flags and DNS discovery on vard_http and on etcd.
+"""Tests that compare etcdctl's v3 certificate flags and DNS discovery on vard_http and on etcd.
 
 Only the exit status and stdout are compared, because stderr has timestamps and gRPC's log lines.
 """

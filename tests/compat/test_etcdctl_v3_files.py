@@ -1,4 +1,4 @@
-"""These tests cover etcdctl's v3 commands snapshot, migrate, defrag, make-mirror and check."""
+"""Tests of etcdctl's v3 commands snapshot, migrate, defrag, make-mirror and check."""
 
 from __future__ import annotations
 

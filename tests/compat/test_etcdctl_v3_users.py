@@ -1,4 +1,4 @@
-"""This test compares etcdctl's v3 user, role and auth commands on vard_http and on etcd."""
+"""Compares etcdctl's v3 user, role and auth commands on vard_http and on etcd."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests run etcdctl and python-etcd on v2 emulated over v3, by a gateway or by --v2-data.
+"""Tests that run etcdctl and python-etcd on v2 emulated over v3, by a gateway or by --v2-data.
 
 etcdctl's output is compared with its output for vard_http's native v2 store, because the etcd
 behind the gateway may be any version. test_etcdctl.py compares the native store with etcd 3.4.
@@ -60,4 +60,4 @@ def test_etcdctl_output_matches_the_native_v2_store(
 
 
 class TestPythonEtcd(PythonEtcdScenarios):
-    """These tests come last, because their writes would disturb the comparison above."""
+    """Tests that come last, because their writes would disturb the comparison above."""

@@ -1,4 +1,4 @@
-"""These tests send the requests of Kubernetes' apiserver to vard_http and to etcd."""
+"""Tests that send the requests of Kubernetes' apiserver to vard_http and to etcd."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This test runs node-etcd, a v2 client for Node, on vard_http, on etcd and through a gateway."""
+"""Runs node-etcd, a v2 client for Node, on vard_http, on etcd and through a gateway."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This test runs the Patroni failover scenario, as `make patroni` does."""
+"""Runs the Patroni failover scenario, as `make patroni` does."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests run the public API of python-etcd 0.4.5 against vard_http and against etcd.
+"""Tests that run the public API of python-etcd 0.4.5 against vard_http and against etcd.
 
 Most of them are inherited from python_etcd_scenarios.py.
 """

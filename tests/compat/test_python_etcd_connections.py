@@ -1,4 +1,4 @@
-"""These tests cover python-etcd's discovery, failover and TLS on vard_http and on etcd."""
+"""Tests of python-etcd's discovery, failover and TLS on vard_http and on etcd."""
 
 from __future__ import annotations
 

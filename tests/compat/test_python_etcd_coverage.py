@@ -1,4 +1,4 @@
-"""These tests check that the python-etcd tests use the library's whole public API."""
+"""Checks that the python-etcd tests use the library's whole public API."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests run etcdctl and curl through HAProxy and nginx, configured as the manual shows."""
+"""Tests that run etcdctl and curl through HAProxy and nginx, configured as the manual shows."""
 
 import contextlib
 import functools

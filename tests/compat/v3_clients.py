@@ -1,4 +1,4 @@
-"""This script runs the client programs in v3/ on etcd and on vard_http, and compares their output.
+"""Runs the client programs in v3/ on etcd and on vard_http, and compares their output.
 
     python -m tests.compat.v3_clients
 

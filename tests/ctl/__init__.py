@@ -1,1 +1,1 @@
-"""This package tests vardctl, mostly against real members."""
+"""Tests vardctl, mostly against real members."""

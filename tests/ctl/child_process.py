@@ -1,4 +1,4 @@
-"""This module runs vardctl as a separate process, for tests of signals and terminals."""
+"""Runs vardctl as a separate process, for tests of signals and terminals."""
 
 from __future__ import annotations
 

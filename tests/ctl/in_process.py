@@ -1,4 +1,4 @@
-"""This module runs vardctl inside the test process, which is far faster than starting a new one."""
+"""Runs vardctl inside the test process, which is far faster than starting a new one."""
 
 from __future__ import annotations
 

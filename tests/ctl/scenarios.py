@@ -1,4 +1,4 @@
-"""This module types everyday vardctl tasks into a real terminal (tmux), as a new user would.
+"""Types everyday vardctl tasks into a real terminal (tmux), as a new user would.
 
 test_scenarios.py checks the output, and scripts/terminal_images.py renders it for the docs.
 """

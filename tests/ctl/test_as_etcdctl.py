@@ -1,4 +1,4 @@
-"""These tests run the same command lines with etcdctl and vardctl (v2 contract 18).
+"""Tests that run the same command lines with etcdctl and vardctl (v2 contract 18).
 
 The commands of a table run in order, each client against its own fresh member. Exit status, stdout
 and stderr must be equal, apart from the intended differences that `comparable` removes.

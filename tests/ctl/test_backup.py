@@ -1,4 +1,4 @@
-"""These tests run `vardctl backup` against a running member and on stopped data directories."""
+"""Tests that run `vardctl backup` against a running member and on stopped data directories."""
 
 from __future__ import annotations
 

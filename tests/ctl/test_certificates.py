@@ -1,4 +1,4 @@
-"""These tests compare vardctl with etcdctl on a member that requires client certificates."""
+"""Tests that compare vardctl with etcdctl on a member that requires client certificates."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check how `vardctl check` formats its findings and chooses its exit status."""
+"""How `vardctl check` formats its findings and chooses its exit status."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests run `vardctl check` against real members, some of which are paused or killed."""
+"""Tests that run `vardctl check` against real members, some of which are paused or killed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check shell completion of vardctl's commands, flags and a real member's keys."""
+"""Tests of shell completion of vardctl's commands, flags and a real member's keys."""
 
 from __future__ import annotations
 

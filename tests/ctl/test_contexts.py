@@ -1,4 +1,4 @@
-"""These tests check `vardctl context`, and the precedence of contexts, variables and flags."""
+"""`vardctl context`, and the precedence of contexts, variables and flags."""
 
 from __future__ import annotations
 

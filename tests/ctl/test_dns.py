@@ -1,4 +1,4 @@
-"""This test checks that vardctl discovers its endpoints in DNS SRV records."""
+"""Checks that vardctl discovers its endpoints in DNS SRV records."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests run `vardctl dump` and `vardctl load` against a real member."""
+"""Tests that run `vardctl dump` and `vardctl load` against a real member."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check, with fake clients, how `dump` reads a subtree and how `load` writes one."""
+"""Tests that check, with fake clients, how `dump` reads a subtree and how `load` writes one."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check the layout of dump files, their validation, and that they lose no data."""
+"""The layout of dump files, their validation, and that they lose no data."""
 
 from __future__ import annotations
 

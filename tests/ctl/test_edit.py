@@ -1,4 +1,4 @@
-"""These tests run `vardctl edit` with scripts as editors.
+"""Tests that run `vardctl edit` with scripts as editors.
 
 Neither the edited text nor a concurrent write by another client may be lost.
 """

@@ -1,4 +1,4 @@
-"""This test checks how client errors are converted to messages and exit statuses."""
+"""Checks how client errors are converted to messages and exit statuses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check that untrusted text cannot control the terminal and is unchanged in a pipe."""
+"""Checks that untrusted text cannot control the terminal and is unchanged in a pipe."""
 
 from __future__ import annotations
 

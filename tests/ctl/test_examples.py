@@ -1,4 +1,4 @@
-"""These tests check that every help page has an example, and that the examples succeed."""
+"""Checks that every help page has an example, and that the examples succeed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests run `vardctl find` and `vardctl why`, which query both APIs."""
+"""Tests that run `vardctl find` and `vardctl why`, which query both APIs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests run `vardctl history`, `diff` and `restore` against a real member."""
+"""Tests that run `vardctl history`, `diff` and `restore` against a real member."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests run `vardctl lock` and `vardctl elect` as real processes and send them signals."""
+"""Tests that run `vardctl lock` and `vardctl elect` as real processes and send them signals."""
 
 from __future__ import annotations
 

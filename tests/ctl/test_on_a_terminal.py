@@ -1,4 +1,4 @@
-"""These tests check the extra output that vardctl prints only on a terminal."""
+"""The extra output that vardctl prints only on a terminal."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check vardctl's global options, their environment variables, and flag parsing."""
+"""Tests of vardctl's global options, their environment variables, and flag parsing."""
 
 from __future__ import annotations
 

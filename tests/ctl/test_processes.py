@@ -1,4 +1,4 @@
-"""This test checks how the descendants of a process are found in /proc."""
+"""Checks how the descendants of a process are found in /proc."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests type the everyday tasks from scenarios.py into a real terminal (tmux)."""
+"""Tests that type the everyday tasks from scenarios.py into a real terminal (tmux)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check what `vardctl status` prints for responding and unreachable members."""
+"""What `vardctl status` prints for responding and unreachable members."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check that `top`, `bench` and `import` have the options and output of release 0.1."""
+"""Checks that `top`, `bench` and `import` have the options and output of release 0.1."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check the lines that `vardctl tree` draws, and how it shortens values."""
+"""The lines that `vardctl tree` draws, and how it shortens values."""
 
 from __future__ import annotations
 

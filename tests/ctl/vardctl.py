@@ -1,4 +1,4 @@
-"""This module lets vardctl stand in for etcdctl in the compatibility tests' command tables."""
+"""Lets vardctl stand in for etcdctl in the compatibility tests' command tables."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""These tests run `vard-http dev` as a real process."""
+"""Tests that run `vard-http dev` as a real process."""

@@ -1,4 +1,4 @@
-"""This module runs `vard-http dev` as a subprocess, sends it commands and reads its output."""
+"""Runs `vard-http dev` as a subprocess, sends it commands and reads its output."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests type fault commands into a three-member `vard-http dev` cluster."""
+"""Tests that type fault commands into a three-member `vard-http dev` cluster."""
 
 from __future__ import annotations
 

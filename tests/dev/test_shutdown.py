@@ -1,4 +1,4 @@
-"""These tests check that `vard-http dev` leaves no process behind, however it exits."""
+"""Checks that `vard-http dev` leaves no process behind, however it exits."""
 
 from __future__ import annotations
 

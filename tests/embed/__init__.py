@@ -1,1 +1,1 @@
-"""These tests run embedded servers and clusters, and the pytest plugin."""
+"""Tests that run embedded servers and clusters, and the pytest plugin."""

@@ -1,4 +1,4 @@
-"""This module checks that no test of this folder leaves a thread, a socket or a file behind."""
+"""Checks that no test of this folder leaves a thread, a socket or a file behind."""
 
 import gc
 import os

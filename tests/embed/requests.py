@@ -1,4 +1,4 @@
-"""This module sends blocking requests to an embedded server, each on a new connection."""
+"""Sends blocking requests to an embedded server, each on a new connection."""
 
 import json
 from base64 import b64decode, b64encode

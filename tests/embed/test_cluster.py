@@ -1,4 +1,4 @@
-"""These tests inject faults into an embedded `Cluster`."""
+"""Tests that inject faults into an embedded `Cluster`."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""These tests run pytest with the plugin in a child process, as a user's project does."""
+"""Tests that run pytest with the plugin in a child process, as a user's project does."""
 
 import os
 import signal

@@ -1,4 +1,4 @@
-"""These tests check `Server`: its start, its faults, and its effect on the host program."""
+"""`Server`: its start, its faults, and its effect on the host program."""
 
 import asyncio
 import json

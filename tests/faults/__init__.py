@@ -1,4 +1,4 @@
-"""This package injects faults into real clusters and checks what their clients observed.
+"""Injects faults into real clusters and checks what their clients observed.
 
 One such run is called a campaign; campaign.py is the entry point.
 """

@@ -1,4 +1,4 @@
-"""This command runs fault-injection campaigns on real members.
+"""Runs fault-injection campaigns on real members.
 
 python -m tests.faults --nodes 3 --seconds 60 --seed 1
 """

@@ -1,4 +1,4 @@
-"""This module runs one fault-injection campaign.
+"""Runs one fault-injection campaign.
 
 It starts a real cluster, runs clients while the nemesis injects faults, waits for the cluster to
 recover, and checks the recorded history.
@@ -48,7 +48,7 @@ class Plan(Struct, frozen=True):
     min_faults: int = 0
     """The campaign continues beyond `seconds` until this many faults have been injected."""
     mutant: str = ""
-    """This names a mutant in tests/verification/mutation/faults/leases.py for all members."""
+    """Names a mutant in tests/verification/mutation/faults/leases.py for all members."""
 
 
 class Report(Struct):

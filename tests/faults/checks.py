@@ -1,4 +1,4 @@
-"""This module checks a campaign's history and returns verdicts. It needs no running cluster."""
+"""Checks a campaign's history and returns verdicts. It needs no running cluster."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module corrupts a stopped member's database by flipping bits and tearing pages.
+"""Corrupts a stopped member's database by flipping bits and tearing pages.
 
 It may corrupt any part of the main file, but not the end of the write-ahead log. A corrupt tail is
 indistinguishable from a write that a power cut interrupted.

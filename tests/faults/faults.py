@@ -1,4 +1,4 @@
-"""This module defines the faults that the nemesis injects into a testbed and then heals."""
+"""The faults that the nemesis injects into a testbed and then heals."""
 
 from __future__ import annotations
 

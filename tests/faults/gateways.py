@@ -1,4 +1,4 @@
-"""This command runs v2 and v3 clients on the same keys while it kills gateways and members.
+"""Runs v2 and v3 clients on the same keys while it kills gateways and members.
 
 The gateways serve the v2 API on top of a v3 cluster.
 

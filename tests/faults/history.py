@@ -1,4 +1,4 @@
-"""This module defines the history that a campaign's clients record and the checks read."""
+"""The history that a campaign's clients record and the checks read."""
 
 from __future__ import annotations
 
@@ -88,7 +88,7 @@ class History(Struct):
     unique_writes: list[UniqueWrite] = []
     holds: list[Hold] = []
     long_holds: dict[str, list[Hold]] = {}
-    """These are the holds of the clients in holders.py, by lock."""
+    """The holds of the clients in holders.py, by lock."""
     watched: list[WatchLog] = []
     unexpected_responses: list[str] = []
     """These are responses that no request of a campaign should ever get."""

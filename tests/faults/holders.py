@@ -1,4 +1,4 @@
-"""This module holds v3 locks through faults: one lock per member, with a holder and a rival.
+"""Holds v3 locks through faults: one lock per member, with a holder and a rival.
 
 The holder stays connected to its member and never releases the lock. A leader fault therefore
 always affects one holder on the leader and others on followers. The rival acquires the lock

@@ -1,4 +1,4 @@
-"""This module is the campaign's HTTP client. It reports whether a failed request was sent."""
+"""The campaign's HTTP client. It reports whether a failed request was sent."""
 
 from __future__ import annotations
 

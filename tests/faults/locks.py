@@ -1,4 +1,4 @@
-"""This module is a v2 lock client: it creates a key with a TTL and compare-and-deletes it."""
+"""A v2 lock client: it creates a key with a TTL and compare-and-deletes it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module starts a campaign's members behind the link proxy and with the LD_PRELOAD shim."""
+"""Starts a campaign's members behind the link proxy and with the LD_PRELOAD shim."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ class Member(Server):
             extra_flags=(*flags, listen),
         )
         self.mutant = ""
-        """This names a deliberate bug to run with; see mutated.py."""
+        """Names a deliberate bug to run with; see mutated.py."""
         self.shim: Shim | None = None
         if library is not None:
             self.shim = Shim(library, self.directory / "data", self.directory / "control")

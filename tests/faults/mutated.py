@@ -1,4 +1,4 @@
-"""This command runs a member with a deliberate bug in its lessor.
+"""Runs a member with a deliberate bug in its lessor.
 
 python -m tests.faults.mutated FLAGS... NAME
 """

@@ -1,4 +1,4 @@
-"""This module schedules a campaign's faults.
+"""Schedules a campaign's faults.
 
 It injects one member fault at a time and, concurrently, one link fault at a time. The seed
 determines the faults and their durations, but not the cluster state that they hit.

@@ -1,4 +1,4 @@
-"""This command checks that acknowledged writes survive simulated power cuts.
+"""Checks that acknowledged writes survive simulated power cuts.
 
 It writes to one member and cuts the power at a random file operation, sometimes during startup.
 Meanwhile the member compacts, expires its key history and shrinks its file. Unsynced data is lost

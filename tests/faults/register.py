@@ -1,4 +1,4 @@
-"""This module models a v2 key as a sequential register, for the linearizability checker.
+"""Models a v2 key as a sequential register, for the linearizability checker.
 
 Unlike the model in tests/simulation/nodes/register.py, it also checks modifiedIndex.
 """

@@ -1,4 +1,4 @@
-"""This module compiles shim.c, an LD_PRELOAD fault injector, and controls it by a shared file."""
+"""Compiles shim.c, an LD_PRELOAD fault injector, and controls it by a shared file."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests run short fault campaigns on real members and show that they detect bugs."""
+"""Tests that run short fault campaigns on real members and show that they detect bugs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests show that each campaign check accepts valid histories and reports invalid ones."""
+"""Tests that show that each campaign check accepts valid histories and reports invalid ones."""
 
 from __future__ import annotations
 

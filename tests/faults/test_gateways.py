@@ -1,4 +1,4 @@
-"""This test runs `python -m tests.faults.gateways` briefly."""
+"""Runs `python -m tests.faults.gateways` briefly."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check the LD_PRELOAD shim's faults on a small process that writes a few blocks."""
+"""The LD_PRELOAD shim's faults on a small process that writes a few blocks."""
 
 from __future__ import annotations
 

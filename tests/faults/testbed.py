@@ -1,4 +1,4 @@
-"""This module manages the cluster that the nemesis acts on: its members and their links."""
+"""Manages the cluster that the nemesis acts on: its members and their links."""
 
 from __future__ import annotations
 

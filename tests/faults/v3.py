@@ -1,4 +1,4 @@
-"""This module runs the campaign's workloads on the v3 API, through gRPC and the JSON gateway.
+"""Runs the campaign's workloads on the v3 API, through gRPC and the JSON gateway.
 
 Registers and unique writes use transactions, and the lock uses a lease. All keys are watched and
 compacted. A watcher records each revision as one event, whose value lists all of its changes.

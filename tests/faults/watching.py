@@ -1,4 +1,4 @@
-"""This module defines v2 watch clients that resume at their last index after each reconnect."""
+"""Defines v2 watch clients that resume at their last index after each reconnect."""
 
 from __future__ import annotations
 

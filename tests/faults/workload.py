@@ -1,4 +1,4 @@
-"""This module defines the campaign's v2 clients, which read and write keys and record results."""
+"""The campaign's v2 clients, which read and write keys and record results."""
 
 from __future__ import annotations
 

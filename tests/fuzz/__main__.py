@@ -1,4 +1,4 @@
-"""This command fuzzes for a given time: `python -m tests.fuzz --seconds 600 --target http`."""
+"""Fuzzes for a given time: `python -m tests.fuzz --seconds 600 --target http`."""
 
 from __future__ import annotations
 

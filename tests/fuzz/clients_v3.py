@@ -1,4 +1,4 @@
-"""These targets send malformed HTTP/2 and JSON to the v3 API. It must not crash or log errors."""
+"""Targets that send malformed HTTP/2 and JSON to the v3 API. It must not crash or log errors."""
 
 from __future__ import annotations
 
@@ -113,7 +113,7 @@ _PATHS = sorted(
     for path, name in PATHS.items()
     if name.startswith(("etcdserverpb.KV/", "etcdserverpb.Lease/", "etcdserverpb.Watch/"))
 )
-"""These are the gateway paths of the services that need no cluster."""
+"""The gateway paths of the services that need no cluster."""
 
 
 def check_gateway(case: tuple[str, Message, list[Edit]]) -> None:

@@ -1,4 +1,4 @@
-"""This target checks that any v3 log command is either rejected or applied with an outcome.
+"""Checks that any v3 log command is either rejected or applied with an outcome.
 
 A command that raised while being applied would stop every member, and again after each restart.
 """

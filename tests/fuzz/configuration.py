@@ -1,4 +1,4 @@
-"""This target loads the configuration from arbitrary flags, environment variables and files."""
+"""Loads the configuration from arbitrary flags, environment variables and files."""
 
 from __future__ import annotations
 

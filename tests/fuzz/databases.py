@@ -1,4 +1,4 @@
-"""This target damages a data directory, which must then be rejected or read back correctly.
+"""Damages a data directory, which must then be rejected or read back correctly.
 
 Disks lose, alter and misdirect data in place. They do not insert or remove bytes, so neither do the
 edits here.

@@ -1,4 +1,4 @@
-"""These targets mutate stored data: v2 commands, log batches, v2 snapshots (dumps) and backups.
+"""Targets that mutate stored data: v2 commands, log batches, v2 snapshots (dumps) and backups.
 
 A dump's checksums would catch every mutation, so dumps are also tried with recomputed checksums.
 """

@@ -1,4 +1,4 @@
-"""These targets mutate the files of an etcd data directory and pass them to the importer."""
+"""Targets that mutate the files of an etcd data directory and pass them to the importer."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This target feeds the same bytes to our HTTP/1 connection and to aiohttp's parser.
+"""Feeds the same bytes to our HTTP/1 connection and to aiohttp's parser.
 
 A proxy in front of the member parses the stream too. Request smuggling is impossible as long as all
 parsers either see the same requests or reject the stream. So every request that only one of the two
@@ -30,7 +30,7 @@ from vard_http.v2.keys import KeysRequest, wants_form
 from vard_http.web.request import Response
 
 MAX_WATCHES = 8
-"""This bounds the watches of one input, which has only a few requests."""
+"""Bounds the watches of one input, which has only a few requests."""
 
 BUFFER_SLACK_BYTES = 64 << 10
 """A connection may buffer this much more than it was sent."""

@@ -1,4 +1,4 @@
-"""This module parses a request stream with aiohttp, and lists where our parser may differ."""
+"""Parses a request stream with aiohttp, and lists where our parser may differ."""
 
 from __future__ import annotations
 

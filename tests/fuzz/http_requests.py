@@ -1,4 +1,4 @@
-"""This module generates streams of valid and malformed HTTP/1 requests."""
+"""Generates streams of valid and malformed HTTP/1 requests."""
 
 from __future__ import annotations
 

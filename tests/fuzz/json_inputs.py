@@ -1,4 +1,4 @@
-"""This target fuzzes the JSON parsers for member requests and for v2 users and roles."""
+"""Fuzzes the JSON parsers for member requests and for v2 users and roles."""
 
 from __future__ import annotations
 

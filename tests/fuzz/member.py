@@ -1,4 +1,4 @@
-"""This module provides a fake member without a disk or peers, for the fuzz targets."""
+"""A fake member without a disk or peers, for the fuzz targets."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module mutates valid bytes, which is how the targets get inputs for structured formats."""
+"""Mutates valid bytes, which is how the targets get inputs for structured formats."""
 
 from __future__ import annotations
 

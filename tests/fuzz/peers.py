@@ -1,4 +1,4 @@
-"""These targets fuzz the peer port: its frames, both sides of the handshake, and connections."""
+"""Targets that fuzz the peer port: its frames, both sides of the handshake, and connections."""
 
 from __future__ import annotations
 
@@ -101,7 +101,7 @@ MESSAGES: st.SearchStrategy[AnyMessage] = st.one_of(
     st.builds(ReadIndex, _number),
     st.builds(ReadIndexReply, _number, _number),
 )
-"""This generates well-formed Raft messages with arbitrary content."""
+"""Generates well-formed Raft messages with arbitrary content."""
 
 _BATCHES = st.lists(st.lists(MESSAGES, max_size=3), max_size=3)
 

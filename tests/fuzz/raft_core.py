@@ -1,4 +1,4 @@
-"""This target sends arbitrary peer messages to the Raft core.
+"""Sends arbitrary peer messages to the Raft core.
 
 No message may crash a member, either immediately or at its next start.
 """

@@ -1,4 +1,4 @@
-"""This module defines a fuzz target and runs it with hypothesis."""
+"""Defines a fuzz target and runs it with hypothesis."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module collects all fuzz targets by name."""
+"""Collects all fuzz targets by name."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This test runs each fuzz target on a fixed set of inputs. `python -m tests.fuzz` tries more."""
+"""Runs each fuzz target on a fixed set of inputs. `python -m tests.fuzz` tries more."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This test opens many v2 watches whose clients read slowly, and checks the server's memory.
+"""Opens many v2 watches whose clients read slowly, and checks the server's memory.
 
 tests/cluster/test_hostile_clients.py covers a single such client.
 """

@@ -1,4 +1,4 @@
-"""This target sends valid and malformed requests to the port of vard's own protocol."""
+"""Sends valid and malformed requests to the port of vard's own protocol."""
 
 from __future__ import annotations
 

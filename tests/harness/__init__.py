@@ -1,1 +1,1 @@
-"""This package starts real server processes for tests, and has byte-exact clients for them."""
+"""Starts real server processes for tests, and has byte-exact clients for them."""

@@ -1,4 +1,4 @@
-"""This module makes sure that no child process outlives the test run that started it."""
+"""Makes sure that no child process outlives the test run that started it."""
 
 import ctypes
 import os

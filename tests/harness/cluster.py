@@ -1,4 +1,4 @@
-"""This module runs a cluster in which each member is a real process."""
+"""Runs a cluster in which each member is a real process."""
 
 from __future__ import annotations
 

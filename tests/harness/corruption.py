@@ -1,4 +1,4 @@
-"""This module damages the data of a stopped member."""
+"""Damages the data of a stopped member."""
 
 from contextlib import closing
 from pathlib import Path

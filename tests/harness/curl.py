@@ -1,4 +1,4 @@
-"""This module runs curl, the tests' independent client for HTTP/2."""
+"""Runs curl, the tests' independent client for HTTP/2."""
 
 import contextlib
 import os

@@ -1,4 +1,4 @@
-"""This module starts `python -m vard_http` by forking a process that has already imported it.
+"""Starts `python -m vard_http` by forking a process that has already imported it.
 
 Importing the server takes a second of CPU time, which is most of a member's start, and the tests
 start over a thousand members. A forked member is a real process with its own arguments,
@@ -43,7 +43,7 @@ _rotation = itertools.cycle(range(HASH_SEEDS))
 
 
 class ForkServer:
-    """A ForkServer is a child process that forks members and waits for them on request.
+    """A child process that forks members and waits for them on request.
 
     It exits when its connection closes, and the kernel then kills its members.
     """
@@ -73,7 +73,7 @@ def _fork_servers():
 
 
 class ForkedProcess:
-    """A ForkedProcess is a forked member, with the part of Popen's interface that tests use."""
+    """A forked member, with the part of Popen's interface that tests use."""
 
     def __init__(self, arguments, log_path, limits):
         self.args = [*COMMAND, *arguments]

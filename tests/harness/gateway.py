@@ -1,4 +1,4 @@
-"""This module runs servers that provide the v2 API on top of a v3 store."""
+"""Runs servers that provide the v2 API on top of a v3 store."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ V2_DATA = f"--v2-data=v3:{PREFIX}"
 
 
 class Gateway(Server):
-    """A Gateway is a `vard-http gateway` process in front of `endpoints`."""
+    """A `vard-http gateway` process in front of `endpoints`."""
 
     def __init__(self, endpoints: Sequence[str], extra_flags: Sequence[str] = ()) -> None:
         super().__init__("vard", extra_flags=extra_flags)

@@ -1,4 +1,4 @@
-"""This module parses HTTP/1.x responses without I/O, and preserves their exact form."""
+"""Parses HTTP/1.x responses without I/O, and preserves their exact form."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ class MalformedResponse(Exception):
 
 
 class Framing(Enum):
-    """Framing says how the end of a response's body is marked."""
+    """Says how the end of a response's body is marked."""
 
     NONE = "none"
     LENGTH = "length"
@@ -25,7 +25,7 @@ class Framing(Enum):
 
 @dataclass(frozen=True)
 class Head:
-    """A Head holds the status line and the header fields, in the order and spelling received."""
+    """Holds the status line and the header fields, in the order and spelling received."""
 
     version: str
     status: int

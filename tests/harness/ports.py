@@ -1,4 +1,4 @@
-"""This module leases loopback ports, so that concurrent test processes never pick the same one."""
+"""Leases loopback ports, so that concurrent test processes never pick the same one."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _LOCKS = Path(tempfile.gettempdir()) / f"vard-http-test-ports-{os.getuid()}"
 
 @dataclass
 class PortLease:
-    """A PortLease reserves a port with a file lock, until `release` or the end of this process."""
+    """Reserves a port with a file lock, until `release` or the end of this process."""
 
     port: int
     _lock: int

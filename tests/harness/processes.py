@@ -1,4 +1,4 @@
-"""This module runs etcd or vard_http as a process, with the same flags for both."""
+"""Runs etcd or vard_http as a process, with the same flags for both."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ class AddressInUse(StartFailed):
 
 
 class Endpoint:
-    """An Endpoint holds the name and the two leased ports of one member."""
+    """Holds the name and the two leased ports of one member."""
 
     def __init__(self, name: str = "default") -> None:
         self.name = name
@@ -80,7 +80,7 @@ class Endpoint:
 
 
 class Server:
-    """A Server is one member: a process, its ports and its data directory.
+    """One member: a process, its ports and its data directory.
 
     A process that is not forked by fork_server.py is killed when the thread that started it exits,
     so start servers from the main thread.

@@ -1,4 +1,4 @@
-"""This module checks whether a server has joined its cluster and serves clients."""
+"""Checks whether a server has joined its cluster and serves clients."""
 
 from __future__ import annotations
 

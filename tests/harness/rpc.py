@@ -1,4 +1,4 @@
-"""This module calls a server's v3 API over gRPC, with grpcio as the client."""
+"""Calls a server's v3 API over gRPC, with grpcio as the client."""
 
 import grpc
 
@@ -9,7 +9,7 @@ _OPTIONS = (("grpc.max_receive_message_length", -1), ("grpc.use_local_subchannel
 
 
 class Rpc:
-    """An Rpc is one gRPC connection. Failed calls raise grpc.RpcError."""
+    """One gRPC connection. Failed calls raise grpc.RpcError."""
 
     def __init__(self, server, token=""):
         self.channel = grpc.insecure_channel(f"127.0.0.1:{server.port}", _OPTIONS)

@@ -1,4 +1,4 @@
-"""This module serializes, restores and hashes v2 stores for tests."""
+"""Serializes, restores and hashes v2 stores for tests."""
 
 from __future__ import annotations
 

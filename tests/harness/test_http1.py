@@ -1,4 +1,4 @@
-"""These tests feed responses to the parser, both whole and byte by byte."""
+"""Tests that feed responses to the parser, both whole and byte by byte."""
 
 from __future__ import annotations
 

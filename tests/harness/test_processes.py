@@ -1,4 +1,4 @@
-"""These tests check the process harness against etcd, and the fork server against vard_http."""
+"""The process harness against etcd, and the fork server against vard_http."""
 
 from __future__ import annotations
 

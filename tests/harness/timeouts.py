@@ -1,4 +1,4 @@
-"""This module holds the one timeout that tests use when they wait for something to happen."""
+"""The one timeout that tests use when they wait for something to happen."""
 
 from __future__ import annotations
 

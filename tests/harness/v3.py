@@ -1,4 +1,4 @@
-"""This module calls a server's v3 API through its JSON gateway."""
+"""Calls a server's v3 API through its JSON gateway."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module is a blocking client of vard's protocol that sends what vard's own client sends."""
+"""A blocking client of vard's protocol that sends what vard's own client sends."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.harness.wire import ConnectionEnded
 
 
 class VardClient:
-    """A VardClient is one connection to 127.0.0.1:port. `client` is its ID, random by default."""
+    """One connection to 127.0.0.1:port. `client` is its ID, random by default."""
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""This module is a blocking HTTP/1.1 client that sends exactly the bytes it is given."""
+"""A blocking HTTP/1.1 client that sends exactly the bytes it is given."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def request_bytes(
 
 
 class Connection:
-    """A Connection is one TCP connection to 127.0.0.1:port. Responses are read in order."""
+    """One TCP connection to 127.0.0.1:port. Responses are read in order."""
 
     def __init__(self, port: int, timeout: float = TIMEOUT_SECONDS) -> None:
         self.timeout = timeout
@@ -138,7 +138,7 @@ class Connection:
 
 
 class Incoming:
-    """An Incoming is a response that is still being received, such as that of a watch."""
+    """A response that is still being received, such as that of a watch."""
 
     def __init__(self, connection: Connection, method: str) -> None:
         self.connection = connection

@@ -1,4 +1,4 @@
-"""These tests check that vard_http does not have bugs that were found in similar systems.
+"""Checks that vard_http does not have bugs that were found in similar systems.
 
 Each test is named after the original bug. Its docstring cites the source, and after "Here:" says
 what the bug would cause in vard_http.

@@ -1,4 +1,4 @@
-"""This module makes the three-member cluster fixture available to these tests."""
+"""Makes the three-member cluster fixture available to these tests."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module runs Raft cores without disks or clocks, and lets a test route their messages."""
+"""Runs Raft cores without disks or clocks, and lets a test route their messages."""
 
 from __future__ import annotations
 

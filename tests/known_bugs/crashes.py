@@ -1,4 +1,4 @@
-"""This module copies a data directory as a crash would leave it, and reads such copies."""
+"""Copies a data directory as a crash would leave it, and reads such copies."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module runs a single in-process member and sends requests to it."""
+"""Runs a single in-process member and sends requests to it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check for bugs that etcd once had, in its v2 and v3 stores and around them."""
+"""Tests of for bugs that etcd once had, in its v2 and v3 stores and around them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check for bugs found in PySyncObj, the best-known Raft library for Python."""
+"""Tests of for bugs found in PySyncObj, the best-known Raft library for Python."""
 
 from __future__ import annotations
 

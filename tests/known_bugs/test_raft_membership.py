@@ -1,4 +1,4 @@
-"""These tests check for the 2015 bug in Raft's single-server membership changes."""
+"""Tests of for the 2015 bug in Raft's single-server membership changes."""
 
 from __future__ import annotations
 

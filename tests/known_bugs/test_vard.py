@@ -1,4 +1,4 @@
-"""These tests check for the vard bugs V1 to V8 of Fonseca et al. (EuroSys 2017).
+"""Tests of for the vard bugs V1 to V8 of Fonseca et al. (EuroSys 2017).
 
 vard is Verdi's key-value store. None of the bugs was in its verified protocol; all were in the
 unverified shim that handles parsing, files and sockets.

@@ -1,4 +1,4 @@
-"""These tests check for further bugs in the unverified shim (Shim.ml) of Verdi's vard store."""
+"""Tests of for further bugs in the unverified shim (Shim.ml) of Verdi's vard store."""
 
 from __future__ import annotations
 

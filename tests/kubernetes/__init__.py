@@ -1,1 +1,1 @@
-"""This package runs real Kubernetes on three members (`make kubernetes`)."""
+"""Runs real Kubernetes on three members (`make kubernetes`)."""

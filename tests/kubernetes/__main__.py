@@ -1,4 +1,4 @@
-"""This script runs real Kubernetes on three members. See docs/internals/verification.md."""
+"""Runs real Kubernetes on three members. See docs/internals/verification.md."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module runs kube-apiserver on a given store, and sends requests to it."""
+"""Runs kube-apiserver on a given store, and sends requests to it."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from tests.harness.ports import lease_port
 from tests.kubernetes.process import HOST, Process, to_flags
 
 REQUEST_TIMEOUT_SECONDS = 70.0
-"""This is longer than the apiserver's own request timeout of one minute."""
+"""Longer than the apiserver's own request timeout of one minute."""
 
 
 class StoreAccess(NamedTuple):
-    """A StoreAccess holds what a client needs to reach the members with mutual TLS."""
+    """Holds what a client needs to reach the members with mutual TLS."""
 
     urls: Sequence[str]
     ca_file: str

@@ -1,4 +1,4 @@
-"""This module runs a Kubernetes control plane: three members, apiserver and controller manager."""
+"""Runs a Kubernetes control plane: three members, apiserver and controller manager."""
 
 from __future__ import annotations
 

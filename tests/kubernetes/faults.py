@@ -1,4 +1,4 @@
-"""This module loads real Kubernetes, injects faults into its store, and checks for lost writes."""
+"""Loads real Kubernetes, injects faults into its store, and checks for lost writes."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ WRITES_TO_AWAIT = 30
 
 
 class Scenario:
-    """A Scenario loads the control plane, injects each fault once, and verifies the data."""
+    """Loads the control plane, injects each fault once, and verifies the data."""
 
     def __init__(self, plane: ControlPlane, arguments: argparse.Namespace) -> None:
         self._plane = plane

@@ -1,4 +1,4 @@
-"""This module runs the procedures of docs/kubernetes.md on the manifests that kubeadm writes."""
+"""Runs the procedures of docs/kubernetes.md on the manifests that kubeadm writes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module confines Kubernetes to loopback with a network namespace, and checks its sockets."""
+"""Confines Kubernetes to loopback with a network namespace, and checks its sockets."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module runs real kubeadm for three control plane nodes, each in a directory of its own.
+"""Runs real kubeadm for three control plane nodes, each in a directory of its own.
 
 kubeadm replaces a loopback address with that of a real interface. So the nodes have addresses that
 appear only in certificates and manifests, and each Pod maps them to loopback ports.
@@ -20,7 +20,7 @@ PKI = "etc/kubernetes/pki"
 
 
 class Node:
-    """A Node is the root directory in which kubeadm runs for one machine."""
+    """The root directory in which kubeadm runs for one machine."""
 
     def __init__(self, kubeadm: str, number: int, directory: Path, network: Network) -> None:
         self.name = f"node{number}"

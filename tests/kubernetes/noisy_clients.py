@@ -1,4 +1,4 @@
-"""This module has two clients that overload the members, for an operator to find."""
+"""Two clients that overload the members, for an operator to find."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module runs the container of a pod as a local process, with other paths and ports."""
+"""Runs the container of a pod as a local process, with other paths and ports."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def image_variables() -> dict[str, str]:
 
 
 class Network:
-    """A Network assigns a loopback port to each address that the manifests use."""
+    """Assigns a loopback port to each address that the manifests use."""
 
     def __init__(self) -> None:
         self._leases: dict[tuple[str, int], PortLease] = {}
@@ -52,7 +52,7 @@ class Network:
 
 
 class Pod(Process):
-    """A Pod runs the only container of a pod's manifest, and sends its probes.
+    """Runs the only container of a pod's manifest, and sends its probes.
 
     `host` is the pod's name or address in the manifests. Its volumes are under `root`.
     `config_maps` maps the name of each ConfigMap to its data.

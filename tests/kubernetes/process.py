@@ -1,4 +1,4 @@
-"""This module runs and awaits the processes that all scenarios need."""
+"""Runs and awaits the processes that all scenarios need."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.kubernetes.loopback import non_loopback_addresses
 HOST = "127.0.0.1"
 
 WAIT_TIMEOUT_SECONDS = 300.0
-"""This limits every wait, including the wait for the apiserver to fill its caches."""
+"""Limits every wait, including the wait for the apiserver to fill its caches."""
 
 POLL_INTERVAL_SECONDS = 0.2
 
@@ -26,7 +26,7 @@ class Failure(Exception):
 
 
 class Process:
-    """A Process logs to a file, and inherits no variables, so it finds no proxy or cluster."""
+    """Logs to a file, and inherits no variables, so it finds no proxy or cluster."""
 
     def __init__(self, name: str, command: Sequence[str], directory: Path) -> None:
         self.name = name

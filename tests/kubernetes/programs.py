@@ -1,4 +1,4 @@
-"""This module finds kube-apiserver, kube-controller-manager and kubeadm, or installs them."""
+"""Finds kube-apiserver, kube-controller-manager and kubeadm, or installs them."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ INSTALL_PREFIX = Path(__file__).parents[2] / "build" / "kubernetes"
 
 
 class Programs(NamedTuple):
-    """Programs holds the path of each program in PROGRAM_NAMES."""
+    """Holds the path of each program in PROGRAM_NAMES."""
 
     apiserver: str
     manager: str

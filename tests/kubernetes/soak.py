@@ -1,4 +1,4 @@
-"""This module checks that members keep their leader and stop growing under steady churn.
+"""Checks that members keep their leader and stop growing under steady churn.
 
 A client rewrites Leases, pods and ConfigMaps through kube-apiserver, which compacts every minute.
 The peaks of memory and file size in the last quarter of the run are compared with those of the
@@ -39,7 +39,7 @@ Client = Callable[[StoreAccess, threading.Event], None]
 
 
 class Population(NamedTuple):
-    """A Population is a fixed set of similar objects, which are rewritten in a cycle."""
+    """A fixed set of similar objects, which are rewritten in a cycle."""
 
     prefix: str
     make: Callable[[str], Object]
@@ -57,7 +57,7 @@ POPULATIONS = (
 
 
 class Sample(NamedTuple):
-    """A Sample is the state of one member at the end of a minute."""
+    """The state of one member at the end of a minute."""
 
     memory_bytes: int
     file_bytes: int

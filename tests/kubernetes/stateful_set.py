@@ -1,4 +1,4 @@
-"""This module runs the pods of config/kubernetes/statefulset.yaml as local processes."""
+"""Runs the pods of config/kubernetes/statefulset.yaml as local processes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests run the manifests and the image's `etcd` command without Kubernetes' programs."""
+"""Tests that run the manifests and the image's `etcd` command without Kubernetes' programs."""
 
 import contextlib
 import re

@@ -1,4 +1,4 @@
-"""This module has the real apiserver validate the manifests in config/kubernetes."""
+"""The real apiserver validate the manifests in config/kubernetes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module writes objects through the apiserver, and verifies that none of them is lost."""
+"""Writes objects through the apiserver, and verifies that none of them is lost."""
 
 from __future__ import annotations
 
@@ -94,14 +94,14 @@ def _digest(item: Object) -> str:
 
 
 class Ledger:
-    """A Ledger retries each write until it is acknowledged, so it knows what must be stored."""
+    """Retries each write until it is acknowledged, so it knows what must be stored."""
 
     def __init__(self, apiserver: ApiServer) -> None:
         self._apiserver = apiserver
         self._expected: dict[tuple[str, str], str] = {}
-        """This maps each object's kind and name to the digest of its data."""
+        """Maps each object's kind and name to the digest of its data."""
         self.acknowledged: list[float] = []
-        """This holds the time at which each write was acknowledged."""
+        """Holds the time at which each write was acknowledged."""
 
     def create(self, item: Object) -> bool:
         """Creates an object, and returns whether the first attempt succeeded."""

@@ -1,1 +1,1 @@
-"""These tests check the reports, findings and alerts on members inside the test process."""
+"""The reports, findings and alerts on members inside the test process."""

@@ -1,4 +1,4 @@
-"""This module provides an embedded member."""
+"""An embedded member."""
 
 import pytest
 

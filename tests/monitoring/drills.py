@@ -1,4 +1,4 @@
-"""This module follows embedded members as `vardctl check` and Prometheus do.
+"""Follows embedded members as `vardctl check` and Prometheus do.
 
 A test causes a problem, sees its findings and alerts, follows the advice, and sees them clear.
 Alerts need minutes, so promtool evaluates them in virtual time: what the members did during a short
@@ -40,11 +40,11 @@ _CUMULATIVE = re.compile(r"_bucket|_failures_total|_failed_total|_seen_total|_re
 _POLL_SECONDS = 0.3
 
 PHASE_MINUTES = 65
-"""This is longer than any alert waits or looks back."""
+"""Longer than any alert waits or looks back."""
 
 
 class Drill:
-    """A Drill observes `servers`.
+    """Observes `servers`.
 
     `rewrite` may replace text in the responses of the last server. That stands in for a
     condition of

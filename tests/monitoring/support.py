@@ -1,4 +1,4 @@
-"""This module requests reports from embedded members, and builds values as Kubernetes does."""
+"""Requests reports from embedded members, and builds values as Kubernetes does."""
 
 import http.client
 import json

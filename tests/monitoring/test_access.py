@@ -1,4 +1,4 @@
-"""These tests check that reports reach nobody without a current permission."""
+"""Checks that reports reach nobody without a current permission."""
 
 import asyncio
 import http.client

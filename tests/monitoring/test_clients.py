@@ -1,4 +1,4 @@
-"""These tests check the reports about clients: traffic, slow requests and watchers."""
+"""The reports about clients: traffic, slow requests and watchers."""
 
 import http.client
 import json

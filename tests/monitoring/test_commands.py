@@ -1,4 +1,4 @@
-"""These tests check what vardctl prints of the reports."""
+"""What vardctl prints of the reports."""
 
 import json
 import re

@@ -1,4 +1,4 @@
-"""These tests cause each finding and each alert, follow the advice, and see it clear."""
+"""Tests that cause each finding and each alert, follow the advice, and see it clear."""
 
 import errno
 import json

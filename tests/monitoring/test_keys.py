@@ -1,4 +1,4 @@
-"""These tests check the reports about v3's keys: usage, search and Kubernetes objects."""
+"""The reports about v3's keys: usage, search and Kubernetes objects."""
 
 import pytest
 

@@ -1,1 +1,1 @@
-"""These tests check what is shipped beside the code: distributions, docs and deployment files."""
+"""What is shipped beside the code: distributions, docs and deployment files."""

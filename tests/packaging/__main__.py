@@ -1,4 +1,4 @@
-"""This command installs the wheel in dist/ into a new environment and tests it, for `make dist`."""
+"""Installs the wheel in dist/ into a new environment and tests it, for `make dist`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module runs the cluster of docs/deploy.md on this machine, by typing the manual's commands.
+"""Runs the cluster of docs/deploy.md on this machine, by typing the manual's commands.
 
 Each of the three machines is a directory with ports of its own, and child processes stand in for
 systemd's services.
@@ -35,7 +35,7 @@ def command_blocks(page, heading):
 
 
 class Deployment(ExitStack):
-    """A Deployment is an operator's shell with three machines. Closing it stops their members."""
+    """An operator's shell with three machines. Closing it stops their members."""
 
     def __init__(self, directory: Path) -> None:
         super().__init__()

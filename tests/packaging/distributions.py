@@ -1,4 +1,4 @@
-"""This module builds the sdist and the wheel, and installs the wheel into a new environment."""
+"""Builds the sdist and the wheel, and installs the wheel into a new environment."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def names(distribution: Path) -> set[str]:
 
 
 class InstalledServer(Server):
-    """An InstalledServer is a member that is run by the command which the wheel installed."""
+    """A member that is run by the command which the wheel installed."""
 
     def __init__(self, commands: Path) -> None:
         super().__init__("vard")

@@ -1,4 +1,4 @@
-"""This module finds and runs the examples in the docs.
+"""Finds and runs the examples in the docs.
 
 An example is a line `$ curl …` in an indented block, followed by the command's output.
 """
@@ -26,7 +26,7 @@ _VARIABLE_PARTS = (
 
 @dataclass(frozen=True)
 class Example:
-    """An Example is a command with its documented output. Line numbers count from 0."""
+    """A command with its documented output. Line numbers count from 0."""
 
     start: int
     output_start: int

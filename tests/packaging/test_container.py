@@ -1,4 +1,4 @@
-"""These tests check the Dockerfile and the compose file, as far as possible without Docker."""
+"""The Dockerfile and the compose file, as far as possible without Docker."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check the contents of the sdist and the wheel, and that the installed wheel works."""
+"""The contents of the sdist and the wheel, and that the installed wheel works."""
 
 from __future__ import annotations
 

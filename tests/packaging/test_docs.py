@@ -1,4 +1,4 @@
-"""These tests check that the examples in the docs work, and that the files they name exist."""
+"""Checks that the examples in the docs work, and that the files they name exist."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This test runs the program in docs/http-servers.md, which mounts the API in another app."""
+"""Runs the program in docs/http-servers.md, which mounts the API in another app."""
 
 from __future__ import annotations
 

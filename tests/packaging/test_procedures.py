@@ -1,4 +1,4 @@
-"""These tests type the procedures of the manual on three members, with TLS and auth."""
+"""Tests that type the procedures of the manual on three members, with TLS and auth."""
 
 import re
 import shutil

@@ -1,4 +1,4 @@
-"""These tests check that systemd accepts the unit file, and that the unit confines the service."""
+"""Checks that systemd accepts the unit file, and that the unit confines the service."""
 
 from __future__ import annotations
 

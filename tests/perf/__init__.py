@@ -1,1 +1,1 @@
-"""This package counts the function calls, SQL statements and system calls of a request."""
+"""Counts the function calls, SQL statements and system calls of a request."""

@@ -1,4 +1,4 @@
-"""This module counts the function calls and SQL statements of one member for fixed requests."""
+"""Counts the function calls and SQL statements of one member for fixed requests."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ RARE_HEARTBEATS: Final = Settings(heartbeat_interval=1000, election_timeout=10_0
 
 
 class Script(NamedTuple):
-    """A Script sends `request` on each of `connections` connections concurrently, in rounds."""
+    """Sends `request` on each of `connections` connections concurrently, in rounds."""
 
     connections: int
     request: Callable[[int], bytes]
@@ -71,7 +71,7 @@ V3_SCRIPTS: Final[dict[str, tuple[str, Message]]] = {
 
 
 class Counts(NamedTuple):
-    """Counts holds the Python and C function calls and the SQL statements per request."""
+    """Holds the Python and C function calls and the SQL statements per request."""
 
     calls: float
     statements: float

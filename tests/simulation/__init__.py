@@ -1,4 +1,4 @@
-"""This package simulates a cluster deterministically, on a virtual network, disk and clock.
+"""Simulates a cluster deterministically, on a virtual network, disk and clock.
 
 The modules here simulate bare Raft cores; the `nodes` subpackage simulates complete members.
 `scheduler` runs events in virtual time, `network` delivers and loses messages, `disk` holds the

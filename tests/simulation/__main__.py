@@ -1,4 +1,4 @@
-"""This command runs many simulation seeds and prints a minimized trace of the first failure.
+"""Runs many simulation seeds and prints a minimized trace of the first failure.
 
 Faults and requests are numbered, and each derives its randomness from the seed and its number. One
 can therefore be left out without changing the others, which is how a run is minimized.

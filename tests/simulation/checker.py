@@ -1,4 +1,4 @@
-"""This module checks Raft's safety properties while a simulation runs.
+"""Checks Raft's safety properties while a simulation runs.
 
 Properties have Verdi's names where it has one. The checker keeps ghost state that no single server
 has, such as which votes were granted and which entries are committed.

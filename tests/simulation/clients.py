@@ -1,4 +1,4 @@
-"""This module simulates clients that write numbered values and read linearizably at any server."""
+"""Simulates clients that write numbered values and read linearizably at any server."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module assembles a simulated cluster: servers, network, clients, nemesis and checker."""
+"""Assembles a simulated cluster: servers, network, clients, nemesis and checker."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module runs one seed on Raft cores: it injects faults, then checks that they recover."""
+"""Runs one seed on Raft cores: it injects faults, then checks that they recover."""
 
 from __future__ import annotations
 

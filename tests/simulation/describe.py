@@ -1,4 +1,4 @@
-"""This module formats messages, entries and writes for simulation traces."""
+"""Formats messages, entries and writes for simulation traces."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module simulates the storage that survives a crash. Every write is atomic."""
+"""Simulates the storage that survives a crash. Every write is atomic."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module checks that a server persists its term, vote and entries before it announces them."""
+"""Checks that a server persists its term, vote and entries before it announces them."""
 
 from __future__ import annotations
 

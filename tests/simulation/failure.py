@@ -1,4 +1,4 @@
-"""This module defines the exception that reports a failed simulation run."""
+"""The exception that reports a failed simulation run."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module defines the simulated state machine: a digest of all entries and a configuration."""
+"""The simulated state machine: a digest of all entries and a configuration."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module injects random faults: crashes, partitions and badly timed operator actions."""
+"""Injects random faults: crashes, partitions and badly timed operator actions."""
 
 from __future__ import annotations
 

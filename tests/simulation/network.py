@@ -1,4 +1,4 @@
-"""This module simulates a network that loses, duplicates, delays and reorders messages."""
+"""Simulates a network that loses, duplicates, delays and reorders messages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module defines the fault profiles for simulations of Raft cores."""
+"""The fault profiles for simulations of Raft cores."""
 
 from __future__ import annotations
 

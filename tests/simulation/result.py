@@ -1,4 +1,4 @@
-"""This module defines the statistics of a successful simulation run."""
+"""The statistics of a successful simulation run."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module runs one seed of any profile, on bare Raft cores or on complete members."""
+"""Runs one seed of any profile, on bare Raft cores or on complete members."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module selects which actions of a run take place, so that a failing run can be minimized.
+"""Selects which actions of a run take place, so that a failing run can be minimized.
 
 Faults, requests and message faults are numbered, and each derives its randomness only from the seed
 and its number. Omitting one of them therefore does not change the others.

@@ -1,4 +1,4 @@
-"""This module runs events in virtual time."""
+"""Runs events in virtual time."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module simulates one process: a Raft core with its disk, its clock and its Ready cycle."""
+"""Simulates one process: a Raft core with its disk, its clock and its Ready cycle."""
 
 from __future__ import annotations
 

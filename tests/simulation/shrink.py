@@ -1,4 +1,4 @@
-"""This module minimizes a failing run to the actions that are needed to reproduce the failure.
+"""Minimizes a failing run to the actions that are needed to reproduce the failure.
 
 It uses Zeller and Hildebrandt's delta debugging (2002): it drops ever smaller parts of the
 schedule, and keeps each result that still violates the same property.

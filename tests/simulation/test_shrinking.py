@@ -1,4 +1,4 @@
-"""These tests check that a seed is reproducible and that a failing run can be minimized."""
+"""Checks that a seed is reproducible and that a failing run can be minimized."""
 
 from __future__ import annotations
 

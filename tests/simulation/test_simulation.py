@@ -1,4 +1,4 @@
-"""These tests run the simulation on many seeds and check that the intended faults occur."""
+"""Tests that run the simulation on many seeds and check that the intended faults occur."""
 
 from __future__ import annotations
 

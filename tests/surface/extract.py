@@ -1,4 +1,4 @@
-"""This script prints the public Python names, commands, flags and variables of `vard_http`.
+"""Prints the public Python names, commands, flags and variables of `vard_http`.
 
 It imports nothing from tests/, so that it works on the source of any release.
 """

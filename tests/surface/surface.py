@@ -1,4 +1,4 @@
-"""This module returns the current and the recorded public surface, each as a set of lines."""
+"""Returns the current and the recorded public surface, each as a set of lines."""
 
 from __future__ import annotations
 

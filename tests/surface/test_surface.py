@@ -1,4 +1,4 @@
-"""These tests check that every public name, flag, route and metric of a release still exists."""
+"""Checks that every public name, flag, route and metric of a release still exists."""
 
 from __future__ import annotations
 

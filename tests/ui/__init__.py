@@ -1,1 +1,1 @@
-"""These tests cover the web UI, through its endpoints and in a real browser."""
+"""The web UI, through its endpoints and in a real browser."""

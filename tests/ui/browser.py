@@ -1,4 +1,4 @@
-"""This module starts a headless Chromium and fails a test on console errors or CSP violations."""
+"""Starts a headless Chromium and fails a test on console errors or CSP violations."""
 
 from __future__ import annotations
 

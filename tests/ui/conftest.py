@@ -1,4 +1,4 @@
-"""These fixtures provide one shared three-member cluster, and a browser for each test module."""
+"""Fixtures that provide one shared three-member cluster, and a browser for each test module."""
 
 from __future__ import annotations
 

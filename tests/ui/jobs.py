@@ -1,4 +1,4 @@
-"""This module has walkthroughs of common tasks in the web UI, as a first-time user would do them.
+"""Walkthroughs of common tasks in the web UI, as a first-time user would do them.
 
 They use only clicks, without shortcuts or deep links. Each yields the page and a caption after
 every step. test_jobs.py runs them as tests, and scripts/ui_walkthroughs.py records them.

@@ -1,4 +1,4 @@
-"""This module has the steps that the UI tests share, both in the browser and through the APIs."""
+"""The steps that the UI tests share, both in the browser and through the APIs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These browser tests check what the web UI shows during partitions and elections."""
+"""What the web UI shows during partitions and elections."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests call the endpoints below /ui over HTTP, without a browser."""
+"""Tests that call the endpoints below /ui over HTTP, without a browser."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ CSRF_HEADERS = {"X-Vard-UI": "1"}
 
 
 class Member:
-    """A Member sends HTTP requests to an in-process member that serves the UI."""
+    """Sends HTTP requests to an in-process member that serves the UI."""
 
     def __init__(self, node: ServerReplica, port: int, session: aiohttp.ClientSession) -> None:
         self.node = node

@@ -1,4 +1,4 @@
-"""These browser tests run the walkthroughs of tests/ui/jobs.py and a point-in-time restore."""
+"""Browser tests that run the walkthroughs of tests/ui/jobs.py and a point-in-time restore."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These browser tests check the Keys and Events views for v2 while other clients write."""
+"""The Keys and Events views for v2 while other clients write."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check that only the cluster's own origins may use /ui from a browser."""
+"""Checks that only the cluster's own origins may use /ui from a browser."""
 
 from __future__ import annotations
 

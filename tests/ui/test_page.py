@@ -1,4 +1,4 @@
-"""These browser tests check the Cluster view, sign-in and failover with three real members."""
+"""The Cluster view, sign-in and failover with three real members."""
 
 from __future__ import annotations
 

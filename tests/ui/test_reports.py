@@ -1,4 +1,4 @@
-"""These browser tests check the Traffic, Storage and Locks views, on a server of their own."""
+"""The Traffic, Storage and Locks views, on a server of their own."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These browser tests check the editor's safeguards: validation, diffs, masking, read-only mode."""
+"""The editor's safeguards: validation, diffs, masking, read-only mode."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These browser tests check that export, import and rename agree with vardctl, for both APIs."""
+"""Tests of that export, import and rename agree with vardctl, for both APIs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests call the web UI's endpoints for v3 keys and their history, without a browser."""
+"""Tests that call the web UI's endpoints for v3 keys and their history, without a browser."""
 
 from __future__ import annotations
 

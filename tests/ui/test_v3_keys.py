@@ -1,4 +1,4 @@
-"""These browser tests check v3 keys in the web UI: history, leases, paging and permissions."""
+"""v3 keys in the web UI: history, leases, paging and permissions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These browser tests check each view for accessibility and overflow at phone and tablet widths."""
+"""Tests of each view for accessibility and overflow at phone and tablet widths."""
 
 from __future__ import annotations
 

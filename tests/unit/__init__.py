@@ -1,1 +1,1 @@
-"""This package holds the unit tests. Its folders mirror those of vard_http."""
+"""The unit tests. Its folders mirror those of vard_http."""

@@ -1,4 +1,4 @@
-"""This test checks that a member does not import large libraries that it rarely needs."""
+"""Checks that a member does not import large libraries that it rarely needs."""
 
 import subprocess
 import sys

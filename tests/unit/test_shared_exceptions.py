@@ -1,4 +1,4 @@
-"""This test checks that no module holds a shared exception instance.
+"""Checks that no module holds a shared exception instance.
 
 Each `raise` of one would extend its traceback, and so keep every rejected request in memory.
 """

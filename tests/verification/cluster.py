@@ -1,4 +1,4 @@
-"""This module defines a small valid cluster for the theorem tests, and helpers to corrupt it.
+"""A small valid cluster for the theorem tests, and helpers to corrupt it.
 
 Server 1 led term 1 and has begun a campaign in term 4. Server 2 leads term 3 with the vote of
 server 3, and has a snapshot. Server 4 is a learner that is far behind.
@@ -62,7 +62,7 @@ SERVERS = (
 )
 
 EARLY = frozenset({(1, E1), (1, E2)})
-"""These are the entries that were stored in term 1, each paired with that term."""
+"""The entries that were stored in term 1, each paired with that term."""
 GHOSTS = (
     Ghost(
         votes=frozenset({(1, 1), (4, 1)}),

@@ -1,4 +1,4 @@
-"""This module checks whether a concurrent history is linearizable (Herlihy and Wing 1990).
+"""Checks whether a concurrent history is linearizable (Herlihy and Wing 1990).
 
 The search is Wing and Gong's (1993), which tries every order that respects real time, with Lowe's
 (2017) memoization: it never visits the same set of finished operations with the same state

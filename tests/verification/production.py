@@ -1,4 +1,4 @@
-"""This module converts the state of `vard_http.raft` into the Views that the theorems check."""
+"""Converts the state of `vard_http.raft` into the Views that the theorems check."""
 
 from __future__ import annotations
 

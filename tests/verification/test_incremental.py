@@ -1,4 +1,4 @@
-"""These tests check that the incremental checker finds what the theorem definitions find."""
+"""Checks that the incremental checker finds what the theorem definitions find."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check the linearizability checker on known histories and against brute force."""
+"""The linearizability checker on known histories and against brute force."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check Verdi Raft's theorems on the simulated Raft core, with and without bugs."""
+"""Tests of Verdi Raft's theorems on the simulated Raft core, with and without bugs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check that the reference port reproduces every step recorded from Verdi's handlers.
+"""Checks that the reference port reproduces every step recorded from Verdi's handlers.
 
 They also check that the replay detects a broken handler and a changed recording.
 """

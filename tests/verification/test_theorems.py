@@ -1,4 +1,4 @@
-"""These tests check that Verdi's theorems hold in every recorded run, and that each can fail."""
+"""Checks that Verdi's theorems hold in every recorded run, and that each can fail."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module checks Verdi's theorems while the simulator runs production Raft cores.
+"""Checks Verdi's theorems while the simulator runs production Raft cores.
 
 The incremental checker examines what changed after every handler, write and message.
 """

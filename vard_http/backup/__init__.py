@@ -1,4 +1,4 @@
-"""This package backs up, restores and imports the data of a cluster.
+"""Backs up, restores and imports the data of a cluster.
 
 command.py defines `vard-http backup`, `restore` and `import`. archive.py is the backup file format,
 etcd/ reads etcd's own files, and new_cluster.py turns either into a data directory. online.py

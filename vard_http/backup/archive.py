@@ -1,4 +1,4 @@
-"""This module writes and reads the backup files of `vard-http backup`.
+"""Writes and reads the backup files of `vard-http backup`.
 
     MAGIC  length header  length chunk  length chunk ...  0  SHA-256 of everything before it
 
@@ -41,7 +41,7 @@ _LENGTH_BYTES: Final = 4
 
 
 class Header(msgspec.Struct, frozen=True):
-    """A Header identifies the cluster, and the Raft and etcd indexes at which a backup was taken.
+    """Identifies the cluster, and the Raft and etcd indexes at which a backup was taken.
 
     `version` is the version of the file format.
     """
@@ -65,7 +65,7 @@ def write_archive(header: Header, chunks: Iterable[bytes]) -> Iterator[bytes]:
 
 
 class ArchiveReader:
-    """An ArchiveReader reads a backup file once, from start to end.
+    """Reads a backup file once, from start to end.
 
     After the last chunk, `checksum` holds the SHA-256 of the content in hex.
     """
@@ -126,7 +126,7 @@ def _frame(data: bytes) -> bytes:
 
 
 class Content(msgspec.Struct, frozen=True):
-    """Content holds a cluster's state at one Raft index and term, read from any source.
+    """Holds a cluster's state at one Raft index and term, read from any source.
 
     `machine` has the v2 state, and `applier_chunks` the snapshot chunks of everything else, such as
     the v3 store. `seed` is equal for equal content, and goes into the ID of a cluster that is

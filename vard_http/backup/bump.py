@@ -1,4 +1,4 @@
-"""This module raises the v3 revision of restored data, for `restore --bump-revision`.
+"""Raises the v3 revision of restored data, for `restore --bump-revision`.
 
 A restore takes the revision back, which clients with a cache, such as Kubernetes' controllers, do
 not notice. If the revision is instead higher than any that they have seen, and everything before it

@@ -1,4 +1,4 @@
-"""This module defines the commands `vard-http backup`, `salvage`, `restore` and `import`."""
+"""The commands `vard-http backup`, `salvage`, `restore` and `import`."""
 
 import getpass
 from collections.abc import Sequence

@@ -1,4 +1,4 @@
-"""This module copies the v3 users and roles of one running server into another over HTTP.
+"""Copies the v3 users and roles of one running server into another over HTTP.
 
 The Auth API never returns passwords. Their hashes are in the database snapshot, which the role root
 may download, so the snapshot is read whenever users have to be created.

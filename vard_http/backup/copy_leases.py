@@ -1,4 +1,4 @@
-"""This module copies v3 leases into a running server, and keeps them alive during the import.
+"""Copies v3 leases into a running server, and keeps them alive during the import.
 
 The holder of a lease renews it only in the source. So that a slow import does not lose the lease's
 keys, it is renewed in the target for as long as the source has it.
@@ -22,17 +22,17 @@ _POLL_INTERVAL_SECONDS: Final = 0.2
 
 
 class LeaseCopier:
-    """A LeaseCopier grants the source's leases in the target. It renews them within `with`."""
+    """Grants the source's leases in the target. It renews them within `with`."""
 
     def __init__(self, source: V3Server, target: V3Server) -> None:
         self._source = source
         self._target = target
         self.has_lapsed = False
-        """This is set when a lease has expired in the target, and its keys must be copied again."""
+        """Set when a lease has expired in the target, and its keys must be copied again."""
         self.orphans: dict[bytes, int] = {}
-        """This maps the keys that have outlived their lease in the source to that lease's ID."""
+        """Maps the keys that have outlived their lease in the source to that lease's ID."""
         self._renewals: dict[int, float] = {}
-        """This maps each copied lease to the time.monotonic() at which to renew it."""
+        """Maps each copied lease to the time.monotonic() at which to renew it."""
         self._expired: set[int] = set()
         """The source has reported these leases as expired."""
         self._revoked: set[int] = set()

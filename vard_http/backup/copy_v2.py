@@ -1,4 +1,4 @@
-"""This module copies the v2 keys of one running server into another over HTTP.
+"""Copies the v2 keys of one running server into another over HTTP.
 
 It lists both trees, plans the differences (plan.py), writes them (execution.py), and repeats until
 nothing differs. follow.py uses the same copier to keep up with later changes.
@@ -64,7 +64,7 @@ class V2Missing(TransferError):
 
 @dataclass(eq=False)
 class V2Copier:
-    """A V2Copier writes the keys of `source`, with their TTLs, to `target`.
+    """Writes the keys of `source`, with their TTLs, to `target`.
 
     It changes a key that differs in the target only with `overwrite`, or if no other client has
     changed it there since it was last equal. Every change is a compare-and-swap, so concurrent

@@ -1,4 +1,4 @@
-"""This module copies the v3 keys of one running server into another over HTTP.
+"""Copies the v3 keys of one running server into another over HTTP.
 
 Both sides are read page by page in key order, and compared as in a merge join. Neither side is ever
 held in memory as a whole. v3_writer.py writes the differences, and copy_leases.py their leases.
@@ -21,7 +21,7 @@ MAX_PASSES: Final = 10
 
 @dataclass
 class _Comparison:
-    """A _Comparison holds what one pass has found. `revision` is the source's at its start."""
+    """Holds what one pass has found. `revision` is the source's at its start."""
 
     revision: int
     total: int = 0
@@ -32,7 +32,7 @@ class _Comparison:
 
 
 class V3Copier:
-    """A V3Copier compares both sides in passes, and writes the keys that differ.
+    """Compares both sides in passes, and writes the keys that differ.
 
     Keys that are already equal are skipped, so an interrupted import can be resumed. A key that
     differs in the target is changed only with `overwrite` or if this copier wrote it, and only if

@@ -1,4 +1,4 @@
-"""This module manages one member's files in the directory of scheduled backups (--backup-dir).
+"""Manages one member's files in the directory of scheduled backups (--backup-dir).
 
 A file is named `NAME-ID-TIME.backup`, after the member and the UTC time at which the backup began.
 The names are all that the schedule depends on, and let several members share a directory.
@@ -35,7 +35,7 @@ SYNC_INTERVAL_BYTES: Final = 16 << 20
 
 
 class BackupFile(NamedTuple):
-    """A BackupFile is a finished backup. `time` is in seconds since 1970, and `size` in bytes."""
+    """A finished backup. `time` is in seconds since 1970, and `size` in bytes."""
 
     time: float
     path: Path
@@ -43,7 +43,7 @@ class BackupFile(NamedTuple):
 
 
 class Draft:
-    """A Draft is a backup that is being written. Any thread may discard it at any time.
+    """A backup that is being written. Any thread may discard it at any time.
 
     Where the file system allows it, the file has no name until it is published, so not even a kill
     leaves a part of it behind. Elsewhere, as on NFS, it is written to `partial_path`.
@@ -54,7 +54,7 @@ class Draft:
         self._partial_path = partial_path
         self._unsynced_bytes = 0
         self._lock = threading.Lock()
-        """This keeps `discard` from closing the descriptor while another thread uses its number."""
+        """Keeps `discard` from closing the descriptor while another thread uses its number."""
         descriptor = _open_unnamed(partial_path.parent)
         self._is_unnamed = descriptor is not None
         if descriptor is None:
@@ -128,7 +128,7 @@ def _link(source: Path, path: Path) -> None:
 
 
 class BackupDirectory:
-    """A BackupDirectory lists, creates and deletes the backups of one member, and no other file."""
+    """Lists, creates and deletes the backups of one member, and no other file."""
 
     def __init__(self, path: Path, name: str, member_id: int, data_dir: Path) -> None:
         self.path = path
@@ -136,7 +136,7 @@ class BackupDirectory:
         safe_name = _UNSAFE_IN_NAME.sub("_", name)[:_MAX_NAME_CHARACTERS]
         self._prefix = f"{safe_name}-{format_id(member_id)}-"
         self._is_intact: dict[BackupFile, bool] = {}
-        """This holds the result for each file that this process has read."""
+        """Holds the result for each file that this process has read."""
 
     def newest(self, now: float) -> BackupFile | None:
         """Returns the newest intact backup, which is read once to find that out. Raises OSError.

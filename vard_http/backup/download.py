@@ -1,4 +1,4 @@
-"""This module downloads a backup from a running member. archive.py defines its format."""
+"""Downloads a backup from a running member. archive.py defines its format."""
 
 from http import HTTPStatus
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""This module serves GET /vard/backup, which streams this member's whole state as a backup file."""
+"""Serves GET /vard/backup, which streams this member's whole state as a backup file."""
 
 from collections.abc import Iterator
 from itertools import chain

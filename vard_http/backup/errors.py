@@ -1,4 +1,4 @@
-"""This module defines the error that backup, restore and import report to the operator."""
+"""The error that backup, restore and import report to the operator."""
 
 
 class TransferError(Exception):

@@ -1,4 +1,4 @@
-"""This module executes the steps of a plan (plan.py) on a cluster, by concurrent v2 requests."""
+"""Executes the steps of a plan (plan.py) on a cluster, by concurrent v2 requests."""
 
 import contextlib
 import threading
@@ -19,7 +19,7 @@ _FATAL_ERRORS: Final = (ClusterUnavailable, RaftInternal)
 
 
 class StepResult(msgspec.Struct, frozen=True):
-    """A StepResult reports one attempted step. `error` is None if the step succeeded.
+    """Reports one attempted step. `error` is None if the step succeeded.
 
     After a success, `modified` is the node's modifiedIndex, or 0 if the node was removed.
     """

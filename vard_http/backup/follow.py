@@ -1,4 +1,4 @@
-"""This module keeps copying v2 keys as they change, for `import --follow` and `move`.
+"""Keeps copying v2 keys as they change, for `import --follow` and `move`.
 
 Watches report only which paths have changed. The copier then reads and compares those paths, so a
 lost event costs a full comparison but never loses data.
@@ -21,7 +21,7 @@ from vard_http.client import Client, ClientError, Item, Result, Watch, errors
 T = TypeVar("T")
 
 _POLL_INTERVAL_SECONDS: Final = 1.0
-"""This is the interval between checks for due TTLs, and between retries during an outage."""
+"""The interval between checks for due TTLs, and between retries during an outage."""
 
 
 class ChangedPaths:

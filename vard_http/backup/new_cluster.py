@@ -1,4 +1,4 @@
-"""This module creates the data directory for a member of a new cluster from restored content.
+"""Creates the data directory for a member of a new cluster from restored content.
 
 Every member gets the same snapshot at the same log position, so all agree from the start. The
 membership records in that snapshot are replaced with those of the new cluster.
@@ -41,7 +41,7 @@ _DEFAULT_PEER_URL: Final = "http://localhost:2380"
 
 
 class ClusterPlan(msgspec.Struct, frozen=True):
-    """A ClusterPlan holds one new member's identity, and the peer URLs of all members by ID."""
+    """Holds one new member's identity, and the peer URLs of all members by ID."""
 
     identity: Identity
     members: Mapping[int, Sequence[str]]

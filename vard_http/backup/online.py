@@ -1,4 +1,4 @@
-"""This module imports from one running server into another: `vard-http import --from --to`.
+"""Imports from one running server into another: `vard-http import --from --to`.
 
 It finds out which of the v2 and v3 APIs each server has, and runs copy_v2.py and copy_v3.py.
 """

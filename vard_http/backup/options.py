@@ -1,4 +1,4 @@
-"""This module defines the click options that backup, restore, import and move share."""
+"""The click options that backup, restore, import and move share."""
 
 import functools
 import getpass
@@ -77,7 +77,7 @@ class GoFlagsCommand(click.Command):
 
 
 class Login(NamedTuple):
-    """A Login holds a user's name and password."""
+    """Holds a user's name and password."""
 
     name: str
     password: str

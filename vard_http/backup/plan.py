@@ -1,4 +1,4 @@
-"""This module computes the writes that make a v2 subtree in a cluster match a desired tree.
+"""Computes the writes that make a v2 subtree in a cluster match a desired tree.
 
 It does no I/O; execution.py performs the writes. `vardctl load` and the v2 import both use it.
 """
@@ -17,7 +17,7 @@ TTL_TOLERANCE_SECONDS: Final = 3
 
 
 class Step(msgspec.Struct, frozen=True):
-    """A Step creates or changes the node at `path` so that it equals `entry`, or removes it.
+    """Creates or changes the node at `path` so that it equals `entry`, or removes it.
 
     `existing` is the node to be changed or removed. The step fails if that node has changed since.
     """
@@ -29,14 +29,14 @@ class Step(msgspec.Struct, frozen=True):
 
 
 class PathConflict(msgspec.Struct, frozen=True):
-    """A PathConflict names a node that differs, and that the mode does not allow to be changed."""
+    """Names a node that differs, and that the mode does not allow to be changed."""
 
     path: bytes
     reason: str
 
 
 class Plan(msgspec.Struct, frozen=True):
-    """A Plan groups steps into phases. Phases run in order, the steps of one phase in any order.
+    """Groups steps into phases. Phases run in order, the steps of one phase in any order.
 
     `unchanged` lists the nodes that already match. `extra` counts the nodes that exist only in the
     cluster and stay there.

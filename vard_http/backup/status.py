@@ -1,4 +1,4 @@
-"""This module prints the progress and results of backup, restore and import on standard error."""
+"""Prints the progress and results of backup, restore and import on standard error."""
 
 import sys
 from typing import Final

@@ -1,4 +1,4 @@
-"""This module reads the data directory of a stopped vard_http member, for an offline backup."""
+"""Reads the data directory of a stopped vard_http member, for an offline backup."""
 
 from contextlib import closing
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""This module fills the data directory of a restore or an import, completely or not at all.
+"""Fills the data directory of a restore or an import, completely or not at all.
 
 The directory may be missing, or empty as a new volume is. An existing one is written only from the
 inside, because a mount point cannot be replaced and its parent may be read-only.

@@ -1,4 +1,4 @@
-"""This module represents a v2 subtree as a flat dict of paths, and has helpers for those paths."""
+"""Represents a v2 subtree as a flat dict of paths, and has helpers for those paths."""
 
 import posixpath
 from collections.abc import Iterable, Iterator, Sequence
@@ -18,7 +18,7 @@ _MAX_PATHS_IN_SUMMARY: Final = 10
 
 
 class TreeEntry(msgspec.Struct, frozen=True):
-    """A TreeEntry is a key with its value, or a directory, whose `value` is None.
+    """A key with its value, or a directory, whose `value` is None.
 
     `ttl` is in seconds, or None. `modified` is the modifiedIndex, or 0 if the entry comes from a
     file.

@@ -1,4 +1,4 @@
-"""This module wraps a v3 client with the few operations that an import needs from a server."""
+"""Wraps a v3 client with the few operations that an import needs from a server."""
 
 import time
 from base64 import b64decode
@@ -44,7 +44,7 @@ _QUOTA_ADVICE: Final = (
 
 
 class V3Server:
-    """A V3Server calls one server's JSON gateway, and adds the server's URL to errors."""
+    """Calls one server's JSON gateway, and adds the server's URL to errors."""
 
     def __init__(self, client: Client) -> None:
         """Probes the server. Raises V3Missing, or Refused if it denies the client access."""

@@ -1,4 +1,4 @@
-"""This module writes v3 keys to the target of an import, in transactions that fit its limits.
+"""Writes v3 keys to the target of an import, in transactions that fit its limits.
 
 A server does not reveal its --max-request-bytes and --max-txn-ops. The batches start below etcd's
 defaults, and are halved whenever one is rejected.
@@ -26,7 +26,7 @@ _SMALL_REQUEST_BYTES: Final = 64 << 10
 
 
 class _Write(NamedTuple):
-    """A _Write replaces a key that has the mod revision `replaced`, or is missing if that is 0."""
+    """Replaces a key that has the mod revision `replaced`, or is missing if that is 0."""
 
     kv: KeyValue
     replaced: int
@@ -37,7 +37,7 @@ class _Write(NamedTuple):
 
 
 class BatchWriter:
-    """A BatchWriter writes keys unless another client has changed them.
+    """Writes keys unless another client has changed them.
 
     A batch that loses such a race is dropped. The next comparison of both sides finds its keys.
     """
@@ -49,7 +49,7 @@ class BatchWriter:
         self.revisions: set[int] = set()
         """This writer has created these revisions of the target."""
         self.too_large: dict[bytes, int] = {}
-        """This maps each key that the target rejects for its size to its revision in the source."""
+        """Maps each key that the target rejects for its size to its revision in the source."""
         self._max_keys = _MAX_BATCH_KEYS
         self._max_bytes = _MAX_BATCH_BYTES
         self._batch: list[_Write] = []

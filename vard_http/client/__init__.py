@@ -1,4 +1,4 @@
-"""This package is a client for etcd's v2 API, as served by vard_http and by etcd.
+"""A client for etcd's v2 API, as served by vard_http and by etcd.
 
 `Client` blocks and `AsyncClient` is for asyncio. Both need only the standard library.
 docs/python-client.md is the user guide, and the subpackage `v3` has the clients for the v3 API.

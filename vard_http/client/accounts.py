@@ -1,4 +1,4 @@
-"""This module builds the calls for /v2/auth: users, roles, and enabling authentication.
+"""Builds the calls for /v2/auth: users, roles, and enabling authentication.
 
 Every call raises ApiError with etcd's message if it is rejected (401, 404, 409 and so on). A change
 raises OutcomeUnknown if it gets no response.

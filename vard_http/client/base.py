@@ -1,4 +1,4 @@
-"""This module defines what the v2 and v3 clients share: endpoints, credentials and connections."""
+"""What the v2 and v3 clients share: endpoints, credentials and connections."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ _UNLIMITED_SECONDS = 1e6
 
 
 class ClientOptions(TypedDict, total=False):
-    """ClientOptions lists the arguments of a client's constructor, for type checkers."""
+    """Lists the arguments of a client's constructor, for type checkers."""
 
     endpoints: str | Sequence[str]
     username: str | None
@@ -48,7 +48,7 @@ class ClientOptions(TypedDict, total=False):
 
 
 class BaseClient(ClientResource):
-    """A BaseClient connects to one cluster and offers the methods that exist in both APIs."""
+    """Connects to one cluster and offers the methods that exist in both APIs."""
 
     def __init__(
         self,
@@ -167,7 +167,7 @@ class BaseClient(ClientResource):
 
 
 class BlockingBaseClient(Blocking, BaseClient):
-    """A BlockingBaseClient sends calls and waits for their results."""
+    """Sends calls and waits for their results."""
 
     def call(self, call: Call[T], timeout: float | None = None) -> T:
         """Sends a call and returns its result. `timeout` is in seconds for each endpoint."""
@@ -175,7 +175,7 @@ class BlockingBaseClient(Blocking, BaseClient):
 
 
 class AsyncBaseClient(Asynchronous, BaseClient):
-    """An AsyncBaseClient sends calls from coroutines."""
+    """Sends calls from coroutines."""
 
     async def call(self, call: Call[T], timeout: float | None = None) -> T:
         """Sends a call and returns its result. `timeout` is in seconds for each endpoint."""

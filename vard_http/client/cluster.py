@@ -1,4 +1,4 @@
-"""This module builds the v2 calls for members, health, versions and statistics."""
+"""Builds the v2 calls for members, health, versions and statistics."""
 
 from __future__ import annotations
 

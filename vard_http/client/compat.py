@@ -1,4 +1,4 @@
-"""This module supports the old names that programs written for earlier releases still use."""
+"""Supports the old names that programs written for earlier releases still use."""
 
 import functools
 from collections.abc import Callable

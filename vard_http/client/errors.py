@@ -1,4 +1,4 @@
-"""This module defines the client's exceptions, for server errors and for an unreachable cluster.
+"""The client's exceptions, for server errors and for an unreachable cluster.
 
 The codes and messages are etcd's (v2 contract 7).
 """

@@ -1,4 +1,4 @@
-"""This module lists the names that the package `vard_http.client` exports."""
+"""Lists the names that the package `vard_http.client` exports."""
 
 from vard_http.client.errors import ApiError as ApiError
 from vard_http.client.errors import ClientError as ClientError

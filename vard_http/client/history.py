@@ -1,4 +1,4 @@
-"""This module builds the calls for key history: when a key changed, to what, and by which user.
+"""Builds the calls for key history: when a key changed, to what, and by which user.
 
 Key history is an extension of vard_http. etcd does not have it.
 """
@@ -10,7 +10,7 @@ from vard_http.client.requests import Call, json_request, raw
 
 
 class Change(NamedTuple):
-    """A Change gives a key's value from `revision` on (in v2, an index); None means no such key.
+    """Gives a key's value from `revision` on (in v2, an index); None means no such key.
 
     `at` is in seconds since 1970, or 0 if only the value is known. `by` is USER@ADDRESS or an
     address, and is empty if the cluster itself made the change, as when a TTL expires.

@@ -1,4 +1,4 @@
-"""This module defines the key operations on which locks, keepalives and mirrors are built.
+"""The key operations on which locks, keepalives and mirrors are built.
 
 `KeyApi` implements them with the v2 API, and its subclass `V3KeyApi` with the v3 API.
 """
@@ -17,7 +17,7 @@ from vard_http.client.watching import BaseWatcher, Resync, Watcher
 
 
 class Lease:
-    """A Lease pairs a key's TTL in seconds with a random ID. In v3 it becomes an etcd lease."""
+    """Pairs a key's TTL in seconds with a random ID. In v3 it becomes an etcd lease."""
 
     def __init__(self, ttl: int) -> None:
         if ttl < 1:
@@ -28,7 +28,7 @@ class Lease:
 
 @dataclass
 class KeyApi:
-    """A KeyApi reads, writes and watches keys as strings.
+    """Reads, writes and watches keys as strings.
 
     Every key that it writes has a single writer, so repeating a write is safe.
     """

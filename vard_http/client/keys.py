@@ -1,4 +1,4 @@
-"""This module builds the calls for /v2/keys. Each call holds a request and a response parser.
+"""Builds the calls for /v2/keys. Each call holds a request and a response parser.
 
 Both v2 clients expose these functions as methods with the same names.
 """

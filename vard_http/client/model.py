@@ -1,4 +1,4 @@
-"""This module defines the client's result types, and parses v2 responses into them."""
+"""Defines the client's result types, and parses v2 responses into them."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _MAX_QUOTED_BYTES = 200
 
 @dataclass(frozen=True, slots=True)
 class Response:
-    """A Response is a raw HTTP response. The names in `headers` are in lower case."""
+    """A raw HTTP response. The names in `headers` are in lower case."""
 
     status: int
     headers: Mapping[str, str]
@@ -50,7 +50,7 @@ class Response:
 
 @dataclass(frozen=True, slots=True)
 class Node:
-    """A Node is a file or a directory in the v2 tree.
+    """A file or a directory in the v2 tree.
 
     `value` is None for directories and deleted files. `nodes` are the children that the response
     includes. `ttl` is the number of seconds that remained when the server responded. The root has
@@ -76,7 +76,7 @@ class Node:
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """A Result describes what an operation did, or an event of a watch.
+    """Describes what an operation did, or an event of a watch.
 
     For a write, `etcd_index` is the index of the write itself. For a read, it is the index that the
     returned state reflects, so `watch(key, after_index=result.etcd_index)` misses nothing. For an
@@ -104,7 +104,7 @@ class Member:
 
 @dataclass(frozen=True, slots=True)
 class Health:
-    """Health says whether a member can commit proposals, with the member's reason if it cannot."""
+    """Says whether a member can commit proposals, with the member's reason if it cannot."""
 
     healthy: bool
     reason: str = ""
@@ -112,7 +112,7 @@ class Health:
 
 @dataclass(frozen=True, slots=True)
 class Version:
-    """A Version holds a member's own version and the version of its cluster."""
+    """Holds a member's own version and the version of its cluster."""
 
     server: str
     cluster: str

@@ -1,4 +1,4 @@
-"""This module assembles `Client` and `AsyncClient`, the clients for the v2 API."""
+"""Assembles `Client` and `AsyncClient`, the clients for the v2 API."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from vard_http.client.watching import OnGap, Watcher
 
 
 class Operations(BaseClient):
-    """Operations defines the v2 methods once, for both the blocking and the async client."""
+    """Defines the v2 methods once, for both the blocking and the async client."""
 
     get = call_method(keys.get)
     set = call_method(keys.set)
@@ -77,8 +77,8 @@ class Operations(BaseClient):
 
 
 class Client(BlockingBaseClient, Operations):
-    """A Client is a blocking client for etcd's v2 API. Threads may share one."""
+    """A blocking client for etcd's v2 API. Threads may share one."""
 
 
 class AsyncClient(AsyncBaseClient, Operations):
-    """An AsyncClient is an asyncio client for etcd's v2 API. It belongs to one event loop."""
+    """An asyncio client for etcd's v2 API. It belongs to one event loop."""

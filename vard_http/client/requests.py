@@ -1,4 +1,4 @@
-"""This module defines `Request` and `Call`, and encodes paths, queries and request bodies."""
+"""Defines `Request` and `Call`, and encodes paths, queries and request bodies."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _FORM_ESCAPES = str.maketrans({"%": "%25", "&": "%26", "+": "%2B", ";": "%3B", "
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """A Request is an HTTP request that is not yet bound to an endpoint.
+    """An HTTP request that is not yet bound to an endpoint.
 
     `target` is the percent-encoded path and query. `repeatable` means that sending the request
     twice is harmless, as for reads and idempotent writes. `hold` makes it a long poll: once the
@@ -48,7 +48,7 @@ class Request:
 
 @dataclass(frozen=True, slots=True)
 class Call(Generic[T]):
-    """A Call pairs a request with the function that converts its response into a result.
+    """Pairs a request with the function that converts its response into a result.
 
     `endpoint` restricts the call to one endpoint; None allows any. With `final`, a 5xx response is
     passed to `read` instead of causing a failover. `timeout` is in seconds for each endpoint; None

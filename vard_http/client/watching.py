@@ -1,4 +1,4 @@
-"""This module implements v2 watches that neither lose nor repeat events across reconnects.
+"""Implements v2 watches that neither lose nor repeat events across reconnects.
 
 A watch long-polls with `wait=true&waitIndex=N`, one event per request. The server searches its
 history from N on, so every event since the last response is found, on any member, because all
@@ -50,7 +50,7 @@ _OTHER_CLUSTER = "a different cluster responded"
 
 @dataclass(frozen=True, slots=True)
 class Resync:
-    """A Resync reports that the events with indexes from `lost_from` to `etcd_index` may be lost.
+    """Reports that the events with indexes from `lost_from` to `etcd_index` may be lost.
 
     `node` is the watched key as it was at `etcd_index`, with its subtree if the watch is recursive,
     or None if the key did not exist. The events after `etcd_index` follow without a further gap.
@@ -133,7 +133,7 @@ class BaseWatcher(Generic[T]):
 
 
 class Watcher(BaseWatcher[Item]):
-    """A Watcher holds the state of one v2 watch."""
+    """Holds the state of one v2 watch."""
 
     def __init__(
         self,

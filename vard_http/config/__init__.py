@@ -1,4 +1,4 @@
-"""This package builds the server's immutable Config from flags, variables or a YAML file.
+"""Builds the server's immutable Config from flags, variables or a YAML file.
 
 settings.toml defines every setting. `load(argv, environ)` returns a Config, or raises ConfigError
 or InformationRequested. Before the server starts, the command prints `config.warnings`, and calls

@@ -1,4 +1,4 @@
-"""This module has the table of behaviours that depend on --claim-version.
+"""The table of behaviours that depend on --claim-version.
 
 etcd's minor versions respond differently to some requests (today's contract 5 and 6). Each such
 difference is an attribute of `Claim`, and no other module compares versions.
@@ -19,7 +19,7 @@ _UNAVAILABLE: Final = 14
 
 
 class Claim:
-    """A Claim says how a member behaves that reports itself as this etcd version.
+    """Says how a member behaves that reports itself as this etcd version.
 
     Only the minor version counts: any 3.5.N behaves like the latest 3.5.
     """

@@ -1,4 +1,4 @@
-"""This module reads a YAML or JSON configuration file (v2 contract 16.1).
+"""Reads a YAML or JSON configuration file (v2 contract 16.1).
 
 The keys are flag names, and some settings may also be in sections. Each value is converted to the
 string that the flag would have, so that a file and the equivalent flags give the same Config.
@@ -108,7 +108,7 @@ def read_config_file(file: RawValue) -> tuple[dict[str, RawValue], list[str]]:
 
 
 class _Reader:
-    """A _Reader collects the values and the warnings of one file."""
+    """Collects the values and the warnings of one file."""
 
     def __init__(self, path: str) -> None:
         self._path = path

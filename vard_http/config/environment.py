@@ -1,4 +1,4 @@
-"""This module reads settings from `ETCD_*` and `VARD_*` variables (v2 contract 16.1)."""
+"""Reads settings from `ETCD_*` and `VARD_*` variables (v2 contract 16.1)."""
 
 import re
 from collections.abc import Container, Mapping

@@ -1,4 +1,4 @@
-"""This module parses YAML as etcd's library (sigs.k8s.io/yaml) does.
+"""Parses YAML as etcd's library (sigs.k8s.io/yaml) does.
 
 That library is a port of libyaml, so libyaml's parser is used: unlike PyYAML's own, it accepts tabs
 as separators, and thus any indented JSON. The types of scalars follow Go's rules, not PyYAML's. A

@@ -1,4 +1,4 @@
-"""This module derives member and cluster IDs exactly as etcd does (v2 contract 3, last point)."""
+"""Derives member and cluster IDs exactly as etcd does (v2 contract 3, last point)."""
 
 import hashlib
 from collections.abc import Iterable

@@ -1,4 +1,4 @@
-"""This module builds a Config from flags and environment variables, or from a configuration file.
+"""Builds a Config from flags and environment variables, or from a configuration file.
 
 It follows etcd's rules (v2 contract 16.1): flags are parsed as by Go's flag package, a flag and a
 variable for the same setting conflict, and a configuration file overrides both.

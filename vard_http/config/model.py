@@ -1,4 +1,4 @@
-"""This module defines Config, with one field for each setting in settings.toml that has an effect.
+"""Defines Config, with one field for each setting in settings.toml that has an effect.
 
 The defaults are those of etcd 3.4 (v2 contract 16.2), except where settings.toml says otherwise. In
 particular, `enable-v2` is on because v2 is one of this server's purposes, and `pre-vote` is on as
@@ -13,7 +13,7 @@ from vard_http.config.log.rotation import LogRotation
 from vard_http.config.table import ETCD_SETTINGS
 
 MAX_REQUEST_BYTES = int(ETCD_SETTINGS["max-request-bytes"].default)
-"""This is etcd's default limit on the size of a v3 write."""
+"""etcd's default limit on the size of a v3 write."""
 
 _LOG_STREAMS = ("default", "stderr", "stdout", "systemd/journal")
 

@@ -1,4 +1,4 @@
-"""This module defines a Setting, the kinds of value that settings take, and their parsers."""
+"""A Setting, the kinds of value that settings take, and their parsers."""
 
 import re
 from collections.abc import Callable, Iterable, Mapping

@@ -1,4 +1,4 @@
-"""This module maps the old names of flags, and feature gates, to the settings that they set.
+"""Maps the old names of flags, and feature gates, to the settings that they set.
 
 etcd 3.6 renamed its experimental flags or replaced them with feature gates. All spellings are
 accepted here, and several for one setting only if they agree.

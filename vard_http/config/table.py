@@ -1,4 +1,4 @@
-"""This module loads settings.toml into lookup tables and builds the `--help` text from them."""
+"""Loads settings.toml into lookup tables and builds the `--help` text from them."""
 
 import platform
 import sys

@@ -1,4 +1,4 @@
-"""This module parses URL lists, such as `http://a:2380,http://b:2380`, as etcd does.
+"""Parses URL lists, such as `http://a:2380,http://b:2380`, as etcd does.
 
 The error messages are those of Go's net/url and etcd's pkg/types (v2 contract 13.2, 16.2).
 """

@@ -1,4 +1,4 @@
-"""This module checks that the settings are consistent, before the server touches its data.
+"""Checks that the settings are consistent, before the server touches its data.
 
 The rules and their order are etcd's (v2 contract 16.2, 16.3).
 """

@@ -1,4 +1,4 @@
-"""This module translates the command line of vard, Verdi's key-value store, to etcd's settings.
+"""Translates the command line of vard, Verdi's key-value store, to etcd's settings.
 
     vard-http -dbpath DIR -port 8000 -me 0 -node 0,HOST:9000 -node 1,HOST:9001 -node 2,HOST:9002
 

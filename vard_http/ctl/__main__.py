@@ -1,4 +1,4 @@
-"""This module runs vardctl as `python -m vard_http.ctl`."""
+"""Runs vardctl as `python -m vard_http.ctl`."""
 
 import sys
 

@@ -1,4 +1,4 @@
-"""This module defines the flags `--v2` and `--v3`, which choose the API that a command uses.
+"""The flags `--v2` and `--v3`, which choose the API that a command uses.
 
 A command that works with both APIs is written against an interface, such as `Keyspace`. The
 packages `v2` and `v3` implement the interfaces, and `pass_backend` passes the chosen one.

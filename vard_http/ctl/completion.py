@@ -1,4 +1,4 @@
-"""This module completes commands, flags and keys in a shell, using click's completion scripts."""
+"""Completes commands, flags and keys in a shell, using click's completion scripts."""
 
 import contextlib
 from dataclasses import replace

@@ -1,4 +1,4 @@
-"""This module implements `vardctl context`, which saves connection options under a name."""
+"""`vardctl context`, which saves connection options under a name."""
 
 import json  # orjson rejects the surrogates in file names that are not UTF-8
 from dataclasses import dataclass, field, fields

@@ -1,4 +1,4 @@
-"""This module makes click parse command lines as etcdctl does: like Go's flag and urfave/cli 1.22.
+"""Makes click parse command lines as etcdctl does: like Go's flag and urfave/cli 1.22.
 
 A flag has one dash or two. Its value is the next argument or follows `=`, and a boolean flag may
 have a value too (`--sort=false`). In a group, the first positional argument ends the flags. A

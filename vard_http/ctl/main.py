@@ -1,4 +1,4 @@
-"""This module is the entry point of `vardctl`.
+"""The entry point of `vardctl`.
 
 It defines the global options, lists the commands and turns errors into exit statuses. A command's
 module is imported only when the command is used, which keeps start-up fast.

@@ -1,4 +1,4 @@
-"""This module defines the options and positional arguments that several commands share."""
+"""The options and positional arguments that several commands share."""
 
 import sys
 from collections.abc import Callable, Sequence

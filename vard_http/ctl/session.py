@@ -1,4 +1,4 @@
-"""This module holds the global options of a vardctl run and builds API clients from them."""
+"""Holds the global options of a vardctl run and builds API clients from them."""
 
 import errno
 import math
@@ -30,7 +30,7 @@ DEFAULT_ENDPOINTS: Final = "http://127.0.0.1:2379,http://127.0.0.1:4001"
 
 V2: Final = "2"
 V3: Final = "3"
-"""These are the values of `--api`."""
+"""The values of `--api`."""
 
 _ALL_HTTP_STATUSES: Final = range(600)
 

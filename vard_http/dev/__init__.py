@@ -1,4 +1,4 @@
-"""This package implements `vard-http dev`, which runs a local cluster and injects faults into it.
+"""`vard-http dev`, which runs a local cluster and injects faults into it.
 
 The command calls its members "nodes" (node1, node2, ...), and so does this package.
 """

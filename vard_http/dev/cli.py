@@ -1,4 +1,4 @@
-"""This module parses the arguments of `vard-http dev`, reserves ports and runs a Session."""
+"""Parses the arguments of `vard-http dev`, reserves ports and runs a Session."""
 
 import asyncio
 import contextlib

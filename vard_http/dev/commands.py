@@ -1,4 +1,4 @@
-"""This module parses the commands that a user types into `vard-http dev`. It performs no I/O."""
+"""Parses the commands that a user types into `vard-http dev`. It performs no I/O."""
 
 import re
 from collections.abc import Sequence

@@ -1,4 +1,4 @@
-"""This module runs one member as a child process that can be paused, stopped and restarted."""
+"""Runs one member as a child process that can be paused, stopped and restarted."""
 
 import asyncio
 import contextlib
@@ -41,9 +41,9 @@ class MemberProcess(NodeView):
     on_change: "Callable[[MemberProcess], None]"
     pid: int = 0
     status: int = 0
-    """This is the last process's exit status, or its negated signal number."""
+    """The last process's exit status, or its negated signal number."""
     stop_requested: bool = False
-    """This is true if the process was signalled to exit, so that its exit is expected."""
+    """True if the process was signalled to exit, so that its exit is expected."""
     _monitor_task: asyncio.Task[None] | None = None
     _restarting: asyncio.Lock = field(default_factory=asyncio.Lock)
 

@@ -1,4 +1,4 @@
-"""This module assigns names, ports and command lines to the nodes of a local cluster.
+"""Assigns names, ports and command lines to the nodes of a local cluster.
 
 Members store each other's peer URLs in their data directories, so a cluster that is restarted on
 the same data needs the same ports. They are saved next to the data, in dev.json.

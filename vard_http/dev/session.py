@@ -1,4 +1,4 @@
-"""This module runs an interactive `vard-http dev` session.
+"""Runs an interactive `vard-http dev` session.
 
 A session starts the nodes, prints their logs and state changes, and executes the commands that it
 reads from stdin. Scripts wait for the printed lines (docs/tools.md), so their wording must stay
@@ -110,7 +110,7 @@ class Session:
         self._leadership = view.Leadership()
         self._ready = False
         self._was_ready = False
-        """This is true once the cluster has been ready for the first time."""
+        """True once the cluster has been ready for the first time."""
         self._tasks = asyncio.TaskGroup()
         self._writing: tuple[Writer, asyncio.Task[None]] | None = None
         self._failed = False

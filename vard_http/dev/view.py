@@ -1,4 +1,4 @@
-"""This module derives the leader and the health of a dev cluster, and formats them for display.
+"""Derives the leader and the health of a dev cluster, and formats them for display.
 
 It performs no I/O. A node that is down, paused or cut off from the majority does not count as the
 leader, whatever status it reported last.

@@ -1,4 +1,4 @@
-"""This module writes at a fixed rate, to measure how long a fault makes the cluster unavailable."""
+"""Writes at a fixed rate, to measure how long a fault makes the cluster unavailable."""
 
 import asyncio
 import itertools

@@ -1,4 +1,4 @@
-"""This module opens a TCP connection to whichever address of a host works (RFC 8305).
+"""Opens a TCP connection to whichever address of a host works (RFC 8305).
 
 Clients and members both use it. Like Go's net.Dialer, it does not wait for the timeout of an
 address that drops packets, such as an IPv6 address without a route back.

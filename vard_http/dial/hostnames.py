@@ -1,4 +1,4 @@
-"""This module matches the names in a certificate against a host, as Go's crypto/x509 does.
+"""Matches the names in a certificate against a host, as Go's crypto/x509 does.
 
 OpenSSL is stricter: it rejects `*.etcd` for `m1.etcd`, and a wildcard for a label with `_`.
 """

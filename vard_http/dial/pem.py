@@ -1,4 +1,4 @@
-"""This module reads PEM files in the forms that editors, templates and Windows give them.
+"""Reads PEM files in the forms that editors, templates and Windows give them.
 
 Text between the blocks is ignored, whatever its encoding. A file may have byte order marks, any
 line endings and indentation, and may be in UTF-16.

@@ -1,4 +1,4 @@
-"""This module lists the options that the client sets on each TCP socket."""
+"""Lists the options that the client sets on each TCP socket."""
 
 import socket
 

@@ -1,4 +1,4 @@
-"""This module defines `Tls`, the certificate files that a client uses for https endpoints."""
+"""`Tls`, the certificate files that a client uses for https endpoints."""
 
 import os
 import pathlib

@@ -1,4 +1,4 @@
-"""This module builds ssl contexts that accept the files and the servers that Go programs accept.
+"""Builds ssl contexts that accept the files and the servers that Go programs accept.
 
 Clients and members both use it. Unlike `ssl.create_default_context`, it verifies certificates in
 the same way on every version of Python, without the strict X.509 checks that 3.13 enables.
@@ -43,7 +43,7 @@ class ClientContext(ssl.SSLContext):
     sslsocket_class = _VerifiedSocket
 
     check_hostname = True
-    """This hides the inherited property, and controls `verify_peer` instead of OpenSSL's check."""
+    """Hides the inherited property, and controls `verify_peer` instead of OpenSSL's check."""
 
     def __new__(cls) -> Self:
         context = super().__new__(cls, ssl.PROTOCOL_TLS_CLIENT)

@@ -1,4 +1,4 @@
-"""This package runs a server or a whole cluster inside another Python program.
+"""Runs a server or a whole cluster inside another Python program.
 
     with Server() as etcd:
         connect(etcd.endpoint)

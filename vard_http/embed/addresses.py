@@ -1,4 +1,4 @@
-"""This module chooses the addresses of an embedded member, and reserves its ports."""
+"""Chooses the addresses of an embedded member, and reserves its ports."""
 
 import socket
 from collections.abc import Mapping
@@ -12,7 +12,7 @@ LOOPBACK: Final = "127.0.0.1"
 DISCOVERY_SETTINGS: Final = ("discovery", "discovery_endpoints", "discovery_srv")
 
 _LOCAL_HOSTS: Final = {"0.0.0.0": LOOPBACK, "[::]": "[::1]"}
-"""This maps each wildcard address to an address at which a local client reaches it."""
+"""Maps each wildcard address to an address at which a local client reaches it."""
 
 
 def with_addresses(settings: Mapping[str, str], reservations: ExitStack) -> dict[str, str]:

@@ -1,4 +1,4 @@
-"""This module defines `Cluster`, which runs several members in this process and injects faults."""
+"""`Cluster`, which runs several members in this process and injects faults."""
 
 import asyncio
 import socket
@@ -50,7 +50,7 @@ class NoLeader(RuntimeError):
 
 
 class ClusterMember(Server):
-    """A ClusterMember is a `Server` in a `Cluster`, which can also be cut off from the others.
+    """A `Server` in a `Cluster`, which can also be cut off from the others.
 
     `start` and `restart` wait until the member serves clients only if it can reach a majority. So
     the members of a cluster that is down can be started one after another.
@@ -60,7 +60,7 @@ class ClusterMember(Server):
         super().__init__(**settings)
         self._cluster = cluster
         self.number = number
-        """This is the member's position in the cluster, counted from 1."""
+        """The member's position in the cluster, counted from 1."""
 
     def partition(self) -> None:
         """Cuts this member off from all others. Clients can still reach it."""
@@ -90,7 +90,7 @@ class ClusterMember(Server):
 
 
 class Cluster:
-    """A Cluster runs `size` members inside this process, for `with` or `async with`.
+    """Runs `size` members inside this process, for `with` or `async with`.
 
     The members are named node1, node2 and so on, and all have the given settings (see `Server`).
     Each has its own thread, and a directory under `data_dir`. They reach each other through a
@@ -122,7 +122,7 @@ class Cluster:
         self._matrix = LinkMatrix(size)
         self._proxy: tuple[LinkProxy, LoopThread] | None = None
         self.members: list[ClusterMember] = []
-        """This lists all members in order, including those that are paused or stopped."""
+        """Lists all members in order, including those that are paused or stopped."""
 
     def __enter__(self) -> Self:
         self.start()

@@ -1,4 +1,4 @@
-"""This module converts settings that are given as keyword arguments to a member's `Config`."""
+"""Converts settings that are given as keyword arguments to a member's `Config`."""
 
 import os
 from collections.abc import Mapping

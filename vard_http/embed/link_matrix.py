@@ -1,4 +1,4 @@
-"""This module records which links of a local cluster are cut. It performs no I/O."""
+"""Records which links of a local cluster are cut. It performs no I/O."""
 
 from collections.abc import Collection
 from itertools import product

@@ -1,4 +1,4 @@
-"""This module proxies the peer ports of a local cluster, so that links can be cut or degraded.
+"""Proxies the peer ports of a local cluster, so that links can be cut or degraded.
 
 `Cluster`, `vard-http dev` and the fault-injection tests use it. All members are given the same peer
 URLs, so a link has no address of its own. However, each member sends on connections that it opens
@@ -36,7 +36,7 @@ _FRAME_HEADER_BYTES: Final = 4
 _MAX_QUEUED_FRAMES: Final = 1000
 _END_OF_HTTP_HEAD: Final = b"\r\n\r\n"
 _NOT_A_PEER: Final = ""
-"""This is the source of any other connection, such as a request for /members or /version."""
+"""The source of any other connection, such as a request for /members or /version."""
 _CONNECTION_ERRORS: Final = (OSError, EOFError, asyncio.LimitOverrunError)
 
 

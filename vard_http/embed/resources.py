@@ -1,4 +1,4 @@
-"""This module makes sure that the resources of a server or a cluster are released."""
+"""Makes sure that the resources of a server or a cluster are released."""
 
 import atexit
 import os

@@ -1,4 +1,4 @@
-"""This module runs an embedded member once, and reports its progress to other threads."""
+"""Runs an embedded member once, and reports its progress to other threads."""
 
 import asyncio
 from concurrent.futures import Future
@@ -13,7 +13,7 @@ log = Logger("embed")
 
 
 class Run:
-    """A Run is the life of one `Member`, from its start until it stops, is killed or fails.
+    """The life of one `Member`, from its start until it stops, is killed or fails.
 
     Any thread may wait for the futures, which receive the error if the start fails. The methods
     must be called within the member's event loop.
@@ -22,9 +22,9 @@ class Run:
     def __init__(self, config: Config) -> None:
         self.member = Member(config)
         self.loaded = _uncancellable_future()
-        """This completes when the member has bound its ports and opened its data directory."""
+        """Completes when the member has bound its ports and opened its data directory."""
         self.serving = _uncancellable_future()
-        """This completes when the member serves clients."""
+        """Completes when the member serves clients."""
         self._ending = asyncio.Event()
 
     @property

@@ -1,4 +1,4 @@
-"""This module defines `Server`, a member that runs inside the calling program."""
+"""`Server`, a member that runs inside the calling program."""
 
 import asyncio
 from collections.abc import Callable
@@ -33,7 +33,7 @@ class _RunInTask(NamedTuple):
 
 
 class Server:
-    """A Server is an etcd-compatible server inside this process, for `with` or `async with`.
+    """An etcd-compatible server inside this process, for `with` or `async with`.
 
     By default it listens on free loopback ports and stores its data in a temporary directory. Each
     flag of `vard-http` is a keyword argument, such as `quota_backend_bytes=1 << 20`. Environment

@@ -1,4 +1,4 @@
-"""This module declares the keyword arguments of `Server` and `Cluster` for type checkers.
+"""The keyword arguments of `Server` and `Cluster` for type checkers.
 
 `python -m scripts.embed_settings` generates it from config/settings.toml.
 """

@@ -1,4 +1,4 @@
-"""This module runs event loops and blocking calls in threads that end when their work does."""
+"""Runs event loops and blocking calls in threads that end when their work does."""
 
 import asyncio
 import threading
@@ -10,7 +10,7 @@ T = TypeVar("T")
 
 
 class LoopThread:
-    """A LoopThread runs an event loop until `close`. Its methods are for other threads."""
+    """Runs an event loop until `close`. Its methods are for other threads."""
 
     def __init__(self, name: str, make_loop: Callable[[], asyncio.AbstractEventLoop]) -> None:
         self._loop = make_loop()

@@ -1,4 +1,4 @@
-"""This module implements the v2 API's Backend interface on top of an upstream v3 store.
+"""The v2 API's Backend interface on top of an upstream v3 store.
 
 A read is served from the mirror. A write is planned against the mirror and sent as a v3
 transaction; if a concurrent write makes its compares fail, it is planned again.
@@ -59,7 +59,7 @@ class UpstreamAccounts(Accounts):
 
 
 class GatewayBackend:
-    """A GatewayBackend executes v2 requests on the upstream's keys.
+    """Executes v2 requests on the upstream's keys.
 
     It lists the gateways as the cluster's members, so that clients never discover the upstream.
     """

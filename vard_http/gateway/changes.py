@@ -1,4 +1,4 @@
-"""This module opens a watch of the upstream's keys below a prefix, and decodes its responses."""
+"""Opens a watch of the upstream's keys below a prefix, and decodes its responses."""
 
 from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Protocol, TypeVar
@@ -18,7 +18,7 @@ Changes = Mapping[int, Sequence[KeyChange]]
 
 
 class V3Client(Protocol):
-    """A V3Client calls a v3 JSON API and manages auth tokens, as v3.AsyncClient does."""
+    """Calls a v3 JSON API and manages auth tokens, as v3.AsyncClient does."""
 
     async def call(self, call: Call[T]) -> T:
         """Executes a call and returns its result, or raises its error."""

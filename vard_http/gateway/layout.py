@@ -1,4 +1,4 @@
-"""This module defines how the v2 tree is stored in v3 keys below a prefix such as `/legacy`.
+"""Defines how the v2 tree is stored in v3 keys below a prefix such as `/legacy`.
 
 | key | meaning |
 | --- | --- |
@@ -48,7 +48,7 @@ Message: TypeAlias = dict[str, Any]
 
 
 class ActionRecord(NamedTuple):
-    """An ActionRecord is the value of `//last`: the v2 action on the internal `path`."""
+    """The value of `//last`: the v2 action on the internal `path`."""
 
     action: str
     path: bytes
@@ -113,7 +113,7 @@ def subtree_end(path: bytes) -> bytes:
 
 
 class Transaction:
-    """A Transaction builds a v3 Txn request from keys that are given without `prefix`.
+    """Builds a v3 Txn request from keys that are given without `prefix`.
 
     Adding a compare raises StoreError 209 once the compared keys exceed MAX_COMPARED_BYTES.
     """

@@ -1,4 +1,4 @@
-"""This module manages the v3 leases that represent the TTLs of v2 files.
+"""Manages the v3 leases that represent the TTLs of v2 files.
 
 A lease's ID encodes the file's expiry (layout.py), so each write with a TTL needs a new lease. The
 gateway that made the write revokes the lease that it has replaced. That is only housekeeping: a
@@ -30,14 +30,14 @@ _LEASE_IDS_PER_MILLISECOND: Final = 32
 
 
 class UnusedLease(NamedTuple):
-    """An UnusedLease is a lease that `key`, given without the prefix, does not need any more."""
+    """A lease that `key`, given without the prefix, does not need any more."""
 
     lease: int
     key: bytes
 
 
 class FileLeases:
-    """FileLeases grants leases, knows which file has which, and revokes the unused ones."""
+    """Grants leases, knows which file has which, and revokes the unused ones."""
 
     def __init__(self, client: V3Client, prefix: bytes) -> None:
         self._client = client

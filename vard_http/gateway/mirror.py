@@ -1,4 +1,4 @@
-"""This module mirrors the v3 keys below a prefix as a v2 tree, whose index is the v3 revision.
+"""Mirrors the v3 keys below a prefix as a v2 tree, whose index is the v3 revision.
 
 The tree depends only on the current keys and not on their history, so all gateways agree.
 """
@@ -23,14 +23,14 @@ class ReloadRequired(Exception):
 
 
 class KeyChange(NamedTuple):
-    """A KeyChange is a put or a delete of one key, given without the prefix."""
+    """A put or a delete of one key, given without the prefix."""
 
     kv: KeyValue
     deleted: bool
 
 
 class MirrorContent(NamedTuple):
-    """A MirrorContent is the tree built from all keys at one revision.
+    """The tree built from all keys at one revision.
 
     `directory_keys` and `newest_name` are as in PlanningStore. `shadowing_files` has the paths of
     the files that hide other keys.
@@ -43,7 +43,7 @@ class MirrorContent(NamedTuple):
 
 
 class TreeMirror(PlanningStore):
-    """A TreeMirror applies v3 changes to the tree and turns them into v2 events.
+    """Applies v3 changes to the tree and turns them into v2 events.
 
     PlanningStore overrides the mutating methods so that they only plan. This class therefore calls
     Store's versions explicitly when it really changes the tree.

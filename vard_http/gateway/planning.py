@@ -1,4 +1,4 @@
-"""This module translates a v2 command into an equivalent v3 transaction.
+"""Translates a v2 command into an equivalent v3 transaction.
 
 The v2 store's own checks run against the mirror. Where the store would change its tree, a
 transaction is built instead. Its compares cover exactly what the checks relied on, so writes that
@@ -13,7 +13,7 @@ from vard_http.statemachine.v2 import Directory, Event, Node, Store, event
 
 
 class PlannedWrite(Event, kw_only=True, gc=False):
-    """A PlannedWrite holds the transaction for a command.
+    """Holds the transaction for a command.
 
     `leased_put` is the put that still needs a lease, which must end at `expires`.
     """
@@ -24,7 +24,7 @@ class PlannedWrite(Event, kw_only=True, gc=False):
 
 
 class PlanningStore(Store):
-    """A PlanningStore is a v2 store whose writes change nothing and return a PlannedWrite.
+    """A v2 store whose writes change nothing and return a PlannedWrite.
 
     `directory_keys` maps each directory that has its own v3 key to that key's mod revision.
     `newest_name` is the highest in-order name that the upstream has recorded.

@@ -1,4 +1,4 @@
-"""This module connects to the upstream v3 API and keeps the mirror up to date.
+"""Connects to the upstream v3 API and keeps the mirror up to date.
 
 The upstream is the v3 store that holds the v2 keys, and the mirror is their copy in memory.
 
@@ -62,14 +62,14 @@ _LARGE_RESPONSE_BYTES: Final = 1 << 17
 
 
 class _Effect(NamedTuple):
-    """An _Effect holds what the writer of a revision needs to know once the mirror has it."""
+    """Holds what the writer of a revision needs to know once the mirror has it."""
 
     event: Event | None = None
     unused_leases: Sequence[UnusedLease] = ()
 
 
 class UpstreamWatcher:
-    """An UpstreamWatcher owns the mirror and makes all calls to the upstream.
+    """Owns the mirror and makes all calls to the upstream.
 
     `prefix` has no final slash. With `can_fail_over`, the watch moves to another member if its
     current one stays silent.
@@ -159,7 +159,6 @@ class UpstreamWatcher:
         await self.wait_for_revision(newest)
 
     async def current_revision(self) -> int:
-        """Returns the upstream's current revision."""
         response = await self.call(
             "kv/range", key=v3.to_base64(self.prefix + SYNC_KEY), count_only=True
         )

@@ -1,4 +1,4 @@
-"""This module authenticates v2 clients as users of the upstream v3 store, with their permissions.
+"""Authenticates v2 clients as users of the upstream v3 store, with their permissions.
 
 A name and password are verified by the upstream once. The resulting token is cached, but the
 password is not. A client without credentials gets the role `guest`, if that exists.
@@ -50,7 +50,7 @@ IDENTITY_CACHE_ENTRIES: Final = 4096
 
 
 class UpstreamIdentity(NamedTuple):
-    """An UpstreamIdentity describes an authenticated client.
+    """Describes an authenticated client.
 
     `name` is empty for a guest. `rights` is None if everything is allowed.
     """
@@ -63,7 +63,7 @@ class UpstreamIdentity(NamedTuple):
 
 
 class UpstreamAuthorizer(KeysAuthorizer):
-    """An UpstreamAuthorizer looks up clients among the upstream's users."""
+    """Looks up clients among the upstream's users."""
 
     def __init__(self, upstream: UpstreamWatcher, accounts: auth_store.Accounts) -> None:
         super().__init__(accounts)
@@ -258,7 +258,7 @@ _READ_ONLY_MESSAGE: Final = (
 
 
 class GatewayService(Service):
-    """A GatewayService is the v2 Service with the upstream's users and permissions.
+    """The v2 Service with the upstream's users and permissions.
 
     `keys` provides the per-user views. `backend`, which serves the same keys, and the other
     arguments are passed to Service.

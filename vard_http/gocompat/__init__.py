@@ -1,1 +1,1 @@
-"""This package parses and formats values as Go's standard library does, where users see it."""
+"""Parses and formats values as Go's standard library does, where users see it."""

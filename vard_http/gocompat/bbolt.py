@@ -47,7 +47,7 @@ _FNV_PRIME: Final = 0x100000001B3
 
 
 class DatabaseWriter:
-    """A DatabaseWriter streams buckets, one at a time, as the pages after the two meta pages.
+    """Streams buckets, one at a time, as the pages after the two meta pages.
 
     It holds one unfinished page for each level of the tree. The meta pages come first in the file
     but are known last, so streaming takes two passes over the same content. The first, without

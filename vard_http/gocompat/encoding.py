@@ -1,4 +1,4 @@
-"""This module writes JSON strings and RFC 3339 times exactly as Go does (v2 contract 2).
+"""Writes JSON strings and RFC 3339 times exactly as Go does (v2 contract 2).
 
 The v2 store imports this module, so it must not do I/O or read the clock.
 """

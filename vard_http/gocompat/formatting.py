@@ -1,4 +1,4 @@
-"""This module formats floats, local times and durations as Go does, for the /v2/stats endpoints."""
+"""Formats floats, local times and durations as Go does, for the /v2/stats endpoints."""
 
 from datetime import datetime
 from decimal import Decimal

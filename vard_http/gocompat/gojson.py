@@ -1,4 +1,4 @@
-"""This module parses JSON request bodies as Go's encoding/json does, with its error messages.
+"""Parses JSON request bodies as Go's encoding/json does, with its error messages.
 
 It follows Go's rules for unmarshalling into a struct: names match in any case, unknown names are
 ignored, null leaves a field unchanged, and invalid UTF-8 becomes U+FFFD.

@@ -1,4 +1,4 @@
-"""This module parses booleans, integers and durations like Go's flags, and quotes like its %q.
+"""Parses booleans, integers and durations like Go's flags, and quotes like its %q.
 
 Each parser takes one value as a string, and raises ValueError with Go's message.
 """

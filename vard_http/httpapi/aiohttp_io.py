@@ -1,4 +1,4 @@
-"""This module reads request bodies from aiohttp, and writes responses and WebSocket messages to it.
+"""Reads request bodies from aiohttp, and writes responses and WebSocket messages to it.
 
 What a request buffers counts towards the member's memory budget, whichever server runs the
 application.

@@ -1,4 +1,4 @@
-"""This module ends the requests of the aiohttp application whose client or server has gone.
+"""Ends the requests of the aiohttp application whose client or server has gone.
 
 A watch or a lock can wait forever. By default aiohttp does not cancel a handler whose client has
 left, and waits a minute for handlers at shutdown. An application that mounts ours may keep those

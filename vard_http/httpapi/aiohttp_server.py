@@ -1,4 +1,4 @@
-"""This module serves the application of app.py with aiohttp's server (--http-server=aiohttp).
+"""Serves the application of app.py with aiohttp's server (--http-server=aiohttp).
 
 The sockets and TLS come from net/, as for the built-in listener. Client certificates, allowed names
 and revocation lists therefore work alike, and so do the limits on connections and memory.

@@ -1,4 +1,4 @@
-"""This module builds the aiohttp application that serves a member's whole HTTP API.
+"""Builds the aiohttp application that serves a member's whole HTTP API.
 
 | paths                                    | serve                                             |
 | ---------------------------------------- | ------------------------------------------------- |

@@ -1,4 +1,4 @@
-"""This module serves /version, /v2/stats, /debug/vars and /config/local/log."""
+"""Serves /version, /v2/stats, /debug/vars and /config/local/log."""
 
 import gc
 import resource

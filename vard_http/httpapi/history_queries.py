@@ -1,4 +1,4 @@
-"""This module reads the key history: one key's changes, or many keys at a past time.
+"""Reads the key history: one key's changes, or many keys at a past time.
 
 The history has two sources. v2 changes are written to the history table as they are applied
 (statemachine/key_history.py). v3 changes are rows of the MVCC store, which stay after a

@@ -1,6 +1,6 @@
-"""This module serves POST /vard/history and /ui/history: who changed a key, when, and to what.
+"""Serves POST /vard/history and /ui/history: who changed a key, when, and to what.
 
-This module parses and authorizes the request. history_queries.py reads the history.
+Once a request is parsed and authorized, history_queries.py reads the history.
 """
 
 from functools import partial

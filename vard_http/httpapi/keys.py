@@ -1,4 +1,4 @@
-"""This module serves /v2/keys, with long polls and streams.
+"""Serves /v2/keys, with long polls and streams.
 
 `keys` is the handler of that route. The built-in listener has a fast path that needs no task: it
 calls `Service.handle_keys` and `start_watch` itself.

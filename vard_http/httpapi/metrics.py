@@ -1,4 +1,4 @@
-"""This module serves /metrics for Prometheus: etcd's metrics (v2 contract 15) and vard_*.
+"""Serves /metrics for Prometheus: etcd's metrics (v2 contract 15) and vard_*.
 
 All values are read from the member at scrape time. Some counters have the type gauge, as in etcd.
 prometheus_client is imported at the first scrape, so that the server starts sooner.

@@ -1,4 +1,4 @@
-"""This module serves the plain HTTP endpoints of the peer port (v2 contract 15, last bullet)."""
+"""Serves the plain HTTP endpoints of the peer port (v2 contract 15, last bullet)."""
 
 import asyncio
 from collections.abc import Awaitable, Callable

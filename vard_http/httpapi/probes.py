@@ -1,4 +1,4 @@
-"""This module serves the health probes /livez, /readyz and /health (today's contract 2).
+"""Serves the health probes /livez, /readyz and /health (today's contract 2).
 
 They need no credentials, and are served on the client and on the metrics listeners.
 """

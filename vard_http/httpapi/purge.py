@@ -1,4 +1,4 @@
-"""This module serves /vard/history/purge, which erases the history of keys on all members.
+"""Serves /vard/history/purge, which erases the history of keys on all members.
 
 docs/security.md describes what a purge covers.
 """

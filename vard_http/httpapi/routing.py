@@ -1,4 +1,4 @@
-"""This module holds the rules that precede a request's handler (v2 contract 1.1 to 1.4).
+"""The rules that precede a request's handler (v2 contract 1.1 to 1.4).
 
 Each rule is a function that returns a response, or None to let the request pass. `resolve` applies
 them for the built-in listener, and the middlewares of app.py for aiohttp, in the same order.

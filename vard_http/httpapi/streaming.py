@@ -1,4 +1,4 @@
-"""This module sends responses whose body is produced over time, such as backups and watches."""
+"""Sends responses whose body is produced over time, such as backups and watches."""
 
 import asyncio
 from collections.abc import AsyncGenerator

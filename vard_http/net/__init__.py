@@ -1,4 +1,4 @@
-"""This package implements the network layer: listeners, TLS, HTTP/1, HTTP/2 and limits on clients.
+"""The network layer: listeners, TLS, HTTP/1, HTTP/2 and limits on clients.
 
 It turns the bytes of untrusted clients into complete, validated requests, and responses back into
 bytes. It knows nothing about keys or Raft.

@@ -1,4 +1,4 @@
-"""This module formats the addresses of clients as Go does."""
+"""Formats the addresses of clients as Go does."""
 
 import asyncio
 from typing import Final

@@ -1,4 +1,4 @@
-"""This module reads an HTTP/1 request body, by Content-Length or chunked (v2 contract 1.5)."""
+"""Reads an HTTP/1 request body, by Content-Length or chunked (v2 contract 1.5)."""
 
 import re
 from dataclasses import dataclass, field
@@ -34,7 +34,7 @@ class BodyReader:
     overflow: int = 0
     """Counts the bytes that were discarded because they exceed `limit`."""
     has_more_chunks: bool = False
-    """This is true if `feed` stopped at MAX_CHUNKS_PER_FEED and must be called again."""
+    """True if `feed` stopped at MAX_CHUNKS_PER_FEED and must be called again."""
     error: str | None = None
     """Holds Go's message for a malformed or truncated body."""
     _chunk_remaining: int = 0

@@ -1,4 +1,4 @@
-"""This module reads requests from an HTTP/1 connection and passes them to a `RequestHandler`.
+"""Reads requests from an HTTP/1 connection and passes them to a `RequestHandler`.
 
 Every HTTP port uses `Http1Connection`, so all requests are parsed and validated by the same rules.
 Its base class (http1_writer.py) writes the responses. A connection is in one of these states:

@@ -1,4 +1,4 @@
-"""This module defines the interfaces between an HTTP connection and its request handler.
+"""The interfaces between an HTTP connection and its request handler.
 
 A connection passes each request to a `RequestHandler`, which responds through a `ResponseWriter`.
 """

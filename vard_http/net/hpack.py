@@ -1,4 +1,4 @@
-"""This module encodes and decodes HPACK, the header compression of HTTP/2 (RFC 7541).
+"""Encodes and decodes HPACK, the header compression of HTTP/2 (RFC 7541).
 
 A header block can change the dynamic table that later blocks refer to, so every block must be
 decoded, in the order of arrival. A field is a pair of byte strings with a lower-case name.

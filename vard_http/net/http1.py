@@ -1,6 +1,6 @@
-"""This module parses HTTP/1 request heads as Go's net/http does, to accept what etcd accepts.
+"""Parses HTTP/1 request heads as Go's net/http does, to accept what etcd accepts.
 
-This module does no I/O. It checks the request line, header names, Host, Content-Length and
+The parser does no I/O. It checks the request line, header names, Host, Content-Length and
 Transfer-Encoding as Go does. Unlike Go, body.py rejects an empty line in place of a chunk size,
 because a proxy in front of the server might interpret it differently.
 """
@@ -74,9 +74,9 @@ class Fields(msgspec.Struct, frozen=True):
     headers: Mapping[bytes, bytes]
     """Maps each lower-case name to its first value. It is shared and must not be modified."""
     length: int | None
-    """This is the length of the body, or None if the body is chunked."""
+    """The length of the body, or None if the body is chunked."""
     keep_alive: bool
-    """This is true if further requests may follow on the connection."""
+    """True if further requests may follow on the connection."""
     expectation: bytes
     """This and the next three are copies of headers that every request needs."""
     content_type: bytes

@@ -1,4 +1,4 @@
-"""This module writes responses to an HTTP/1 connection.
+"""Writes responses to an HTTP/1 connection.
 
 `Http1Writer` is the output half of `Http1Connection` (connection.py), which adds the reading of
 requests. The halves are a base class and a subclass, not two objects, because delegation would
@@ -58,7 +58,7 @@ class Http1Writer(ResponseWriter):
         self._head: Head | None = None
         """The head of the current request. It is None between requests."""
         self._must_close = False
-        """This is true if the body was not read to its end, so no further request can be found."""
+        """True if the body was not read to its end, so no further request can be found."""
         self._drained: asyncio.Future[None] | None = None
 
     @abstractmethod

@@ -1,4 +1,4 @@
-"""This module implements the server side of an HTTP/2 connection, without I/O (RFC 9113).
+"""The server side of an HTTP/2 connection, without I/O (RFC 9113).
 
 `Connection.receive` parses the client's bytes into events. The caller puts responses into
 `Connection.output` and takes the bytes to write from there. After an Http2Error the output ends

@@ -1,4 +1,4 @@
-"""This module serves one client's HTTP/2 connection: it converts the events of http2.py to calls.
+"""Serves one client's HTTP/2 connection: it converts the events of http2.py to calls.
 
 A call is one request with its response. Here each is an `Http2Exchange`, which a `RequestHandler`
 serves. A subclass adds gRPC calls, which may share the connection with those.
@@ -89,12 +89,12 @@ class Http2Connection(UpgradedProtocol):
 
         # The client.
         self.address = ""
-        """This is its IP address, or empty on a Unix socket."""
+        """Its IP address, or empty on a Unix socket."""
         self.peer = "unix"
-        """This is its address and port."""
+        """Its address and port."""
         self.secure = False
         self.certificate_names: tuple[bytes, ...] = ()
-        """These are the common names in its certificate, if certificates identify users."""
+        """The common names in its certificate, if certificates identify users."""
         self._by_certificate = handler is not None and handler.client_cert_auth
         self.last_received_at = self._loop.time()
 
@@ -122,7 +122,7 @@ class Http2Connection(UpgradedProtocol):
         self._progress_bytes = 0
         """This many bytes were received or written since progress was last reported."""
         self._accounted = False
-        """This is true while the connection has a reservation in the memory budget."""
+        """True while the connection has a reservation in the memory budget."""
         self._waits_for_memory = False
         self.stalls = Stalls(self.http2)
         self._stall_timer: asyncio.TimerHandle | None = None

@@ -1,4 +1,4 @@
-"""This module serves one HTTP request on an HTTP/2 stream, through the `RequestHandler` of HTTP/1.
+"""Serves one HTTP request on an HTTP/2 stream, through the `RequestHandler` of HTTP/1.
 
 The request's fields are rewritten as an HTTP/1.1 head and given to the same parser, so both
 protocols have the same validation, routes and limits, and a handler cannot distinguish them. Where

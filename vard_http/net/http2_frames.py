@@ -1,4 +1,4 @@
-"""This module defines HTTP/2's frames, and builds heads from header blocks (RFC 9113 6 to 8)."""
+"""Defines HTTP/2's frames, and builds heads from header blocks (RFC 9113 6 to 8)."""
 
 import struct
 from collections.abc import Callable, Sequence

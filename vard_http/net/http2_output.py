@@ -1,4 +1,4 @@
-"""This module builds an HTTP/2 server's frames, subject to flow control (RFC 9113 5.2)."""
+"""Builds an HTTP/2 server's frames, subject to flow control (RFC 9113 5.2)."""
 
 from collections import OrderedDict, deque
 from typing import Final, NamedTuple
@@ -23,12 +23,12 @@ class Stream(msgspec.Struct, eq=False, gc=False):
     window: int
     """The client accepts this many more bytes on the stream."""
     ended: bool = False
-    """This is true if the client has sent the whole request."""
+    """True if the client has sent the whole request."""
     response_started: bool = False
     received: int = 0
     """Counts the DATA bytes received since the stream's last WINDOW_UPDATE."""
     throttled: bool = False
-    """This is true while WINDOW_UPDATE frames are withheld, to apply backpressure to the client."""
+    """True while WINDOW_UPDATE frames are withheld, to apply backpressure to the client."""
     unsent_bytes: int = 0
     unread_seconds: float = 0.0
     """The connection adds up how long the client has left the window closed on unsent data."""

@@ -1,4 +1,4 @@
-"""This module limits the number of client connections. memory.py limits what they buffer."""
+"""Limits the number of client connections. memory.py limits what they buffer."""
 
 import asyncio
 import sys

@@ -1,4 +1,4 @@
-"""This module binds the listening sockets, and starts plain or TLS servers on them."""
+"""Binds the listening sockets, and starts plain or TLS servers on them."""
 
 import asyncio
 import contextlib

@@ -1,4 +1,4 @@
-"""This module parses Content-Type headers as Go's mime.ParseMediaType does (v2 contract 4.1)."""
+"""Parses Content-Type headers as Go's mime.ParseMediaType does (v2 contract 4.1)."""
 
 import re
 from typing import Final

@@ -1,4 +1,4 @@
-"""This module limits the memory that all clients hold in requests and unread responses.
+"""Limits the memory that all clients hold in requests and unread responses.
 
 | usage is above          | consequence                                                  |
 | ----------------------- | ------------------------------------------------------------ |
@@ -74,7 +74,7 @@ class _Usage(msgspec.Struct):
     deadline: float | None = None
     """The client must have sent more of its request by this time."""
     closing: bool = False
-    """This is true if the connection was aborted, so that its memory is about to be released."""
+    """True if the connection was aborted, so that its memory is about to be released."""
 
 
 class MemoryBudget:

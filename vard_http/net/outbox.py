@@ -1,4 +1,4 @@
-"""This module batches the writes of small responses to different connections."""
+"""Batches the writes of small responses to different connections."""
 
 import asyncio
 from collections.abc import Callable

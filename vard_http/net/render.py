@@ -1,4 +1,4 @@
-"""This module serializes responses as Go's HTTP server does (v2 contract 1.3, 1.5)."""
+"""Serializes responses as Go's HTTP server does (v2 contract 1.3, 1.5)."""
 
 import time
 from collections.abc import Iterable

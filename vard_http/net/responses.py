@@ -1,4 +1,4 @@
-"""This module defines the HTTP responses that handlers return, before render.py serializes them."""
+"""The HTTP responses that handlers return, before render.py serializes them."""
 
 from collections.abc import AsyncIterator, Iterator
 from http import HTTPStatus
@@ -40,9 +40,9 @@ class Response(msgspec.Struct):
     """Holds pairs or serialized lines, in alphabetical order, without CORS, Date and length."""
     body: bytes | bytearray = b""
     cors: bool = True
-    """This is false where etcd responds before its CORS handler has run."""
+    """False where etcd responds before its CORS handler has run."""
     close: bool = False
-    """This is true if the connection must close after this response."""
+    """True if the connection must close after this response."""
     parts: Iterator[bytes] | None = None
     """Replaces `body` with a body that is produced while it is sent, such as a backup."""
     lines: AsyncIterator[bytes] | None = None
@@ -50,7 +50,7 @@ class Response(msgspec.Struct):
     sniffed_type: bytes = b""
     """Holds a Content-Type that Go would detect from the body, and write after Content-Length."""
     finite: bool = False
-    """This is true if `lines` ends by itself."""
+    """True if `lines` ends by itself."""
 
     @property
     def block(self) -> bytes:

@@ -1,4 +1,4 @@
-"""This module parses request targets, paths and query strings by Go's rules (v2 contract 1.1, 4).
+"""Parses request targets, paths and query strings by Go's rules (v2 contract 1.1, 4).
 
 All functions work on bytes, because keys and values may contain any byte.
 """

@@ -1,4 +1,4 @@
-"""This module defines a WebSocket's interface, and checks its opening handshake (RFC 6455, 4.2).
+"""Defines a WebSocket's interface, and checks its opening handshake (RFC 6455, 4.2).
 
 websocket_connection.py implements `WebSocket` for the built-in listener.
 """

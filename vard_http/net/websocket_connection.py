@@ -1,4 +1,4 @@
-"""This module implements `WebSocket` for a connection that the built-in listener has upgraded.
+"""`WebSocket` for a connection that the built-in listener has upgraded.
 
 wsproto parses and builds the frames. Reading pauses while a message waits for the handler or the
 client does not read, and all buffered bytes count towards the memory budget.

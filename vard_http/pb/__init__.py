@@ -1,4 +1,4 @@
-"""This package declares the messages of etcd's v3 API and converts them to protobuf and JSON.
+"""Declares the messages of etcd's v3 API and converts them to protobuf and JSON.
 
 `messages` and `administration` declare each message once, as a class. `protobuf` and `jsonpb` are
 the two general codecs. `tags` supports the hand-written encodings of stored values and events.

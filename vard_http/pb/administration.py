@@ -1,4 +1,4 @@
-"""This module declares the messages of the Cluster, Maintenance, Auth, Lock and Election services.
+"""The messages of the Cluster, Maintenance, Auth, Lock and Election services.
 
 messages.py has the others. A message inherits from another only to share its fields; `Headed` is
 the base of those whose first field is the response header. The number in an annotation is the
@@ -128,13 +128,13 @@ class Role(Message):
 
 
 class _WithName(Message):
-    """This is the base class of the requests whose first field is `name`."""
+    """The base class of the requests whose first field is `name`."""
 
     name: Annotated[str, 1] = ""
 
 
 class _WithRole(Message):
-    """This is the base class of the requests whose first field is `role`."""
+    """The base class of the requests whose first field is `role`."""
 
     role: Annotated[str, 1] = ""
 

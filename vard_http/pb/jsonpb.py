@@ -1,4 +1,4 @@
-"""This module converts messages to and from the JSON of etcd's gateway (v3 contract 7.1, 7.2).
+"""Converts messages to and from the JSON of etcd's gateway (v3 contract 7.1, 7.2).
 
 A field is accepted under its original name and in lowerCamelCase, and unknown fields are ignored.
 64-bit integers are strings in responses, and strings or numbers in requests. Bytes are base64, and

@@ -1,4 +1,4 @@
-"""This module recognizes the values that Kubernetes stores, and names the object in them.
+"""Recognizes the values that Kubernetes stores, and names the object in them.
 
 It needs no schemas, because all objects have their type and their metadata in the same fields. It
 is pure and accepts any bytes, including just the beginning of a value in protobuf.
@@ -12,7 +12,7 @@ import msgspec
 from vard_http.pb.protobuf import DecodeError, read_varint
 
 _PROTOBUF_MAGIC: Final = b"k8s\0"
-"""This precedes a runtime.Unknown message, which wraps the object."""
+"""Precedes a runtime.Unknown message, which wraps the object."""
 
 _ENCRYPTED: Final = re.compile(rb"k8s:enc:([a-z]{1,20}:v[0-9]{1,3}:[!-9;-~]{1,100}):")
 """An encrypted value starts with its provider, that provider's version, and the name of the key."""
@@ -44,7 +44,7 @@ class StoredObject(msgspec.Struct, frozen=True):
 
     format: Literal["protobuf", "json", "encrypted"]
     summary: str
-    """This is a phrase such as `Pod default/web-0`."""
+    """A phrase such as `Pod default/web-0`."""
     api_version: str = ""
     kind: str = ""
     namespace: str = ""

@@ -1,4 +1,4 @@
-"""This module declares the messages of etcd's v3 API, one class each (v3 contract 2.2).
+"""The messages of etcd's v3 API, one class each (v3 contract 2.2).
 
 It covers the KV, Watch and Lease services, and member lists, status, alarms and health checks.
 administration.py has the rest. Class and field names are etcd's own and appear in JSON and in error
@@ -81,7 +81,7 @@ class ResponseHeader(Message):
 
 
 class Headed(Message):
-    """This is the base class of all responses with a header. Many responses have no other field."""
+    """The base class of all responses with a header. Many responses have no other field."""
 
     header: Annotated[ResponseHeader | None, 1] = None
 
@@ -369,7 +369,7 @@ class HealthListRequest(Message):
 
 
 class ServiceHealth(Message):
-    """This is an entry of a protobuf map from the name of a service to its health."""
+    """An entry of a protobuf map from the name of a service to its health."""
 
     key: Annotated[str, 1] = ""
     value: Annotated[HealthCheckResponse | None, 2] = None

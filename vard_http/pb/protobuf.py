@@ -1,4 +1,4 @@
-"""This module encodes and decodes the protobuf wire format for messages declared as classes.
+"""Encodes and decodes the protobuf wire format for messages declared as classes.
 
     class Person(Message):
         name: Annotated[str, 1] = ""
@@ -61,7 +61,7 @@ class TooManyFields(DecodeError):
 
 
 class Message(msgspec.Struct, gc=False, kw_only=True, omit_defaults=True):
-    """This is the base class of all messages. Omitted fields have the default of their type."""
+    """The base class of all messages. Omitted fields have the default of their type."""
 
     ONEOF: ClassVar[frozenset[str]] = frozenset()
 

@@ -1,4 +1,4 @@
-"""This module names the protobuf tags that hand-written encoders and parsers use.
+"""Names the protobuf tags that hand-written encoders and parsers use.
 
 A tag precedes every field on the wire. It is the varint `field number << 3 | wire type`, which is
 one byte for field numbers up to 15. Hot paths that bypass the general codec in protobuf.py use

@@ -1,4 +1,4 @@
-"""This package carries Raft messages between the members of a cluster.
+"""Carries Raft messages between the members of a cluster.
 
 A connection starts with an HTTP upgrade (`handshake`) and then carries msgpack frames (`codec`).
 `transport` routes outgoing messages over the connections of `outbound`, and `inbound` accepts the

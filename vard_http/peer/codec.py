@@ -1,4 +1,4 @@
-"""This module encodes and decodes the frames that peers exchange after the handshake.
+"""Encodes and decodes the frames that peers exchange after the handshake.
 
 A frame is a 4-byte big-endian length, followed by a msgpack array of Raft messages.
 """
@@ -33,7 +33,7 @@ def encode_frame(messages: Sequence[AnyMessage]) -> bytearray:
 
 
 class FrameDecoder:
-    """A FrameDecoder converts a byte stream into messages, and buffers incomplete frames."""
+    """Converts a byte stream into messages, and buffers incomplete frames."""
 
     def __init__(self) -> None:
         self._buffer = bytearray()

@@ -1,4 +1,4 @@
-"""This module encodes and parses the HTTP/1.1 upgrade that opens a peer connection.
+"""Encodes and parses the HTTP/1.1 upgrade that opens a peer connection.
 
 The request names the cluster, the sender and the receiver, in the headers that etcd's peer streams
 use. Because it is HTTP, the same port can serve `/members` and `/version`, and a client that
@@ -34,7 +34,7 @@ ACCEPTED = (
 
 
 class Handshake(msgspec.Struct, frozen=True):
-    """A Handshake identifies the cluster and both ends of a connection.
+    """Identifies the cluster and both ends of a connection.
 
     `urls` are the peer URLs that the sender claims. The receiver never connects to them, and only
     compares them with the URLs in its log.

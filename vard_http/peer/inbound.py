@@ -1,4 +1,4 @@
-"""This module accepts connections on the peer port, checks handshakes and receives messages."""
+"""Accepts connections on the peer port, checks handshakes and receives messages."""
 
 import asyncio
 import time
@@ -29,14 +29,14 @@ _NOT_HTTP_REASON = "this is not HTTP"
 
 
 class HandshakeGuard:
-    """A HandshakeGuard tracks inbound connections, and limits handshakes and their logging."""
+    """Tracks inbound connections, and limits handshakes and their logging."""
 
     def __init__(self) -> None:
         self._logged: dict[tuple[str, str], float] = {}
         self._pending: dict[PeerListener, None] = {}
-        """This is an ordered set of the connections without a handshake, oldest first."""
+        """An ordered set of the connections without a handshake, oldest first."""
         self.accepted: set[PeerListener] = set()
-        """These are the open connections that have completed a handshake."""
+        """The open connections that have completed a handshake."""
 
     def add_pending(self, connection: "PeerListener") -> None:
         """Tracks a new connection. If too many are pending, it aborts the oldest one."""
@@ -68,7 +68,7 @@ class HandshakeGuard:
 
 @dataclass(eq=False)
 class PeerListener(asyncio.Protocol):
-    """A PeerListener handles one inbound connection: first the handshake, then frames.
+    """Handles one inbound connection: first the handshake, then frames.
 
     `accept` receives the handshake and the connection, and raises HandshakeRejected to reject them.
     `receive` gets the sender's id and each message, and `count` its id and the size of each read.

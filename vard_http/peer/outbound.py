@@ -1,4 +1,4 @@
-"""This module connects to a peer, reconnects after failures, and sends it Raft messages.
+"""Connects to a peer, reconnects after failures, and sends it Raft messages.
 
 As in etcd, there are two connections to each peer. The bulk connection carries entries, snapshot
 chunks and proposals, in order and with one frame per message. Heartbeats, votes and replies use the
@@ -33,13 +33,13 @@ MAX_BUFFER_BYTES = 32 << 20
 """Messages are dropped while this many bytes wait in a connection's write buffer."""
 
 _ROUND_TRIP = struct.Struct("=68xI")
-"""This extracts tcpi_rtt, in microseconds, from offset 68 of Linux's struct tcp_info."""
+"""Extracts tcpi_rtt, in microseconds, from offset 68 of Linux's struct tcp_info."""
 GONE = 410
 """Peers reject the handshake of a removed member with this HTTP status."""
 
 
 class _Connection(asyncio.Protocol):
-    """A _Connection sends the handshake, checks the response, and then receives replies."""
+    """Sends the handshake, checks the response, and then receives replies."""
 
     def __init__(self, request: bytes, on_message: Callable[[AnyMessage], None]) -> None:
         loop = asyncio.get_running_loop()
@@ -100,7 +100,7 @@ def _is_writable(transport: asyncio.Transport) -> bool:
 
 @dataclass(eq=False)
 class Peer:
-    """A Peer sends messages to one other member. While disconnected it drops them, as Raft allows.
+    """Sends messages to one other member. While disconnected it drops them, as Raft allows.
 
     `make_handshake` returns the handshake for a member id. `on_removed` is called if the peer
     reports that this member was removed, and `on_message` with each message that the peer sends
@@ -120,7 +120,7 @@ class Peer:
         self.lost_messages = 0
         self.disconnects = 0
         self._transports: tuple[asyncio.Transport, asyncio.Transport] | None = None
-        """These are the control and the bulk connection. Either both are open, or neither."""
+        """The control and the bulk connection. Either both are open, or neither."""
         self._last_error = ""
         self._seen_alive = asyncio.Event()
         self._task = asyncio.get_running_loop().create_task(self._stay_connected())

@@ -1,4 +1,4 @@
-"""This module routes outgoing Raft messages to peers, and manages the set of peer connections."""
+"""Routes outgoing Raft messages to peers, and manages the set of peer connections."""
 
 import asyncio
 import ssl
@@ -24,7 +24,7 @@ _REPLY_TYPES: Final = (RequestVoteReply, AppendEntriesReply, InstallSnapshotRepl
 
 
 class InboundConnection(Protocol):
-    """An InboundConnection is the subset of `asyncio.Transport` that is needed to send replies."""
+    """The subset of `asyncio.Transport` that is needed to send replies."""
 
     def write(self, data: bytearray) -> None: ...
 
@@ -34,7 +34,7 @@ class InboundConnection(Protocol):
 
 
 class Transport:
-    """A Transport maintains a connection to every other member, and sends messages to them.
+    """Maintains a connection to every other member, and sends messages to them.
 
     A member's address comes only from the replicated log and never from a handshake, because
     without TLS any client can send a handshake. However, a member that has just joined or was down
@@ -57,11 +57,11 @@ class Transport:
         self._make_context = make_context
         self._members: dict[int, tuple[str, ...]] = {}
         self._unverified: dict[int, InboundConnection] = {}
-        """This maps ids to the inbound connections whose peer URLs the log does not confirm."""
+        """Maps ids to the inbound connections whose peer URLs the log does not confirm."""
         self.peers: dict[int, Peer] = {}
-        """This maps the ids of the other members to their outbound connections."""
+        """Maps the ids of the other members to their outbound connections."""
         self.received_bytes: dict[int, int] = {}
-        """This maps member ids to the bytes received from them, over all connections."""
+        """Maps member ids to the bytes received from them, over all connections."""
         self._closing: set[asyncio.Task[None]] = set()
 
     def register_callbacks(

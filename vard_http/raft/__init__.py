@@ -1,4 +1,4 @@
-"""This package implements the Raft consensus algorithm without any I/O.
+"""The Raft consensus algorithm without any I/O.
 
 `Raft` in core.py is the entry point. The handlers follow Raft.v, the formally verified Raft of the
 Verdi project, and cite its definitions by name. "Thesis" refers to Diego Ongaro's dissertation,

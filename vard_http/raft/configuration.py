@@ -1,4 +1,4 @@
-"""This module computes quorums and single-server membership changes (thesis chapter 4).
+"""Computes quorums and single-server membership changes (thesis chapter 4).
 
 Raft.v is the formally verified Raft of the Verdi project. "Thesis" is Diego Ongaro's dissertation
 on Raft.

@@ -1,4 +1,4 @@
-"""This module defines `Raft`, the state machine that one server runs for consensus.
+"""`Raft`, the state machine that one server runs for consensus.
 
 The core performs no I/O and has no clock or random source of its own. The caller feeds it inputs
 and receives the resulting work as `Ready` objects. One Ready cycle looks like this:

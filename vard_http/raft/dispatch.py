@@ -1,4 +1,4 @@
-"""This module checks the term of an incoming message and dispatches it to its handler.
+"""Checks the term of an incoming message and dispatches it to its handler.
 
 Raft.v is the formally verified Raft of the Verdi project. "Thesis" is Diego Ongaro's dissertation
 on Raft.

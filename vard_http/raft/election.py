@@ -1,4 +1,4 @@
-"""This module implements leader election with pre-vote (thesis 3.4 and 9.6).
+"""Implements leader election with pre-vote (thesis 3.4 and 9.6).
 
 It corresponds to `handleTimeout`, `handleRequestVote` and `handleRequestVoteReply` in Raft.v.
 

@@ -1,4 +1,4 @@
-"""This module holds the in-memory Raft log: all entries since the last compaction.
+"""The in-memory Raft log: all entries since the last compaction.
 
 Raft.v is the formally verified Raft of the Verdi project. "Thesis" is Diego Ongaro's dissertation
 on Raft.

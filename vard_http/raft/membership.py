@@ -1,4 +1,4 @@
-"""This module handles membership changes, leadership transfer and the leader's quorum check.
+"""Handles membership changes, leadership transfer and the leader's quorum check.
 
 See thesis chapter 4 and sections 3.10 and 6.2.
 

@@ -1,4 +1,4 @@
-"""This module defines Raft's data types: log entries, hard state, messages and `Ready`.
+"""Defines Raft's data types: log entries, hard state, messages and `Ready`.
 
 Node IDs are unsigned 64-bit integers, and 0 (NOBODY) means no node. Terms and indexes start at 1;
 index 0 stands for the empty log. Messages do not name their sender. The connection identifies it,
@@ -27,7 +27,7 @@ Number = Annotated[int, msgspec.Meta(ge=0, lt=1 << 62)]
 """This type bounds terms, indexes, read rounds and chunk numbers."""
 
 Node = Annotated[int, msgspec.Meta(ge=1)]
-"""This is the type of a server's ID."""
+"""The type of a server's ID."""
 Kind = Annotated[int, msgspec.Meta(ge=NORMAL, le=NOOP)]
 
 
@@ -67,7 +67,7 @@ class SnapshotMeta(msgspec.Struct, array_like=True, frozen=True):
 
 
 class Message(msgspec.Struct, array_like=True, frozen=True, tag=True):
-    """This is the base class of all messages between servers."""
+    """The base class of all messages between servers."""
 
 
 class RequestVote(Message, frozen=True, tag="V"):
@@ -250,4 +250,4 @@ class Ready(msgspec.Struct):
     committed: list[Entry]
     reads: list[ReadState]
     more: bool
-    """This is true if `Raft.ready` may return more work afterwards, even without new input."""
+    """True if `Raft.ready` may return more work afterwards, even without new input."""

@@ -1,4 +1,4 @@
-"""This module tracks the leader's view of each follower (Raft.v `nextIndex`, `matchIndex`).
+"""Tracks the leader's view of each follower (Raft.v `nextIndex`, `matchIndex`).
 
 Raft.v is the formally verified Raft of the Verdi project.
 """
@@ -42,18 +42,18 @@ class Progress:
     inflight: deque[InflightMessage] = field(default_factory=deque)
     inflight_bytes: int = 0
     commit_sent: int = 0
-    """This is the latest commit index that was sent to the follower."""
+    """The latest commit index that was sent to the follower."""
     awaited_index: int = 0
     """The follower's own clients wait for the entries up to this index."""
     in_last_quorum: bool = True
     """The follower was part of the quorum for the latest commit or read round."""
     read_round: int = 0
-    """This is the latest read round that the follower acknowledged."""
+    """The latest read round that the follower acknowledged."""
     read_sent: int = 0
-    """This is the latest read round that was sent to the follower."""
+    """The latest read round that was sent to the follower."""
     snapshot: SnapshotMeta | None = None
     chunk: int = 0
-    """This is the number of the first unacknowledged chunk."""
+    """The number of the first unacknowledged chunk."""
     chunk_end: int = 0
     """The follower may request chunks up to this one: the first never sent, or the final one."""
     last_chunk_sent: bool = False

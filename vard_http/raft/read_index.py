@@ -1,4 +1,4 @@
-"""This module handles ReadIndex requests, which make reads linearizable (thesis 6.4).
+"""Handles ReadIndex requests, which make reads linearizable (thesis 6.4).
 
 The leader notes its commit index, then confirms with one round of heartbeats that it was still the
 leader after the read arrived. No log entry is needed. read_queue.py holds the waiting reads.

@@ -1,4 +1,4 @@
-"""This module queues the reads that wait for a leader to confirm its leadership (thesis 6.4).
+"""Queues the reads that wait for a leader to confirm its leadership (thesis 6.4).
 
 All reads that are waiting when heartbeats are sent share one confirmation round. The queue is part
 of `State`, and the handlers in read_index.py drive it.

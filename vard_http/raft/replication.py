@@ -1,4 +1,4 @@
-"""This module replicates the log and advances the commit index.
+"""Replicates the log and advances the commit index.
 
 It corresponds to `handleAppendEntries`, `handleAppendEntriesReply` and `doLeader` in Raft.v.
 

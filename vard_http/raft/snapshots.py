@@ -1,4 +1,4 @@
-"""This module sends and receives snapshots in chunks, and compacts the log (thesis chapter 5).
+"""Sends and receives snapshots in chunks, and compacts the log (thesis chapter 5).
 
 "Thesis" is Diego Ongaro's dissertation on Raft.
 """

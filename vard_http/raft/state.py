@@ -1,4 +1,4 @@
-"""This module defines a server's Raft state, its settings and its role changes.
+"""A server's Raft state, its settings and its role changes.
 
 The handlers in the other modules of this package operate on `State`.
 
@@ -106,7 +106,7 @@ class State:
         self.reads = ReadQueue()
         self.receiving: IncomingSnapshot | None = None
         self.transferee = NOBODY
-        """This is the target of a leadership transfer in progress, or NOBODY."""
+        """The target of a leadership transfer in progress, or NOBODY."""
         self.transfer_deadline = 0
 
         # These are the values that storage holds, to decide when a new HardState is needed.

@@ -1,4 +1,4 @@
-"""This module suspends a server whose disk is full.
+"""Suspends a server whose disk is full.
 
 Such a server cannot persist its `Ready`, and receives no input until it can. To its peers it
 appears to be down. These functions may be called while a `Ready` is outstanding.

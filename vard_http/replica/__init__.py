@@ -1,4 +1,4 @@
-"""This package runs one member of a cluster: it connects Raft to storage, peers and state machine.
+"""Runs one member of a cluster: it connects Raft to storage, peers and state machine.
 
 `replica.Replica` is the interface that the APIs use, and `start.start_replica` builds one from the
 configuration. `loop` decides when the member works, and `ready` in which order it persists, sends

@@ -1,4 +1,4 @@
-"""This module has helpers for the callbacks through which a replica returns results.
+"""Helpers for the callbacks through which a replica returns results.
 
 Proposals and reads complete through plain callbacks, which cost less per request than futures.
 `await_callback` adapts them for coroutines.

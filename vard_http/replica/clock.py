@@ -1,10 +1,10 @@
-"""This module defines the clock interface, which lets tests run a replica in virtual time."""
+"""The clock interface, which lets tests run a replica in virtual time."""
 
 from typing import Protocol
 
 
 class Clock(Protocol):
-    """A Clock provides the current time. The standard module `time` satisfies this protocol."""
+    """Provides the current time. The standard module `time` satisfies this protocol."""
 
     def monotonic(self) -> float:
         """Returns seconds on a clock that never goes backward."""

@@ -1,4 +1,4 @@
-"""This module defines the errors of a replica's startup, requests and membership changes."""
+"""The errors of a replica's startup, requests and membership changes."""
 
 
 class StartError(Exception):

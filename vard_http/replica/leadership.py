@@ -1,4 +1,4 @@
-"""This module tracks which member is the leader, and transfers leadership to another member."""
+"""Tracks which member is the leader, and transfers leadership to another member."""
 
 import asyncio
 import contextlib
@@ -36,7 +36,7 @@ class Leadership:
         self.elected_at = 0.0
         """This member learned of the latest leader at this monotonic() time."""
         self.elected_at_ns = clock.time_ns()
-        """This is the same moment in nanoseconds since 1970."""
+        """The same moment in nanoseconds since 1970."""
         self._me = me
         self._clock = clock
         self._raft = raft

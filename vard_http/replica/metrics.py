@@ -1,4 +1,4 @@
-"""This module collects a member's Raft, disk and peer metrics for /metrics and /v2/stats.
+"""Collects a member's Raft, disk and peer metrics for /metrics and /v2/stats.
 
 Recording is on the hot path and costs only an addition or two. Averages and rates are computed when
 they are read.
@@ -40,7 +40,7 @@ RATE_IDLE_SECONDS: Final = 1.0
 
 
 class Histogram:
-    """A Histogram counts values in buckets. The last count is for values above all bounds."""
+    """Counts values in buckets. The last count is for values above all bounds."""
 
     def __init__(self, bounds: Sequence[float]) -> None:
         self.bounds = bounds
@@ -114,12 +114,12 @@ class Rate:
 
 
 class Metrics:
-    """Metrics holds a member's counters and histograms since the start of the process."""
+    """Holds a member's counters and histograms since the start of the process."""
 
     def __init__(self) -> None:
         self.leader_changes = 0
         self.leaders: deque[tuple[int, int, int]] = deque(maxlen=LEADER_HISTORY_ENTRIES)
-        """This lists the latest leader changes as (time.time_ns(), term, leader id or NOBODY).
+        """Lists the latest leader changes as (time.time_ns(), term, leader id or NOBODY).
 
         The loss of a leader is dated to the last message from it.
         """
@@ -131,22 +131,22 @@ class Metrics:
         self.writing = BusyPeriods()
         """This has the periods in which the storage thread worked."""
         self.late_heartbeats = 0
-        """This counts, for each follower, a leader's pauses of over two heartbeat intervals."""
+        """Counts, for each follower, a leader's pauses of over two heartbeat intervals."""
         self.defragmentations = 0
         """This many Defragment requests are in progress."""
         self.log_bytes_written = 0
         self.wal_fsync = Histogram(DISK_BUCKETS_SECONDS)
-        """This times each durable append to the Raft log."""
+        """Times each durable append to the Raft log."""
         self.backend_commit = Histogram(DISK_BUCKETS_SECONDS)
-        """This times each checkpoint that copies SQLite's write-ahead log into the database."""
+        """Times each checkpoint that copies SQLite's write-ahead log into the database."""
         self.snapshot_save = Histogram(DISK_BUCKETS_SECONDS)
-        """This times each whole snapshot, including the work that ran between its slices."""
+        """Times each whole snapshot, including the work that ran between its slices."""
         self.round_trips: dict[int, Histogram] = {}
-        """This maps member ids to their round-trip times, as measured by the kernel's TCP."""
+        """Maps member ids to their round-trip times, as measured by the kernel's TCP."""
         self.probe_results: dict[tuple[str, str], bool] = {}
-        """This maps the names of a probe and one of its checks to whether that last passed."""
+        """Maps the names of a probe and one of its checks to whether that last passed."""
         self.probe_counts: Counter[tuple[str, str, bool]] = Counter()
-        """This counts the runs of each check, by the same names and by whether it passed."""
+        """Counts the runs of each check, by the same names and by whether it passed."""
 
     def record_probe_check(self, probe: str, check: str, *, passed: bool) -> None:
         """Records the result of one check of /livez or /readyz."""
@@ -164,7 +164,7 @@ class Metrics:
 
 @dataclass(slots=True)
 class Latency:
-    """Latency holds one follower's append latency in milliseconds, and its outcome counts."""
+    """Holds one follower's append latency in milliseconds, and its outcome counts."""
 
     current: float = 0.0
     minimum: float = float(1 << 63)  # etcd reports this value before the first sample.
@@ -198,7 +198,7 @@ class Latency:
 
 
 class Traffic:
-    """Traffic counts and times AppendEntries messages. As in etcd, heartbeats are not counted.
+    """Counts and times AppendEntries messages. As in etcd, heartbeats are not counted.
 
     Times are in monotonic() seconds. `active_since` returns the time since which a peer has been
     connected, or None.
@@ -215,7 +215,7 @@ class Traffic:
         self._in_flight = defaultdict[int, deque[tuple[int, float]]](
             lambda: deque(maxlen=MAX_TIMED_APPENDS)
         )
-        """This maps each follower to the last index and send time of its unacknowledged appends."""
+        """Maps each follower to the last index and send time of its unacknowledged appends."""
 
     def latency(self, follower: int) -> Latency:
         """Returns the statistics of one follower. Its counts are zero if it was never reached."""

@@ -1,4 +1,4 @@
-"""This module defines `Replica`, through which the APIs propose commands and read linearizably.
+"""`Replica`, through which the APIs propose commands and read linearizably.
 
 A Replica appends commands to the Raft log, applies committed entries to its state machine, and
 returns their outcomes. Its constructor creates and connects the components that do this work. Each
@@ -44,7 +44,7 @@ _READ_CONTEXT_BITS: Final = 63
 
 
 class Replica(Generic[M]):
-    """A Replica is a running member of the cluster. Use it only from within the event loop.
+    """A running member of the cluster. Use it only from within the event loop.
 
     Other packages may read `raft`, `transport` and `storage`, but must not modify them.
 

@@ -1,4 +1,4 @@
-"""This module defines the settings of a replica, which `start` derives from the configuration."""
+"""The settings of a replica, which `start` derives from the configuration."""
 
 from typing import Final
 
@@ -14,7 +14,7 @@ _BASE_REQUEST_TIMEOUT_SECONDS: Final = 5.0
 
 
 class ReplicaSettings(msgspec.Struct, frozen=True):
-    """ReplicaSettings holds the options of one member. All times are in seconds."""
+    """Holds the options of one member. All times are in seconds."""
 
     name: str
     client_urls: tuple[str, ...]

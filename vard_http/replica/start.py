@@ -1,4 +1,4 @@
-"""This module builds a replica from the configuration and the data directory.
+"""Builds a replica from the configuration and the data directory.
 
 It covers four cases: bootstrapping a new cluster, joining an existing one, restarting from existing
 data, and --force-new-cluster.
@@ -40,7 +40,7 @@ HISTORY_DISK_DIVISOR = 32
 
 
 class ServerReplica(Replica[ServerMachine]):
-    """A ServerReplica is a Replica of the server's state machine, with the v2 and v3 stores."""
+    """A Replica of the server's state machine, with the v2 and v3 stores."""
 
     @property
     def store(self) -> Store:

@@ -1,1 +1,1 @@
-"""This package assembles and runs a process: a cluster member, a v2 proxy or a v2 gateway."""
+"""Assembles and runs a process: a cluster member, a v2 proxy or a v2 gateway."""

@@ -1,4 +1,4 @@
-"""This module writes a member's scheduled backups, and reports on them in the metrics.
+"""Writes a member's scheduled backups, and reports on them in the metrics.
 
 A backup is due one interval after the newest intact file, so a restart neither skips nor repeats
 one. The event loop reads the member's state in slices, and threads do all work on the files
@@ -55,7 +55,7 @@ _EXPECTED_ERRORS: Final = (OSError, TransferError, ReplicaError, StatusError)
 
 
 class ScheduledBackups:
-    """ScheduledBackups keeps the newest --backup-keep backups of a member in --backup-dir."""
+    """Keeps the newest --backup-keep backups of a member in --backup-dir."""
 
     def __init__(self, replica: ServerReplica, config: Config) -> None:
         self._replica = replica
@@ -67,7 +67,7 @@ class ScheduledBackups:
         self._newest: BackupFile | None = None
         self._failures = 0
         self._failure_reason = ""
-        """This says why the last attempt failed, and is empty if it succeeded."""
+        """Says why the last attempt failed, and is empty if it succeeded."""
 
     async def run(self) -> None:
         """Writes backups until cancelled."""

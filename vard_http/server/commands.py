@@ -1,4 +1,4 @@
-"""This module defines the command lines of `vard-http gateway` and `vard-http move`.
+"""The command lines of `vard-http gateway` and `vard-http move`.
 
 It is separate from gateway.py so that starting a member does not load the command-line code.
 """

@@ -1,4 +1,4 @@
-"""This module runs `vard-http gateway`, which serves the v2 API in front of a v3-only etcd."""
+"""Runs `vard-http gateway`, which serves the v2 API in front of a v3-only etcd."""
 
 import asyncio
 import signal
@@ -40,7 +40,7 @@ log = Logger("gateway")
 
 
 class UpstreamConfig(msgspec.Struct, frozen=True):
-    """An UpstreamConfig says how to reach the upstream etcd. `prefix` has no final slash."""
+    """Says how to reach the upstream etcd. `prefix` has no final slash."""
 
     endpoints: Sequence[str]
     prefix: bytes

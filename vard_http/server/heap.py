@@ -1,4 +1,4 @@
-"""This module tunes memory management for a process that runs one member.
+"""Tunes memory management for a process that runs one member.
 
 The modules, the loaded data and the key index never become garbage. But a full collection takes
 40 ms to traverse the modules and 100 ms for a million keys, and under load one is due every second.

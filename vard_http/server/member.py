@@ -1,4 +1,4 @@
-"""This module defines `Member`, which wires up the components of one cluster member.
+"""`Member`, which wires up the components of one cluster member.
 
 A member affects nothing but its sockets and its data directory, so several can share a process or
 an event loop. `server.standalone` adds what concerns a whole process, such as signals.
@@ -78,7 +78,7 @@ BackgroundJob = Callable[[], Coroutine[Any, Any, object]]
 
 
 class Member:
-    """A Member is one member of a cluster. It runs once, within one event loop.
+    """One member of a cluster. It runs once, within one event loop.
 
     `start` is short for the steps `bind`, `discover`, `load` and `serve`. Call `stop` even if one
     of them has failed. `async with Member(config)` does all of this.
@@ -91,17 +91,17 @@ class Member:
     # `load` sets these attributes.
     replica: ServerReplica
     service: Service
-    """This serves v2 and the other HTTP endpoints of the client ports."""
+    """Serves v2 and the other HTTP endpoints of the client ports."""
     v3: V3Api
     eraser: HistoryEraser
     peers: PeerHandler
-    """This serves the HTTP endpoints of the peer ports."""
+    """Serves the HTTP endpoints of the peer ports."""
 
     def __init__(self, config: Config) -> None:
         self.config = config
         self.memory = memory_budget(config)
         self.sockets: dict[str, list[BoundSocket]] = {}
-        """This maps the kinds of listeners, such as "client" and "peer", to their sockets."""
+        """Maps the kinds of listeners, such as "client" and "peer", to their sockets."""
         self._cleanup = AsyncExitStack()
         self._peer_cleanup = ExitStack()
         self._is_loaded = False

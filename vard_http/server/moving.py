@@ -1,4 +1,4 @@
-"""This module implements `vard-http move`, which copies v2 keys into a v3 store or back.
+"""`vard-http move`, which copies v2 keys into a v3 store or back.
 
 It starts a private gateway in this process, and runs an import that keeps following the source.
 """

@@ -1,4 +1,4 @@
-"""This module handles stop signals, the limit on open files, and notifications to systemd."""
+"""Handles stop signals, the limit on open files, and notifications to systemd."""
 
 import asyncio
 import functools

@@ -1,4 +1,4 @@
-"""This module lists the whole HTTP API: every path with its methods, its handler and its guard.
+"""Lists the whole HTTP API: every path with its methods, its handler and its guard.
 
 `httpapi.app.create_app` turns these routes into an aiohttp application, and the built-in listener
 (`httpapi.handler`) serves the same ones. A guard authorizes the client before the handler runs.

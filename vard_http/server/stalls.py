@@ -1,4 +1,4 @@
-"""This module measures stalls of the event loop and finds the code that causes them.
+"""Measures stalls of the event loop and finds the code that causes them.
 
 During a stall the member handles neither requests nor heartbeats. The loop updates a timestamp
 every TICK_INTERVAL_SECONDS. A thread checks it at the same rate and, if it is stale, samples the
@@ -34,7 +34,7 @@ UNKNOWN_LOCATION: Final = "outside this program: the process was given no CPU ti
 
 
 class StallMonitor:
-    """A StallMonitor records the stalls of the event loop that runs `watch`."""
+    """Records the stalls of the event loop that runs `watch`."""
 
     def __init__(self) -> None:
         self.longest = 0.0

@@ -1,4 +1,4 @@
-"""This module runs a member that has a process to itself, as the `vard-http` command does.
+"""Runs a member that has a process to itself, as the `vard-http` command does.
 
 It adds to `Member` what affects the whole process: stop signals, the limit on open files, the
 garbage collector, and notifications to systemd.

@@ -1,4 +1,4 @@
-"""This module makes all members agree on `--v2-data`, which selects the store of the v2 keys.
+"""Makes all members agree on `--v2-data`, which selects the store of the v2 keys.
 
 The first member to start with the setting records it in the cluster.
 """

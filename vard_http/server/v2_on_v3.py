@@ -1,4 +1,4 @@
-"""This module lets a member serve v2 from its own v3 store, for `--v2-data=v3:PREFIX`."""
+"""Lets a member serve v2 from its own v3 store, for `--v2-data=v3:PREFIX`."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
@@ -20,7 +20,7 @@ T = TypeVar("T")
 
 
 class LocalV3Client:
-    """A LocalV3Client is a V3Client that calls this member's JSON gateway in process.
+    """A V3Client that calls this member's JSON gateway in process.
 
     `get_api` is called for each request. The v3 API cannot be passed directly, because it shares
     the password checker of the v2 service, which is built on this client.
@@ -66,7 +66,7 @@ class _MirroredMemberBackend(MemberBackend):
 
 
 class V2OnV3:
-    """A V2OnV3 runs the mirror of a member that was started with `--v2-data=v3:PREFIX`."""
+    """Runs the mirror of a member that was started with `--v2-data=v3:PREFIX`."""
 
     def __init__(self, replica: ServerReplica, setting: str, v3: LocalV3Client) -> None:
         self._upstream = UpstreamWatcher(

@@ -1,4 +1,4 @@
-"""This package contains the state machine that Raft replicates.
+"""The state machine that Raft replicates.
 
 `protocol` defines the interface that a replica uses, and `machine` implements it for the server.
 The other modules are components of that machine.

@@ -1,4 +1,4 @@
-"""This module defines appliers, the pluggable components of the state machine, and their encoding.
+"""Defines appliers, the pluggable components of the state machine, and their encoding.
 
 The commands of version 0.1 are stored in the log as plain msgpack. Every later command belongs to
 an applier. It starts with a byte that msgpack never uses, followed by its kind. A kind consists of
@@ -40,7 +40,7 @@ class ApplierCommand(msgspec.Struct, frozen=True):
 
 
 class Applier(Protocol):
-    """An Applier owns a separate piece of the replicated state, and applies the commands for it.
+    """Owns a separate piece of the replicated state, and applies the commands for it.
 
     A command that a later version introduces needs a new kind, even within an existing applier.
     """

@@ -1,4 +1,4 @@
-"""This module records the history of v2 keys: the author, time and previous value of each change.
+"""Records the history of v2 keys: the author, time and previous value of each change.
 
 Once all members support it, every v2 write carries its author in the log. That is the only kind of
 command of this applier (a component of the state machine, see appliers.py). The history is stored
@@ -52,7 +52,7 @@ def decode(data: bytes) -> AuthoredCommand:
 
 
 class HistoryApplier:
-    """A HistoryApplier adds v2 changes to the key history. It implements `appliers.Applier`."""
+    """Adds v2 changes to the key history. It implements `appliers.Applier`."""
 
     is_persistent = True
     kinds = (KIND,)
@@ -61,7 +61,7 @@ class HistoryApplier:
         self.changes = changes
         self._is_supported: Callable[[], bool] = lambda: True
         self._last_index: int | None = None
-        """This is the last recorded v2 index. It filters out the changes that a restart replays."""
+        """The last recorded v2 index. It filters out the changes that a restart replays."""
 
     def register_support_check(self, is_supported: Callable[[], bool]) -> None:
         """Sets the function that returns whether all members support the history.

@@ -1,4 +1,4 @@
-"""This module implements the server's state machine, which routes each command to its component.
+"""The server's state machine, which routes each command to its component.
 
 | component | commands in the log | place in a snapshot |
 | --- | --- | --- |
@@ -58,7 +58,7 @@ MAX_EXPIRED_NODES_PER_SYNC: Final = 2000
 
 
 class ServerMachine:
-    """A ServerMachine holds all replicated state of a member.
+    """Holds all replicated state of a member.
 
     It implements `protocol.Machine`, which documents most of its methods.
     """
@@ -68,7 +68,7 @@ class ServerMachine:
 
     _checked_cluster: Cluster | None = None
     _authors_supported = False
-    """This caches whether all members of `_checked_cluster` support AuthoredCommand."""
+    """Caches whether all members of `_checked_cluster` support AuthoredCommand."""
 
     def __init__(self, appliers: Sequence[Applier] = ()) -> None:
         """`appliers` are the components that were added after version 0.1. They must be empty."""

@@ -1,4 +1,4 @@
-"""This module stores the cluster's members and version in the v2 store, below /0.
+"""Stores the cluster's members and version in the v2 store, below /0.
 
 etcd stores them there too, and clients see it: each of these writes uses up a v2 index, so the
 first key of a new cluster has index 4.

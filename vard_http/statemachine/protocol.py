@@ -1,7 +1,8 @@
-"""This module defines `Machine`, the interface between the Raft loop and the replicated state.
+"""`Machine`, the interface between the Raft loop and the replicated state.
 
-The loop (`replica/cycle/loop.py`) treats commands and outcomes as opaque. A command is anything that the
-machine can encode and apply, and an outcome is whatever the machine returns for the proposer.
+The loop (`replica/cycle/loop.py`) treats commands and outcomes as opaque. A command is anything
+that the machine can encode and apply, and an outcome is whatever the machine returns for the
+proposer.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -22,7 +23,7 @@ UNFINISHED: Final = object()
 
 
 class Member(msgspec.Struct, frozen=True):
-    """A Member describes one server. `name` and `client_urls` are empty until its first start.
+    """Describes one server. `name` and `client_urls` are empty until its first start.
 
     A `learner` receives the log but has no vote until it is promoted. `commands` lists the command
     kinds that the member supports in addition to those of version 0.1.
@@ -37,7 +38,7 @@ class Member(msgspec.Struct, frozen=True):
 
 
 class Cluster(msgspec.Struct, frozen=True):
-    """A Cluster holds the members by id, the ids of removed members, and the cluster version.
+    """Holds the members by id, the ids of removed members, and the cluster version.
 
     `version` is None until the leader has set it. `changed_at` increases with every membership
     change, and identifies the same membership on all members.
@@ -55,7 +56,7 @@ class Cluster(msgspec.Struct, frozen=True):
 
 
 class ChangeContext(msgspec.Struct, array_like=True, frozen=True):
-    """A ChangeContext is the application data attached to a Raft configuration change.
+    """The application data attached to a Raft configuration change.
 
     `peer_urls` is empty for a removal. `basis` is the `Cluster.changed_at` against which the change
     was validated. `request_id` lets the proposer recognize the change. `learner` is true if the
@@ -81,7 +82,7 @@ class UnsupportedByCluster(ValueError):
 
 
 class Machine(Protocol):
-    """A Machine is a deterministic state: the same entries in the same order give the same result.
+    """A deterministic state: the same entries in the same order give the same result.
 
     It never reads a clock or a random source. Times are arguments, in nanoseconds since 1970.
     """

@@ -1,4 +1,4 @@
-"""This module applies purges, the commands that delete key history under a prefix.
+"""Applies purges, the commands that delete key history under a prefix.
 
 Applying a purge hides the affected changes immediately. It also drops v2's recent events, which
 hold old values too. Each member then erases the bytes from its own file
@@ -32,7 +32,7 @@ _decode_snapshot: Final = msgspec.msgpack.Decoder(tuple[int, list[Purge]]).decod
 
 
 class PurgeApplier:
-    """A PurgeApplier records purges. It implements `appliers.Applier`.
+    """Records purges. It implements `appliers.Applier`.
 
     `index` is the log index of the last purge, or 0 if there has been none.
     """

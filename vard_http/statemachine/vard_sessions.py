@@ -1,4 +1,4 @@
-"""This module applies the requests of the vard protocol to the v2 store, each exactly once.
+"""Applies the requests of the vard protocol to the v2 store, each exactly once.
 
 vard is the key-value store of the Verdi project, specified in VarD.v and Raft.v. Its keys are flat,
 and map to files of the v2 tree (docs/internals/vard-protocol.md). To detect repeated requests,
@@ -31,13 +31,13 @@ ClientId: TypeAlias = Annotated[bytes, msgspec.Meta(min_length=16, max_length=16
 
 _ALPHABET: Final = b"/0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
 TAG: Final = b"\xa4vard"
-"""This is the msgpack string "vard". It follows the one-byte array header of a ClientRequest."""
+"""The msgpack string "vard". It follows the one-byte array header of a ClientRequest."""
 
 TAG_POSITION: Final = slice(1, 1 + len(TAG))
 
 
 class Rejection(IntEnum):
-    """A Rejection explains the failure of a request that would succeed on VarD.v's flat keys."""
+    """Explains the failure of a request that would succeed on VarD.v's flat keys."""
 
     NONE = 0
     DIRECTORY = 1
@@ -49,7 +49,7 @@ _REJECTIONS: Final = {NOT_A_FILE: Rejection.DIRECTORY, NOT_A_DIRECTORY: Rejectio
 
 
 class Output(msgspec.Struct, array_like=True, gc=False, frozen=True, forbid_unknown_fields=True):
-    """An Output holds the new and the `old` value of `key` after a request (VarD.v `Response`)."""
+    """Holds the new and the `old` value of `key` after a request (VarD.v `Response`)."""
 
     key: bytes
     value: bytes | None
@@ -63,7 +63,7 @@ class Output(msgspec.Struct, array_like=True, gc=False, frozen=True, forbid_unkn
 
 
 class ClientEntry(NamedTuple):
-    """A ClientEntry holds the number and the output of one client's last request."""
+    """Holds the number and the output of one client's last request."""
 
     client: ClientId
     number: RequestNumber
@@ -109,7 +109,7 @@ decode = msgspec.msgpack.Decoder(ClientRequest).decode
 
 
 class ClientCache:
-    """A ClientCache remembers the last request of each recently active client.
+    """Remembers the last request of each recently active client.
 
     Raft.v never forgets a client. This cache evicts the client whose last request was applied
     longest ago. All members apply in the same order, so they evict the same clients.
@@ -118,7 +118,7 @@ class ClientCache:
     def __init__(self, entries: Iterable[ClientEntry] = ()) -> None:
         self._last: dict[bytes, ClientEntry] = {}
         self.size = 0
-        """This is the total bytes of the keys and values in the cached outputs."""
+        """The total bytes of the keys and values in the cached outputs."""
         for entry in entries:
             self.save(entry)
 

@@ -1,4 +1,4 @@
-"""This package stores a member's durable state in one SQLite file.
+"""Stores a member's durable state in one SQLite file.
 
 That state is the Raft log, the term and vote, the snapshots, the v3 store's rows and the key
 history. Raft state is made durable before the member responds to anyone. Start with `open_storage`

@@ -1,4 +1,4 @@
-"""This module reads and writes tables of checksummed blobs, many blobs per statement.
+"""Reads and writes tables of checksummed blobs, many blobs per statement.
 
 Python's sqlite3 module releases the GIL for every result row, and a thread then has to win it back
 from the event loop. So a read concatenates its blobs in SQL and gets a single result row.

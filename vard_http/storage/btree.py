@@ -1,4 +1,4 @@
-"""This module finds the page numbers inside SQLite's b-tree pages, for auto_vacuum.py.
+"""Finds the page numbers inside SQLite's b-tree pages, for auto_vacuum.py.
 
 https://www.sqlite.org/fileformat2.html specifies the format, in sections 1.6, 2.1 and 2.6. The
 pages must have passed SQLite's own integrity check, or the caller has to expect IndexError and
@@ -26,7 +26,7 @@ _ROOT_PAGE_COLUMN: Final = 3
 """The columns of sqlite_schema are type, name, tbl_name, rootpage and sql."""
 
 INTEGER_BYTES: Final = {1: 1, 2: 2, 3: 3, 4: 4, 5: 6, 6: 8}
-"""This maps the serial types of stored integers to their sizes."""
+"""Maps the serial types of stored integers to their sizes."""
 
 _EMPTY_TEXT_TYPE: Final = 13
 """The serial type of a text is this plus twice its length."""

@@ -1,4 +1,4 @@
-"""This module converts values to and from SQLite columns: integers, checksums and log batches.
+"""Converts values to and from SQLite columns: integers, checksums and log batches.
 
 A batch is one row of the log table. It holds the entries of one append, encoded as MessagePack. One
 row per entry costs four times as much for an append of 512 entries, mostly for taking the GIL once

@@ -1,4 +1,4 @@
-"""This module owns the SQLite database: its settings, transactions, checkpoints and free space.
+"""Owns the SQLite database: its settings, transactions, checkpoints and free space.
 
 Only one connection ever writes or checkpoints, because SQLite before 3.51.3 can corrupt a file when
 two do so in WAL mode. Any thread may use that connection, but never two at a time. `Database.read`
@@ -133,7 +133,7 @@ class Database:
         self._undo: list[Callable[[], object]] = []
         self._wal_pages = 0
         self._commits = 0
-        """This counts the commits since the last checkpoint."""
+        """Counts the commits since the last checkpoint."""
         self._is_marked = False
         self._checkpoint_pages = rng.choice(CHECKPOINT_PAGES)
         self._readers = ReadPool(partial(connect_for_reading, path))

@@ -1,4 +1,4 @@
-"""This module creates a database file: it builds a draft under another name, and renames that."""
+"""Creates a database file: it builds a draft under another name, and renames that."""
 
 import os
 import sqlite3

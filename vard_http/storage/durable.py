@@ -1,4 +1,4 @@
-"""This module defines what a member recovers at startup, and reads and writes its hard state."""
+"""Defines what a member recovers at startup, and reads and writes its hard state."""
 
 import msgspec
 

@@ -1,4 +1,4 @@
-"""This module defines the storage errors. Each message says what is wrong and what to do."""
+"""The storage errors. Each message says what is wrong and what to do."""
 
 import contextlib
 import errno

@@ -1,4 +1,4 @@
-"""This module checks the database file and its write-ahead log (WAL) before SQLite opens them.
+"""Checks the database file and its write-ahead log (WAL) before SQLite opens them.
 
 SQLite treats the first bad frame of a WAL as its end, and a missing WAL as an empty one. Both are
 right after a crash. After bit rot or an incomplete copy they are wrong, and would silently discard
@@ -82,12 +82,12 @@ class WalScan(NamedTuple):
     """Describes the intact transactions at the start of a WAL, and what follows them."""
 
     pages: dict[int, int]
-    """This maps page numbers to the offsets of their latest committed content."""
+    """Maps page numbers to the offsets of their latest committed content."""
     end: int
     has_remains: bool
     """Frames of an incomplete or altered transaction follow `end`."""
     damage: str
-    """This is empty if a crash can explain those frames."""
+    """Empty if a crash can explain those frames."""
 
 
 def wal_path(path: Path) -> Path:

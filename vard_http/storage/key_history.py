@@ -1,7 +1,7 @@
-"""This module stores v2's key history in SQLite: which key changed, when, and by which client.
+"""Stores v2's key history in SQLite: which key changed, when, and by which client.
 
-statemachine/mvcc/keys/key_history.py defines the records and the interface. The tables also hold the changes of v3
-keys that version 0.6 or older has compacted, until they expire.
+mvcc/keys/key_history.py defines the records and the interface. The tables also hold the changes of
+v3 keys that version 0.6 or older has compacted, until they expire.
 
 Changes are encoded and buffered in memory. A few hundred are written together with a log append,
 which saves an fsync, or on their own when the member is idle. Changes that a crash loses are still
@@ -133,14 +133,14 @@ class SqliteKeyHistory:
         self._pending: deque[Iterator[_Batch]] = deque()
         """These batches are waiting to be written. The iterators encode large inputs lazily."""
         self._open_batch = _Batch()
-        """This holds the latest changes, which follow those in `_pending`."""
+        """Holds the latest changes, which follow those in `_pending`."""
         self._has_leftover = False
-        """This is True if the last `write` could not write all pending batches."""
+        """True if the last `write` could not write all pending batches."""
         self._last_idle_check: tuple[int, int] | None = None
-        """This records how far writing and adding had come at the last `check_idle`."""
+        """Records how far writing and adding had come at the last `check_idle`."""
         self._idle = False
         self._expiry_due = False
-        """This is True if time or writes of v3 keys have pushed the oldest span beyond a limit."""
+        """True if time or writes of v3 keys have pushed the oldest span beyond a limit."""
         self._max_bytes = HISTORY_BYTES
         self._max_age_ns = HISTORY_AGE_NANOSECONDS
         self.is_enabled = True

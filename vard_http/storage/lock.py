@@ -1,4 +1,4 @@
-"""This module locks a data directory, so that only one process uses it at a time."""
+"""Locks a data directory, so that only one process uses it at a time."""
 
 import fcntl
 import os

@@ -1,4 +1,4 @@
-"""This module stores the Raft log in the table `log`: it appends, truncates, compacts and reads.
+"""Stores the Raft log in the table `log`: it appends, truncates, compacts and reads.
 
 Each row is a batch of entries, in the format of log_batches.py.
 """

@@ -1,4 +1,4 @@
-"""This module defines the format of the table `log`: it encodes, verifies and decodes its rows.
+"""Defines the format of the table `log`: it encodes, verifies and decodes its rows.
 
 Each row is a batch: the entries `first` to `last` of one append, or of a part of a large one.
 Large values are cut out of the entries and stored separately (values.py). The batch records where

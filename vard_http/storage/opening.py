@@ -1,4 +1,4 @@
-"""This module opens or creates a data directory, and checks that it belongs to this member."""
+"""Opens or creates a data directory, and checks that it belongs to this member."""
 
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""This module lends read-only SQLite connections, through which any thread reads beside the writer.
+"""Lends read-only SQLite connections, through which any thread reads beside the writer.
 
 In WAL mode a statement sees the last commit before its start, and neither waits for the writer nor
 delays it. Only a checkpoint has to wait for statements in progress, so each one must be short.
@@ -20,7 +20,7 @@ class ReadPool:
         self._idle: list[sqlite3.Connection] = []
         self._started = 0
         self._running: set[int] = set()
-        """These are the numbers of the statements in progress, as `_started` has counted them."""
+        """The numbers of the statements in progress, as `_started` has counted them."""
         self._paused = False
         self._closed = False
 

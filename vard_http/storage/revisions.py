@@ -1,4 +1,4 @@
-"""This module implements the Rows protocol of statemachine/mvcc/keys/rows.py: the v3 store's rows and metadata.
+"""The Rows protocol of statemachine/mvcc/keys/rows.py: the v3 store's rows and metadata.
 
 A row is one change of one key. Rows and metadata are buffered in memory and written, a few hundred
 at a time, in the transaction of a log append, so they cost no fsync of their own. Whatever a crash
@@ -103,9 +103,9 @@ class SqliteRevisions:
         """
         self._pending_bytes = 0
         self._slice: list[Row] = []
-        """These are the pending rows that the open transaction writes."""
+        """The pending rows that the open transaction writes."""
         self._dropped: dict[int, int] = {}
-        """This maps each row that awaits deletion to its size, in the order of the deletions."""
+        """Maps each row that awaits deletion to its size, in the order of the deletions."""
         self.dropped_bytes = 0
         self._history_flush_requested = False
         self._pending_metadata: dict[str, MetadataValue] = {}

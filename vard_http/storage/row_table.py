@@ -1,4 +1,4 @@
-"""This module stores the v3 rows in the table `row_batch`, about a page of them per table row.
+"""Stores the v3 rows in the table `row_batch`, about a page of them per table row.
 
 SQLite's cost is per table row, so batching writes and reads small rows at a quarter of the cost. A
 batch is a MessagePack array of StoredRow. A row is in the first batch whose ID is not below the
@@ -52,7 +52,7 @@ STEP_BATCHES = 64
 _STEP_BYTES: Final = 512 << 10
 
 REFERENCE_CACHE_BYTES = 32 << 20
-"""This holds the references of 70,000 to 140,000 rows. Each saves its reader one of two lookups."""
+"""Holds the references of 70,000 to 140,000 rows. Each saves its reader one of two lookups."""
 
 _REFERENCE: Final = struct.Struct("<QI")
 """A cached reference is a StoredRow's `value_id` and `value_offset`, followed by its `kv`."""
@@ -104,9 +104,9 @@ class RowTable:
         self._batches = BlobTable("row_batch", database.path)
         self._references = ValueCache(REFERENCE_CACHE_BYTES)
         self._inserted: list[tuple[int, bytes]] = []
-        """These are the references that the last `insert` has written."""
+        """The references that the last `insert` has written."""
         self.has_old_rows = old_rows.exist(database.query)
-        """This is true until `migrate` has nothing left to do."""
+        """True until `migrate` has nothing left to do."""
 
     # Reading. Each method raises StorageError for damaged or missing data.
 

@@ -1,4 +1,4 @@
-"""This module defines the SQLite tables and their migrations.
+"""The SQLite tables and their migrations.
 
 The schema version is the number of migrations applied. The migrations' function names are recorded
 in the database, so they must never be renamed.

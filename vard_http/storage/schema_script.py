@@ -1,4 +1,4 @@
-"""This module creates and recognizes the latest schema without running its migrations.
+"""Creates and recognizes the latest schema without running its migrations.
 
 Importing sqlite-utils and running the migrations takes a quarter of a server's start. So their
 result is recorded in schema.sql, by `python -m scripts.schema_script`. sqlite-utils is then needed

@@ -1,4 +1,4 @@
-"""This module stores Raft snapshots as numbered chunks.
+"""Stores Raft snapshots as numbered chunks.
 
 A snapshot is first staged and then written chunk by chunk. It is complete once its row in the table
 `snapshot` records the number of chunks. After a restart, an incomplete snapshot is garbage.

@@ -1,4 +1,4 @@
-"""This module opens SQLite connections, and builds the statements that all tables need."""
+"""Opens SQLite connections, and builds the statements that all tables need."""
 
 import sqlite3
 from collections.abc import Callable, Sequence

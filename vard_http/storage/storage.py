@@ -1,4 +1,4 @@
-"""This module defines Storage, the interface to all of a member's durable state.
+"""Defines Storage, the interface to all of a member's durable state.
 
 `open_storage` (opening.py) creates it. Storage delegates to one object per group of tables: the log
 (log.py), the snapshots (snapshots.py), the v3 rows (revisions.py), the large values that log and
@@ -27,7 +27,7 @@ from vard_http.storage.values import LargeValues
 from vard_http.storage.worker import Worker
 
 CACHE_BYTES = 32 << 20
-"""This is the size of the cache of v3 values."""
+"""The size of the cache of v3 values."""
 
 STARTUP_VERIFY_SLICES = 16
 """A member checks this many slices of its large values, at most 16 MiB, before it starts."""
@@ -91,9 +91,9 @@ class Storage:
     def __init__(self, database: Database, lock: DirectoryLock, identity: Identity) -> None:
         self.identity = identity
         self.commit_seconds = 0.0
-        """This is the duration of the last `append`, including its fsync."""
+        """The duration of the last `append`, including its fsync."""
         self.appended_bytes = 0
-        """This counts the entry bytes that `recover` found after the snapshot, plus later ones."""
+        """Counts the entry bytes that `recover` found after the snapshot, plus later ones."""
         self.worker = Worker("storage")
         """This thread does all the writing."""
         self.reader = Worker("storage reader")
@@ -109,7 +109,7 @@ class Storage:
         """The v3 store keeps its rows here."""
         self._log = LogTable(database, self._revisions, self._values, self._snapshot_index)
         self._received: Snapshot | None = None
-        """This is the snapshot that is being received from the leader, if any."""
+        """The snapshot that is being received from the leader, if any."""
 
     @property
     def _snapshot_index(self) -> int:

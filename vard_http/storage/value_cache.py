@@ -1,4 +1,4 @@
-"""This module caches bytes for the v3 rows that were written or read most recently.
+"""Caches bytes for the v3 rows that were written or read most recently.
 
 The cache has two generations. When the young one has filled half of the capacity, it replaces the
 old one. A hit in the old generation moves the entry to the young one.

@@ -1,4 +1,4 @@
-"""This module stores each large value once, although both the log and a v3 row contain it.
+"""Stores each large value once, although both the log and a v3 row contain it.
 
 When an entry is appended, its large values are cut out and put into the table `value`. The log
 keeps references to them. When the row of a put is written later, it refers to the same stored value
@@ -29,7 +29,7 @@ from vard_http.storage.sql import Query
 LARGE_VALUE_BYTES = 1100
 """A smaller value is cheaper to write twice than to give a table row of its own."""
 
-# In a batch of writes (statemachine/mvcc/log/batches.py), a put's value follows the MessagePack string "value"
+# In a batch of writes (mvcc/log/batches.py), a put's value follows the MessagePack string "value"
 # (0xA5 and five letters). It is a "bin 16" (0xC5) or a "bin 32" (0xC6), with a big-endian length.
 _VALUE_HEADER: Final = re.compile(rb"\xa5value(?:\xc5..|\xc6....)", re.DOTALL)
 _LENGTH_OFFSET: Final = len(b"\xa5value\xc5")
@@ -92,7 +92,7 @@ class LargeValues:
         self._table = BlobTable("value", database.path)
         self._last_id: int = database.query("SELECT ifnull(max(id), 0) FROM value")[0][0]
         self._offers: dict[_Sample, list[Offer]] = {}
-        """This holds the offered values by their `_sample`, oldest first."""
+        """Holds the offered values by their `_sample`, oldest first."""
 
     def get(self, query: Query, ids: Sequence[int]) -> dict[int, bytes]:
         """Returns the values with these IDs. Raises StorageError."""

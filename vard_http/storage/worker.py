@@ -1,4 +1,4 @@
-"""This module runs storage jobs on their own thread, so a hung disk does not block the member."""
+"""Runs storage jobs on their own thread, so a hung disk does not block the member."""
 
 import threading
 from collections.abc import Callable

@@ -1,4 +1,4 @@
-"""This package serves the web UI at /ui, which shows the cluster, its keys and their events.
+"""Serves the web UI at /ui, which shows the cluster, its keys and their events.
 
 server/routes.py lists its routes. The browser's code is in `static/`.
 """

@@ -1,4 +1,4 @@
-"""This module decides which v2 keys a user of the web UI may see.
+"""Decides which v2 keys a user of the web UI may see.
 
 It follows etcd's permissions with one exception. etcd does not let a user with access to `/app/*`
 list `/app`, so the user could not find those keys. Here a directory lists the children that the
@@ -37,7 +37,7 @@ def store_path(key: bytes) -> bytes:
 
 
 class ReadAccess(msgspec.Struct, frozen=True):
-    """ReadAccess describes what a client may see of a directory.
+    """Describes what a client may see of a directory.
 
     It may see everything if `unrestricted` is set, and otherwise what `roles` allow.
     """

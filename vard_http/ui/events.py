@@ -1,4 +1,4 @@
-"""This module implements GET /ui/events, a long poll that returns v2 events in batches.
+"""Implements GET /ui/events, a long poll that returns v2 events in batches.
 
 A busy store produces thousands of events per second, too many for one response each.
 """

@@ -1,4 +1,4 @@
-"""This module decides which web origins may use /ui, to prevent CSRF and DNS rebinding.
+"""Decides which web origins may use /ui, to prevent CSRF and DNS rebinding.
 
 The UI of one member reads from the other members, which are different origins to the browser. Only
 those origins are allowed. etcd's own API follows --cors instead, which allows all by default.
@@ -29,7 +29,7 @@ _PREFLIGHT: Final[Headers] = (
 
 
 class OriginPolicy:
-    """An OriginPolicy allows the origins of `members` and the host names of this member.
+    """Allows the origins of `members` and the host names of this member.
 
     A name is accepted if it is an IP address, belongs to a member or is in `hosts`. Any other name
     may belong to an attacker who has pointed it at this member (DNS rebinding).

@@ -1,4 +1,4 @@
-"""This module serves /ui/status and /ui/check, for which a member queries the other members.
+"""Serves /ui/status and /ui/check, for which a member queries the other members.
 
 It contacts only their advertised client URLs, over HTTP like any client. Results are cached, so
 there is one poll at a time and about one per second, however many browsers are open.
@@ -34,7 +34,7 @@ _STATUS_PATH: Final = "/ui/status"
 
 
 class CachedResponse:
-    """A CachedResponse shares one computation among all callers for CACHE_SECONDS."""
+    """Shares one computation among all callers for CACHE_SECONDS."""
 
     def __init__(self) -> None:
         self._task: asyncio.Task[Response] | None = None
@@ -58,7 +58,7 @@ class CachedResponse:
 
 
 class PeerPoller:
-    """A PeerPoller queries the other members and caches their responses.
+    """Queries the other members and caches their responses.
 
     `tls` provides the certificates for members whose client URLs use https.
     """
@@ -116,7 +116,7 @@ class PeerPoller:
 
 
 class MemberRequester:
-    """A MemberRequester sends an Observer's requests to the members.
+    """Sends an Observer's requests to the members.
 
     Any endpoint that is not another member's client URL means this member, which is called
     directly.

@@ -1,4 +1,4 @@
-"""This module checks the host and origin of requests below /ui. server/routes.py lists them."""
+"""Checks the host and origin of requests below /ui. server/routes.py lists them."""
 
 from collections.abc import Awaitable, Callable
 from functools import cached_property, partial
@@ -47,7 +47,7 @@ _FORBIDDEN: Final = (
 
 
 class WebUi:
-    """A WebUi holds the state of the pages below PREFIX, and protects their handlers.
+    """Holds the state of the pages below PREFIX, and protects their handlers.
 
     `tls` provides the certificates for requests to members whose client URLs use https.
     """

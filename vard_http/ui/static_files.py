@@ -1,4 +1,4 @@
-"""This module loads the web UI's files from `static/` and adds their security headers."""
+"""Loads the web UI's files from `static/` and adds their security headers."""
 
 from collections.abc import Iterable
 from html import escape

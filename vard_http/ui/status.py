@@ -1,4 +1,4 @@
-"""This module reports one member's status and counter samples to the web UI.
+"""Reports one member's status and counter samples to the web UI.
 
 It adds no work to requests, because it reads only what Raft and /metrics track anyway.
 """
@@ -28,7 +28,7 @@ _NANOSECONDS_PER_MILLISECOND: Final = 1_000_000
 
 
 class MetricsSampler:
-    """A MetricsSampler keeps an hour of counter samples, of about 500 bytes each, for the charts.
+    """Keeps an hour of counter samples, of about 500 bytes each, for the charts.
 
     All members sample at multiples of ten seconds on their clocks, so the samples can be summed.
     """

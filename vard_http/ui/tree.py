@@ -1,4 +1,4 @@
-"""This module implements GET /ui/tree and /ui/search, which page through large directories.
+"""Implements GET /ui/tree and /ui/search, which page through large directories.
 
 Both work in short steps (slices) and yield to the event loop between them.
 """

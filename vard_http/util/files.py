@@ -1,4 +1,4 @@
-"""This module writes files atomically and durably, and reads text as editors save it."""
+"""Writes files atomically and durably, and reads text as editors save it."""
 
 import codecs
 import contextlib

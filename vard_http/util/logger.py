@@ -1,4 +1,4 @@
-"""This module gives each component its logger, which works both in a server and in a library.
+"""Gives each component its logger, which works both in a server and in a library.
 
 The `vard-http` command configures structlog (logs.py), and all events go there. An embedded member
 must neither configure its host's logging nor print anything. So its events go to the standard
@@ -23,7 +23,7 @@ logging.getLogger("vard_http").addHandler(logging.NullHandler())
 
 
 class Logger:
-    """A Logger logs the events of one component, with structlog's calling convention."""
+    """Logs the events of one component, with structlog's calling convention."""
 
     def __init__(self, component: str) -> None:
         self._component = component

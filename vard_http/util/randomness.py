@@ -1,4 +1,4 @@
-"""This module holds the random generator of a member's components.
+"""The random generator of a member's components.
 
 The functions of the `random` module belong to the host of an embedded member. If the host seeded
 them, as test frameworks do, the member would repeat its request and lease IDs. And if the member

@@ -1,4 +1,4 @@
-"""This module writes the output of the command-line tools.
+"""Writes the output of the command-line tools.
 
 Keys, values and names come from other users and must not be able to control the terminal, so
 control characters are escaped there. A pipe or a file gets keys and values unchanged.

@@ -1,4 +1,4 @@
-"""This module decides who may use the administrative HTTP endpoints.
+"""Decides who may use the administrative HTTP endpoints.
 
 v2 and v3 have separate users. Membership, leadership and backups affect both APIs, so an
 administrator needs the root role in each API that has auth enabled, even if that API is not served.

@@ -1,4 +1,4 @@
-"""This module changes v2 users and roles through the log, in etcd's steps (v2 contract 14)."""
+"""Changes v2 users and roles through the log, in etcd's steps (v2 contract 14)."""
 
 import time
 from collections.abc import Callable
@@ -90,7 +90,6 @@ class AuthAdministration:
         log.info("deleted user", user=_for_log(name))
 
     async def create_role(self, role: auth_model.Role) -> None:
-        """Creates a role."""
         _check_not_root(role.name)
         stored = auth_json.encode_role(role)
         if not await self._write(Create, _ROLE_PREFIX + role.name, stored, unless=KEY_EXISTS):
@@ -126,7 +125,6 @@ class AuthAdministration:
         log.info("enabled auth")
 
     async def disable(self) -> None:
-        """Disables auth."""
         if not self._accounts.enabled:
             raise AuthError(409, b"auth: already disabled")
         await self._write(Update, auth_store.ENABLED_PATH, b"false")

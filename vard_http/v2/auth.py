@@ -1,4 +1,4 @@
-"""This module serves /v2/auth, which manages v2's users, roles and auth (v2 contract 14)."""
+"""Serves /v2/auth, which manages v2's users, roles and auth (v2 contract 14)."""
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial

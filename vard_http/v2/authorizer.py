@@ -1,4 +1,4 @@
-"""This module authenticates v2 clients and checks key permissions (v2 contract 14.1, 14.5)."""
+"""Authenticates v2 clients and checks key permissions (v2 contract 14.1, 14.5)."""
 
 from collections.abc import Callable
 from functools import partial

@@ -1,4 +1,4 @@
-"""This module defines `Backend`, the operations that v2 needs, and implements it for a member.
+"""Defines `Backend`, the operations that v2 needs, and implements it for a member.
 
 gateway/ has the other implementation, which stores the v2 keys in a v3 cluster.
 """

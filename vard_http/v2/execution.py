@@ -1,4 +1,4 @@
-"""This module authorizes and executes /v2/keys requests, and turns their outcomes into responses.
+"""Authorizes and executes /v2/keys requests, and turns their outcomes into responses.
 
 This is the v2 hot path, so it uses callbacks and starts no task for a request.
 """

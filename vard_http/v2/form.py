@@ -1,4 +1,4 @@
-"""This module reads and validates the parameters of a /v2/keys request (v2 contract 4)."""
+"""Reads and validates the parameters of a /v2/keys request (v2 contract 4)."""
 
 from typing import Final
 

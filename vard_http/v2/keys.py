@@ -1,4 +1,4 @@
-"""This module translates a /v2/keys request into a Get, Watch or Write (v2 contract 4, 5.1)."""
+"""Translates a /v2/keys request into a Get, Watch or Write (v2 contract 4, 5.1)."""
 
 import contextlib
 from typing import Final, final
@@ -79,7 +79,7 @@ class KeysRequest(msgspec.Struct, frozen=True):
     read: Operation | None
     """The operation of a valid GET or HEAD, which depends on neither the body nor the time."""
     is_plain_put: bool
-    """This is true for a form PUT without a query, whose key is too short to be too deep."""
+    """True for a form PUT without a query, whose key is too short to be too deep."""
 
 
 def parse_keys_head(method: bytes, path: bytes, query: bytes, content_type: bytes) -> KeysRequest:

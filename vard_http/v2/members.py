@@ -1,4 +1,4 @@
-"""This module serves /v2/members and /v2/machines, for v2's membership API (v2 contract 13)."""
+"""Serves /v2/members and /v2/machines, for v2's membership API (v2 contract 13)."""
 
 import re
 from collections.abc import Mapping

@@ -1,4 +1,4 @@
-"""This module reports /v2/keys requests to the member's `Accounting`."""
+"""Reports /v2/keys requests to the member's `Accounting`."""
 
 from collections.abc import Callable
 from time import monotonic
@@ -59,7 +59,7 @@ class MeteredRequest(msgspec.Struct):
     _respond: Callable[[Response], None]
     _received_at: float
     authorized_at: float = 0.0
-    """This is set only while auth is enabled."""
+    """Set only while auth is enabled."""
     listed_at: float = 0.0
     """The rendering of a directory began at this time."""
 

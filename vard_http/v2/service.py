@@ -1,4 +1,4 @@
-"""This module defines `Service`, the state that a member's HTTP endpoints share."""
+"""`Service`, the state that a member's HTTP endpoints share."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This package implements etcd's v3 API.
+"""etcd's v3 API.
 
 - `rpc` has the transports: gRPC and the JSON gateway.
 - `services` implements the RPCs (KV, Watch, Lease, Auth and others) on top of the Raft replica.

@@ -1,4 +1,4 @@
-"""This module assembles a member's v3 API from its services.
+"""Assembles a member's v3 API from its services.
 
 The server mounts a `V3Api`. It accepts HTTP/2 connections for gRPC, serves the JSON gateway under
 /v3/ and /v3beta/, and handles lease queries from other members.
@@ -131,7 +131,7 @@ class V3Api:
             for prefix in PREFIXES
             for path, name in PATHS.items()
         }
-        """This maps the paths of the JSON gateway to gRPC paths."""
+        """Maps the paths of the JSON gateway to gRPC paths."""
         self.max_body = max_json_bytes(config.max_request_bytes, config.max_txn_ops)
 
     def _build_methods(

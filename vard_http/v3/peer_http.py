@@ -1,4 +1,4 @@
-"""This module sends HTTP/1.1 requests to the peer ports of other members.
+"""Sends HTTP/1.1 requests to the peer ports of other members.
 
 It does not use aiohttp. Every forwarded batch of keepalives is such a request, and importing
 aiohttp for the first one would stall a member that is already serving for a quarter of a second.
@@ -38,13 +38,13 @@ class _Connection(NamedTuple):
 
 
 class PeerHttpClient:
-    """A PeerHttpClient posts requests to other members, and keeps its connections for reuse."""
+    """Posts requests to other members, and keeps its connections for reuse."""
 
     def __init__(self, make_context: Callable[[], SSLContext]) -> None:
         """`make_context` returns the TLS context for an https URL."""
         self._make_context = make_context
         self._idle: dict[tuple[str, str], list[_Connection]] = {}
-        """This maps a URL's scheme and address to the connections that no request is using."""
+        """Maps a URL's scheme and address to the connections that no request is using."""
         self._closed = False
 
     async def aclose(self) -> None:

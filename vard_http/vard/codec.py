@@ -1,4 +1,4 @@
-"""This module parses and encodes the frames of vard's protocol, without any I/O.
+"""Parses and encodes the frames of vard's protocol, without any I/O.
 
 It follows vard's Shim.ml and VarDSerialization.ml. A frame is a 4-byte little-endian length
 followed by ASCII text. A client's first frame is its ID, and each later one is a request such as

@@ -1,4 +1,4 @@
-"""This module proposes the requests of vard's clients to Raft and reports their outcomes.
+"""Proposes the requests of vard's clients to Raft and reports their outcomes.
 
 Only the leader accepts requests. The state machine caches each client's last output, so a request
 that is retried is applied only once.
@@ -34,7 +34,7 @@ class PendingRequest(msgspec.Struct, eq=False):
 
 
 class RequestProposer:
-    """A RequestProposer checks and proposes the requests of all vard connections of a member."""
+    """Checks and proposes the requests of all vard connections of a member."""
 
     def __init__(self, replica: ServerReplica) -> None:
         self._replica = replica

@@ -1,4 +1,4 @@
-"""This module handles the connections of vard's clients, with timeouts and backpressure.
+"""Handles the connections of vard's clients, with timeouts and backpressure.
 
 vard is the key-value store of the Verdi project (docs/internals/vard-protocol.md).
 """
@@ -37,7 +37,7 @@ CLIENT_TIMEOUT_SECONDS: Final = 10.0
 
 
 class VardServer:
-    """A VardServer holds the state that all sessions share. `sessions` is keyed by client ID."""
+    """Holds the state that all sessions share. `sessions` is keyed by client ID."""
 
     def __init__(
         self,
@@ -56,7 +56,7 @@ class VardServer:
 
 
 class Session(asyncio.Protocol):
-    """A Session reads the requests of one connection and writes the responses.
+    """Reads the requests of one connection and writes the responses.
 
     As in vard, it closes the connection on invalid input and when the client stops sending.
     """

@@ -1,4 +1,4 @@
-"""This module parses the Authorization header of HTTP Basic authentication as Go does."""
+"""Parses the Authorization header of HTTP Basic authentication as Go does."""
 
 import binascii
 import re

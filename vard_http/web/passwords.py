@@ -1,4 +1,4 @@
-"""This module hashes and checks passwords in threads, and caches results (v2 contract 14.2).
+"""Hashes and checks passwords in threads, and caches results (v2 contract 14.2).
 
 A check takes about 50 ms, so a client that guesses passwords could delay all others. Checks
 therefore wait in a fair queue, which serves the addresses round-robin, and the users of each

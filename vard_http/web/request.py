@@ -1,4 +1,4 @@
-"""This module defines the `Request` that handlers receive, and common responses."""
+"""The `Request` that handlers receive, and common responses."""
 
 from collections.abc import Mapping
 from typing import Final

@@ -1,4 +1,4 @@
-"""This module defines `Route` and `RouteTable`, which describe an HTTP API to any server.
+"""`Route` and `RouteTable`, which describe an HTTP API to any server.
 
 server/routes.py lists the routes. Both the built-in listener and the aiohttp application read them.
 """
@@ -44,9 +44,9 @@ class Route:
     cors: bool = True
     """If this is false, --cors does not apply, and OPTIONS is routed like any other method."""
     v2: bool = False
-    """This is true if the route is served only with --enable-v2."""
+    """True if the route is served only with --enable-v2."""
     monitoring: bool = False
-    """This is true if --listen-metrics-urls serves the route too."""
+    """True if --listen-metrics-urls serves the route too."""
     may_wait_forever: bool = False
     """If this is true, a half-close cancels the request, because the client may have left."""
 

@@ -1,4 +1,4 @@
-"""This module reads large parts of a member's state in slices, while the member keeps serving.
+"""Reads large parts of a member's state in slices, while the member keeps serving.
 
 Snapshots, backups, hashes and history queries use it. A scan sees the state at its start, or fails.
 

@@ -1,1 +1,1 @@
-"""These tests cover the Python client for the v3 API, `vard_http.client.v3`."""
+"""The Python client for the v3 API, `vard_http.client.v3`."""

@@ -1,4 +1,4 @@
-"""This module overrides the `client` fixture with a v3 client, and deletes all keys afterwards."""
+"""Overrides the `client` fixture with a v3 client, and deletes all keys afterwards."""
 
 from __future__ import annotations
 

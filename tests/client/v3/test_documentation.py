@@ -1,4 +1,4 @@
-"""These tests run the v3 examples of docs/python-client.md, some while members are killed."""
+"""Tests that run the v3 examples of docs/python-client.md, some while members are killed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check, without a server, that the errors of every etcd version are understood."""
+"""Tests that check, without a server, that the errors of every etcd version are understood."""
 
 from __future__ import annotations
 

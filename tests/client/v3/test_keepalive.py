@@ -1,4 +1,4 @@
-"""This test checks, without a server, how the v3 `Client.keep` recovers from a lost lease."""
+"""Checks, without a server, how the v3 `Client.keep` recovers from a lost lease."""
 
 from __future__ import annotations
 

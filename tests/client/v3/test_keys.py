@@ -1,4 +1,4 @@
-"""These tests cover v3 keys, transactions and logins, on etcd and on vard_http."""
+"""v3 keys, transactions and logins, on etcd and on vard_http."""
 
 from __future__ import annotations
 

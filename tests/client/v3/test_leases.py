@@ -1,4 +1,4 @@
-"""These tests check the lease methods, and that locks and watches outlive their auth tokens."""
+"""The lease methods, and that locks and watches outlive their auth tokens."""
 
 from __future__ import annotations
 

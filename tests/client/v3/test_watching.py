@@ -1,4 +1,4 @@
-"""These tests check, without a server, on which member and at which revision a v3 watch resumes."""
+"""Tests that check, without a server, on which member and at which revision a v3 watch resumes."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from vard_http.client.v3.watching import Watcher
 
 A, B = "http://a:1", "http://b:1"
 SILENCE = Open(Response(200, {}, b""))
-"""This is a watch stream that stays open and delivers nothing."""
+"""A watch stream that stays open and delivers nothing."""
 
 
 def watch_response(**result: object) -> Open:

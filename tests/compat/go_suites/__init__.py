@@ -1,1 +1,1 @@
-"""This package runs etcd's own Go integration tests against server processes."""
+"""Runs etcd's own Go integration tests against server processes."""

@@ -1,4 +1,4 @@
-"""This script runs etcd 3.4's Go tests against server processes instead of embedded servers.
+"""Runs etcd 3.4's Go tests against server processes instead of embedded servers.
 
     python -m tests.compat.go_suites                          # all, against vard-http
     python -m tests.compat.go_suites '^TestKV' --server etcd  # some, against etcd itself
@@ -34,7 +34,7 @@ OUTPUT = Path(tempfile.gettempdir(), "go-suites")
 EXCLUDED_TESTS = re.compile(
     "Test(V3Corrupt|MaintenanceSnapshotErrorIn|TransferLeadershipW|MoveLeader$|LaunchDuplicate)"
 )
-"""These tests write directly to etcd's database, or call server methods that have no RPC."""
+"""Tests that write directly to etcd's database, or call server methods that have no RPC."""
 
 REPLACED_FUNCTIONS = (
     "newLocalListener NewListenerWithAddr listenGRPC Launch Close Pause Resume "

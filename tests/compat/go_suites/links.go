@@ -1,4 +1,4 @@
-// This file has a TCP proxy for a member's peer port. It simulates a network partition by dropping
+// A TCP proxy for a member's peer port. It simulates a network partition by dropping
 // the traffic to and from chosen members.
 package integration
 

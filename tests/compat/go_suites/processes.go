@@ -1,4 +1,4 @@
-// This file replaces the embedded servers of etcd's cluster.go with server processes.
+// Replaces the embedded servers of etcd's cluster.go with server processes.
 package integration
 
 import (

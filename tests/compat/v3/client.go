@@ -1,4 +1,4 @@
-// This program exercises Go's clientv3 and prints the results, which v3_clients.py compares.
+// Exercises Go's clientv3 and prints the results, which v3_clients.py compares.
 // Usage: GO111MODULE=off GOPATH=/usr/share/gocode go run client.go 127.0.0.1:2379
 package main
 

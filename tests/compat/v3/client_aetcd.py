@@ -1,4 +1,4 @@
-"""This program exercises Python's aetcd.
+"""Exercises Python's aetcd.
 
 It prints the results, which v3_clients.py compares. Usage: python client_aetcd.py 127.0.0.1:2379
 """

@@ -1,4 +1,4 @@
-// This program exercises Node's etcd3 and prints the results, which v3_clients.py compares.
+// Exercises Node's etcd3 and prints the results, which v3_clients.py compares.
 // Usage: NODE_PATH=node_modules node client_etcd3.js 127.0.0.1:2379
 const { Etcd3 } = require("etcd3");
 

@@ -1,4 +1,4 @@
-"""This program exercises Python's etcd3.
+"""Exercises Python's etcd3.
 
 It prints the results, which v3_clients.py compares. Usage: python client_etcd3.py 127.0.0.1:2379
 """

@@ -1,4 +1,4 @@
-"""This program exercises Rust's etcd-client through its Python binding, etcd-client-py.
+"""Exercises Rust's etcd-client through its Python binding, etcd-client-py.
 
 It prints the results, which v3_clients.py compares. Usage: python client_rust.py 127.0.0.1:2379
 """

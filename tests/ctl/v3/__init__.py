@@ -1,1 +1,1 @@
-"""These tests check vardctl with the v3 API, against vard_http and against etcd."""
+"""Tests of vardctl with the v3 API, against vard_http and against etcd."""

@@ -1,4 +1,4 @@
-"""These fixtures share one etcd and one vard_http among the tests of vardctl's v3 commands."""
+"""Fixtures that share one etcd and one vard_http among the tests of vardctl's v3 commands."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check vardctl's commands for v3's users, roles, alarms and compaction."""
+"""Tests of vardctl's commands for v3's users, roles, alarms and compaction."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check that v3 keys and their leases survive `dump` and `load`."""
+"""Checks that v3 keys and their leases survive `dump` and `load`."""
 
 from __future__ import annotations
 

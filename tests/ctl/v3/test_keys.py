@@ -1,4 +1,4 @@
-"""These tests check the commands that read and write v3 keys, and how the API is chosen."""
+"""The commands that read and write v3 keys, and how the API is chosen."""
 
 from __future__ import annotations
 

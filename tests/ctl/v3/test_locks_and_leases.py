@@ -1,4 +1,4 @@
-"""These tests check `lock`, `elect` and `lease` in v3, also together with etcdctl."""
+"""`lock`, `elect` and `lease` in v3, also together with etcdctl."""
 
 from __future__ import annotations
 

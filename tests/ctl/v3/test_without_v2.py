@@ -1,4 +1,4 @@
-"""These tests run vardctl against members that have v2 disabled and v3's auth enabled."""
+"""Tests that run vardctl against members that have v2 disabled and v3's auth enabled."""
 
 import re
 import shlex

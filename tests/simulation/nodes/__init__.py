@@ -1,4 +1,4 @@
-"""This package simulates whole members (vard_http/replica and the stores) in virtual time.
+"""Simulates whole members (vard_http/replica and the stores) in virtual time.
 
 A run is deterministic and depends only on its seed. Times are in microseconds unless stated.
 

@@ -1,4 +1,4 @@
-"""This module simulates v2 clients, and records their operations for the linearizability check."""
+"""Simulates v2 clients, and records their operations for the linearizability check."""
 
 from __future__ import annotations
 
@@ -34,14 +34,14 @@ LARGE_VALUE_BYTES: Final = 70_000
 SEARCH_LIMIT: Final = 20_000
 """The linearizability check gives up on a history when its search reaches this limit."""
 NO_SPACE: Final = StoreError(errors.RAFT_INTERNAL, b"no space", 0)
-"""This is the response to a write that the quota rejected before it was proposed."""
+"""The response to a write that the quota rejected before it was proposed."""
 
 Response = Event | StoreError | ReplicaError | None
 Callback = Callable[[Response], None]
 
 
 class Request(msgspec.Struct, eq=False):
-    """A Request waits for its response. `on_lost` is called if its connection breaks."""
+    """Waits for its response. `on_lost` is called if its connection breaks."""
 
     process: Process
     description: str
@@ -49,7 +49,7 @@ class Request(msgspec.Struct, eq=False):
 
 
 class Clients:
-    """Clients sends requests to random hosts. `open` lists the requests without a response yet."""
+    """Sends requests to random hosts. `open` lists the requests without a response yet."""
 
     def __init__(self, world: World) -> None:
         self.open: list[Request] = []

@@ -1,4 +1,4 @@
-"""This module simulates a disk with a page cache, whose unsynced writes a power cut may lose."""
+"""Simulates a disk with a page cache, whose unsynced writes a power cut may lose."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from vard_http.storage import Durable
 
 
 class StoredSnapshot(msgspec.Struct):
-    """A StoredSnapshot becomes `complete` when it has all its chunks and is made current."""
+    """Becomes `complete` when it has all its chunks and is made current."""
 
     meta: SnapshotMeta
     chunks: list[bytes]
@@ -20,7 +20,7 @@ class StoredSnapshot(msgspec.Struct):
 
 
 class Image:
-    """An Image is the content of a data directory. `base` is the index before the first entry."""
+    """The content of a data directory. `base` is the index before the first entry."""
 
     def __init__(self) -> None:
         self.hard_state = HardState()
@@ -30,7 +30,7 @@ class Image:
         self.current: StoredSnapshot | None = None
         self.received_chunks = 0
         self.v3_database: bytes | None = None
-        """This holds the tables of the v3 store, as a serialized SQLite database."""
+        """Holds the tables of the v3 store, as a serialized SQLite database."""
 
     @property
     def snapshot_index(self) -> int:
@@ -98,7 +98,7 @@ Change = Callable[[Image], None]
 
 
 class Disk:
-    """A Disk caches each transaction in `write`, and makes all of them durable in `sync`."""
+    """Caches each transaction in `write`, and makes all of them durable in `sync`."""
 
     def __init__(self) -> None:
         self.image = Image()

@@ -1,4 +1,4 @@
-"""This module simulates one member's machine, and the process on it that runs a real replica.
+"""Simulates one member's machine, and the process on it that runs a real replica.
 
 The process can be stopped, killed, or lose power at any of the CRASH_POINTS.
 """
@@ -138,7 +138,7 @@ class Host:
 
 
 class Process:
-    """A Process is one run of a member. It also acts as the hardware, so it observes all I/O."""
+    """One run of a member. It also acts as the hardware, so it observes all I/O."""
 
     def __init__(self, host: Host, world: World) -> None:
         self.host = host

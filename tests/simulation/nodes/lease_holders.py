@@ -1,4 +1,4 @@
-"""This module simulates clients that hold a lock with a v3 lease.
+"""Simulates clients that hold a lock with a v3 lease.
 
 They check every response about their lease against the committed log.
 """
@@ -44,7 +44,7 @@ class LeasedLock(msgspec.Struct, eq=False):
 
 
 class LeaseHolder:
-    """A LeaseHolder takes the lock with a lease, then renews it, revokes it or lets it expire."""
+    """Takes the lock with a lease, then renews it, revokes it or lets it expire."""
 
     def __init__(self, name: str, lock: LeasedLock, clients: V3Clients, world: World) -> None:
         self.name = name

@@ -1,4 +1,4 @@
-"""This module simulates the common v2 lock recipe, and checks that the lock never has two holders.
+"""Simulates the common v2 lock recipe, and checks that the lock never has two holders.
 
 A client acquires the lock by creating the key with its own token, and releases it with
 compare-and-delete.
@@ -22,7 +22,7 @@ State = Literal["idle", "busy", "unknown", "holding"]
 
 
 class Lock:
-    """A Lock tracks its holder, from the successful response until the release request is sent."""
+    """Tracks its holder, from the successful response until the release request is sent."""
 
     def __init__(self) -> None:
         self.holder = b""

@@ -1,4 +1,4 @@
-"""This module implements an asyncio event loop in virtual time, for one simulated process."""
+"""An asyncio event loop in virtual time, for one simulated process."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class LocalClock:
 
 
 class Owner(Protocol):
-    """An Owner is the process that a VirtualLoop belongs to."""
+    """The process that a VirtualLoop belongs to."""
 
     def after_callback(self) -> None:
         """Runs after each callback that returned normally."""
@@ -49,7 +49,7 @@ class Owner(Protocol):
 
 
 class VirtualLoop(asyncio.AbstractEventLoop):
-    """A VirtualLoop implements the asyncio methods that a replica needs, and serves as its clock.
+    """Implements the asyncio methods that a replica needs, and serves as its clock.
 
     `busy_until` is the time at which the running callback ends; later callbacks wait until then.
     Once the loop is `dead`, nothing runs on it.

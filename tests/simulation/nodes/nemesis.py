@@ -1,4 +1,4 @@
-"""This module injects faults into processes, disks, clocks and the network, and changes members."""
+"""Injects faults into processes, disks, clocks and the network, and changes members."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ FAULT_EFFECTS: Final = {
 
 
 class Nemesis:
-    """A Nemesis injects one of the profile's faults, chosen at random, each time it acts."""
+    """Injects one of the profile's faults, chosen at random, each time it acts."""
 
     def __init__(self, world: World) -> None:
         self._world = world

@@ -1,4 +1,4 @@
-"""This module computes the expected state, events and responses from the committed log."""
+"""Computes the expected state, events and responses from the committed log."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def digest_of_v2(machine: ServerMachine) -> str:
 
 
 class V3Reference(V3Applier):
-    """A V3Reference applies the committed log to a v3 store, and records the expected results.
+    """Applies the committed log to a v3 store, and records the expected results.
 
     `responses` is keyed by the request's author, `keys` and `events` by revision, and `digests` by
     log index.
@@ -81,7 +81,7 @@ def encode_outcome(response: Message | StatusError) -> bytes:
 
 
 class Reference:
-    """A Reference applies each committed entry once, in order, for the simulation's checker.
+    """Applies each committed entry once, in order, for the simulation's checker.
 
     `events` lists the events that a watcher of all user keys must receive, oldest first.
     """

@@ -1,4 +1,4 @@
-"""This module defines the profiles, which select the cluster sizes, clients and faults of a run."""
+"""The profiles, which select the cluster sizes, clients and faults of a run."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from tests.simulation.network import RELIABLE, Conditions
 
 @dataclass(frozen=True)
 class Profile:
-    """A Profile describes one kind of run.
+    """Describes one kind of run.
 
     `faults` maps the nemesis's faults to their weights. It injects one every `pause` milliseconds
     on average. `skew` bounds how far a clock's rate differs from 1. `no_rtc_fraction` is the
@@ -26,7 +26,7 @@ class Profile:
     v3: bool = False
     """If this is true, the run also has v3 clients."""
     v3_pause: int = 60
-    """This is the average time between v3 requests, in milliseconds."""
+    """The average time between v3 requests, in milliseconds."""
     faults: dict[str, int] = field(default_factory=dict)
 
 

@@ -1,4 +1,4 @@
-"""This module models one v2 key as a register, for the linearizability checker."""
+"""Models one v2 key as a register, for the linearizability checker."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _ERROR_NAMES = {100: "missing", 101: "differs", 105: "exists"}
 
 
 class Input(msgspec.Struct, frozen=True):
-    """An Input is one operation. A conditional operation compares the value with `expected`."""
+    """One operation. A conditional operation compares the value with `expected`."""
 
     kind: Kind
     value: bytes = b""

@@ -1,4 +1,4 @@
-"""This module runs one seed: a period with faults, a period of recovery, and the final checks."""
+"""Runs one seed: a period with faults, a period of recovery, and the final checks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module implements `vard_http.storage.Storage` on a simulated disk.
+"""`vard_http.storage.Storage` on a simulated disk.
 
 test_storage.py checks that it has the same results, errors and content as the real one. The rows of
 the v3 store use the real code, on an in-memory SQLite database.
@@ -27,7 +27,7 @@ CACHE_BYTES = 2000
 
 
 class Hardware(Protocol):
-    """Hardware lets a process delay, fail or crash each stage of a disk transaction."""
+    """Lets a process delay, fail or crash each stage of a disk transaction."""
 
     def writing(self) -> bool:
         """Lets the duration of a transaction pass, and returns whether the disk accepts it."""
@@ -54,7 +54,7 @@ class AppendObserver(Protocol):
 
 
 class SimulatedWorker(Worker):
-    """A SimulatedWorker runs its jobs in the simulated thread of the virtual loop."""
+    """Runs its jobs in the simulated thread of the virtual loop."""
 
     def run(self, job: Job, callback: JobCallback) -> None:
         done = asyncio.get_running_loop().run_in_executor(None, job)
@@ -62,7 +62,7 @@ class SimulatedWorker(Worker):
 
 
 class RowsDatabase(MemoryDatabase):
-    """A RowsDatabase holds the real v3 tables, and copies them to the disk in each transaction."""
+    """Holds the real v3 tables, and copies them to the disk in each transaction."""
 
     def __init__(self, image: Image, transact: Callable[[Change], None]) -> None:
         super().__init__(image.v3_database)
@@ -86,7 +86,7 @@ class RowsDatabase(MemoryDatabase):
 
 
 class NoHistory(SqliteKeyHistory):
-    """NoHistory stores no v2 changes, and lets `row_bytes` of compacted v3 rows stay."""
+    """Stores no v2 changes, and lets `row_bytes` of compacted v3 rows stay."""
 
     is_enabled = due = needs_own_write = has_pending = should_unpack = False
     size = latest = 0
@@ -107,7 +107,7 @@ class NoHistory(SqliteKeyHistory):
 
 
 class SimulatedWriter(SnapshotWriter):
-    """A SimulatedWriter writes a snapshot of the member's own state."""
+    """Writes a snapshot of the member's own state."""
 
     def __init__(self, storage: SimulatedStorage, meta: SnapshotMeta) -> None:
         self._owner = storage
@@ -124,7 +124,7 @@ class SimulatedWriter(SnapshotWriter):
 
 
 class SimulatedStorage(Storage):
-    """A SimulatedStorage is the storage of one process. Its `disk` outlives the process."""
+    """The storage of one process. Its `disk` outlives the process."""
 
     def __init__(
         self,

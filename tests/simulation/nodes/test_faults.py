@@ -1,4 +1,4 @@
-"""These tests plant bugs in the layers above the Raft core, and check that the simulation finds
+"""Tests that plant bugs in the layers above the Raft core, and check that the simulation finds
 them.
 """
 

@@ -1,4 +1,4 @@
-"""These tests check that the simulated storage behaves like the real one, even after restarts."""
+"""Checks that the simulated storage behaves like the real one, even after restarts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module runs the real peer Transport over simulated connections instead of sockets."""
+"""Runs the real peer Transport over simulated connections instead of sockets."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 class Frame(msgspec.Struct, frozen=True):
-    """A Frame holds the messages of one write, and the handshake of its connection."""
+    """Holds the messages of one write, and the handshake of its connection."""
 
     handshake: Handshake
     data: bytes
@@ -35,7 +35,7 @@ class Frame(msgspec.Struct, frozen=True):
 
 
 class Buffer:
-    """A Buffer is the write side of a connection. Each flush sends one Frame."""
+    """The write side of a connection. Each flush sends one Frame."""
 
     def __init__(self, process: Process, member: int) -> None:
         self._process = process
@@ -71,7 +71,7 @@ class Buffer:
 
 
 class SimulatedPeer(Peer):
-    """A SimulatedPeer is one process's pair of outbound connections to another."""
+    """One process's pair of outbound connections to another."""
 
     def __init__(self, process: Process, member: int, urls: Sequence[str]) -> None:
         self.member_id = member
@@ -106,7 +106,7 @@ class SimulatedPeer(Peer):
 
 
 class SimulatedTransport(Transport):
-    """A SimulatedTransport is the transport of one simulated process."""
+    """The transport of one simulated process."""
 
     def __init__(self, process: Process, cluster_id: int, me: int) -> None:
         super().__init__(cluster_id, me)

@@ -1,4 +1,4 @@
-"""This module simulates v3 clients and watchers.
+"""Simulates v3 clients and watchers.
 
 Revisions put all v3 operations into the order of the log, so no search is needed to check
 linearizability. A response is correct if it matches the log, and if its revision is not older than
@@ -45,7 +45,7 @@ ResponseCallback = Callable[[Any], None]
 
 
 class V3Clients:
-    """V3Clients sends v3 requests. `max_revision` is the highest revision received so far."""
+    """Sends v3 requests. `max_revision` is the highest revision received so far."""
 
     def __init__(self, world: World) -> None:
         self.max_revision = 1
@@ -160,7 +160,7 @@ class V3Clients:
 
 
 class RevisionWatcher(WatchingClient):
-    """A RevisionWatcher checks that it receives each v3 revision completely, once and in order.
+    """Checks that it receives each v3 revision completely, once and in order.
 
     It occasionally stops reading for a while, to exercise backpressure.
     """

@@ -1,4 +1,4 @@
-"""This module simulates clients of the vard protocol, and checks exactly-once execution.
+"""Simulates clients of the vard protocol, and checks exactly-once execution.
 
 Each client has a key of its own, so it can predict every response. If a request's outcome is
 unknown, the client resends it with the same number. If the only copy of a request gets NotLeader,
@@ -30,7 +30,7 @@ LEADER_PROBABILITY: Final = 0.7
 
 
 class Call(msgspec.Struct, eq=False):
-    """A Call is one attempt at a request. `only` is true for the first, and `frame` is its
+    """One attempt at a request. `only` is true for the first, and `frame` is its
     response.
     """
 

@@ -1,4 +1,4 @@
-"""This module checks Verdi's theorems (tests/verification/theorems) during a simulation."""
+"""Checks Verdi's theorems (tests/verification/theorems) during a simulation."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from vard_http.replica.start import bootstrap_entries
 
 
 class WatchedWorld(World):
-    """A WatchedWorld checks the theorems after every Raft handler, disk write and message."""
+    """Checks the theorems after every Raft handler, disk write and message."""
 
     def __init__(self, seed: int, profile: Profile, schedule: Schedule, lines: int | None) -> None:
         self.theorems = Checker()

@@ -1,4 +1,4 @@
-"""This module simulates v2 watchers, which must get every event in order even across reconnects."""
+"""Simulates v2 watchers, which must get every event in order even across reconnects."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ ROUND_TRIP_MICROSECONDS: Final = 1_500
 
 
 class WatchingClient:
-    """A WatchingClient waits for the next event of any user key, or for all of them with `stream`.
+    """Waits for the next event of any user key, or for all of them with `stream`.
 
     If its connection breaks, it resumes on a random host.
     """

@@ -1,4 +1,4 @@
-"""This module assembles a simulated cluster: hosts, network, clients, nemesis and checkers."""
+"""Assembles a simulated cluster: hosts, network, clients, nemesis and checkers."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ Act = Callable[[int, Random], None]
 
 
 class WorldSettings(msgspec.Struct, frozen=True):
-    """WorldSettings holds the configuration of all members of one run."""
+    """Holds the configuration of all members of one run."""
 
     raft: Settings
     snapshot_count: int
@@ -55,7 +55,7 @@ class WorldSettings(msgspec.Struct, frozen=True):
 
 
 class _Disks(Mapping[int, DurableState]):
-    """This maps member ids to their durable state."""
+    """Maps member ids to their durable state."""
 
     def __init__(self, hosts: dict[int, Host]) -> None:
         self._hosts = hosts
@@ -71,7 +71,7 @@ class _Disks(Mapping[int, DurableState]):
 
 
 class World:
-    """A World is one simulated cluster.
+    """One simulated cluster.
 
     All randomness derives from `seed`, and `schedule` decides which of the actions take place.
     """

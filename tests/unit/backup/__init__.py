@@ -1,1 +1,1 @@
-"""These tests cover backup, restore and import without running servers."""
+"""Tests of backup, restore and import without running servers."""

@@ -1,4 +1,4 @@
-"""This module builds the files and log entries that etcd writes, as input for tests."""
+"""Builds the files and log entries that etcd writes, as input for tests."""
 
 import hashlib
 from pathlib import Path
@@ -38,7 +38,7 @@ def message(**fields: int | bytes) -> bytes:
 
 
 class Writer:
-    """A Writer writes WAL files as etcd does."""
+    """Writes WAL files as etcd does."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory

@@ -1,4 +1,4 @@
-"""This module provides recorded etcd directories and sample data for the backup tests."""
+"""Provides recorded etcd directories and sample data for the backup tests."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check that a backup file is read back as written, and that any damage is detected."""
+"""Checks that a backup file is read back as written, and that any damage is detected."""
 
 from __future__ import annotations
 

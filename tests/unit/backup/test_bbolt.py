@@ -1,4 +1,4 @@
-"""These tests write and read bbolt files, the format of etcd's v3 database."""
+"""Tests that write and read bbolt files, the format of etcd's v3 database."""
 
 from __future__ import annotations
 

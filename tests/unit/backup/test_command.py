@@ -1,4 +1,4 @@
-"""These tests cover the arguments and exit statuses of `backup`, `restore` and `import`."""
+"""The arguments and exit statuses of `backup`, `restore` and `import`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This test restores a snapshot whose keys refer to a missing lease, as version 0.5 could write."""
+"""Restores a snapshot whose keys refer to a missing lease, as version 0.5 could write."""
 
 from __future__ import annotations
 

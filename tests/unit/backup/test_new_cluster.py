@@ -1,4 +1,4 @@
-"""These tests check that restored members have the same data, new IDs and new membership."""
+"""Checks that restored members have the same data, new IDs and new membership."""
 
 from __future__ import annotations
 

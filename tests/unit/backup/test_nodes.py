@@ -1,4 +1,4 @@
-"""These tests cover `read_nodes`, which extracts v2 keys from a backup."""
+"""`read_nodes`, which extracts v2 keys from a backup."""
 
 from __future__ import annotations
 

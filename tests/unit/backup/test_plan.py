@@ -1,4 +1,4 @@
-"""These tests check which steps `make_plan` chooses in each mode, for `vardctl load` and import."""
+"""Which steps `make_plan` chooses in each mode, for `vardctl load` and import."""
 
 from __future__ import annotations
 

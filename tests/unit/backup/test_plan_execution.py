@@ -1,4 +1,4 @@
-"""These property tests apply random plans to a v2 store, and check that it then has the wanted
+"""Property tests that apply random plans to a v2 store, and check that it then has the wanted
 tree.
 """
 

@@ -1,4 +1,4 @@
-"""These tests import data directories of a real etcd, and compare with its responses."""
+"""Tests that import data directories of a real etcd, and compare with its responses."""
 
 from __future__ import annotations
 

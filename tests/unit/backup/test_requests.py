@@ -1,4 +1,4 @@
-"""These tests check that replaying etcd's log entries changes our stores as it changed etcd's."""
+"""Checks that replaying etcd's log entries changes our stores as it changed etcd's."""
 
 from __future__ import annotations
 

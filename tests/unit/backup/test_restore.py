@@ -1,4 +1,4 @@
-"""These tests check that `restore` takes etcdutl's command line, and raises the revision."""
+"""Checks that `restore` takes etcdutl's command line, and raises the revision."""
 
 from __future__ import annotations
 

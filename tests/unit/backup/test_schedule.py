@@ -1,4 +1,4 @@
-"""These tests check when a member writes scheduled backups, and which files it keeps."""
+"""When a member writes scheduled backups, and which files it keeps."""
 
 from __future__ import annotations
 

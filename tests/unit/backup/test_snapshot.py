@@ -1,4 +1,4 @@
-"""These tests cover the parsing of the JSON in etcd's v2 snapshots."""
+"""The parsing of the JSON in etcd's v2 snapshots."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check that errors are parsed from the JSON gateway of each etcd version."""
+"""Checks that errors are parsed from the JSON gateway of each etcd version."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ PROBE_RESPONSE = Response(200, {}, b'{"header":{"revision":"1"}}')
 
 
 class FakeClient:
-    """A FakeClient returns the given responses in order."""
+    """Returns the given responses in order."""
 
     endpoints = ("http://etcd",)
 

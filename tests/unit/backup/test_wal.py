@@ -1,4 +1,4 @@
-"""These tests check that etcd's WAL is read to its last complete record, and is verified."""
+"""Checks that etcd's WAL is read to its last complete record, and is verified."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""This package tests how the server's configuration is loaded and validated."""
+"""Tests how the server's configuration is loaded and validated."""

@@ -1,4 +1,4 @@
-"""These tests compare exit statuses, flag names and defaults with the real etcd binary."""
+"""Tests that compare exit statuses, flag names and defaults with the real etcd binary."""
 
 import os
 import re

@@ -1,4 +1,4 @@
-"""These property tests check that any input gives either a Config or a ConfigError."""
+"""Property tests that check that any input gives either a Config or a ConfigError."""
 
 from contextlib import suppress
 from pathlib import Path

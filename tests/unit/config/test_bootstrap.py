@@ -1,4 +1,4 @@
-"""These tests check that a new member must be in its initial cluster (v2 contract 16.3)."""
+"""Checks that a new member must be in its initial cluster (v2 contract 16.3)."""
 
 import pytest
 

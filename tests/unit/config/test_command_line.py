@@ -1,4 +1,4 @@
-"""These tests check that flags follow Go's syntax and etcd's exit statuses (v2 contract 16.1)."""
+"""Checks that flags follow Go's syntax and etcd's exit statuses (v2 contract 16.1)."""
 
 import shlex
 from collections.abc import Sequence

@@ -1,4 +1,4 @@
-"""These tests check that a YAML file acts like flags and overrides them (v2 contract 16.1)."""
+"""Checks that a YAML file acts like flags and overrides them (v2 contract 16.1)."""
 
 import json
 import shlex

@@ -1,4 +1,4 @@
-"""These tests check that environment variables work as in etcd (v2 contract 16.1)."""
+"""Checks that environment variables work as in etcd (v2 contract 16.1)."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""These tests check that member and cluster IDs equal those of etcd 3.4 (v2 contract 3)."""
+"""Checks that member and cluster IDs equal those of etcd 3.4 (v2 contract 3)."""
 
 from vard_http.config import member_id
 from vard_http.config.identity import cluster_id, format_id

@@ -1,4 +1,4 @@
-"""These tests check the settings of etcd 3.5 to 3.7, and the start-up files that use them."""
+"""The settings of etcd 3.5 to 3.7, and the start-up files that use them."""
 
 import shlex
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""These tests check that a security setting takes effect or ends the start."""
+"""Checks that a security setting takes effect or ends the start."""
 
 from pathlib import Path
 

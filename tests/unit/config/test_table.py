@@ -1,4 +1,4 @@
-"""This test checks that the fields of Config match the settings in settings.toml."""
+"""Checks that the fields of Config match the settings in settings.toml."""
 
 from __future__ import annotations
 

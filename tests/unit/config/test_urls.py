@@ -1,4 +1,4 @@
-"""These tests check that URL lists are validated with etcd's messages (v2 contract 13.2, 16.3)."""
+"""Checks that URL lists are validated with etcd's messages (v2 contract 13.2, 16.3)."""
 
 import re
 

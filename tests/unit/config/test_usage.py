@@ -1,4 +1,4 @@
-"""These tests check that the `--help` text is complete and in order."""
+"""Checks that the `--help` text is complete and in order."""
 
 import re
 

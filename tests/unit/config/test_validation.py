@@ -1,4 +1,4 @@
-"""These tests check that inconsistent settings are rejected (v2 contract 16.3)."""
+"""Checks that inconsistent settings are rejected (v2 contract 16.3)."""
 
 import pytest
 

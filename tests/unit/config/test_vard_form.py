@@ -1,4 +1,4 @@
-"""These tests check that vard's command line gives the same Config as etcd's flags."""
+"""Checks that vard's command line gives the same Config as etcd's flags."""
 
 import shlex
 

@@ -1,1 +1,1 @@
-"""These tests cover the parts of `vard-http dev` without starting a cluster."""
+"""The parts of `vard-http dev` without starting a cluster."""

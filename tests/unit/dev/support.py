@@ -1,4 +1,4 @@
-"""This module provides cluster views and port ranges for the tests of `vard-http dev`."""
+"""Provides cluster views and port ranges for the tests of `vard-http dev`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check the command-line arguments of `vard-http dev`."""
+"""The command-line arguments of `vard-http dev`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check the parsing of the commands that are typed into `vard-http dev`."""
+"""The parsing of the commands that are typed into `vard-http dev`."""
 
 from __future__ import annotations
 

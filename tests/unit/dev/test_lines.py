@@ -1,4 +1,4 @@
-"""These tests check how `vard-http dev` formats log lines and the cluster's status."""
+"""How `vard-http dev` formats log lines and the cluster's status."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check the ports, flags and environment that `vard-http dev` gives its members."""
+"""The ports, flags and environment that `vard-http dev` gives its members."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This test checks how `vard-http dev` handles termination signals."""
+"""Checks how `vard-http dev` handles termination signals."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check how `vard-http dev` derives the leader and health from member statuses."""
+"""How `vard-http dev` derives the leader and health from member statuses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check that a connection is made to whichever address of a host works."""
+"""Checks that a connection is made to whichever address of a host works."""
 
 import asyncio
 import socket

@@ -1,1 +1,1 @@
-"""These tests check embedded servers and clusters, and the pytest plugin."""
+"""Tests of embedded servers and clusters, and the pytest plugin."""

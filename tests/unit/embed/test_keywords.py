@@ -1,4 +1,4 @@
-"""These tests check how keyword arguments become settings."""
+"""How keyword arguments become settings."""
 
 from datetime import timedelta
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""These tests check LinkMatrix, which records the links that are cut."""
+"""Tests of LinkMatrix, which records the links that are cut."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check the link proxy on the link n1 -> n2, with a fake member behind it."""
+"""The link proxy on the link n1 -> n2, with a fake member behind it."""
 
 from __future__ import annotations
 

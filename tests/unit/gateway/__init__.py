@@ -1,1 +1,1 @@
-"""These tests cover the v2 API on top of a v3 store."""
+"""The v2 API on top of a v3 store."""

@@ -1,4 +1,4 @@
-"""These tests check how lease IDs and directory keys are encoded in the v3 store."""
+"""How lease IDs and directory keys are encoded in the v3 store."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check that v2 commands on v3 keys behave as they do in a native v2 store."""
+"""Checks that v2 commands on v3 keys behave as they do in a native v2 store."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ PREFIX = b"/legacy"
 
 
 class FakeEtcd:
-    """A FakeEtcd is a v3 store whose writes return the changes that a watch would report."""
+    """A v3 store whose writes return the changes that a watch would report."""
 
     def __init__(self) -> None:
         self.store = V3Store(MemoryRows())

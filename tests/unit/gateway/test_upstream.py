@@ -1,4 +1,4 @@
-"""These tests check that UpstreamWatcher fails over and reloads without missing a change."""
+"""Checks that UpstreamWatcher fails over and reloads without missing a change."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""These tests cover vard_http.gocompat, which parses and formats values as Go does."""
+"""Tests of vard_http.gocompat, which parses and formats values as Go does."""

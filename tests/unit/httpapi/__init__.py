@@ -1,1 +1,1 @@
-"""These tests cover vard_http.httpapi, which routes and serves the clients' HTTP requests."""
+"""Tests of vard_http.httpapi, which routes and serves the clients' HTTP requests."""

@@ -1,1 +1,1 @@
-"""These tests cover the benchmark tools in loadtest/."""
+"""The benchmark tools in loadtest/."""

@@ -1,4 +1,4 @@
-"""These tests cover the options and the output of the port of vard's benchmark."""
+"""The options and the output of the port of vard's benchmark."""
 
 from __future__ import annotations
 

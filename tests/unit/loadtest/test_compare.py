@@ -1,4 +1,4 @@
-"""These tests cover how a comparison orders its steps, handles failures, and resumes."""
+"""How a comparison orders its steps, handles failures, and resumes."""
 
 import shutil
 from dataclasses import replace

@@ -1,4 +1,4 @@
-"""These tests cover reading the totals from Locust's CSV output."""
+"""Tests of reading the totals from Locust's CSV output."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests cover reading CPU time and memory usage from /proc."""
+"""Tests of reading CPU time and memory usage from /proc."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests cover the tables and the chart of a comparison."""
+"""The tables and the chart of a comparison."""
 
 import re
 

@@ -1,4 +1,4 @@
-"""These tests cover finding the reference servers, and starting a cluster of one."""
+"""Tests of finding the reference servers, and starting a cluster of one."""
 
 import pytest
 

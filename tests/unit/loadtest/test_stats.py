@@ -1,4 +1,4 @@
-"""These tests cover the formatting of numbers."""
+"""The formatting of numbers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests cover how the v3 groups prepare their cells and interpret the results."""
+"""How the v3 groups prepare their cells and interpret the results."""
 
 import msgspec
 import pytest

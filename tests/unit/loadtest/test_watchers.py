@@ -1,4 +1,4 @@
-"""These tests run the v2 watchers against a real server, and one that rejects them."""
+"""Tests that run the v2 watchers against a real server, and one that rejects them."""
 
 from __future__ import annotations
 

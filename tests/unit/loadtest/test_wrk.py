@@ -1,4 +1,4 @@
-"""These tests cover parsing wrk's output, and running it on a real server."""
+"""Tests of parsing wrk's output, and running it on a real server."""
 
 from __future__ import annotations
 

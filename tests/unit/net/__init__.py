@@ -1,1 +1,1 @@
-"""These tests cover vard_http.net: HTTP/1, HTTP/2, and the limits on connections and memory."""
+"""Tests of vard_http.net: HTTP/1, HTTP/2, and the limits on connections and memory."""

@@ -1,1 +1,1 @@
-"""These tests cover the protobuf and JSON codecs of the v3 API."""
+"""The protobuf and JSON codecs of the v3 API."""

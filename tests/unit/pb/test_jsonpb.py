@@ -1,4 +1,4 @@
-"""These tests check how unusual JSON gateway requests are parsed or rejected.
+"""How unusual JSON gateway requests are parsed or rejected.
 
 The error texts were recorded from etcd 3.4.23.
 """

@@ -1,4 +1,4 @@
-"""These tests cover the recognition of Kubernetes objects in values."""
+"""The recognition of Kubernetes objects in values."""
 
 import pytest
 from hypothesis import given

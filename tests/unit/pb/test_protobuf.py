@@ -1,4 +1,4 @@
-"""These tests compare our protobuf codec with Google's, using the same message declarations."""
+"""Tests that compare our protobuf codec with Google's, using the same message declarations."""
 
 from __future__ import annotations
 

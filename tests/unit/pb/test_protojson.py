@@ -1,4 +1,4 @@
-"""These tests check how JSON requests are parsed under a claim of etcd 3.6 or later."""
+"""How JSON requests are parsed under a claim of etcd 3.6 or later."""
 
 import pytest
 

@@ -1,1 +1,1 @@
-"""These tests cover vard_http.peer, the transport between members."""
+"""Tests of vard_http.peer, the transport between members."""

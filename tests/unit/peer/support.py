@@ -1,4 +1,4 @@
-"""This module provides a minimal peer, with real sockets on localhost, for transport tests."""
+"""A minimal peer, with real sockets on localhost, for transport tests."""
 
 import asyncio
 
@@ -18,7 +18,7 @@ class Server:
         self.removed: frozenset[int] = frozenset()
         """The listener rejects handshakes from these ids."""
         self.was_removed = asyncio.Event()
-        """This is set when a peer reports that this server was removed."""
+        """Set when a peer reports that this server was removed."""
         self.accepted: list[int] = []
         """The listener has accepted connections from these ids."""
         self.url = ""

@@ -1,4 +1,4 @@
-"""These tests check that peer frames may be split anywhere, and that invalid ones are rejected."""
+"""Checks that peer frames may be split anywhere, and that invalid ones are rejected."""
 
 from __future__ import annotations
 

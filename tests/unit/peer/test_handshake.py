@@ -1,4 +1,4 @@
-"""These tests check the encoding and parsing of the peer handshake."""
+"""The encoding and parsing of the peer handshake."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check where the transport connects, which peers it accepts, and member removal."""
+"""Tests of where the transport connects, which peers it accepts, and member removal."""
 
 import asyncio
 import socket

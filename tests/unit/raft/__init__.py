@@ -1,1 +1,1 @@
-"""These tests drive a single Raft core with hand-built messages."""
+"""Tests that drive a single Raft core with hand-built messages."""

@@ -1,4 +1,4 @@
-"""This module builds Raft cores in a given state and collects the messages that they send."""
+"""Builds Raft cores in a given state and collects the messages that they send."""
 
 from __future__ import annotations
 

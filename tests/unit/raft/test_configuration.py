@@ -1,4 +1,4 @@
-"""These tests check quorums and single-server membership changes (thesis 4.1, 4.2.1)."""
+"""Tests of quorums and single-server membership changes (thesis 4.1, 4.2.1)."""
 
 from __future__ import annotations
 

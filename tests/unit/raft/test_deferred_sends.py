@@ -1,4 +1,4 @@
-"""These tests check that a leader sends to its last quorum first, and to the others in a flush."""
+"""Checks that a leader sends to its last quorum first, and to the others in a flush."""
 
 from __future__ import annotations
 

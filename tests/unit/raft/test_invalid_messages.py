@@ -1,4 +1,4 @@
-"""This test checks that a leader ignores messages that no correct member could send."""
+"""Checks that a leader ignores messages that no correct member could send."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check merging, truncation and compaction of the in-memory log (thesis 3.5, 5.1)."""
+"""Tests of merging, truncation and compaction of the in-memory log (thesis 3.5, 5.1)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check membership changes, leadership transfer and stepping down.
+"""Tests of membership changes, leadership transfer and stepping down.
 
 See thesis chapter 4 and sections 3.10 and 6.2.
 """
@@ -79,7 +79,7 @@ def test_one_change_at_a_time() -> None:
 
 
 def test_no_change_before_an_entry_of_the_own_term_is_committed() -> None:
-    """This prevents the membership bug of 2015, which the next test illustrates."""
+    """Prevents the membership bug of 2015, which the next test illustrates."""
     raft = leader(configuration=Configuration((1, 2, 3, 4)))
     with pytest.raises(ChangeRejected, match="own term"):
         raft.propose_change(Change("remove", 4))

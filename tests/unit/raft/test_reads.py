@@ -1,4 +1,4 @@
-"""These tests check linearizable reads with ReadIndex (thesis 6.4)."""
+"""Tests of linearizable reads with ReadIndex (thesis 6.4)."""
 
 from __future__ import annotations
 

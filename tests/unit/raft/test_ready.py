@@ -1,4 +1,4 @@
-"""These tests check the contents of a Ready, and the recovery from storage."""
+"""The contents of a Ready, and the recovery from storage."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check AppendEntries on followers and leaders, and commitment (thesis 3.5, 3.6.2)."""
+"""Tests of AppendEntries on followers and leaders, and commitment (thesis 3.5, 3.6.2)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check sending, installing and taking snapshots (thesis chapter 5)."""
+"""Tests of sending, installing and taking snapshots (thesis chapter 5)."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""These tests cover vard_http.replica, mostly with real replicas on an in-memory network."""
+"""Tests of vard_http.replica, mostly with real replicas on an in-memory network."""

@@ -1,4 +1,4 @@
-"""These fixtures provide running clusters of one and of three replicas."""
+"""Fixtures that provide running clusters of one and of three replicas."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module runs real replicas in one event loop, with real storage and an in-memory network."""
+"""Runs real replicas in one event loop, with real storage and an in-memory network."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ class FixedTimeoutSettings(ReplicaSettings, frozen=True):
 
 
 class AdjustableClock:
-    """An AdjustableClock runs `ahead` seconds ahead of the real monotonic clock."""
+    """Runs `ahead` seconds ahead of the real monotonic clock."""
 
     ahead = 0.0
 
@@ -70,7 +70,7 @@ class AdjustableClock:
 
 
 class Network:
-    """A Network delivers messages immediately and in order, except to or from members in `cut`."""
+    """Delivers messages immediately and in order, except to or from members in `cut`."""
 
     def __init__(self) -> None:
         self.replicas: dict[int, Replica[Any]] = {}
@@ -91,7 +91,7 @@ class Network:
 
 
 class InMemoryTransport(Transport):
-    """An InMemoryTransport connects one replica to a `Network`."""
+    """Connects one replica to a `Network`."""
 
     def __init__(self, network: Network, me: int) -> None:
         super().__init__(CLUSTER, me)

@@ -1,4 +1,4 @@
-"""These tests check that a replica works with any state machine, here a list of words."""
+"""Checks that a replica works with any state machine, here a list of words."""
 
 from __future__ import annotations
 

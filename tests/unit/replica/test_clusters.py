@@ -1,4 +1,4 @@
-"""These tests check durability, leadership transfer and snapshots, mostly with three replicas."""
+"""Tests of durability, leadership transfer and snapshots, mostly with three replicas."""
 
 from __future__ import annotations
 

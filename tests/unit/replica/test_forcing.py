@@ -1,4 +1,4 @@
-"""These tests check what --force-new-cluster writes to a data directory."""
+"""What --force-new-cluster writes to a data directory."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check the histograms and rates of a replica's metrics."""
+"""The histograms and rates of a replica's metrics."""
 
 import pytest
 

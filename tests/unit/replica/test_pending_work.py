@@ -1,4 +1,4 @@
-"""These tests check that storage maintenance follows from the stored state, without new writes."""
+"""Checks that storage maintenance follows from the stored state, without new writes."""
 
 import asyncio
 import math

@@ -1,4 +1,4 @@
-"""These tests check the counts and latencies that members record for AppendEntries messages."""
+"""The counts and latencies that members record for AppendEntries messages."""
 
 from __future__ import annotations
 

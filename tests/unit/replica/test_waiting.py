@@ -1,4 +1,4 @@
-"""These tests check how pending proposals and reads are batched and time out (v2 contract 11)."""
+"""How pending proposals and reads are batched and time out (v2 contract 11)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module provides a minimal state machine, for tests that need no key-value store."""
+"""A minimal state machine, for tests that need no key-value store."""
 
 from collections.abc import Iterable, Iterator
 
@@ -7,7 +7,7 @@ from vard_http.statemachine import UNFINISHED, Cluster, Member
 
 
 class Words:
-    """Words is a minimal `statemachine.Machine`. A word's outcome is its position in the list."""
+    """A minimal `statemachine.Machine`. A word's outcome is its position in the list."""
 
     stored_bytes = snapshot_bytes = own_snapshot_bytes = 0
 

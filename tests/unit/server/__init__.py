@@ -1,1 +1,1 @@
-"""These tests cover the process-level parts of a member and a proxy."""
+"""The process-level parts of a member and a proxy."""

@@ -1,4 +1,4 @@
-"""This test checks that a server hides its growing key index from the garbage collector."""
+"""Checks that a server hides its growing key index from the garbage collector."""
 
 import asyncio
 import gc

@@ -1,4 +1,4 @@
-"""These tests check the notifications and watchdog pings that a process sends to systemd."""
+"""The notifications and watchdog pings that a process sends to systemd."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check that stalls of the event loop are measured and attributed to a line."""
+"""Checks that stalls of the event loop are measured and attributed to a line."""
 
 from __future__ import annotations
 

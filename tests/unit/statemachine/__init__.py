@@ -1,1 +1,1 @@
-"""These tests cover vard_http.statemachine, without Raft or a network."""
+"""Tests of vard_http.statemachine, without Raft or a network."""

@@ -1,4 +1,4 @@
-"""This module provides an applier from an imaginary future version, for tests of upgrades."""
+"""An applier from an imaginary future version, for tests of upgrades."""
 
 from __future__ import annotations
 

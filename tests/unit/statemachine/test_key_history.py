@@ -1,4 +1,4 @@
-"""These tests check how the history of v2 keys is recorded, replicated and purged."""
+"""How the history of v2 keys is recorded, replicated and purged."""
 
 from __future__ import annotations
 

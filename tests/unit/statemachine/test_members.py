@@ -1,4 +1,4 @@
-"""These tests check how members are stored, and which v2 indexes that uses (v2 contract 3)."""
+"""How members are stored, and which v2 indexes that uses (v2 contract 3)."""
 
 from __future__ import annotations
 

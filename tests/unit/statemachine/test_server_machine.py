@@ -1,4 +1,4 @@
-"""These tests check ServerMachine's command routing, mixed versions and snapshots."""
+"""Tests of ServerMachine's command routing, mixed versions and snapshots."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check vard requests on the v2 store (VarD.v), and the cache of outputs (Raft.v)."""
+"""Tests of vard requests on the v2 store (VarD.v), and the cache of outputs (Raft.v)."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ REQUESTS = st.builds(
     st.sampled_from((b"", b"x", b"y", b"-")),
     st.none() | st.sampled_from((b"x", b"y")),
 )
-"""This generates requests of two vard clients, with occasional repeats of a request number."""
+"""Generates requests of two vard clients, with occasional repeats of a request number."""
 
 
 def execute(

@@ -1,1 +1,1 @@
-"""These tests cover the SQLite storage in vard_http/storage."""
+"""The SQLite storage in vard_http/storage."""

@@ -1,4 +1,4 @@
-"""This module builds sample entries, snapshots, rows and schemas for the storage tests."""
+"""Builds sample entries, snapshots, rows and schemas for the storage tests."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These fixtures provide an empty Storage and an empty Database."""
+"""Fixtures that provide an empty Storage and an empty Database."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module makes the commits of a real database fail as if the disk were full."""
+"""Makes the commits of a real database fail as if the disk were full."""
 
 import sqlite3
 

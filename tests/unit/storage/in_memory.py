@@ -1,4 +1,4 @@
-"""This module puts the v3 store's real tables into an in-memory database that can be copied.
+"""Puts the v3 store's real tables into an in-memory database that can be copied.
 
 Crash tests and the simulation restart from such copies.
 """

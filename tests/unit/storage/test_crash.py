@@ -1,4 +1,4 @@
-"""These tests check what survives a killed process, a failing disk and a full disk."""
+"""What survives a killed process, a failing disk and a full disk."""
 
 from __future__ import annotations
 

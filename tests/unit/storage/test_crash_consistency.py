@@ -1,4 +1,4 @@
-"""These tests check that the log can be replayed onto the v3 store after any SQLite transaction.
+"""Checks that the log can be replayed onto the v3 store after any SQLite transaction.
 
 Random writes and compactions run on the real storage, with slices of a few rows. After every
 transaction a copy of the database is opened, its log is replayed, and the result is compared with a

@@ -1,4 +1,4 @@
-"""These tests truncate the database's files and flip bits in them.
+"""Tests that truncate the database's files and flip bits in them.
 
 Each damaged directory must be rejected with a StorageError or read back correctly.
 """

@@ -1,4 +1,4 @@
-"""These tests check the SQLite connection's settings, checkpoints and shrinking."""
+"""The SQLite connection's settings, checkpoints and shrinking."""
 
 from __future__ import annotations
 

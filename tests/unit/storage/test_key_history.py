@@ -1,4 +1,4 @@
-"""These tests check the key history's limits, its crash recovery, purges, and its SQL form."""
+"""The key history's limits, its crash recovery, purges, and its SQL form."""
 
 from __future__ import annotations
 

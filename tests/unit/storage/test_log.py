@@ -1,4 +1,4 @@
-"""These tests append, truncate, compact and read back the Raft log and the hard state."""
+"""Tests that append, truncate, compact and read back the Raft log and the hard state."""
 
 from __future__ import annotations
 

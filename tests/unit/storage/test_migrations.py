@@ -1,4 +1,4 @@
-"""These tests check that older schema versions are migrated and newer ones are rejected."""
+"""Checks that older schema versions are migrated and newer ones are rejected."""
 
 from __future__ import annotations
 

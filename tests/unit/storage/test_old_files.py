@@ -1,4 +1,4 @@
-"""These tests check that a database of an earlier version is converted and migrated in place."""
+"""Checks that a database of an earlier version is converted and migrated in place."""
 
 import errno
 import random

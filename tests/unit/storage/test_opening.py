@@ -1,4 +1,4 @@
-"""These tests check which directories `open_storage` rejects, and that it leaves them intact."""
+"""Which directories `open_storage` rejects, and that it leaves them intact."""
 
 from __future__ import annotations
 

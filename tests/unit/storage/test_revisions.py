@@ -1,4 +1,4 @@
-"""These tests check that v3 rows read the same whether they are written, pending or cached."""
+"""Checks that v3 rows read the same whether they are written, pending or cached."""
 
 from __future__ import annotations
 

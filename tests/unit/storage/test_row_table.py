@@ -1,4 +1,4 @@
-"""These tests check that v3 rows stored in batches can be read, dropped and truncated singly."""
+"""Checks that v3 rows stored in batches can be read, dropped and truncated singly."""
 
 from __future__ import annotations
 

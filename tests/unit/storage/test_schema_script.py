@@ -1,4 +1,4 @@
-"""These tests check that schema.sql gives the same database as the migrations."""
+"""Checks that schema.sql gives the same database as the migrations."""
 
 import sqlite3
 from contextlib import closing

@@ -1,4 +1,4 @@
-"""These tests create, read, receive, install and release Raft snapshots."""
+"""Tests that create, read, receive, install and release Raft snapshots."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check that the log and the v3 rows share each large value."""
+"""Checks that the log and the v3 rows share each large value."""
 
 import random
 from contextlib import closing

@@ -1,1 +1,1 @@
-"""These tests cover the v2 HTTP API: request parsing, passwords and authorization."""
+"""The v2 HTTP API: request parsing, passwords and authorization."""

@@ -1,1 +1,1 @@
-"""These are the unit tests of the v3 API."""
+"""The unit tests of the v3 API."""

@@ -1,4 +1,4 @@
-"""This module creates replicas whose v3 rows are in real storage, and proposes requests to them."""
+"""Creates replicas whose v3 rows are in real storage, and proposes requests to them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module provides a fake member and an in-memory gRPC client for tests of the v3 API."""
+"""A fake member and an in-memory gRPC client for tests of the v3 API."""
 
 import asyncio
 import contextlib

@@ -1,4 +1,4 @@
-"""These tests post to a scripted peer, which sends the given bytes as its responses."""
+"""Tests that post to a scripted peer, which sends the given bytes as its responses."""
 
 import asyncio
 import contextlib

@@ -1,4 +1,4 @@
-"""This module provides a vard client that drives a Session without a socket."""
+"""A vard client that drives a Session without a socket."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ def framed(*texts: bytes) -> bytes:
 
 
 class FakeVardClient:
-    """A FakeVardClient connects to a server and, unless `name` is None, sends its client ID."""
+    """Connects to a server and, unless `name` is None, sends its client ID."""
 
     def __init__(self, server: VardServer, name: bytes | None = ALICE) -> None:
         self.transport = FakeTransport()

@@ -1,4 +1,4 @@
-"""These tests check that frames, requests and responses match vard's own client and server."""
+"""Checks that frames, requests and responses match vard's own client and server."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests execute the examples in docs/internals/vard-protocol.md."""
+"""Tests that execute the examples in docs/internals/vard-protocol.md."""
 
 from __future__ import annotations
 

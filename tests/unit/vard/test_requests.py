@@ -1,4 +1,4 @@
-"""These tests check the outcome of vard requests across leader changes, auth and quota."""
+"""The outcome of vard requests across leader changes, auth and quota."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def submit(requests: RequestProposer, request: Request) -> asyncio.Future[bytes 
 
 
 class Trio:
-    """A Trio is an in-process cluster of three members, each with its RequestProposer."""
+    """An in-process cluster of three members, each with its RequestProposer."""
 
     def __init__(self, directory: Path, *, timeout: float = TIMEOUT_SECONDS) -> None:
         self.network = Network()

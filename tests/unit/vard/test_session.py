@@ -1,4 +1,4 @@
-"""These tests check one vard connection: ordering, timeouts, backpressure and limits."""
+"""Tests of one vard connection: ordering, timeouts, backpressure and limits."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests cover the sampling of requests, the bounds of the tables, and the slow log."""
+"""The sampling of requests, the bounds of the tables, and the slow log."""
 
 import pytest
 

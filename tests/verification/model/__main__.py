@@ -1,4 +1,4 @@
-"""This command runs the model checker: python -m tests.verification.model --scope NAME --wide."""
+"""Runs the model checker: python -m tests.verification.model --scope NAME --wide."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module converts servers and messages to a hashable canonical form, with renamed servers.
+"""Converts servers and messages to a hashable canonical form, with renamed servers.
 
 Two states with equal forms behave identically. Clocks are therefore left out: a core only compares
 times with each other, and the search fires timers at any moment by moving a clock a few
@@ -33,7 +33,7 @@ from vard_http.raft.read_queue import ReadQueue
 from vard_http.raft.state import NEVER, State
 
 Names = tuple[int, ...]
-"""This maps each server's old ID to its new one. NOBODY maps to itself."""
+"""Maps each server's old ID to its new one. NOBODY maps to itself."""
 
 Form = Any
 """A form consists of nested tuples of numbers, bytes and None."""

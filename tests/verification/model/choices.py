@@ -1,4 +1,4 @@
-"""This module enumerates the events that can happen next in a world, within a scope's bounds."""
+"""Enumerates the events that can happen next in a world, within a scope's bounds."""
 
 from __future__ import annotations
 

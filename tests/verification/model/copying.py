@@ -1,4 +1,4 @@
-"""This module copies a Raft core, so that each branch of the search has its own."""
+"""Copies a Raft core, so that each branch of the search has its own."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module formats a failing search path as readable text."""
+"""Formats a failing search path as readable text."""
 
 from __future__ import annotations
 

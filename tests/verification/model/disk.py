@@ -1,4 +1,4 @@
-"""This module models a server's durable state for the model checker."""
+"""Models a server's durable state for the model checker."""
 
 from __future__ import annotations
 

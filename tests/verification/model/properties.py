@@ -1,4 +1,4 @@
-"""This module defines the invariants of every state, named as in Verdi and the simulation.
+"""The invariants of every state, named as in Verdi and the simulation.
 
 Invariants of one server are checked within its step. Those of the cluster are checked from the
 observations that a step reports, and between pairs of logs.

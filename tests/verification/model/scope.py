@@ -1,4 +1,4 @@
-"""This module defines a scope: the bounds and the initial state of one search."""
+"""A scope: the bounds and the initial state of one search."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module lists the model checker's scopes, with the bounds that the tests use."""
+"""Lists the model checker's scopes, with the bounds that the tests use."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module drives a modelled cluster step by step, to set up a search or replay its result."""
+"""Drives a modelled cluster step by step, to set up a search or replay its result."""
 
 from __future__ import annotations
 

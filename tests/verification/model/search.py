@@ -1,4 +1,4 @@
-"""This module searches the cluster states of a scope breadth-first, for a shortest counterexample.
+"""Searches the cluster states of a scope breadth-first, for a shortest counterexample.
 
 A scope sets the initial state and the bounds of a search, and a `World` is one cluster state.
 """

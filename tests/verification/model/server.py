@@ -1,4 +1,4 @@
-"""This module executes one event on one modelled server: a core, its disk and its state machine.
+"""Executes one event on one modelled server: a core, its disk and its state machine.
 
 A step depends only on the server and the event, so the search executes each such step once and
 caches its `Outcome`.

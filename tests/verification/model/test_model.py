@@ -1,4 +1,4 @@
-"""These tests run the model checker on every scope, and check the search itself."""
+"""Tests that run the model checker on every scope, and check the search itself."""
 
 from __future__ import annotations
 

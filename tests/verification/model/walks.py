@@ -1,4 +1,4 @@
-"""This module checks Verdi's theorems along random walks through a scope.
+"""Checks Verdi's theorems along random walks through a scope.
 
 The exhaustive search cannot check them: their ghost variables record the whole past, so states with
 different pasts would never be equal. A walk has only one past.

@@ -1,4 +1,4 @@
-"""This module represents cluster states ("worlds") compactly and computes their successors.
+"""Represents cluster states ("worlds") compactly and computes their successors.
 
 Servers and packets are interned, so a world is a few small numbers and worlds share their equal
 parts. Server steps are cached by (server, event).

@@ -1,4 +1,4 @@
-"""This command runs mutants against all their checks and prints a table of the results.
+"""Runs mutants against all their checks and prints a table of the results.
 
 python -m tests.verification.mutation [NAME ...]
 """

@@ -1,4 +1,4 @@
-"""This module provides shorthands for the mutant tables."""
+"""Provides shorthands for the mutant tables."""
 
 from __future__ import annotations
 

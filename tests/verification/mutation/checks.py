@@ -1,4 +1,4 @@
-"""This module defines the checks that can catch a mutant. Each returns a Catch, or None."""
+"""The checks that can catch a mutant. Each returns a Catch, or None."""
 
 from __future__ import annotations
 

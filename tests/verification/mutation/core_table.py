@@ -1,4 +1,4 @@
-"""This module lists the mutants of the Raft core. Each mutant's fastest check comes first."""
+"""Lists the mutants of the Raft core. Each mutant's fastest check comes first."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module lists the mutants of the storage, the replica, the v2 store and the lessor.
+"""Lists the mutants of the storage, the replica, the v2 store and the lessor.
 
 A mutant is a deliberate bug. `caught(bug, *checks)` names the checks that must detect it, the
 fastest first: `unit` runs a unit test, `nodes` and `lease_faults` simulate whole members and name

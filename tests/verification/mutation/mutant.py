@@ -1,4 +1,4 @@
-"""This module defines a mutant: a deliberate bug and the checks that must catch it."""
+"""A mutant: a deliberate bug and the checks that must catch it."""
 
 from __future__ import annotations
 

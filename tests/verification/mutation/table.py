@@ -1,4 +1,4 @@
-"""This module combines the mutant tables."""
+"""Combines the mutant tables."""
 
 from tests.verification.mutation.core_table import CORE_MUTANTS
 from tests.verification.mutation.member_table import MEMBER_MUTANTS

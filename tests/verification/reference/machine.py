@@ -1,4 +1,4 @@
-"""This module ports vard's key-value state machine (uwplse/verdi, theories/Systems/VarD.v)."""
+"""Ports vard's key-value state machine (uwplse/verdi, theories/Systems/VarD.v)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module ports Verdi Raft's handlers literally.
+"""Ports Verdi Raft's handlers literally.
 
 The source is theories/Raft/Raft.v in uwplse/verdi-raft, commit a3375e8. Each function has the name
 of its original in snake case: `handleAppendEntries` is `handle_append_entries`. As in the original,

@@ -1,4 +1,4 @@
-"""This module replays a recorded run on the reference port and reports the first difference."""
+"""Replays a recorded run on the reference port and reports the first difference."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module loads recorded runs of Verdi's handlers and converts to and from their JSON.
+"""Loads recorded runs of Verdi's handlers and converts to and from their JSON.
 
 data/verdi-traces/README.md describes the format.
 """

@@ -1,4 +1,4 @@
-"""This module converts a replayed run into the Views and the history that the theorems check."""
+"""Converts a replayed run into the Views and the history that the theorems check."""
 
 from __future__ import annotations
 

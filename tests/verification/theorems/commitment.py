@@ -1,4 +1,4 @@
-"""This module states Verdi's theorems about committed and applied entries."""
+"""States Verdi's theorems about committed and applied entries."""
 
 from __future__ import annotations
 

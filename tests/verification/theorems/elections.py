@@ -1,4 +1,4 @@
-"""This module states Verdi's theorems about votes and leaders."""
+"""States Verdi's theorems about votes and leaders."""
 
 from __future__ import annotations
 

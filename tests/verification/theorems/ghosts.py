@@ -1,4 +1,4 @@
-"""This module maintains the ghost variables, like `update_elections_data_*` in Verdi.
+"""Maintains the ghost variables, like `update_elections_data_*` in Verdi.
 
 In RaftRefinementInterface.v, each handler updates them. Here they are derived from the difference
 between two Views, so the code under test needs no instrumentation. They are exact if a View is

@@ -1,4 +1,4 @@
-"""This module states Verdi's theorems about the history of client requests and responses."""
+"""States Verdi's theorems about the history of client requests and responses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module checks the theorems incrementally, which is fast enough for long runs.
+"""Checks the theorems incrementally, which is fast enough for long runs.
 
 The definitions over a View compare everything with everything. `Checker` receives what changed and
 checks that alone, in time that depends on the change: a run of n steps costs n, not n times the

@@ -1,4 +1,4 @@
-"""This module states Verdi's theorems about logs and entries in flight.
+"""States Verdi's theorems about logs and entries in flight.
 
 An AppendEntries is treated as a piece of a log that starts after (`prev_index`, `prev_term`). Only
 the position of a log's start is known, so nothing before it is compared.

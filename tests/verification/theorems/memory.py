@@ -1,4 +1,4 @@
-"""This module holds the incremental checker's records of elections, logs and commits."""
+"""The incremental checker's records of elections, logs and commits."""
 
 from __future__ import annotations
 

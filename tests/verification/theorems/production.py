@@ -1,4 +1,4 @@
-"""This module states theorems about features that Raft.v lacks.
+"""States theorems about features that Raft.v lacks.
 
 These are snapshots, membership changes, learners and asynchronous writes. "Thesis" refers to
 Ongaro's dissertation (2014).

@@ -1,4 +1,4 @@
-"""This module collects all theorems that are checked on a single View."""
+"""Collects all theorems that are checked on a single View."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module states the theorems about two consecutive Views.
+"""States the theorems about two consecutive Views.
 
 Within one incarnation, a server's state in memory never goes backward. Across a crash, its durable
 state never does.

@@ -1,4 +1,4 @@
-"""This module defines how a theorem is declared and checked."""
+"""Defines how a theorem is declared and checked."""
 
 from __future__ import annotations
 

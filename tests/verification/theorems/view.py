@@ -1,4 +1,4 @@
-"""This module defines `View`, the state of all servers and messages that the theorems check.
+"""`View`, the state of all servers and messages that the theorems check.
 
 Verdi calls this a `network`. The trace replay, the simulator and the model checker each build
 Views, so the theorems are independent of the implementation. All types here are immutable and

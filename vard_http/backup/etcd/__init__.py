@@ -1,4 +1,4 @@
-"""This package reads the data directories and snapshots of etcd 2.x to 3.7, without changing them.
+"""Reads the data directories and snapshots of etcd 2.x to 3.7, without changing them.
 
 directory.py is the entry point. It combines the v2 snapshot (snapshot.py), the v3 database
 (database.py, bbolt.py) and the write-ahead log (wal.py, requests.py).

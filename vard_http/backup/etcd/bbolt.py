@@ -23,11 +23,11 @@ _MAX_DEPTH: Final = 32
 """A deeper tree means that the pages of a damaged file form a cycle."""
 
 _PAGE_SIZES: Final = tuple(PAGE_BYTES << shift for shift in range(5))
-"""These are the page sizes of the platforms that etcd runs on."""
+"""The page sizes of the platforms that etcd runs on."""
 
 
 class DatabaseReader:
-    """A DatabaseReader reads an untrusted bbolt file, and validates every offset and size in it."""
+    """Reads an untrusted bbolt file, and validates every offset and size in it."""
 
     def __init__(self, file: BinaryIO, name: str) -> None:
         """Raises TransferError if `file` is not a database. Error messages call the file `name`."""

@@ -1,4 +1,4 @@
-"""This module loads etcd's v3 database (keys, leases, accounts and alarms) into an MVCC store."""
+"""Loads etcd's v3 database (keys, leases, accounts and alarms) into an MVCC store."""
 
 from collections.abc import Iterator, Mapping
 from itertools import count, islice

@@ -1,4 +1,4 @@
-"""This module reads a stopped etcd's data directory, or a file from `etcdctl snapshot save`.
+"""Reads a stopped etcd's data directory, or a file from `etcdctl snapshot save`.
 
 It recovers the state as etcd would at startup: it loads the newest v2 snapshot and the v3 database,
 then replays the write-ahead log.
@@ -33,7 +33,7 @@ from vard_http.statemachine.v2.auth_store import ROLES_PATH, USERS_PATH
 from vard_http.storage import Identity, open_storage
 
 _READ_LOCK: Final = struct.pack("hhqqi0q", fcntl.F_RDLCK, os.SEEK_SET, 0, 0, 0)
-"""This is a `struct flock` that requests a read lock on the whole file."""
+"""A `struct flock` that requests a read lock on the whole file."""
 
 _PAGE_BYTES: Final = 4096
 

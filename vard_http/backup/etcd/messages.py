@@ -1,4 +1,4 @@
-"""This module declares the protobuf messages in etcd's files, with the fields that an import needs.
+"""The protobuf messages in etcd's files, with the fields that an import needs.
 
 (Source: etcd, wal/walpb/record.proto, snap/snappb/snap.proto, raft/raftpb/raft.proto,
 etcdserver/etcdserverpb/etcdserver.proto and raft_internal.proto, membershippb/membership.proto.)
@@ -30,7 +30,7 @@ class WalMetadata(Message):
 
 
 class Position(msgspec.Struct, frozen=True, order=True):
-    """A Position identifies an entry of etcd's log."""
+    """Identifies an entry of etcd's log."""
 
     index: int
     term: int

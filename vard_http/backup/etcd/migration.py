@@ -1,4 +1,4 @@
-"""This module reads the JSON that etcd 0.4 serves at /v2/migration/snapshot.
+"""Reads the JSON that etcd 0.4 serves at /v2/migration/snapshot.
 
 It has the format of a v2 snapshot, except that the keys are directly below the root.
 """
@@ -17,7 +17,7 @@ _NANOSECONDS_PER_SECOND: Final = 1_000_000_000
 
 
 class MigratedKey(NamedTuple):
-    """A MigratedKey is a key of etcd 0.4. `ttl` is its remaining seconds, or None without a TTL."""
+    """A key of etcd 0.4. `ttl` is its remaining seconds, or None without a TTL."""
 
     path: str
     value: str

@@ -1,4 +1,4 @@
-"""This module replays the entries of etcd's Raft log by translating them into our own commands.
+"""Replays the entries of etcd's Raft log by translating them into our own commands.
 
 A normal entry holds a Request if it was written by etcd 2.x, or by 3.x for the v2 API. Otherwise it
 holds an InternalRaftRequest, which may wrap a Request. (Source: etcd, etcdserver/server.go:

@@ -1,4 +1,4 @@
-"""This module reads the v2 store from etcd's snapshot files, `member/snap/<term>-<index>.snap`.
+"""Reads the v2 store from etcd's snapshot files, `member/snap/<term>-<index>.snap`.
 
 A file is a snappb.Snapshot, which holds a raftpb.Snapshot and its CRC-32C. The data of that
 snapshot is the v2 store as JSON. (Source: etcd, snap/snapshotter.go, store/store.go: Save and
@@ -45,7 +45,7 @@ class _Node(msgspec.Struct, rename="pascal"):
 
 
 class _EventNode(msgspec.Struct, rename="camel"):
-    """An _EventNode is a node as it appears in an event."""
+    """A node as it appears in an event."""
 
     key: str = "/"
     value: str | None = None
@@ -64,7 +64,7 @@ class _Event(msgspec.Struct, rename="camel"):
 
 
 class _Queue(msgspec.Struct, rename="pascal"):
-    """A _Queue is a ring buffer that holds `size` events, starting at `front`."""
+    """A ring buffer that holds `size` events, starting at `front`."""
 
     events: list[_Event | None]
     size: int

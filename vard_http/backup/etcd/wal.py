@@ -1,4 +1,4 @@
-"""This module reads etcd's write-ahead log, `member/wal/<sequence>-<index>.wal`.
+"""Reads etcd's write-ahead log, `member/wal/<sequence>-<index>.wal`.
 
 A file is a sequence of frames: an 8-byte little-endian length field, a walpb.Record, and padding.
 The lower 56 bits of the field are the record's size. If its top bit is set, the lowest three bits
@@ -34,7 +34,7 @@ _MAX_TORN_RECORD_BYTES: Final = 1 << 26
 
 
 class Wal(msgspec.Struct, frozen=True):
-    """A Wal holds the content of the log files, in the order in which it was written.
+    """Holds the content of the log files, in the order in which it was written.
 
     `entries` may repeat an index, in which case the later entry replaces all from that index on.
     """

@@ -1,4 +1,4 @@
-"""This module only re-exports the names that it had in earlier releases.
+"""Names of earlier releases.
 
 The code is now in authorization.py, base.py and tls.py.
 """

@@ -1,4 +1,4 @@
-"""This module implements `client.keep`, which refreshes a key's TTL in the background."""
+"""`client.keep`, which refreshes a key's TTL in the background."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ class KeepAlive(Blocking, BaseKeepAlive):
 
 
 class AsyncKeepAlive(Asynchronous, BaseKeepAlive):
-    """An AsyncKeepAlive is a `KeepAlive` for `async with`, whose methods are awaited."""
+    """A `KeepAlive` for `async with`, whose methods are awaited."""
 
 
 def _to_str(data: Data) -> str:

@@ -1,4 +1,4 @@
-"""This module implements locks and elections for both APIs, on the queue of queueing.py."""
+"""Implements locks and elections for both APIs, on the queue of queueing.py."""
 
 from __future__ import annotations
 
@@ -191,7 +191,7 @@ class Lock(Blocking, BaseLock):
 
 
 class AsyncLock(Asynchronous, BaseLock):
-    """An AsyncLock is a `Lock` for `async with`, whose methods are awaited."""
+    """A `Lock` for `async with`, whose methods are awaited."""
 
     lost: asyncio.Event
 
@@ -201,7 +201,7 @@ class Election(BaseElection, Lock):
 
 
 class AsyncElection(BaseElection, AsyncLock):
-    """An AsyncElection is an `Election` for `async with`, whose methods are awaited."""
+    """An `Election` for `async with`, whose methods are awaited."""
 
 
 # Earlier releases used these names, and programs may still import them.

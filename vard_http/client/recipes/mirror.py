@@ -1,4 +1,4 @@
-"""This module implements `client.mirror`, a local copy of a directory that a watch updates."""
+"""`client.mirror`, a local copy of a directory that a watch updates."""
 
 from __future__ import annotations
 
@@ -89,4 +89,4 @@ class Mirror(Blocking, BaseMirror):
 
 
 class AsyncMirror(Asynchronous, BaseMirror):
-    """An AsyncMirror is a `Mirror` for `async with`, whose `wait` is awaited."""
+    """A `Mirror` for `async with`, whose `wait` is awaited."""

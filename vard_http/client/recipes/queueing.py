@@ -1,4 +1,4 @@
-"""This module implements the queue of keys on which locks and elections are built.
+"""The queue of keys on which locks and elections are built.
 
 Each contender writes its own key into the lock's directory. The key with the lowest `createdIndex`
 holds the lock, and every other contender watches only the key before its own. All keys have a TTL
@@ -57,7 +57,7 @@ class Leader:
 
 @dataclass(frozen=True, slots=True)
 class Queue:
-    """A Queue consists of the keys that begin with `prefix`; `space` is the API to reach them.
+    """Consists of the keys that begin with `prefix`; `space` is the API to reach them.
 
     This client's own keys begin with `entry_prefix`, if that is given.
     """
@@ -241,7 +241,7 @@ class QueueEntry:
 
 @dataclass
 class LeaderObserver:
-    """A LeaderObserver reports the successive leaders of an election."""
+    """Reports the successive leaders of an election."""
 
     queue: Queue
     _index: int | None = None

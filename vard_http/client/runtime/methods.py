@@ -1,4 +1,4 @@
-"""This module builds methods that block on a blocking object and are awaited on an async one.
+"""Builds methods that block on a blocking object and are awaited on an async one.
 
 Each decorator wraps one kind of implementation: a coroutine, a function that returns a `Call`, an
 `Operation`, or a pair of classes. Type checkers and `help()` see the right signature in both cases.
@@ -24,7 +24,7 @@ A = TypeVar("A")
 
 
 class DualMethod(Generic[P, T, A]):
-    """A DualMethod returns T when it is called on a blocking object, and A on an async one."""
+    """Returns T when it is called on a blocking object, and A on an async one."""
 
     @renamed_keywords(stated="wrapped")
     def __init__(self, method: Callable[..., Any], wrapped: Any, result: str = "") -> None:

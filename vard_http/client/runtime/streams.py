@@ -1,4 +1,4 @@
-"""This module defines `Watch` and `AsyncWatch`, the iterators over events.
+"""`Watch` and `AsyncWatch`, the iterators over events.
 
 They wrap any `EventSource`: a watcher of keys, an observer of an election, or a streamed body.
 """
@@ -22,7 +22,7 @@ Item_co = TypeVar("Item_co", covariant=True)
 
 
 class EventSource(Protocol[Item_co]):
-    """An EventSource produces items one at a time, each by an `Operation`."""
+    """Produces items one at a time, each by an `Operation`."""
 
     def start(self) -> Operation[None]:
         """Prepares the source. It is called once, before `next`."""
@@ -32,7 +32,7 @@ class EventSource(Protocol[Item_co]):
 
 
 class Stream(ClientResource, Generic[Item]):
-    """A Stream yields items until it is closed. Only one task or thread at a time may iterate."""
+    """Yields items until it is closed. Only one task or thread at a time may iterate."""
 
     @renamed_keywords(told="source")
     def __init__(self, source: EventSource[Item], connections: Connections) -> None:
@@ -89,7 +89,7 @@ class Stream(ClientResource, Generic[Item]):
 
 
 class Watch(Blocking, Stream[Item], Iterator[Item]):
-    """A Watch is an iterator that blocks until the next item. Any thread may `close` it."""
+    """An iterator that blocks until the next item. Any thread may `close` it."""
 
     @renamed_keywords(told="source")
     def __init__(self, source: EventSource[Item], connections: Connections) -> None:
@@ -104,7 +104,7 @@ class Watch(Blocking, Stream[Item], Iterator[Item]):
 
 
 class AsyncWatch(Asynchronous, Stream[Item], AsyncIterator[Item]):
-    """An AsyncWatch is an async iterator. It starts at `async with`, or else when first awaited."""
+    """An async iterator. It starts at `async with`, or else when first awaited."""
 
     async def __anext__(self) -> Item:
         return await self._next()

@@ -1,4 +1,4 @@
-"""This module lets one asyncio implementation serve both the blocking and the async API.
+"""Lets one asyncio implementation serve both the blocking and the async API.
 
 Clients, locks, watches and transactions are written once, as coroutines on a `ClientResource`. The
 mixin `Asynchronous` hands those coroutines to the caller. The mixin `Blocking` runs them on an
@@ -79,7 +79,7 @@ def wait_for(coroutine: Coroutine[Any, Any, T]) -> T:
 
 
 class ClientResource:
-    """A ClientResource uses a client's connections and can be the subject of a `with` block."""
+    """Uses a client's connections and can be the subject of a `with` block."""
 
     def __init__(self, client: ClientResource) -> None:
         self._connections: Connections = client._connections

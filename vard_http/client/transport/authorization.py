@@ -1,4 +1,4 @@
-"""This module builds the Authorization header for HTTP Basic authentication, which v2 uses."""
+"""Builds the Authorization header for HTTP Basic authentication, which v2 uses."""
 
 import base64
 

@@ -1,4 +1,4 @@
-"""This module is a small HTTP/1.1 client on asyncio, with a connection pool and streamed bodies.
+"""A small HTTP/1.1 client on asyncio, with a connection pool and streamed bodies.
 
 It exists because the standard library has no HTTP client for asyncio, and importing aiohttp takes
 longer than most runs of `vardctl` do.
@@ -44,7 +44,7 @@ _CONNECTION_ERRORS = (OSError, EOFError, ValueError, asyncio.LimitOverrunError)
 
 
 class _Connection(asyncio.StreamReader):
-    """A _Connection is a stream reader that notices data arriving while it is in the pool."""
+    """A stream reader that notices data arriving while it is in the pool."""
 
     endpoint: str
     writer: asyncio.StreamWriter
@@ -152,7 +152,7 @@ class IncomingResponse:
 
 @dataclass(eq=False, repr=False)
 class Connections:
-    """Connections is a client's connection pool. Its sockets belong to the running event loop."""
+    """A client's connection pool. Its sockets belong to the running event loop."""
 
     context: ssl.SSLContext | None
     authorization: str | None
@@ -279,7 +279,7 @@ class Connections:
 
 
 class Executor:
-    """An Executor performs the I/O for the steps of one operation at a time (see exchange.py)."""
+    """Performs the I/O for the steps of one operation at a time (see exchange.py)."""
 
     def __init__(self, connections: Connections) -> None:
         self._connections = connections

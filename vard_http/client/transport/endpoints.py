@@ -1,4 +1,4 @@
-"""This module tracks the client URLs of the members and the order in which to try them."""
+"""Tracks the client URLs of the members and the order in which to try them."""
 
 from collections.abc import Sequence
 from urllib.parse import urlsplit
@@ -10,7 +10,7 @@ DEFAULT_TLS_ENDPOINT = "https://127.0.0.1:2379"
 
 
 class Endpoints:
-    """Endpoints holds the client URLs of members. The one that responded last is tried first.
+    """Holds the client URLs of members. The one that responded last is tried first.
 
     `host:port` stands for an https URL if `tls` is true, and otherwise for an http URL. Anything
     else that is not `http(s)://host[:port]` raises ValueError.

@@ -1,4 +1,4 @@
-"""This module decides which endpoint a call tries next, and when a retry would be unsafe.
+"""Decides which endpoint a call tries next, and when a retry would be unsafe.
 
 It does no I/O. An operation is a generator that yields steps (`Attempt`, `Listen`, `Pause`), is
 sent the outcome of each, and returns its result. The `Executor` in connections.py performs the
@@ -23,7 +23,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class Attempt:
-    """An Attempt is the step that sends `request` to `endpoint`.
+    """The step that sends `request` to `endpoint`.
 
     `timeout` limits the wait for the response headers, in seconds; None means the client's timeout.
     Credentials are sent only if the endpoint is `trusted`.
@@ -37,14 +37,14 @@ class Attempt:
 
 @dataclass(frozen=True, slots=True)
 class Pause:
-    """A Pause is the step that sleeps."""
+    """The step that sleeps."""
 
     seconds: float
 
 
 @dataclass(frozen=True, slots=True)
 class Failure:
-    """A Failure is the outcome of an attempt that got no complete response.
+    """The outcome of an attempt that got no complete response.
 
     `sent` is False only if the server cannot have seen the whole request: there was no connection,
     or it broke before the last byte was written.
@@ -56,7 +56,7 @@ class Failure:
 
 @dataclass(frozen=True, slots=True)
 class Open:
-    """Open is the outcome of a long poll (a request with `hold`) whose response has not ended yet.
+    """The outcome of a long poll (a request with `hold`) whose response has not ended yet.
 
     The body of `head` is what has arrived since the previous outcome. The executor keeps one such
     response open until it ends, a `Listen` finds it broken, or another long poll replaces it.
@@ -67,7 +67,7 @@ class Open:
 
 @dataclass(frozen=True, slots=True)
 class Listen:
-    """A Listen is the step that waits up to `seconds` for the open long poll to end."""
+    """The step that waits up to `seconds` for the open long poll to end."""
 
     seconds: float
 
@@ -80,7 +80,7 @@ Operation: TypeAlias = Generator[Step, Outcome, T]
 
 
 class Decision(Enum):
-    """A Decision says how a call continues after an attempt."""
+    """Says how a call continues after an attempt."""
 
     DONE = auto()
     """The response is final, even if it is an error."""
@@ -93,7 +93,7 @@ class Decision(Enum):
 
 
 _MAX_REDIRECTS = 5
-"""This allows one redirect to a cleaned path, one to another member, and a margin."""
+"""Allows one redirect to a cleaned path, one to another member, and a margin."""
 
 _REDIRECT_STATUSES = (301, 302, 307, 308)
 
@@ -166,7 +166,7 @@ def send_with_redirects(
 
 
 class BodyReader:
-    """A BodyReader yields one endpoint's response body in pieces.
+    """Yields one endpoint's response body in pieces.
 
     `timeout` limits the wait for each piece, in seconds. After the body ends, the client prefers
     another endpoint. Raises ApiError if the request is rejected, and ClusterUnavailable if the

@@ -1,4 +1,4 @@
-"""This module builds the calls for v3's users and roles, which `Client.call` sends.
+"""Builds the calls for v3's users and roles, which `Client.call` sends.
 
 Every call raises Refused with etcd's message if it is rejected.
 """
@@ -23,7 +23,7 @@ from vard_http.client.v3.messages import (
 
 
 class Permission(NamedTuple):
-    """A Permission covers the keys from `key` up to `range_end`, or only `key` if that is empty."""
+    """Covers the keys from `key` up to `range_end`, or only `key` if that is empty."""
 
     key: bytes
     range_end: bytes

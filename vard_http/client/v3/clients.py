@@ -1,4 +1,4 @@
-"""This module assembles `Client` and `AsyncClient` for the v3 API, and their transactions."""
+"""Assembles `Client` and `AsyncClient` for the v3 API, and their transactions."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ T = TypeVar("T")
 
 
 class V3KeyApi(KeyApi):
-    """A V3KeyApi gives locks, keepalives and mirrors their key operations by the v3 API.
+    """Gives locks, keepalives and mirrors their key operations by the v3 API.
 
     Queues have the layout of `etcdctl lock` and `elect`: each key ends with the ID of its lease.
     """
@@ -162,14 +162,14 @@ class Txn(Blocking, BaseTxn):
 
 
 class AsyncTxn(Asynchronous, BaseTxn):
-    """An AsyncTxn is a `Txn` for `async with`, whose `get` is awaited."""
+    """A `Txn` for `async with`, whose `get` is awaited."""
 
 
 TxnT = TypeVar("TxnT", Txn, AsyncTxn)
 
 
 class Operations(BaseClient, Generic[TxnT]):
-    """Operations defines the v3 methods once, for both the blocking and the async client."""
+    """Defines the v3 methods once, for both the blocking and the async client."""
 
     _txn: Callable[..., TxnT]
     api: Api
@@ -239,13 +239,13 @@ class Operations(BaseClient, Generic[TxnT]):
 
 
 class Client(BlockingBaseClient, Operations[Txn]):
-    """A Client is a blocking client for etcd's v3 API. Threads may share one."""
+    """A blocking client for etcd's v3 API. Threads may share one."""
 
     _txn = Txn
 
 
 class AsyncClient(AsyncBaseClient, Operations[AsyncTxn]):
-    """An AsyncClient is an asyncio client for etcd's v3 API. It belongs to one event loop."""
+    """An asyncio client for etcd's v3 API. It belongs to one event loop."""
 
     _txn = AsyncTxn
 

@@ -1,4 +1,4 @@
-"""This module builds the v3 calls that read and write keys. Strings are encoded as UTF-8."""
+"""Builds the v3 calls that read and write keys. Strings are encoded as UTF-8."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class Conflict(ClientError):
 
 
 class Range(tuple[KeyValue, ...]):
-    """A Range is a sorted tuple of keys, all read at `revision`."""
+    """A sorted tuple of keys, all read at `revision`."""
 
     revision: int
 
@@ -112,7 +112,7 @@ def revoke(lease: int) -> Call[Mapping[str, Any]]:
 
 
 class Page(NamedTuple):
-    """A Page holds part of a range, the cluster's revision, and the next page's start or None."""
+    """Holds part of a range, the cluster's revision, and the next page's start or None."""
 
     keys: list[KeyValue]
     revision: int

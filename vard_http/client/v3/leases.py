@@ -1,4 +1,4 @@
-"""This module builds the v3 calls that renew and inspect leases."""
+"""Builds the v3 calls that renew and inspect leases."""
 
 from __future__ import annotations
 

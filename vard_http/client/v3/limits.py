@@ -1,4 +1,4 @@
-"""This module adapts the size of requests to a server's limits, which no API reveals."""
+"""Adapts the size of requests to a server's limits, which no API reveals."""
 
 from collections.abc import Sequence
 
@@ -31,7 +31,7 @@ def has_too_many_operations(error: ClientError) -> bool:
 
 
 class PageSizer:
-    """A PageSizer chooses how many keys to request next, as a Range cannot be limited in bytes."""
+    """Chooses how many keys to request next, as a Range cannot be limited in bytes."""
 
     def __init__(self) -> None:
         self.limit = _FIRST_PAGE_KEYS

@@ -1,4 +1,4 @@
-"""This module builds the v3 calls for compaction, defragmentation, alarms and membership."""
+"""Builds the v3 calls for compaction, defragmentation, alarms and membership."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module sends calls to the JSON gateway of etcd's v3 API, and manages the auth token."""
+"""Sends calls to the JSON gateway of etcd's v3 API, and manages the auth token."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ class V3Missing(ClientError):
 
 
 class KeyValue(NamedTuple):
-    """A KeyValue is a v3 key. `revision` is its mod revision, and `created` its create revision."""
+    """A v3 key. `revision` is its mod revision, and `created` its create revision."""
 
     key: bytes
     value: bytes
@@ -156,7 +156,7 @@ def read_keys(kvs: Iterable[Mapping[str, Any]]) -> Iterator[KeyValue]:
 
 
 class LineSplitter:
-    """A LineSplitter splits a streamed body into lines, each of which is one JSON message."""
+    """Splits a streamed body into lines, each of which is one JSON message."""
 
     def __init__(self) -> None:
         self._partial_line: list[bytes] = []
@@ -186,7 +186,7 @@ _MAX_LOGINS_PER_CALL = 3
 
 
 class Api:
-    """An Api sends v3 calls with an auth token, and logs in when it needs a new one.
+    """Sends v3 calls with an auth token, and logs in when it needs a new one.
 
     `login` is a name and a password, or None for a client without credentials.
     """
@@ -261,7 +261,7 @@ class Api:
 
 
 class AuthenticatedBodyReader:
-    """An AuthenticatedBodyReader is a `BodyReader` that logs in if its token is rejected."""
+    """A `BodyReader` that logs in if its token is rejected."""
 
     def __init__(self, api: Api, endpoint: str, request: Request, timeout: float) -> None:
         self._api = api

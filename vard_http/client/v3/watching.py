@@ -1,4 +1,4 @@
-"""This module implements v3 watches that neither lose nor repeat events across reconnects.
+"""Implements v3 watches that neither lose nor repeat events across reconnects.
 
 On every new connection the watcher starts from the revision after its last event. While a member
 is silent, the watcher sends it a linearizable read every ten seconds, which succeeds only if the
@@ -50,7 +50,7 @@ class _EventFields(NamedTuple):
 
 
 class Event(_EventFields):
-    """An Event reports that a key was put or `deleted`. A deleted key has an empty value."""
+    """Reports that a key was put or `deleted`. A deleted key has an empty value."""
 
     previous: KeyValue | None = None
     """The key before the event, if it existed and the watch requested it. This is not a field of
@@ -58,7 +58,7 @@ class Event(_EventFields):
 
 
 class Watcher(BaseWatcher[Event]):
-    """A Watcher holds the state of one v3 watch of a key or a prefix."""
+    """Holds the state of one v3 watch of a key or a prefix."""
 
     def __init__(
         self, api: Api, key: Data, *, prefix: bool, revision: int, previous: bool = False

@@ -1,4 +1,4 @@
-"""This module rotates a log file by size, with the names and rules of etcd's log rotation.
+"""Rotates a log file by size, with the names and rules of etcd's log rotation.
 
 A full `etcd.log` is renamed to `etcd-2026-01-31T23-59-59.000.log`. A background thread then removes
 the backups that are too old or too many, and compresses the others if that is configured.
@@ -28,7 +28,7 @@ _NEW_FILE_MODE: Final = 0o600
 
 
 class RotatingFile:
-    """A RotatingFile appends text to a file, and starts a new file before it exceeds its limit.
+    """Appends text to a file, and starts a new file before it exceeds its limit.
 
     Any thread may write. The constructor raises OSError if the file cannot be opened.
     """

@@ -1,4 +1,4 @@
-"""This module parses the value of --log-rotation-config-json."""
+"""Parses the value of --log-rotation-config-json."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""This module configures logging: its level, its outputs, and the formats of etcd's loggers."""
+"""Configures logging: its level, its outputs, and the formats of etcd's loggers."""
 
 import contextlib
 import json

@@ -1,4 +1,4 @@
-"""This module defines `Accounts`, through which vardctl manages either API's users and roles."""
+"""`Accounts`, through which vardctl manages either API's users and roles."""
 
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
@@ -9,7 +9,7 @@ from vard_http.ctl.session import Session
 
 
 class Grant(NamedTuple):
-    """A Grant is one permission of a role. `matches` says whether it covers the queried key."""
+    """One permission of a role. `matches` says whether it covers the queried key."""
 
     role: str
     operations: Sequence[str]
@@ -18,14 +18,14 @@ class Grant(NamedTuple):
 
 
 class Accounts(ABC):
-    """Accounts manages the users and roles of one API.
+    """Manages the users and roles of one API.
 
     A `pattern` is a key, or a prefix followed by `*`. Methods raise CommandError, except for
     `access`, which raises ClientError.
     """
 
     name: ClassVar[str]
-    """This is the name of the API: v2 or v3."""
+    """The name of the API: v2 or v3."""
 
     def __init__(self, session: Session) -> None:
         self._session = session

@@ -1,4 +1,4 @@
-"""This module pairs the v2 and the v3 implementation of `Keyspace` for the commands on keys."""
+"""Pairs the v2 and the v3 implementation of `Keyspace` for the commands on keys."""
 
 from vard_http.ctl.api import pass_backend
 from vard_http.ctl.apis.keyspace import Keyspace

@@ -1,4 +1,4 @@
-"""This module encodes and decodes the JSON and YAML files of `vardctl dump` and `vardctl load`.
+"""Encodes and decodes the JSON and YAML files of `vardctl dump` and `vardctl load`.
 
 It has the layout that both APIs share, and v2's documents. v3/dump_format.py has v3's.
 """
@@ -27,7 +27,7 @@ VERSION: Final = 1
 
 V2_API: Final = 2
 V3_API: Final = 3
-"""These are the values of the field `api`."""
+"""The values of the field `api`."""
 
 _MAX_TTL_SECONDS: Final = (1 << 63) - 1
 

@@ -1,4 +1,4 @@
-"""This module prints the result of a request for a key in etcdctl's three output formats.
+"""Prints the result of a request for a key in etcdctl's three output formats.
 
 The formats are simple, extended and json. Results of the v3 API are printed in the same way.
 """

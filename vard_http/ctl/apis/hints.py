@@ -1,4 +1,4 @@
-"""This module builds the hints for a key or lock that exists only in the other API.
+"""Builds the hints for a key or lock that exists only in the other API.
 
 A hint is optional, so any error while looking for the key just means that there is no hint.
 """

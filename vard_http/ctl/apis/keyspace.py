@@ -1,4 +1,4 @@
-"""This module defines `Keyspace`, through which vardctl's commands use the keys of either API."""
+"""`Keyspace`, through which vardctl's commands use the keys of either API."""
 
 import sys
 from abc import ABC, abstractmethod
@@ -19,7 +19,7 @@ CONFLICT_ERRORS: Final = (CompareFailed, KeyNotFound, NodeExists, v3.Conflict)
 
 
 class Scope(Enum):
-    """A Scope says which keys an argument selects."""
+    """Says which keys an argument selects."""
 
     KEY = auto()
     SUBTREE = auto()
@@ -37,14 +37,14 @@ class Conditions(NamedTuple):
 
 
 class Moment(NamedTuple):
-    """A Moment is an index or revision, or else a time in seconds since 1970."""
+    """An index or revision, or else a time in seconds since 1970."""
 
     revision: int | None = None
     at: float = 0.0
 
 
 class Outline(NamedTuple):
-    """An Outline holds a subtree for drawing.
+    """Holds a subtree for drawing.
 
     `parents` maps each node below `root` to its parent. It is None if the paths are clean, as in
     v2, so that each has its directory as the parent.
@@ -74,13 +74,13 @@ class KeyState:
 
 
 class Keyspace(ABC):
-    """A Keyspace reads and writes the keys of one API.
+    """Reads and writes the keys of one API.
 
     Its methods take keys as the user typed them, and raise CommandError or ClientError.
     """
 
     name: ClassVar[str]
-    """This is the name of the API: v2 or v3."""
+    """The name of the API: v2 or v3."""
 
     def __init__(self, session: Session) -> None:
         self._session = session

@@ -1,4 +1,4 @@
-"""This module defines `Locks`, through which `lock` and `elect` use either API."""
+"""`Locks`, through which `lock` and `elect` use either API."""
 
 from abc import ABC, abstractmethod
 
@@ -7,7 +7,7 @@ from vard_http.ctl.session import Session
 
 
 class Locks(ABC):
-    """Locks gives access to the locks and elections of one API. Its methods raise CommandError."""
+    """Gives access to the locks and elections of one API. Its methods raise CommandError."""
 
     def __init__(self, session: Session) -> None:
         self._session = session

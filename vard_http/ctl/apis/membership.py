@@ -1,4 +1,4 @@
-"""This module lists and changes the members through either API.
+"""Lists and changes the members through either API.
 
 Both APIs show the same members. So unless the user has chosen one, a request that finds v2 disabled
 is repeated through v3.
@@ -21,14 +21,13 @@ _DETAILED_STATUSES: Final = (HTTPStatus.BAD_REQUEST, HTTPStatus.NOT_FOUND, HTTPS
 
 
 class Membership:
-    """A Membership sends the requests of `vardctl member`. Its methods raise CommandError."""
+    """Sends the requests of `vardctl member`. Its methods raise CommandError."""
 
     def __init__(self, session: Session) -> None:
         self._session = session
         self._uses_v3 = session.options.api == V3
 
     def members(self, error_prefix: str = "") -> Sequence[Member]:
-        """Returns the members."""
         return self._call(
             cluster.members,
             lambda: maintenance.members().returning(tuple),

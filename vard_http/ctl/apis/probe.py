@@ -1,4 +1,4 @@
-"""This module connects `status`, `check` and `top` to the polling code in `vard_http.monitoring.diagnosis`."""
+"""Connects `status`, `check` and `top` to the polling code in `vard_http.monitoring.diagnosis`."""
 
 import asyncio
 from collections.abc import Awaitable, Callable

@@ -1,4 +1,4 @@
-"""This module requests the reports of `vard_http.monitoring.reports`, and formats what they have in common."""
+"""Requests the reports of `vard_http.monitoring.reports`, and formats what they have in common."""
 
 from http import HTTPStatus
 from typing import Any, Final, TypeVar

@@ -1,4 +1,4 @@
-"""This module reads a v2 subtree from a cluster for `vardctl dump` and `vardctl load`.
+"""Reads a v2 subtree from a cluster for `vardctl dump` and `vardctl load`.
 
 A recursive GET omits hidden nodes and replaces bytes that are not UTF-8. The subtree is therefore
 taken from a member's backup if possible, and from a listing only as a fallback.

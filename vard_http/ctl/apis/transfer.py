@@ -1,4 +1,4 @@
-"""This module defines `Transfer`, through which `dump` and `load` use either API."""
+"""`Transfer`, through which `dump` and `load` use either API."""
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
@@ -28,7 +28,7 @@ class Load(NamedTuple):
 
 
 class Transfer(ABC):
-    """A Transfer copies the keys of one API to and from files.
+    """Copies the keys of one API to and from files.
 
     Its methods raise CommandError and ClientError.
     """

@@ -1,4 +1,4 @@
-"""This module handles the output, prompts, errors and exit statuses of vardctl's commands."""
+"""Handles the output, prompts, errors and exit statuses of vardctl's commands."""
 
 import contextlib
 import getpass

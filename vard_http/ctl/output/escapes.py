@@ -1,4 +1,4 @@
-r"""This module converts binary values to text that any editor preserves, and back.
+r"""Converts binary values to text that any editor preserves, and back.
 
 A backslash is written as `\\`, and a byte other than printable ASCII or a newline as `\xNN`.
 """

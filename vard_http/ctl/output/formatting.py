@@ -1,4 +1,4 @@
-"""This module formats values, times and tables for the output."""
+"""Formats values, times and tables for the output."""
 
 import base64
 import shutil

@@ -1,4 +1,4 @@
-"""This module shows a value that Kubernetes has stored by the kind and name of its object."""
+"""Shows a value that Kubernetes has stored by the kind and name of its object."""
 
 from typing import TYPE_CHECKING
 

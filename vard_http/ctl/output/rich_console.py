@@ -1,4 +1,4 @@
-"""This module makes rich's tables and progress bars escape text as `vard_http.util.terminal` does."""
+"""Makes rich's tables and progress bars escape text as `vard_http.util.terminal` does."""
 
 from collections.abc import Iterable
 

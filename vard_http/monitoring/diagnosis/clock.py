@@ -1,4 +1,4 @@
-"""This module estimates the clock skew between members from the Date headers of their responses.
+"""Estimates the clock skew between members from the Date headers of their responses.
 
 Date has only whole seconds, but each response bounds the offset. If a request is sent at local time
 `sent`, and its response arrives at `received` with the date D, the member's clock was between D and

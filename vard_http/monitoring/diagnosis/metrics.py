@@ -1,4 +1,4 @@
-"""This module parses a member's /metrics and /debug/vars into the values that the rules need.
+"""Parses a member's /metrics and /debug/vars into the values that the rules need.
 
 vard_http and etcd use the same names. A value that a server does not export is None.
 """
@@ -171,7 +171,7 @@ class MemberMetrics(RaftStatus):
     compared_revision: int = 0
     """The last three fields give the outcome of a leader's latest comparison of v3 data."""
     backup: BackupStatus | None = None
-    """This is None if the member writes no scheduled backups."""
+    """None if the member writes no scheduled backups."""
     apis: Mapping[str, ApiMetrics] = field(default_factory=dict)
     no_space_causes: tuple[str, ...] = ()
     recent_leader_changes: float | None = None

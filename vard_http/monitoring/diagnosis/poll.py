@@ -1,4 +1,4 @@
-"""This module polls all members concurrently for their metrics, health, member lists and clocks."""
+"""Polls all members concurrently for their metrics, health, member lists and clocks."""
 
 import asyncio
 import time

@@ -1,4 +1,4 @@
-"""This module estimates a percentile from the buckets of a histogram."""
+"""Estimates a percentile from the buckets of a histogram."""
 
 from bisect import bisect_left
 from collections.abc import Sequence

@@ -1,4 +1,4 @@
-"""This module holds the rules of `vardctl check`, which turn an Observation into findings.
+"""The rules of `vardctl check`, which turn an Observation into findings.
 
 The rules cover consensus, membership, requests and hosts. findings.toml has their texts.
 """

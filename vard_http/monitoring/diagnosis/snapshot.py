@@ -1,4 +1,4 @@
-"""This module defines the results of polling a cluster, which the health rules evaluate."""
+"""The results of polling a cluster, which the health rules evaluate."""
 
 from collections import Counter
 from collections.abc import Mapping, Sequence

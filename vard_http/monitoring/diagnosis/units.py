@@ -1,4 +1,4 @@
-"""This module formats durations and sizes in a short, human-readable form."""
+"""Formats durations and sizes in a short, human-readable form."""
 
 from typing import Final
 

@@ -1,4 +1,4 @@
-"""This package serves an operator's reports: usage, traffic, slow requests, watchers and search.
+"""Serves an operator's reports: usage, traffic, slow requests, watchers and search.
 
 endpoints.py has the HTTP handlers, and reports.py the requests and responses, which `vardctl`
 shares. docs/monitoring.md describes them for users.

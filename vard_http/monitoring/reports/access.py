@@ -1,4 +1,4 @@
-"""This module decides what the caller of a report may see.
+"""Decides what the caller of a report may see.
 
 v2 and v3 have separate users, so each API is decided by itself. Without auth, and for root,
 everything is visible. Other users see their own requests, and the keys that they may read.

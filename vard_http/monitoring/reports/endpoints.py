@@ -1,4 +1,4 @@
-"""This module serves the reports at POST /vard/NAME. server/routes.py lists the names."""
+"""Serves the reports at POST /vard/NAME. server/routes.py lists the names."""
 
 import asyncio
 import contextlib

@@ -1,4 +1,4 @@
-"""This module defines the JSON bodies of the reports' requests and responses.
+"""The JSON bodies of the reports' requests and responses.
 
 Keys are in base64, durations are in seconds, and rates are per second.
 """
@@ -23,7 +23,7 @@ _Limit = Annotated[int, Meta(ge=1, le=MAX_ROWS)]
 
 
 class Query(msgspec.Struct, forbid_unknown_fields=True):
-    """This is the base of all requests."""
+    """The base of all requests."""
 
 
 class Contributor(msgspec.Struct):
@@ -35,7 +35,7 @@ class Contributor(msgspec.Struct):
 
 
 class ClusterReport(msgspec.Struct):
-    """This is the base of the reports that all members contribute to."""
+    """The base of the reports that all members contribute to."""
 
     members: list[Contributor]
     scope: dict[Api, Literal["all", "own", "none"]]

@@ -1,4 +1,4 @@
-"""This module collects the members' parts of a report. Each member knows only its own clients.
+"""Collects the members' parts of a report. Each member knows only its own clients.
 
 The member that a client calls authenticates it, and passes on what that client may see. A part
 names keys and users, and without peer TLS anyone may reach the peer port. A member therefore serves
@@ -77,7 +77,7 @@ class PartCollector:
         self._client = PeerHttpClient(make_context)
         self._listing_watchers = asyncio.Lock()
         self._pending: set[bytes] = set()
-        """These are the encoded queries for whose parts this member is waiting."""
+        """The encoded queries for whose parts this member is waiting."""
 
     async def aclose(self) -> None:
         """Closes the connections to the other members."""

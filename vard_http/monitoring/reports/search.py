@@ -1,4 +1,4 @@
-"""This module searches the current keys and values of the v3 store, and names their objects.
+"""Searches the current keys and values of the v3 store, and names their objects.
 
 Its generators yield True after each slice of work, and are meant for `httpapi.scans.scan`.
 """
@@ -41,7 +41,7 @@ class Search:
         self.matches: list[Match] = []
         self.scanned = 0
         self.after = query.after
-        """This is the last key that was examined. It is None once the search is complete."""
+        """The last key that was examined. It is None once the search is complete."""
 
     def run(self, ranges: Iterable[KeyRange]) -> Iterator[bool]:
         """Searches `ranges`, which must be in order, until the page is full."""

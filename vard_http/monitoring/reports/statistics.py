@@ -1,4 +1,4 @@
-"""This module measures both APIs in the same terms, for /metrics and the web UI.
+"""Measures both APIs in the same terms, for /metrics and the web UI.
 
 etcd's metrics have different names and buckets for v2 and v3, and count since the start. The ones
 here have the label `api`. Those named `recent` cover the last RECENT_SECONDS, so that one look at a
@@ -75,7 +75,7 @@ class ApiStatistics:
         self._service = service
         self._calls = calls
         self.v3_quota_bytes = v3_quota_bytes
-        """This is 0 if the v3 store has no quota."""
+        """0 if the v3 store has no quota."""
         self._readings = deque([self._read()], maxlen=RECENT_SECONDS // _READING_INTERVAL_SECONDS)
 
     def v2(self) -> ApiCounts:

@@ -1,4 +1,4 @@
-"""This module merges the members' traffic into one report, and chooses the prefixes to show."""
+"""Merges the members' traffic into one report, and chooses the prefixes to show."""
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator

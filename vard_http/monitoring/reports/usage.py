@@ -1,4 +1,4 @@
-"""This module measures what fills the v3 store, by key prefix.
+"""Measures what fills the v3 store, by key prefix.
 
 It reads only the key index, whose stamps have the size of every row. To handle a million keys in
 about a second, it works on slices of keys as columns, so that most loops run inside built-ins. The
@@ -29,7 +29,7 @@ _older_of: Final = attrgetter("older")
 _created_of: Final = attrgetter("created")
 
 _Sums = list[int]
-"""These are the keys, live bytes, old revisions, old bytes and history bytes, as in UsageNode."""
+"""The keys, live bytes, old revisions, old bytes and history bytes, as in UsageNode."""
 
 
 class _Slice:
@@ -66,7 +66,7 @@ class _Slice:
                 self.live_bytes[index] = 0
         self._columns = (is_live, self.live_bytes, old_revisions, self.old_bytes, history_bytes)
         self.weights = self.live_bytes
-        """This holds what the quota counts for each key."""
+        """Holds what the quota counts for each key."""
         if any(old_revisions):
             self.weights = list(map(add, self.live_bytes, self.old_bytes))
 
@@ -97,7 +97,7 @@ class _Subtree:
         self._limit = limit
         self._sums: _Sums = [0] * 5
         self._heaviest: list[tuple[int, bytes, _Subtree]] = []
-        """This is a heap of finished children, with their weights and prefixes."""
+        """A heap of finished children, with their weights and prefixes."""
         self._open: _Subtree | None = None
         """The next slice may have more keys of this child."""
 

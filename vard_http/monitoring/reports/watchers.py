@@ -1,4 +1,4 @@
-"""This module lists the watchers of one member, grouped by client and range."""
+"""Lists the watchers of one member, grouped by client and range."""
 
 import asyncio
 from collections.abc import Iterable, Iterator

@@ -1,4 +1,4 @@
-"""This package implements TLS: loading certificates, verifying peers and accepting TLS connections.
+"""Implements TLS: loading certificates, verifying peers and accepting TLS connections.
 
 A member has two `TlsContexts`, one for clients and one for peers, each built from `TlsSettings`.
 """

@@ -1,4 +1,4 @@
-"""This module builds ssl contexts that follow etcd's rules, and reports why a handshake failed."""
+"""Builds ssl contexts that follow etcd's rules, and reports why a handshake failed."""
 
 import contextlib
 import ssl

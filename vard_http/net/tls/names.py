@@ -1,4 +1,4 @@
-"""This module identifies the other end of a connection by its certificate, as etcd does."""
+"""Identifies the other end of a connection by its certificate, as etcd does."""
 
 import asyncio
 import contextlib

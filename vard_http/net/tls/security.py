@@ -1,4 +1,4 @@
-"""This module keeps the TLS contexts for clients or peers current, and checks peer certificates.
+"""Keeps the TLS contexts for clients or peers current, and checks peer certificates.
 
 Besides verifying the chain, it enforces the allowed name and the revocation list, as etcd's
 pkg/transport does.

@@ -1,4 +1,4 @@
-"""This module creates the self-signed certificates for --auto-tls and --peer-auto-tls."""
+"""Creates the self-signed certificates for --auto-tls and --peer-auto-tls."""
 
 import contextlib
 import ipaddress

@@ -1,4 +1,4 @@
-"""This module accepts TLS connections, runs their handshakes and logs those that are rejected."""
+"""Accepts TLS connections, runs their handshakes and logs those that are rejected."""
 
 import asyncio
 import contextlib

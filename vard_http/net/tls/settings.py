@@ -1,4 +1,4 @@
-"""This module derives the TLS settings from the configuration, and sets up auto-TLS."""
+"""Derives the TLS settings from the configuration, and sets up auto-TLS."""
 
 from collections.abc import Iterable
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""This module validates forwarded proposals and membership changes before they enter the log.
+"""Validates forwarded proposals and membership changes before they enter the log.
 
 An entry that members cannot apply would stop all of them, so the check has to come first.
 """

@@ -1,4 +1,4 @@
-"""This module fetches the member list from a running cluster (v2 contract 16.3).
+"""Fetches the member list from a running cluster (v2 contract 16.3).
 
 A member without a data directory uses it at startup, to learn its own id and the cluster's, or to
 detect that it has lost its data. The requests block, because the member serves nothing yet.
@@ -36,7 +36,7 @@ SslContextFactory = Callable[[], ssl.SSLContext]
 
 
 class RemoteMember(msgspec.Struct, frozen=True, rename="camel"):
-    """A RemoteMember is one element of the response to GET /members on a peer port."""
+    """One element of the response to GET /members on a peer port."""
 
     id: int
     peer_urls: tuple[str, ...] = msgspec.field(name="peerURLs", default=())
@@ -45,7 +45,7 @@ class RemoteMember(msgspec.Struct, frozen=True, rename="camel"):
 
 
 class RemoteCluster(msgspec.Struct, frozen=True):
-    """A RemoteCluster describes a running cluster. Its `members` are sorted by id."""
+    """Describes a running cluster. Its `members` are sorted by id."""
 
     id: int
     members: Sequence[RemoteMember]

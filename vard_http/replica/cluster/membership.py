@@ -1,4 +1,4 @@
-"""This module decides whether a membership change is allowed (v2 contract 13.2 to 13.4).
+"""Decides whether a membership change is allowed (v2 contract 13.2 to 13.4).
 
 `check_add` and `check_remove` implement etcd's --strict-reconfig-check, which protects the quorum.
 `validate` checks a change against the current members. The leader applies `filter_admissible` just

@@ -1,4 +1,4 @@
-"""This module announces this member to the cluster and reacts to membership changes.
+"""Announces this member to the cluster and reacts to membership changes.
 
 It publishes the member's name and client URLs through the log, updates the peer transport when the
 membership changes, and shuts the member down after its removal.
@@ -62,12 +62,12 @@ class Presence:
         self._finished = finished
         self._loop = asyncio.get_running_loop()
         self.published: asyncio.Future[None] = self._loop.create_future()
-        """This completes when the cluster has recorded this member's name and client URLs.
+        """Completes when the cluster has recorded this member's name and client URLs.
 
         It also completes if this member is the only voter and its disk is too full to record them.
         """
         self.known_cluster = machine.cluster
-        """This is the membership that `update_peers` saw last."""
+        """The membership that `update_peers` saw last."""
 
     def publish(self) -> None:
         """Proposes this member's name and client URLs, and retries until they are applied."""

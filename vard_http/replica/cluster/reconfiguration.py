@@ -1,4 +1,4 @@
-"""This module executes the requests of clients to add, remove, update and promote members."""
+"""Executes the requests of clients to add, remove, update and promote members."""
 
 import asyncio
 import contextlib
@@ -73,9 +73,9 @@ class Reconfiguration:
         self._admission = admission
         self._read_barrier = read_barrier
         self._waiting: dict[int, asyncio.Future[None]] = {}
-        """This maps request ids to the futures that complete when their changes are applied."""
+        """Maps request ids to the futures that complete when their changes are applied."""
         self._own_removal: asyncio.Future[None] | None = None
-        """This is the future of a request to remove this member itself."""
+        """The future of a request to remove this member itself."""
 
     async def add(self, peer_urls: tuple[str, ...], *, learner: bool = False) -> Member:
         """Adds a member that has not started yet, and returns it.

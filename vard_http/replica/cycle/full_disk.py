@@ -1,4 +1,4 @@
-"""This module keeps a member running from the moment its disk is full until a write succeeds.
+"""Keeps a member running from the moment its disk is full until a write succeeds.
 
 The failed write was rolled back, so it can be retried. The first retry is immediate and follows a
 checkpoint, which lets SQLite's write-ahead log reuse its file. If that retry also fails, the member
@@ -47,7 +47,7 @@ None if the write has succeeded or else the fatal error that ended the retries."
 
 
 class FullDiskHandler:
-    """A FullDiskHandler replaces the normal Ready cycle while it is `active`."""
+    """Replaces the normal Ready cycle while it is `active`."""
 
     def __init__(
         self,
@@ -69,7 +69,7 @@ class FullDiskHandler:
         """`wake` requests a call of `run_cycle`, even if a cycle was requested during a write."""
         self.active = False
         self.since: float | None = None
-        """This is the monotonic() time at which the disk was found full, or None if it is not."""
+        """The monotonic() time at which the disk was found full, or None if it is not."""
         self.next_attempt = 0.0
         self._clock = clock
         self._raft = raft

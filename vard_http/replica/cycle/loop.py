@@ -1,4 +1,4 @@
-"""This module is the main loop of a member. It runs a Ready cycle when input or a timer is due.
+"""The main loop of a member. It runs a Ready cycle when input or a timer is due.
 
 A cycle steps the Raft core with all queued input, then processes the core's output in the order
 that ready.py defines. Batching follows from this: the input of the next cycle accumulates while the
@@ -65,7 +65,7 @@ CYCLE_BUDGET_SECONDS: Final = 0.02
 
 
 class RaftLoop:
-    """A RaftLoop runs a member's Ready cycles, and storage maintenance between them.
+    """Runs a member's Ready cycles, and storage maintenance between them.
 
     The first error in a cycle stops the loop and becomes the exception of the `finished` future.
     """
@@ -121,7 +121,7 @@ class RaftLoop:
         self._cycle_started = clock.monotonic()
         self._late_heartbeat_seconds = 2 * raft.state.settings.heartbeat_interval / 1000
         self._stalled_seconds = 0.0
-        """This is the total time in which no message could be received; see `raft_time_ms`."""
+        """The total time in which no message could be received; see `raft_time_ms`."""
 
         scheduler.register_cycle(self._run_cycle)
         handler.register_written_callback(self._on_written)

@@ -1,4 +1,4 @@
-"""This module defines the Ready cycle: the order in which a member processes a `raft.Ready`.
+"""The Ready cycle: the order in which a member processes a `raft.Ready`.
 
 | step | action | reason for its position |
 | --- | --- | --- |
@@ -28,7 +28,7 @@ from vard_http.raft.messages import AnyMessage, Entry, ReadState, SnapshotMeta
 
 
 class ReadyHandler(Protocol):
-    """A ReadyHandler performs the steps of the cycle. An exception in a step ends the cycle."""
+    """Performs the steps of the cycle. An exception in a step ends the cycle."""
 
     def replicate(self, appends: Sequence[tuple[int, AnyMessage]]) -> None:
         """Sends the messages that need no write, as (member id, message) pairs (step 1)."""

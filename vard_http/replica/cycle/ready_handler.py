@@ -1,4 +1,4 @@
-"""This module implements the steps of the Ready cycle (see ready.py) for a real server.
+"""The steps of the Ready cycle (see ready.py) for a real server.
 
 It sends messages through the peer transport, persists through the storage writer, applies committed
 entries to the state machine, and passes each outcome to the client that is waiting for it.
@@ -35,7 +35,7 @@ The leader retains all that is written during a transfer, and the receiver has t
 
 
 class ReplicaReadyHandler:
-    """A ReplicaReadyHandler is the server's `ready.ReadyHandler`, which documents the steps."""
+    """The server's `ready.ReadyHandler`, which documents the steps."""
 
     def __init__(
         self,
@@ -57,7 +57,7 @@ class ReplicaReadyHandler:
         reconfiguration: Reconfiguration,
     ) -> None:
         self.applied = applied
-        """This is the index of the last entry that the state machine has applied."""
+        """The index of the last entry that the state machine has applied."""
         self.unapplied: deque[Entry] = deque()
         """Committed entries wait here while a long command is applied in slices."""
         self.pending_snapshot: SnapshotMeta | None = None
@@ -82,7 +82,7 @@ class ReplicaReadyHandler:
         self._presence = presence
         self._reconfiguration = reconfiguration
         self._new_entries: Sequence[Entry] = ()
-        """These are the entries of the current Ready."""
+        """The entries of the current Ready."""
         self._on_written: WrittenCallback = lambda ready, error: None
 
     def register_written_callback(self, on_written: WrittenCallback) -> None:

@@ -1,4 +1,4 @@
-"""This module schedules the cycles of the Raft loop on the asyncio event loop.
+"""Schedules the cycles of the Raft loop on the asyncio event loop.
 
 Every component that queues work for the Raft core requests a cycle here. The scheduler is separate
 from `loop.RaftLoop` so that these components do not depend on the loop that calls them.
@@ -11,7 +11,7 @@ from vard_http.replica.disk.writer import StorageWriter
 
 
 class CycleScheduler:
-    """A CycleScheduler merges any number of requests for a Ready cycle into one event loop call.
+    """Merges any number of requests for a Ready cycle into one event loop call.
 
     No cycle starts while `writer` is busy. The Raft loop calls `start_if_idle` or `wake` when the
     writer's job has ended.
@@ -22,7 +22,7 @@ class CycleScheduler:
         self._writer = writer
         self._run_cycle: Callable[[], None] = lambda: None
         self.scheduled = False
-        """This is true from the request for a cycle until the Raft loop starts it."""
+        """True from the request for a cycle until the Raft loop starts it."""
         self.next_leader_tick = 0.0
         """From this monotonic() time on, a leader's cycle calls `Machine.due_commands`."""
 

@@ -1,4 +1,4 @@
-"""This module provides the timer that wakes the Raft loop for heartbeats and timeouts."""
+"""The timer that wakes the Raft loop for heartbeats and timeouts."""
 
 import asyncio
 from collections.abc import Callable
@@ -10,7 +10,7 @@ _MIN_DELAY_SECONDS: Final = 0.001
 
 
 class DeadlineTimer:
-    """A DeadlineTimer calls `wake` at a deadline that changes with almost every Ready cycle.
+    """Calls `wake` at a deadline that changes with almost every Ready cycle.
 
     Replacing an asyncio timer that often would be expensive. So when the deadline moves further
     away, the timer is left alone: it fires early, and its owner sets it again.

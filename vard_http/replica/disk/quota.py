@@ -1,4 +1,4 @@
-"""This module rejects writes that would exceed the quota or fill the disk (etcd's NOSPACE)."""
+"""Rejects writes that would exceed the quota or fill the disk (etcd's NOSPACE)."""
 
 import os
 from collections.abc import Callable
@@ -35,7 +35,7 @@ def free_bytes(directory: str) -> int:
 
 
 class Quota:
-    """A Quota decides whether a write fits, before the write is proposed.
+    """Decides whether a write fits, before the write is proposed.
 
     There are two limits. The first is `limit` bytes of stored data, as counted by the state
     machine; 0 disables it. The second is the disk, which must keep enough space for the log and for
@@ -56,9 +56,9 @@ class Quota:
     ) -> None:
         self.limit = limit
         self.low_on_space = False
-        """This is true if writes will soon be rejected unless compacting the log frees space."""
+        """True if writes will soon be rejected unless compacting the log frees space."""
         self.disk_full = False
-        """This is true from a write that failed on a full disk until the next successful write."""
+        """True from a write that failed on a full disk until the next successful write."""
         self.free_bytes = free
         self.free_page_bytes = 0
         """The database had this much unused space at the last `refresh`."""

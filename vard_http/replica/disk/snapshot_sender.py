@@ -1,4 +1,4 @@
-"""This module supplies the chunks of the snapshots that a leader sends to followers.
+"""Supplies the chunks of the snapshots that a leader sends to followers.
 
 A stored snapshot omits the state that is already persistent, mainly the v3 rows. For a follower,
 that state is streamed after the stored chunks, as of the moment when its first chunk is sent. It is
@@ -43,19 +43,19 @@ RESEND_BUFFER_BYTES: Final = 16 << 20
 
 
 class _Transfer(msgspec.Struct):
-    """A _Transfer tracks the sending of the snapshot at `index` to one follower."""
+    """Tracks the sending of the snapshot at `index` to one follower."""
 
     number: int
     index: int
     progressed_at: float
     end: int = 0
-    """This is the number of the first chunk that has never been sent."""
+    """The number of the first chunk that has never been sent."""
     remaining: Iterator[bytes] = iter(())
-    """This yields the state machine's chunks that follow `next`."""
+    """Yields the state machine's chunks that follow `next`."""
     next: bytes | None = None
     """This chunk is read ahead, to find out whether the one before it is the last."""
     recent: deque[bytes] = msgspec.field(default_factory=deque)
-    """These are the most recently sent chunks of the state machine, oldest first."""
+    """The most recently sent chunks of the state machine, oldest first."""
     recent_bytes: int = 0
     total_bytes: int = 0
     match_index: int = 0
@@ -72,7 +72,7 @@ class _Transfer(msgspec.Struct):
 
 
 class SnapshotSender:
-    """A SnapshotSender tracks one snapshot transfer per follower."""
+    """Tracks one snapshot transfer per follower."""
 
     def __init__(self, storage: Storage, machine: Machine) -> None:
         self._storage = storage

@@ -1,4 +1,4 @@
-"""This module checkpoints the database, takes snapshots and compacts the log between Ready cycles.
+"""Checkpoints the database, takes snapshots and compacts the log between Ready cycles.
 
 The work runs in the storage thread in small slices, so that it never delays a write for long. What
 is due is derived from the current state, after every cycle and once a second. So the work also gets
@@ -32,7 +32,7 @@ The next snapshot is due when the log since the last one exceeds a snapshot's si
 """
 
 LOW_SPACE_LOG_BYTES: Final = 8 << 20
-"""This replaces that limit and the snapshot threshold while the disk is low on space."""
+"""Replaces that limit and the snapshot threshold while the disk is low on space."""
 
 DISK_CHECK_INTERVAL_BYTES: Final = 1 << 20
 """The free disk space is measured again whenever this much has been appended to the log."""
@@ -67,7 +67,7 @@ JobCallback = Callable[[object], object]
 
 
 class Snapshotter:
-    """A Snapshotter takes snapshots, then deletes the log entries and older snapshots they replace.
+    """Takes snapshots, then deletes the log entries and older snapshots they replace.
 
     A snapshot is due every --snapshot-count entries, and also when the log since the last one has
     grown larger than a snapshot. This keeps the log, which is also held in memory, proportional to
@@ -96,21 +96,21 @@ class Snapshotter:
         self._max_pause_seconds = settings.election_timeout * MAX_PAUSE_FRACTION
         self.sender = SnapshotSender(storage, machine)
         self._covered_bytes = 0
-        """This is the value that `Storage.appended_bytes` had at the last snapshot."""
+        """The value that `Storage.appended_bytes` had at the last snapshot."""
         self._retained_bytes = RETAINED_LOG_BYTES
-        """This is the limit that applied to the log before the last snapshot."""
+        """The limit that applied to the log before the last snapshot."""
         self._holds_extra_log = False
-        """This is true while the disk has more of the log than the memory, for a follower."""
+        """True while the disk has more of the log than the memory, for a follower."""
         self._is_from_leader = self._has_persistent_chunks()
         """A leader's snapshot duplicates the v3 rows, so a smaller local one replaces it."""
         self._disk_checked_at_bytes = 0
         self._paced_bytes = storage.appended_bytes
-        """This is the value that `Storage.appended_bytes` had at the last `run_slice`."""
+        """The value that `Storage.appended_bytes` had at the last `run_slice`."""
         self.requested_index = 0
         """A snapshot is due once this entry is applied, unless the last snapshot covers it."""
         self._jobs: deque[tuple[Job, JobCallback]] = deque()
         self._work: Iterator[None] | None = None
-        """This is the snapshot or cleanup in progress. Each `next` runs one slice of it."""
+        """The snapshot or cleanup in progress. Each `next` runs one slice of it."""
         self._writer: SnapshotWriter | None = None
         self._cleaned_for: set[int] | None = None
         """These snapshots were in use when the others were last released; None forces a cleanup."""

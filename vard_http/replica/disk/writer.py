@@ -1,4 +1,4 @@
-"""This module runs storage writes in the storage thread, so that fsync never blocks the event loop.
+"""Runs storage writes in the storage thread, so that fsync never blocks the event loop.
 
 It persists each Ready (step 2 in ready.py), and also runs snapshots and other maintenance.
 """
@@ -22,7 +22,7 @@ JobDoneCallback = Callable[[BaseException | None], None]
 
 
 class StorageWriter:
-    """A StorageWriter runs jobs on the storage, one at a time, in the storage thread.
+    """Runs jobs on the storage, one at a time, in the storage thread.
 
     While it is `busy`, only the job may change the storage and no Ready cycle may run. The event
     loop still queues input, serves reads and times out requests. Work that needs the storage for

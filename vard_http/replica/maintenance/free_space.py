@@ -1,4 +1,4 @@
-"""This module returns the database's free pages to the file system, while the member keeps serving.
+"""Returns the database's free pages to the file system, while the member keeps serving.
 
 Each step moves a few pages and runs between two Ready cycles, like any other write. So nothing here
 takes a member out of service, and no second copy of the file is made.

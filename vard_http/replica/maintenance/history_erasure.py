@@ -1,4 +1,4 @@
-"""This module erases purged key history from this member's database file.
+"""Erases purged key history from this member's database file.
 
 A purge (statemachine/purges.py) only hides old values. Their bytes can remain in several places:
 
@@ -39,7 +39,7 @@ REWRITE_BYTES_PER_SECOND: Final = 25 << 20
 
 
 class HistoryEraser:
-    """A HistoryEraser is the background task that erases each purge from the database file.
+    """The background task that erases each purge from the database file.
 
     `erased` is the log index of the last purge that it has finished. `error` explains why a later
     purge is not finished yet, or is empty.

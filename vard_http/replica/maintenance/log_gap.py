@@ -1,4 +1,4 @@
-"""This module repairs a cluster whose v3 store is ahead of its whole Raft log.
+"""Repairs a cluster whose v3 store is ahead of its whole Raft log.
 
 The v3 store skips the entries that its rows already cover. Normally the leader's log contains all
 of those entries. The exception is a cluster that descends from a member which stopped while

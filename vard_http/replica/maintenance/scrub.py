@@ -1,4 +1,4 @@
-"""This module checks the stored values after a start, while the member already serves clients.
+"""Checks the stored values after a start, while the member already serves clients.
 
 Every read verifies a checksum, so no client can get a damaged value. The scrub only finds damage
 early, while the other members still have intact copies.

@@ -1,4 +1,4 @@
-"""This module tracks the commands that this member's clients propose, until they are applied.
+"""Tracks the commands that this member's clients propose, until they are applied.
 
 Each command gets a request number, which is stored at the start of its log entry. When the entry is
 applied, the number leads back to the client's callback.
@@ -25,7 +25,7 @@ BatchSource = Callable[[], Iterable[tuple[Any, Callback]]]
 
 
 class PendingProposal(msgspec.Struct, gc=False):
-    """A PendingProposal waits to be applied. `started` is in monotonic() seconds."""
+    """Waits to be applied. `started` is in monotonic() seconds."""
 
     command: Any
     done: Callback

@@ -1,4 +1,4 @@
-"""This module batches linearizable reads, using Raft's ReadIndex protocol.
+"""Batches linearizable reads, using Raft's ReadIndex protocol.
 
 All reads of a batch share one ReadIndex request. Once the leader has confirmed an index for the
 batch and this member has applied that index, the reads may be served.
@@ -22,22 +22,22 @@ If the reply takes longer than this, the next cycle sends a request for them any
 
 
 class PendingRead(msgspec.Struct):
-    """A PendingRead waits to be served. `started` is in monotonic() seconds."""
+    """Waits to be served. `started` is in monotonic() seconds."""
 
     done: ReadCallback
     started: float
     needs_apply: bool = True
-    """This is false if the caller waits only for the quorum's confirmation of the leader."""
+    """False if the caller waits only for the quorum's confirmation of the leader."""
 
 
 class ReadBatch(msgspec.Struct):
-    """A ReadBatch holds reads that share a ReadIndex request. `index` is None until the reply."""
+    """Holds reads that share a ReadIndex request. `index` is None until the reply."""
 
     reads: list[PendingRead]
     requested_at: float
     index: int | None = None
     all_need_apply: bool = False
-    """This is true once the reads that wait only for the confirmation have been removed."""
+    """True once the reads that wait only for the confirmation have been removed."""
 
 
 class LinearizableReads:
@@ -55,7 +55,7 @@ class LinearizableReads:
         self._batches: dict[int, ReadBatch] = {}
         self._batch_until = 0.0
         self.retries = 0
-        """This counts the ReadIndex requests that were repeated for lack of a reply."""
+        """Counts the ReadIndex requests that were repeated for lack of a reply."""
 
     def __bool__(self) -> bool:
         return bool(self._new or self._batches)

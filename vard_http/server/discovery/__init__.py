@@ -1,4 +1,4 @@
-"""This package finds the other members of a new cluster (v2 contract 17).
+"""Finds the other members of a new cluster (v2 contract 17).
 
 `service` uses a v2 discovery service, `registry` a v3 one, and `srv` uses DNS SRV records.
 """

@@ -1,4 +1,4 @@
-"""This module has the types, errors and rules that the discovery protocols share."""
+"""The types, errors and rules that the discovery protocols share."""
 
 import re
 from collections.abc import Awaitable, Callable, Iterable, Mapping

@@ -1,4 +1,4 @@
-"""This module is the gRPC client of v3 discovery: one connection, and one call at a time.
+"""The gRPC client of v3 discovery: one connection, and one call at a time.
 
 The package's own v3 client cannot be used, because it needs the JSON gateway. A discovery service
 may have that disabled or on another port, and it cannot identify a user by a certificate there.
@@ -58,7 +58,7 @@ class ChannelSettings:
 
 
 class Channel:
-    """A Channel calls the methods of one server. Every failure raises ServiceDown."""
+    """Calls the methods of one server. Every failure raises ServiceDown."""
 
     def __init__(
         self,

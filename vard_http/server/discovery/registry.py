@@ -1,4 +1,4 @@
-"""This module finds the members of a new cluster through a v3 server (--discovery-endpoints).
+"""Finds the members of a new cluster through a v3 server (--discovery-endpoints).
 
 The operator puts the cluster's size at `/_etcd/registry/TOKEN/_config/size`. Each member puts its
 name and peer URLs at `/_etcd/registry/TOKEN/members/ID`, and watches that prefix until it has
@@ -48,7 +48,7 @@ _MIN_KEEPALIVE_SECONDS: Final = 10.0
 
 
 class Registry:
-    """A Registry registers a member under the discovery token, and waits for the others.
+    """Registers a member under the discovery token, and waits for the others.
 
     `member` is the ID to register, or 0 for a process that only reads the list. The constructor
     raises DiscoveryError if a certificate file cannot be used.

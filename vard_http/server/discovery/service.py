@@ -1,4 +1,4 @@
-"""This module finds the members of a new cluster through a discovery service (--discovery).
+"""Finds the members of a new cluster through a discovery service (--discovery).
 
 The service is an etcd v2 cluster. Each member creates a key below the discovery token, and then
 watches the token until as many keys exist as `_config/size` says.
@@ -45,7 +45,7 @@ _READ_QUERY: Final = "quorum=false&recursive=false&sorted=false"
 
 
 class DiscoveryClient:
-    """A DiscoveryClient registers a member under the discovery token at `url`.
+    """Registers a member under the discovery token at `url`.
 
     `member` is the ID to register, or 0 for a process that only reads the list. `proxy` is an
     optional HTTP proxy. The constructor raises DiscoveryError for an invalid URL.

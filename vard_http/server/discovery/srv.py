@@ -1,4 +1,4 @@
-"""This module finds the members of a new cluster in DNS SRV records (--discovery-srv)."""
+"""Finds the members of a new cluster in DNS SRV records (--discovery-srv)."""
 
 import asyncio
 from collections.abc import Mapping

@@ -1,4 +1,4 @@
-"""This module tracks the members to which the proxy can forward requests (v2 contract 17)."""
+"""Tracks the members to which the proxy can forward requests (v2 contract 17)."""
 
 import asyncio
 import time
@@ -26,7 +26,7 @@ FAST_REFRESH_INTERVAL_SECONDS: Final = 1.0
 
 
 class ClusterFile(msgspec.Struct):
-    """A ClusterFile stores the members' peer URLs in the format of etcd's proxy."""
+    """Stores the members' peer URLs in the format of etcd's proxy."""
 
     peer_urls: tuple[str, ...] = msgspec.field(name="PeerURLs", default=())
 
@@ -52,7 +52,7 @@ def write_peer_urls(path: Path, peer_urls: Sequence[str]) -> None:
 
 @dataclass(eq=False)
 class Upstreams:
-    """Upstreams holds the members' client URLs, which it learns from their peer URLs.
+    """Holds the members' client URLs, which it learns from their peer URLs.
 
     Each refresh shuffles them, which spreads the load of many proxies. An endpoint that failed is
     skipped for --proxy-failure-wait. Each refresh also saves `peer_urls` to the file `path`.

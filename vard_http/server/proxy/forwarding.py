@@ -1,4 +1,4 @@
-"""This module forwards each client request to the first member that responds (v2 contract 17)."""
+"""Forwards each client request to the first member that responds (v2 contract 17)."""
 
 import asyncio
 import time
@@ -57,7 +57,7 @@ _AUTOMATIC_HEADERS: Final = ("Accept", "Accept-Encoding", "Content-Type", "User-
 
 
 class ProxyMetrics:
-    """ProxyMetrics counts the requests by method."""
+    """Counts the requests by method."""
 
     def __init__(self) -> None:
         self.requests: Counter[tuple[str, ...]] = Counter()
@@ -81,7 +81,7 @@ class ProxyMetrics:
 
 
 class ProxyHandler(RequestHandler):
-    """A ProxyHandler forwards requests. With --proxy=readonly it rejects all methods but GET."""
+    """Forwards requests. With --proxy=readonly it rejects all methods but GET."""
 
     def __init__(self, config: Config, endpoints: Upstreams, tls: TlsContexts) -> None:
         super().__init__(Cors(config.cors))

@@ -1,4 +1,4 @@
-"""This module rewrites the headers of the requests and responses that the proxy forwards."""
+"""Rewrites the headers of the requests and responses that the proxy forwards."""
 
 from collections.abc import Iterable
 from typing import Final

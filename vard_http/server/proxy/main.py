@@ -1,4 +1,4 @@
-"""This module runs the proxy process: it finds the members, listens, and stops on a signal."""
+"""Runs the proxy process: it finds the members, listens, and stops on a signal."""
 
 import asyncio
 import signal

@@ -1,4 +1,4 @@
-"""This module streams a member's response back to the proxy's client, framed as etcd frames it."""
+"""Streams a member's response back to the proxy's client, framed as etcd frames it."""
 
 from typing import Final
 

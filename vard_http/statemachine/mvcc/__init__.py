@@ -1,4 +1,4 @@
-"""This package implements the multi-version key-value store behind the v3 API.
+"""The multi-version key-value store behind the v3 API.
 
 It covers keys and their revisions, transactions, leases, watches, users and alarms. It does no I/O
 and reads no clock: rows are persisted through the `Rows` protocol, and times come with the log.

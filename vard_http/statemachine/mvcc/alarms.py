@@ -1,4 +1,4 @@
-"""This module stores the cluster's alarms. An alarm blocks writes on all members until disarmed.
+"""Stores the cluster's alarms. An alarm blocks writes on all members until disarmed.
 
 | alarm | raised by | rejects |
 | --- | --- | --- |

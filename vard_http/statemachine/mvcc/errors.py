@@ -1,4 +1,4 @@
-"""This module defines the v3 API's errors as gRPC statuses.
+"""The v3 API's errors as gRPC statuses.
 
 Clients recognize an error by its exact text, so the texts must not change (v3 contract 1.4).
 """

@@ -16,7 +16,7 @@ from vard_http.statemachine.mvcc.keys.rows import Row, Rows
 from vard_http.statemachine.mvcc.store import compacted_at, empty_metadata, stored_revision
 
 METADATA_CHUNK_BYTES: Final = 2 << 20
-"""This holds about 60,000 leases. Earlier versions can read a section that has no more."""
+"""Holds about 60,000 leases. Earlier versions can read a section that has no more."""
 
 
 class _SnapshotHeader(msgspec.Struct, array_like=True):

@@ -1,4 +1,4 @@
-"""This module holds the v3 API's replicated state and executes requests on it.
+"""Holds the v3 API's replicated state and executes requests on it.
 
 It implements the KV and Lease requests of v3 contract 3 and 5, and delegates alarms and auth.
 Requests have already passed validation.py. A method that raises StatusError has changed nothing.
@@ -98,13 +98,13 @@ class MvccStore:
         self.auth = AuthStore(rows.set_metadata)
         self.alarms = AlarmStore(rows.set_metadata)
         self.changes: Sequence[Row] = ()
-        """These are the rows of the last write, for the watchers."""
+        """The rows of the last write, for the watchers."""
         self._deleted = DeferredValues()
-        """This collects the prev_kvs of a DeleteRange across its slices."""
+        """Collects the prev_kvs of a DeleteRange across its slices."""
         self._revoking: list[bytes] = []
-        """This is a heap of the keys that the revocation in progress has yet to delete."""
+        """A heap of the keys that the revocation in progress has yet to delete."""
         self.applied = 0
-        """This is the index of the last applied log entry."""
+        """The index of the last applied log entry."""
         self._load(rows.metadata())
 
     def _load(self, metadata: Mapping[str, bytes]) -> None:

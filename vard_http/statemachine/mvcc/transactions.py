@@ -1,4 +1,4 @@
-"""This module evaluates a Txn's comparisons and checks the chosen branch (v3 contract 3.6).
+"""Evaluates a Txn's comparisons and checks the chosen branch (v3 contract 3.6).
 
 All comparisons, including those of nested transactions, see the state before the outermost one.
 """
@@ -19,7 +19,7 @@ from vard_http.statemachine.mvcc.lease.leases import Leases
 from vard_http.statemachine.mvcc.slice_budget import ROW_READ_KEYS, SliceBudget, Sliced
 
 VALUE_TARGET: Final = pb.CompareTarget.VALUE.value
-"""This is a plain integer, because looking up a member of an enum is slow."""
+"""A plain integer, because looking up a member of an enum is slow."""
 
 _MISSING: Final = Item(b"")
 """A missing key is compared as this item, whose numbers are all zero."""
@@ -30,7 +30,7 @@ _NUMERIC_TARGETS: Final[dict[int, tuple[Callable[[Item], int], str]]] = {
     pb.CompareTarget.MOD: (mod_revision_of, "mod_revision"),
     pb.CompareTarget.LEASE: (attrgetter("lease"), "lease"),
 }
-"""This maps a target to the getter of the key's number and to the Compare field of the operand."""
+"""Maps a target to the getter of the key's number and to the Compare field of the operand."""
 
 _OPERATORS: Final[dict[int, Callable[[Any, Any], bool]]] = {
     pb.CompareResult.EQUAL: eq,

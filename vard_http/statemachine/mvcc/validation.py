@@ -1,4 +1,4 @@
-"""This module validates v3 requests before they are proposed or served (v3 contract 2.3, 3.3-3.6).
+"""Validates v3 requests before they are proposed or served (v3 contract 2.3, 3.3-3.6).
 
 The checks depend only on the request, not on the store. Each `check_` function raises StatusError
 with the error that etcd returns.
@@ -14,7 +14,7 @@ from vard_http.statemachine.mvcc import errors
 from vard_http.statemachine.mvcc.lease.leases import LEASE_BYTES
 
 MAX_TXN_OPERATIONS: Final = 128
-"""This is etcd's default of --max-txn-ops."""
+"""etcd's default of --max-txn-ops."""
 
 LARGE_TXN_OPERATIONS: Final = 1024
 """A Txn with a higher `count_operations` takes too long to validate, apply or encode in one go."""

@@ -1,4 +1,4 @@
-"""This package implements etcd's v2 store as a deterministic state machine without I/O.
+"""etcd's v2 store as a deterministic state machine without I/O.
 
 `store.Store` is the entry point. `command` defines the entries of the Raft log that change it,
 `keyspace` implements the operations, and `snapshot` serializes the content.

@@ -1,4 +1,4 @@
-"""This module converts v2's users and roles from and to JSON as Go does (v2 contract 14.1)."""
+"""Converts v2's users and roles from and to JSON as Go does (v2 contract 14.1)."""
 
 from msgspec.structs import replace
 

@@ -1,4 +1,4 @@
-"""This module defines v2's users and roles, their changes and permissions (v2 contract 14).
+"""Defines v2's users and roles, their changes and permissions (v2 contract 14).
 
 Names and patterns are UTF-8 bytes. A list is None where etcd stores null. That differs from an
 empty list: responses show the difference, and changing one into the other counts as an update.
@@ -29,7 +29,7 @@ class AuthError(Exception):
 
 
 class Permissions(msgspec.Struct, frozen=True):
-    """Permissions lists the key patterns that a role may read and write."""
+    """Lists the key patterns that a role may read and write."""
 
     read: Names = None
     write: Names = None
@@ -39,7 +39,7 @@ class Permissions(msgspec.Struct, frozen=True):
 
 
 class Role(msgspec.Struct, frozen=True):
-    """A Role is a stored role, or a request to change one.
+    """A stored role, or a request to change one.
 
     A stored role has `grant` or `revoke` only if they were present and empty when it was created.
     """
@@ -62,7 +62,7 @@ class _HidesPassword(msgspec.Struct, frozen=True):
 
 
 class User(_HidesPassword, frozen=True):
-    """A User is a stored user. `password` is a bcrypt hash."""
+    """A stored user. `password` is a bcrypt hash."""
 
     name: bytes
     password: bytes
@@ -70,7 +70,7 @@ class User(_HidesPassword, frozen=True):
 
 
 class UserChange(_HidesPassword, frozen=True):
-    """A UserChange is a request to create or change a user. `password` is in plain text."""
+    """A request to create or change a user. `password` is in plain text."""
 
     name: bytes = b""
     password: bytes = b""

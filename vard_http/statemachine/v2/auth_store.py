@@ -1,4 +1,4 @@
-"""This module reads v2's users and roles from the store, at the paths where etcd has them."""
+"""Reads v2's users and roles from the store, at the paths where etcd has them."""
 
 from collections.abc import Callable
 from typing import Final, TypeVar
@@ -18,7 +18,7 @@ _ParseCache = dict[bytes, tuple[Node, T | None]]
 
 
 class Accounts:
-    """Accounts reads the current users and roles from a store.
+    """Reads the current users and roles from a store.
 
     Parsed values are cached together with their node. Nodes are immutable, so an entry is valid as
     long as the store has the same node. Each lookup counts as a get, as in etcd (v2 contract 12.1).

@@ -1,4 +1,4 @@
-"""This module defines the v2 commands that the Raft log holds, and applies them to a Store.
+"""Defines the v2 commands that the Raft log holds, and applies them to a Store.
 
 Commands are encoded as msgpack arrays, so their tags and the order of their fields are part of the
 log format.

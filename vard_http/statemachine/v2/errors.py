@@ -1,4 +1,4 @@
-"""This module defines the v2 error codes and their HTTP responses (v2 contract 7.1)."""
+"""The v2 error codes and their HTTP responses (v2 contract 7.1)."""
 
 from typing import Final
 

@@ -1,4 +1,4 @@
-"""This module defines the result of a v2 operation and renders it as JSON (v2 contract 6).
+"""Defines the result of a v2 operation and renders it as JSON (v2 contract 6).
 
 The JSON is built from byte templates because it must match etcd's output exactly.
 """
@@ -25,7 +25,7 @@ _BRIEF_ACTIONS: Final = frozenset({SET, CREATE, UPDATE, COMPARE_AND_SWAP})
 
 
 class Event(msgspec.Struct, gc=False):
-    """An Event is the result of one operation. The client and all watchers receive the same object.
+    """The result of one operation. The client and all watchers receive the same object.
 
     `path` is the internal path (`/1/foo`). `index` is the etcd index after the operation, which the
     response carries as X-Etcd-Index. `node` is the new state, or None if the key was removed, and

@@ -1,4 +1,4 @@
-"""This module retains the latest events for watches with a waitIndex (v2 contract 10.3, 10.5).
+"""Retains the latest events for watches with a waitIndex (v2 contract 10.3, 10.5).
 
 It retains 1000 events, as etcd does, or fewer if they are large.
 """
@@ -26,7 +26,7 @@ _EVENT_INDEX: Final = attrgetter("index")
 
 
 class EventHistory:
-    """An EventHistory holds the latest events in index order.
+    """Holds the latest events in index order.
 
     The newest event is retained regardless of its size. `size` counts the bytes of paths and
     values. Every event from `start_index` on is present.

@@ -1,4 +1,4 @@
-"""This module implements the operations on the v2 tree, with etcd's checks (v2 contract 5).
+"""The operations on the v2 tree, with etcd's checks (v2 contract 5).
 
 The order of the checks decides which error a client gets. All checks precede the first change, so
 an operation that raises StoreError has changed nothing but the statistics. The numbers after
@@ -32,7 +32,7 @@ _READ_ONLY_PATHS: Final = frozenset({b"/", b"/0", b"/1"})
 
 
 class Keyspace:
-    """A Keyspace holds the tree, the etcd index and the expiry times.
+    """Holds the tree, the etcd index and the expiry times.
 
     Paths are clean, absolute and internal: client keys are below `/1`, cluster metadata is below
     `/0`, and users and roles are below `/2`. `now` and `expires` are nanoseconds since 1970, and an

@@ -1,4 +1,4 @@
-"""This module renders the response to a GET of a directory (v2 contract 5.6, 5.7).
+"""Renders the response to a GET of a directory (v2 contract 5.6, 5.7).
 
 A directory can be huge, so it is rendered in slices, between which the event loop can run.
 Consecutive files without a TTL are rendered in batches, which is twice as fast as one by one.
@@ -34,7 +34,7 @@ _NAMES_PER_SORT: Final = 8 * 1024
 
 
 class Listing(Event, kw_only=True, gc=False):
-    """A Listing is the event for a GET of a directory.
+    """The event for a GET of a directory.
 
     It refers to the live directory, so it must be rendered before the next write unless
     `Store.pin_reads` is called first.

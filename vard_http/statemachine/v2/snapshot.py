@@ -1,4 +1,4 @@
-"""This module encodes the content of a v2 store as a sequence of chunks, and decodes it.
+"""Encodes the content of a v2 store as a sequence of chunks, and decodes it.
 
 A chunk is the CRC-32 of its body (4 bytes, big-endian) followed by the msgpack body. The first
 chunk is a `head` and the last an `end`. Between them come as many `events`, `clients` and `nodes`
@@ -33,7 +33,7 @@ class StoreSnapshotError(Exception):
 
 
 class StoreSnapshot(msgspec.Struct):
-    """A StoreSnapshot is the content of a store at one moment.
+    """The content of a store at one moment.
 
     `history` is in index order. `clients` holds the sessions of vard's protocol (see
     statemachine/vard_sessions.py), which the format carries but the store does not interpret. For

@@ -1,4 +1,4 @@
-"""This module holds the counters of /v2/stats/store (v2 contract 12.1)."""
+"""The counters of /v2/stats/store (v2 contract 12.1)."""
 
 from typing import Final
 
@@ -27,7 +27,7 @@ Other errors count as successes, because etcd counts by an error variable that t
 
 
 class Stats(msgspec.Struct, rename="camel"):
-    """Stats holds the counters in the order in which the response lists them."""
+    """Holds the counters in the order in which the response lists them."""
 
     gets_success: int = 0
     gets_fail: int = 0

@@ -1,4 +1,4 @@
-"""This module defines Store, which adds the event history, watchers and snapshots to Keyspace."""
+"""Defines Store, which adds the event history, watchers and snapshots to Keyspace."""
 
 from collections.abc import Callable, Iterable, Iterator
 from hashlib import sha256
@@ -26,7 +26,7 @@ NODES_PER_SWEEP: Final = 4000
 
 
 class Store(Keyspace):
-    """A Store is one member's copy of the v2 keys, with its event history and its watchers."""
+    """One member's copy of the v2 keys, with its event history and its watchers."""
 
     def __init__(self) -> None:
         super().__init__()

@@ -1,4 +1,4 @@
-"""This module frees the descendants of deleted directories in small steps.
+"""Frees the descendants of deleted directories in small steps.
 
 Deleting a directory only unlinks it from the tree, which is fast regardless of its size. Until
 `sweep` reaches a descendant, that node still uses memory, counts toward the tree's size and has its
@@ -14,7 +14,7 @@ _NO_EPOCH = -1
 
 
 class DirectorySweeper:
-    """A DirectorySweeper queues deleted directories and releases their nodes incrementally."""
+    """Queues deleted directories and releases their nodes incrementally."""
 
     def __init__(self, tree: Tree, ttl: TTLIndex) -> None:
         self._tree = tree

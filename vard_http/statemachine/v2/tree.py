@@ -1,4 +1,4 @@
-"""This module holds the v2 tree: immutable nodes in copy-on-write directories.
+"""The v2 tree: immutable nodes in copy-on-write directories.
 
 The tree has no parent pointers and no cycles, so reference counting frees it and the garbage
 collector need not traverse it. Walks use explicit stacks, because keys may be nested beyond
@@ -15,7 +15,7 @@ NODE_BYTES: Final = 256
 
 
 class Node(msgspec.Struct, gc=False, frozen=True):
-    """A Node is the immutable state of a file or directory. A write replaces it with a new one.
+    """The immutable state of a file or directory. A write replaces it with a new one.
 
     `value` is None for a directory. `modified` and `created` are etcd indexes. `expires` is in
     nanoseconds since 1970, or 0 for a permanent node.
@@ -28,7 +28,7 @@ class Node(msgspec.Struct, gc=False, frozen=True):
 
 
 class Directory(msgspec.Struct, gc=False):
-    """A Directory holds its own node and its children by name, in insertion order.
+    """Holds its own node and its children by name, in insertion order.
 
     `epoch` is the tree's epoch when this object was created. It may be modified in place only while
     that is still the current epoch.
@@ -112,7 +112,7 @@ def new_root() -> Directory:
 
 
 class Tree:
-    """A Tree holds the root and implements copy-on-write.
+    """Holds the root and implements copy-on-write.
 
     `freeze` starts a new epoch. A directory from an older epoch is copied when a write first passes
     through it, so the frozen content never changes. Reads never copy.

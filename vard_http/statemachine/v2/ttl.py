@@ -1,4 +1,4 @@
-"""This module computes expiry times and finds the nodes that expire next (v2 contract 8).
+"""Computes expiry times and finds the nodes that expire next (v2 contract 8).
 
 The index consists of a dictionary from path to expiry time and a heap of (time, path) entries. Only
 the dictionary is authoritative, because removing an entry from the middle of a heap would need a
@@ -49,7 +49,7 @@ def remaining_seconds(expires: int, now: int) -> int:
 
 
 class TTLIndex:
-    """A TTLIndex orders paths by expiry time, and by path for equal times.
+    """Orders paths by expiry time, and by path for equal times.
 
     Stale heap entries stay until they reach the top. Once they outnumber the live ones the heap is
     rebuilt, so it never holds much more than twice the live paths.

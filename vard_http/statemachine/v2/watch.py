@@ -1,4 +1,4 @@
-"""This module registers v2 watchers and delivers events to them (v2 contract 10.2, 10.4, 10.6)."""
+"""Registers v2 watchers and delivers events to them (v2 contract 10.2, 10.4, 10.6)."""
 
 from collections import Counter
 from collections.abc import Callable
@@ -16,7 +16,7 @@ GapCallback = Callable[[], None]
 
 
 class Watcher(msgspec.Struct, eq=False):
-    """A Watcher is one client's watch of one path.
+    """One client's watch of one path.
 
     It ignores events before the index `since`. Without `stream` it receives a single event. `hub`
     is set for as long as the watcher is registered.
@@ -39,7 +39,7 @@ class Watcher(msgspec.Struct, eq=False):
 
 
 class WatcherHub:
-    """A WatcherHub finds the watchers for an event and notifies them in registration order.
+    """Finds the watchers for an event and notifies them in registration order.
 
     A watcher whose `deliver` raises is dropped, like one that returns False. The exception goes to
     `on_error` and never reaches the writer.

@@ -1,4 +1,4 @@
-"""This module converts a database in place to SQLite's incremental auto-vacuum mode.
+"""Converts a database in place to SQLite's incremental auto-vacuum mode.
 
 Only a file in that mode can return free space without being copied. SQLite itself can convert a
 file only by copying it, which takes minutes and twice the disk space. But the mode differs in just
@@ -108,13 +108,13 @@ class _Conversion:
         self._lock_page = _LOCK_BYTE_OFFSET // self._page_size + 1
         self._pages_per_map = self._page_size // _MAP_ENTRY.size + 1
         self._changed: dict[int, bytearray] = {}
-        """This maps the old number of each page that has been edited to its content."""
+        """Maps the old number of each page that has been edited to its content."""
         self.page_count: int = _WORD.unpack_from(self._read(_SCHEMA_PAGE), _PAGE_COUNT)[0]
         # These two are indexed by old page numbers.
         self._types = bytearray([_FREE]) * (self.page_count + 1)
         self._parents = array("I", [0]) * (self.page_count + 1)
         self._moves: dict[int, int] = {}
-        """This maps old page numbers to new ones."""
+        """Maps old page numbers to new ones."""
         self._last_root = _SCHEMA_PAGE
 
     def changed_pages(self) -> dict[int, bytes]:

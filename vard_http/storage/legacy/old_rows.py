@@ -1,4 +1,4 @@
-"""This module reads the table `change`, in which versions up to 0.6 stored the v3 rows.
+"""Reads the table `change`, in which versions up to 0.6 stored the v3 rows.
 
 Nothing is added to that table any more. row_table.py moves its rows to the current tables in the
 background, and reads them from here until then.

@@ -70,7 +70,7 @@ class Remains:
         self.revisions = SqliteRevisions(database, 0, self._values, self.history)
         self.entries, ends_with_gap = self._intact_entries()
         self.lost_values = self._drop_rows_without_value()
-        """These are the keys and revisions of the v3 rows whose large value is damaged."""
+        """The keys and revisions of the v3 rows whose large value is damaged."""
         self.snapshot = self._latest_snapshot()
         end = self.entries[-1].index if self.entries else self.snapshot.last_index
         self.has_log_end = not ends_with_gap and read_hard_state(database).commit <= end

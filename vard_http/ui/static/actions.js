@@ -1,4 +1,4 @@
-// This module implements the administrative actions (move the leader, add or remove a member) and
+// The administrative actions (move the leader, add or remove a member) and
 // the sign-in dialog. Each action first explains its effect on the quorum.
 
 // `h(tag, attributes, ...children)` creates an HTML element.

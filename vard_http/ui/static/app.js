@@ -1,4 +1,4 @@
-// This is the entry point of the web UI. It switches between the views and handles the colour
+// The entry point of the web UI. It switches between the views and handles the colour
 // theme, the keyboard shortcuts and the health indicator.
 
 import { signIn } from "./actions.js";

@@ -1,4 +1,4 @@
-// This module draws SVG line charts that scroll with time.
+// Draws SVG line charts that scroll with time.
 
 // `h` creates an HTML element and `s` an SVG element.
 import { h, s, setAttribute, setText } from "./dom.js";

@@ -1,4 +1,4 @@
-// This module has the table columns and notes that the reports about clients share. Clients choose
+// The table columns and notes that the reports about clients share. Clients choose
 // their names and keys, so invisible characters in them are escaped.
 
 // `h(tag, attributes, ...children)` creates an HTML element.

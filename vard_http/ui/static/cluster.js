@@ -1,4 +1,4 @@
-// This module tracks the state of the cluster. It polls the status of every member, and it sends
+// Tracks the state of the cluster. It polls the status of every member, and it sends
 // the UI's requests to a member that responds, failing over to another when necessary.
 
 import { Samples } from "./samples.js";
@@ -8,7 +8,7 @@ const HIDDEN_POLL_INTERVAL_MS = 5000;
 const STATUS_TIMEOUT_MS = 2000;
 const READ_TIMEOUT_MS = 6000;
 const WRITE_TIMEOUT_MS = 12000;
-// This is the longest delay that browser timers support.
+// The longest delay that browser timers support.
 const NO_TIMEOUT_MS = 2 ** 31 - 1;
 // A member counts as lost only after this long, so that one missed poll does not matter.
 const LOST_AFTER_MS = 1500;
@@ -74,9 +74,9 @@ export class Cluster extends EventTarget {
   constructor() {
     super();
     this.members = new Map();
-    // This is the ID of the member that served the page.
+    // The ID of the member that served the page.
     this.home = null;
-    // This is the ID of the member that served the last request.
+    // The ID of the member that served the last request.
     this.current = null;
     // This Authorization header is sent with v2 requests.
     this.authorization = null;
@@ -84,7 +84,7 @@ export class Cluster extends EventTarget {
     this.token = null;
     // The user sets this with the "Read only" button.
     this.readOnly = false;
-    // This holds the findings of `vardctl check`, as one of the members reports them.
+    // Holds the findings of `vardctl check`, as one of the members reports them.
     this.check = null;
     this.ready = new Promise((resolve) => {
       this.#resolveReady = resolve;

@@ -1,4 +1,4 @@
-// This module limits how many requests the page has in flight for one task.
+// Limits how many requests the page has in flight for one task.
 
 // A browser opens six connections to a member. Polls and watches need some of them.
 const MAX_CONCURRENT_CALLS = 3;

@@ -1,4 +1,4 @@
-// This module computes and renders a line diff of two strings, with some lines of context.
+// Computes and renders a line diff of two strings, with some lines of context.
 
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { h } from "./dom.js";

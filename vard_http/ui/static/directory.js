@@ -1,4 +1,4 @@
-// This module shows a v2 directory, or the v3 keys with a prefix, as a table that the user can sort
+// Shows a v2 directory, or the v3 keys with a prefix, as a table that the user can sort
 // and filter.
 
 // `h(tag, attributes, ...children)` creates an HTML element.

@@ -1,4 +1,4 @@
-// This module builds DOM elements, dialogs and notices. Strings always become text nodes and are
+// Builds DOM elements, dialogs and notices. Strings always become text nodes and are
 // never parsed as HTML.
 
 const SVG = "http://www.w3.org/2000/svg";

@@ -1,4 +1,4 @@
-// This module writes and parses the JSON files of `vardctl dump` and `vardctl load`.
+// Writes and parses the JSON files of `vardctl dump` and `vardctl load`.
 //
 // A dump is { isV3, root, nodes, leases, index }. A node is { key, dir, bytes, ttl, lease }, and
 // `leases` maps lease IDs to their remaining seconds. Keys and values are byte strings, as in

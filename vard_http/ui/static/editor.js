@@ -1,4 +1,4 @@
-// This module implements the editor for one key's value and TTL. Every write is a compare-and-swap,
+// The editor for one key's value and TTL. Every write is a compare-and-swap,
 // so that a concurrent change is never overwritten silently.
 
 import { signIn } from "./actions.js";
@@ -17,7 +17,7 @@ export class Editor {
   // at `key` unless that is null.
   constructor(root, api, { go, leave, create }) {
     Object.assign(this, { root, api, go, leave, create, node: null, saving: false });
-    // This holds the events that arrive during a write. Only its response tells which is its own.
+    // Holds the events that arrive during a write. Only its response tells which is its own.
     this.deferred = [];
     this.#build();
     setInterval(() => this.#updateCountdown(), 500);

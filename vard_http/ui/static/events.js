@@ -1,4 +1,4 @@
-// This module shows the live event table, newest first, with a filter and a pause button.
+// Shows the live event table, newest first, with a filter and a pause button.
 
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { PLAIN, h, onPress, setProblem, setText, syncChildren } from "./dom.js";

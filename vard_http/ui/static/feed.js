@@ -1,4 +1,4 @@
-// This module receives v2 events by long polling /ui/events on any member that responds.
+// Receives v2 events by long polling /ui/events on any member that responds.
 
 import { reason } from "./cluster.js";
 

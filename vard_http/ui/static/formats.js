@@ -1,8 +1,8 @@
-// This module detects whether a value is JSON or YAML, validates it and formats it.
+// Detects whether a value is JSON or YAML, validates it and formats it.
 
 import { yaml } from "./yaml.js";
 
-// This matches one JSON token: a string, a punctuation mark, or a number or literal.
+// Matches one JSON token: a string, a punctuation mark, or a number or literal.
 const TOKEN = /"(?:[^"\\]+|\\.)*"|[{}[\],:]|[^\s{}[\],:"]+/g;
 
 // Returns { name, problem, formatted }, or null if the value is neither JSON nor YAML. `problem` is

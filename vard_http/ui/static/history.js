@@ -1,4 +1,4 @@
-// This module shows a key's lease and its history: which user changed it and when, with a diff and
+// Shows a key's lease and its history: which user changed it and when, with a diff and
 // a button that restores an old value.
 
 import { difference, rendered } from "./diff.js";
@@ -11,7 +11,7 @@ import { isRevealed, masked, preview, reveal } from "./secrets.js";
 import { value } from "./text.js";
 
 const LEASE_REFRESH_INTERVAL_MS = 2000;
-// This limits the reloads of the history of a key that changes constantly.
+// Limits the reloads of the history of a key that changes constantly.
 const RELOAD_DELAY_MS = 200;
 // Formats a time. The Swedish locale gives the form YYYY-MM-DD HH:MM:SS.
 const moment = (ms) => (ms ? new Date(ms).toLocaleString("sv-SE") : "an earlier time");

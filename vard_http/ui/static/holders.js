@@ -1,4 +1,4 @@
-// This module finds out who holds v3 locks and leases. As in etcdctl and etcd's Go client, each
+// Finds out who holds v3 locks and leases. As in etcdctl and etcd's Go client, each
 // contender for the lock NAME has the key NAME/LEASE, and the oldest key below NAME/ holds the
 // lock. Elections work the same way.
 

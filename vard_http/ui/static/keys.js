@@ -1,4 +1,4 @@
-// This module implements the Keys view: a tree that renders only its visible rows, a search field
+// The Keys view: a tree that renders only its visible rows, a search field
 // and the editor.
 
 import { signIn } from "./actions.js";
@@ -33,15 +33,15 @@ export class Keys {
   constructor(root, api, more) {
     const { cluster, feed, tree } = api;
     Object.assign(this, { api, cluster, tree });
-    // This holds the search results, or null while the tree is shown.
+    // Holds the search results, or null while the tree is shown.
     this.found = null;
     // This aborts the latest search. It is null while the user is not searching.
     this.searching = null;
-    // This is the index of the row that has the keyboard focus.
+    // The index of the row that has the keyboard focus.
     this.active = 0;
-    // This maps keys to the time of their last event, so that their rows are highlighted.
+    // Maps keys to the time of their last event, so that their rows are highlighted.
     this.touched = new Map();
-    // This holds the row elements that are in the DOM.
+    // Holds the row elements that are in the DOM.
     this.rendered = new Map();
     this.search = h("input", {
       type: "search",

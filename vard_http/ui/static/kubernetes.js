@@ -1,4 +1,4 @@
-// This module recognizes Kubernetes objects in the values that the browser has: those of events,
+// Recognizes Kubernetes objects in the values that the browser has: those of events,
 // of the history and of the editor. The server describes the values of keys that are only listed.
 
 import { escapeBytes } from "./text.js";

@@ -1,4 +1,4 @@
-// This module formats v3 leases. A lease ID is a decimal string, as in the JSON gateway.
+// Formats v3 leases. A lease ID is a decimal string, as in the JSON gateway.
 
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { h, setText } from "./dom.js";

@@ -1,4 +1,4 @@
-// This module implements the Locks view: who holds each v3 lock and lease, since when and for how
+// The Locks view: who holds each v3 lock and lease, since when and for how
 // much longer, and who waits. The user can revoke a lease there.
 
 import { signIn } from "./actions.js";

@@ -1,4 +1,4 @@
-// This module derives rates and percentiles from counters, and formats numbers for display.
+// Derives rates and percentiles from counters, and formats numbers for display.
 
 // Returns the quantile `q` of a histogram in the unit of its bounds, or null if it is empty. Values
 // are assumed to be spread evenly within a bucket.

@@ -1,4 +1,4 @@
-// This module implements the Cluster view: headline metrics of both APIs, health findings, the
+// The Cluster view: headline metrics of both APIs, health findings, the
 // busiest clients, the member table, the election timeline and the charts.
 
 import { addMember, moveLeader, removeMember } from "./actions.js";
@@ -10,7 +10,7 @@ import { Tiles } from "./tiles.js";
 import { Timeline } from "./timeline.js";
 
 const APIS = ["v3", "v2"];
-// These are the lines of each API's chart, as [method, label, CSS class of the colour, whether it
+// The lines of each API's chart, as [method, label, CSS class of the colour, whether it
 // is drawn even without requests]. OTHER stands for the methods that are not listed.
 const OTHER = "other";
 const METHODS = {

@@ -1,4 +1,4 @@
-// This module reloads a view's data periodically, for as long as the user can see it.
+// Reloads a view's data periodically, for as long as the user can see it.
 
 import { pause, visible } from "./feed.js";
 

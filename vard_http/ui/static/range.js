@@ -1,4 +1,4 @@
-// This module lists the v3 keys with a prefix in byte order, one page at a time. v3 has no
+// Lists the v3 keys with a prefix in byte order, one page at a time. v3 has no
 // directories, so the Keys view sees the list as a tree with a single level.
 
 import { plural } from "./measure.js";

@@ -1,4 +1,4 @@
-// This module turns one member's counters into rates and percentiles. It holds one sample per
+// Turns one member's counters into rates and percentiles. It holds one sample per
 // second for the last minutes, and one per ten seconds for the last hour.
 
 import { counted, quantile, summed } from "./measure.js";

@@ -1,4 +1,4 @@
-// This module masks secrets until the user reveals them: the whole value of a key with a secret's
+// Masks secrets until the user reveals them: the whole value of a key with a secret's
 // name, and passwords within other values. It scans text instead of parsing it, because lists have
 // only the start of a value, and a document may be invalid or nested in a string.
 
@@ -9,13 +9,13 @@ const PREVIEW_SCAN_LENGTH = 2000;
 
 const WORDS = "passw|passphrase|secret|token|credential|(?:api|private|access)[-_]?key";
 const KEY_NAME = new RegExp(WORDS, "i");
-// This matches the end of a secret field's name. `secretName` or `token_ttl` is not a secret.
+// Matches the end of a secret field's name. `secretName` or `token_ttl` is not a secret.
 const FIELD_NAME =
   String.raw`(?:${WORDS}|authorization|(?<![a-z])(?:pass|pwd|pw)(?![a-z]))` +
   String.raw`[\w.-]{0,40}(?<!name|ref|file|path|ttl|seconds)`;
 // A quote has backslashes before it in JSON that is nested in a JSON string.
 const QUOTE = String.raw`\\{0,7}["']`;
-// This matches up to the value of a secret field in JSON, YAML, TOML, a query string or XML, or of
+// Matches up to the value of a secret field in JSON, YAML, TOML, a query string or XML, or of
 // a Kubernetes environment variable: {"name": "DB_PASSWORD", "value": ...}.
 const FIELD = new RegExp(
   String.raw`${FIELD_NAME}(?:(?:${QUOTE})?[\s,]{1,80}(?:${QUOTE})?value)?` +
@@ -28,7 +28,7 @@ const REST = new RegExp(
   String.raw`(-----BEGIN [A-Z ]{0,20}PRIVATE KEY[A-Z ]{0,20}-*|${FIELD_NAME}\\x12)[^]+`,
   "i",
 );
-// This matches the password in a URL, unless it is a port. A truncated URL may end before its "@".
+// Matches the password in a URL, unless it is a port. A truncated URL may end before its "@".
 const URL_PASSWORD =
   /(:\\?\/\\?\/[^\s/:[\]"']{0,256}:)(?!\d+(?:[/?#,"'\s\\]|$))(?:[^\s"]{1,512}(?=@)|[^\s"/@]+$)/g;
 // These values of a field hide nothing.

@@ -1,4 +1,4 @@
-// This module lists slow requests, with the phases in which they spent their time.
+// Lists slow requests, with the phases in which they spent their time.
 
 import { CLIENT, METHOD, describeRange } from "./clients.js";
 // `h(tag, attributes, ...children)` creates an HTML element.
@@ -6,7 +6,7 @@ import { h, setText } from "./dom.js";
 import { bytes, clock, seconds, shortSeconds } from "./measure.js";
 import { Table, panel } from "./table.js";
 
-// These are the phases of a request in order, as [name, CSS class of the colour, explanation].
+// The phases of a request in order, as [name, CSS class of the colour, explanation].
 const PHASES = [
   ["queue", "c4", "waiting to be handled"],
   ["consensus", "c1", "waiting for other members"],

@@ -1,4 +1,4 @@
-// This module implements the Storage view, which shows what fills the v3 database: the keys as a
+// The Storage view, which shows what fills the v3 database: the keys as a
 // tree split at "/", the same as a treemap, and the largest keys.
 
 // `h(tag, attributes, ...children)` creates an HTML element.

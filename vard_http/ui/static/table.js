@@ -1,4 +1,4 @@
-// This module implements the tables of the Traffic, Storage and Locks views. They are updated in
+// The tables of the Traffic, Storage and Locks views. They are updated in
 // place, so that a refresh loses neither the keyboard focus nor a click or a selection.
 
 // `h(tag, attributes, ...children)` creates an HTML element.

@@ -1,14 +1,14 @@
-// This module converts between v3's byte strings and displayable text. Bytes are held in strings
+// Converts between v3's byte strings and displayable text. Bytes are held in strings
 // with one character per byte, which sort as etcd sorts keys. Bytes that are not printable UTF-8
 // are displayed as \xNN.
 
 const UTF8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 const CHUNK_BYTES = 1 << 15;
-// This matches a backslash, a UTF-8 sequence of several bytes, or any other byte that is not
+// Matches a backslash, a UTF-8 sequence of several bytes, or any other byte that is not
 // printable ASCII. Skipping the rest keeps large values fast.
 const CHARACTER =
   /\\|[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}|[^ -~]/g;
-// This matches invisible characters: control and format characters, and line separators.
+// Matches invisible characters: control and format characters, and line separators.
 const HIDDEN = /[\p{C}\p{Zl}\p{Zp}]/u;
 
 // Decodes bytes as UTF-8. Returns null if they are not valid UTF-8.

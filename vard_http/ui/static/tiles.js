@@ -1,4 +1,4 @@
-// This module shows a row of headline numbers.
+// Shows a row of headline numbers.
 
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { h, setText } from "./dom.js";

@@ -1,4 +1,4 @@
-// This module draws the election timeline. It has one lane per member, and combines the leader
+// Draws the election timeline. It has one lane per member, and combines the leader
 // changes that all members have recorded.
 
 // `h` creates an HTML element and `s` an SVG element.

@@ -1,4 +1,4 @@
-// This module shows who sends the most requests and bytes: the Traffic view, and its summary in the
+// Shows who sends the most requests and bytes: the Traffic view, and its summary in the
 // Cluster view.
 
 import { CLIENT, METHOD, describeGaps, describePrefix } from "./clients.js";

@@ -1,4 +1,4 @@
-// This module copies, renames, exports and imports keys, and restores them to an earlier point in
+// Copies, renames, exports and imports keys, and restores them to an earlier point in
 // time. No key is overwritten before the user has seen the change.
 
 import { mapConcurrently } from "./concurrency.js";

@@ -1,4 +1,4 @@
-// This module caches the v2 keys that have been loaded and turns them into the rows of the tree. A
+// Caches the v2 keys that have been loaded and turns them into the rows of the tree. A
 // directory is loaded when it is opened, one page at a time.
 
 import { path } from "./cluster.js";
@@ -42,7 +42,7 @@ export class Tree {
     this.entries = new Map([["/", { key: "/", dir: true, count: 0 }]]);
     // Maps each open directory to { keys, more, loading, problem }.
     this.opened = new Map();
-    // This counts the requests in flight.
+    // Counts the requests in flight.
     this.loads = 0;
     // Events that arrive during a load are applied again after it.
     this.pendingEvents = [];

@@ -1,4 +1,4 @@
-// This module draws a treemap: rectangles whose areas are proportional to their weights.
+// Draws a treemap: rectangles whose areas are proportional to their weights.
 
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { h } from "./dom.js";

@@ -1,4 +1,4 @@
-// This module gives the Keys view and the editor access to v2 keys; v3.js has the same interface
+// Gives the Keys view and the editor access to v2 keys; v3.js has the same interface
 // for v3. A request results in { is, node, text, offset }. `is` is "ok", "missing", "changed"
 // (`node` is then the current state), "forbidden" or "failed", and `text` is the error message.
 

@@ -1,4 +1,4 @@
-// This module accesses v3 keys through the JSON gateway. It has the same interface as v2.js, and
+// Accesses v3 keys through the JSON gateway. It has the same interface as v2.js, and
 // adds leases, auth tokens and the server's reports.
 
 import { reason, unpath } from "./cluster.js";

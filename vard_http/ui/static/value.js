@@ -1,4 +1,4 @@
-// This module implements the value field. It starts read-only, masks secrets, and shows a diff
+// Implements the value field. It starts read-only, masks secrets, and shows a diff
 // against the stored value during an edit.
 
 import { difference, rendered } from "./diff.js";

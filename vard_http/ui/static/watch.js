@@ -1,4 +1,4 @@
-// This module receives v3 events through one watch stream for the ranges that are shown. It
+// Receives v3 events through one watch stream for the ranges that are shown. It
 // dispatches the same events as feed.js.
 
 import { pause, visible } from "./feed.js";

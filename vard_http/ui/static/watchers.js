@@ -1,4 +1,4 @@
-// This module lists the watchers of the whole cluster by client and range, with their lag.
+// Lists the watchers of the whole cluster by client and range, with their lag.
 
 import { CLIENT, describeRange } from "./clients.js";
 // `h(tag, attributes, ...children)` creates an HTML element.

@@ -1,18 +1,18 @@
-// This module checks YAML line by line and re-indents it by two spaces, preserving comments, order
+// Checks YAML line by line and re-indents it by two spaces, preserving comments, order
 // and values. It neither validates nor changes documents with features that it does not support,
 // such as anchors and multi-line scalars.
 
-// This matches a quoted or plain mapping key with its colon.
+// Matches a quoted or plain mapping key with its colon.
 const KEY =
   /^("(?:[^"\\]|\\.)*"|'(?:[^']|'')*'|[^\s\-?:,[\]{}#&*!|>'"%@`](?:[^:#]|:(?=\S)|(?<=\S)#)*?|-(?=[^\s])(?:[^:#]|:(?=\S)|(?<=\S)#)*?)\s*:(?=\s|$)/;
-// This matches a quoted string, optionally followed by a comment.
+// Matches a quoted string, optionally followed by a comment.
 const QUOTED = /^("(?:[^"\\]|\\.)*"|'(?:[^']|'')*')\s*(?:\s#.*)?$/;
 // FLOW matches a [...] or {...} on one line. Its content, FLAT, has no nested collection.
 const FLAT = `(?:[^[\\]{}"'#]|"(?:[^"\\\\]|\\\\.)*"|'[^']*')*`;
 const FLOW = new RegExp(`^(?:\\[${FLAT}\\]|\\{${FLAT}\\})\\s*(?:\\s#.*)?$`);
 // A document with a longer line is not checked.
 const MAX_LINE_LENGTH = 10_000;
-// This is the result for a document with unsupported features.
+// The result for a document with unsupported features.
 const UNKNOWN = { problem: "", formatted: null };
 
 class YamlError extends Error {}
@@ -33,7 +33,7 @@ export function yaml(text) {
 function indented(lines) {
   if (lines.some((line) => line.length > MAX_LINE_LENGTH)) return null;
   const output = [];
-  // This is the stack of open collections, outermost first. Each has its input column, its output
+  // The stack of open collections, outermost first. Each has its input column, its output
   // column (`to`), whether it is a list, and whether its last entry still lacks a value (`open`).
   let levels = [{ column: -1, to: -2, open: true }];
   // These comment lines get the indentation of the next entry.

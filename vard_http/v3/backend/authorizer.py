@@ -1,4 +1,4 @@
-"""This module authenticates and authorizes v3 calls (v3 contract 6.3).
+"""Authenticates and authorizes v3 calls (v3 contract 6.3).
 
 A lagging member may not know yet about a permission that was granted through another member.
 Before it rejects a call, it therefore performs a linearizable read and checks again.

@@ -1,4 +1,4 @@
-"""This module connects the v3 services to the member on which they run.
+"""Connects the v3 services to the member on which they run.
 
 `MemberHost` gives the services the store, linearizable reads, proposals and response headers. It
 also owns the store's background work: compaction, watcher catch-up and the quota check.

@@ -1,13 +1,13 @@
-"""This module drives the work that follows a compaction, in the background.
+"""Drives the work that follows a compaction, in the background.
 
 Applying a Compact request only records the revision. The compactor derives its work from the
 store's state, so it also finishes what a restart, a snapshot or a long read has interrupted,
 without waiting for another write.
 
-It alternates between sweeping the index, which finds the rows to drop (statemachine/mvcc/keys/obsolete.py), and
+It alternates between sweeping the index, which finds the rows to drop (mvcc/keys/obsolete.py), and
 deleting these in the storage thread. Both are done in slices of a few milliseconds.
 
-A row is the stored form of one change of one v3 key (statemachine/mvcc/keys/rows.py).
+A row is the stored form of one change of one v3 key (mvcc/keys/rows.py).
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-"""This module hashes the keys just before a compaction removes their history.
+"""Hashes the keys just before a compaction removes their history.
 
 From 3.5 on, etcd does so during each compaction. HashKV at the compacted revision then returns that
 hash, together with the revision of the compaction before. After a restart, etcd hashes what the

@@ -1,4 +1,4 @@
-"""This module executes validated requests for all services.
+"""Executes validated requests for all services.
 
 A read is confirmed with the leader (unless it is serializable), authorized, and served from the
 local store. A write is authorized and proposed, and the response is sent once it is applied.

@@ -1,4 +1,4 @@
-"""This module turns v3 write requests into commands and proposes them to the Raft log.
+"""Turns v3 write requests into commands and proposes them to the Raft log.
 
 Clients' writes of keys and leases that arrive between two Ready cycles share a batch
 (`mvcc.batches`), which spreads the cost of an entry over all of them. A request gets an entry of
@@ -49,7 +49,7 @@ _DECODED_OPERATION_BYTES: Final = 128
 ResponseCallback = Callable[[commands.Response | StatusError], None]
 
 _Arguments = tuple[Message, str, ResponseCallback, str]
-"""These are the arguments of `Proposer.propose`."""
+"""The arguments of `Proposer.propose`."""
 
 
 class _PendingBatch(msgspec.Struct):
@@ -76,7 +76,7 @@ class Proposer:
         """These wait for the next Ready cycle. Requests are added to the last one."""
         self._checked_cluster: Cluster | None = None
         self._batches_supported = False
-        """This caches whether all members of `_checked_cluster` can apply batches."""
+        """Caches whether all members of `_checked_cluster` can apply batches."""
         replica.proposals.register_batch_source(self._take_batches)
 
     def propose(self, request: Message, peer: str, done: ResponseCallback, user: str = "") -> None:

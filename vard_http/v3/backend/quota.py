@@ -77,7 +77,7 @@ class SpaceQuota:
         self._alarm_in_flight = False
         self._last_size = replica.v3.store.size
         self._has_grown = False
-        """This is true from when the store grows beyond the quota until that has been checked."""
+        """True from when the store grows beyond the quota until that has been checked."""
         self._is_checking_growth = False
         self._rejected_bytes = 0
         """The alarm stays until a write of this size, like the one that raised it, would fit."""

@@ -1,4 +1,4 @@
-"""This module issues and validates the tokens that clients send after login (v3 contract 6.3).
+"""Issues and validates the tokens that clients send after login (v3 contract 6.3).
 
 --auth-token selects one of two implementations with the same methods: `SimpleTokens` or
 `JwtTokens`.

@@ -1,4 +1,4 @@
-"""This module sends past events to unsynced watchers in the background.
+"""Sends past events to unsynced watchers in the background.
 
 A watcher is unsynced if it starts at an old revision or has fallen behind. Its events must be read
 from storage, which happens in short slices so that other requests are not delayed.

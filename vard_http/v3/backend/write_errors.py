@@ -1,4 +1,4 @@
-"""This module translates the replica's error for a failed proposal into a gRPC status."""
+"""Translates the replica's error for a failed proposal into a gRPC status."""
 
 from vard_http.raft import NOBODY
 from vard_http.replica import DiskFull, ReplicaError, ServerReplica

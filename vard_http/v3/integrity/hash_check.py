@@ -1,4 +1,4 @@
-"""This module makes the leader compare the members' v3 data, and raise CORRUPT if they differ.
+"""Makes the leader compare the members' v3 data, and raise CORRUPT if they differ.
 
 A check has two rounds of queries (`peer_hashes`). The first gets each connected member's position
 once it has applied as much as the leader. The second gets the hashes for one common revision and
@@ -97,7 +97,7 @@ class CheckResult:
     equal: int = 0
     """This many members agree, provided that they are a majority or all that replied."""
     incomplete: bool = False
-    """This is true if the check must be retried."""
+    """True if the check must be retried."""
 
 
 def find_corrupt_members(

@@ -1,4 +1,4 @@
-"""This module implements the peer protocol with which the leader compares v3 data.
+"""The peer protocol with which the leader compares v3 data.
 
 `hash_check` decides when to compare. Queries go to the peer port, where members trust each other:
 

@@ -1,4 +1,4 @@
-"""This module lets the leader record in the log how much time leases have left.
+"""Lets the leader record in the log how much time leases have left.
 
 The next leader then gives a lease the time of its checkpoint instead of its full TTL. These rules
 keep that from ending a lease early:

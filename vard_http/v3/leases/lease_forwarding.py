@@ -1,4 +1,4 @@
-"""This module forwards lease queries to the leader, which may be this member, and retries them.
+"""Forwards lease queries to the leader, which may be this member, and retries them.
 
 Queries that arrive while a batch is in flight form the next batch, and share its quorum round. If
 rounds are slow, batches overlap. A batch without a response is sent again after an election timeout

@@ -1,4 +1,4 @@
-"""This module serves one LeaseKeepAlive stream (v3 contract 5).
+"""Serves one LeaseKeepAlive stream (v3 contract 5).
 
 Renewals run concurrently, but their responses leave in request order. The stream stops reading
 requests while too many renewals are in progress or the client is not reading its responses.

@@ -1,4 +1,4 @@
-"""This module renews and expires leases on the leader, and triggers auto-compaction there.
+"""Renews and expires leases on the leader, and triggers auto-compaction there.
 
 Only the leader knows when a lease expires. The following rules guarantee that a lease lives for its
 TTL from the moment the client sent a keepalive that was acknowledged:

@@ -1,4 +1,4 @@
-"""This module finds lease grants and revocations in the unapplied part of the leader's log.
+"""Finds lease grants and revocations in the unapplied part of the leader's log.
 
 The leader (lessor.py) must not renew or report on a lease whose state such an entry is about to
 change. Nor may it let a lease expire behind an entry that raises the CORRUPT alarm.
@@ -32,7 +32,7 @@ class UnappliedLeaseChanges:
     def __init__(self, replica: ServerReplica) -> None:
         self._replica = replica
         self._scanned = 0
-        """This is the index of the last entry that was read."""
+        """The index of the last entry that was read."""
         self._in_order: deque[tuple[int, _Change]] = deque()
         self._last_index: dict[_Change, int] = {}
 

@@ -1,4 +1,4 @@
-"""This module defines how a service sees an RPC, whichever transport delivered it.
+"""Defines how a service sees an RPC, whichever transport delivered it.
 
 A service publishes `Methods`, each `Unary` or `Streaming`. For every RPC the transport (gRPC or the
 JSON gateway) creates a `Call`, through which the service sends its responses. Handlers are plain
@@ -50,23 +50,23 @@ class CallTrace(msgspec.Struct, gc=False):
     """At this time a write was applied, or a read was confirmed."""
     responded_at: float = 0.0
     request: Message | None = None
-    """This is the request of a unary call, if it could be decoded."""
+    """The request of a unary call, if it could be decoded."""
     request_count: int = 0
-    """This counts the requests of a stream."""
+    """Counts the requests of a stream."""
     request_bytes: int = 0
     response_bytes: int = 0
     user: str = ""
     """The authorizer sets this to the user whom it has identified."""
     certificate_names: tuple[bytes, ...] = ()
-    """These are the names in the certificate of a JSON client. They authenticate nobody."""
+    """The names in the certificate of a JSON client. They authenticate nobody."""
     large_response: LargeResponse | None = None
-    """This is the response of a unary call, if it is read from the store while it is sent."""
+    """The response of a unary call, if it is read from the store while it is sent."""
     charge: Charge | None = None
     """Keeps an abandoned call in the memory budget while a queue still refers to it."""
 
 
 class Call(Protocol):
-    """A Call is one RPC in progress.
+    """One RPC in progress.
 
     The service may respond immediately or later. Anything sent after the call has closed is lost.
     """
@@ -127,7 +127,7 @@ CallObserver = Callable[[Call, int, float], None]
 
 
 class StreamHandler(Protocol):
-    """A StreamHandler is the service's side of a streaming RPC. An exception ends the call."""
+    """The service's side of a streaming RPC. An exception ends the call."""
 
     @property
     def request_type(self) -> type[Message]:
@@ -150,7 +150,7 @@ class StreamHandler(Protocol):
 
 
 Offload = Callable[[Call, Callable[[], Message], Callable[[Call, Any], None]], None]
-"""This is the type of `request_worker.RequestWorker.run`."""
+"""The type of `request_worker.RequestWorker.run`."""
 
 
 class Unary(NamedTuple):
@@ -159,7 +159,7 @@ class Unary(NamedTuple):
     request_type: type[Message]
     handle: Callable[[Call, Any], None]
     offload: Offload | None = None
-    """This decodes a request with very many fields. Without it, such a request is rejected."""
+    """Decodes a request with very many fields. Without it, such a request is rejected."""
 
 
 class Streaming(NamedTuple):

@@ -1,4 +1,4 @@
-"""This module holds the state that all gRPC connections of a member share.
+"""The state that all gRPC connections of a member share.
 
 `GrpcServer` routes requests to methods, enforces deadlines and sends keepalive pings. Each client
 is served by a `grpc_connection.GrpcConnection`, and each of its RPCs by a `grpc_call.GrpcCall`.
@@ -45,7 +45,7 @@ class GrpcLimits(NamedTuple):
     ping_after: float = 7200.0
     ping_timeout: float = 20.0
     by_certificate: bool = False
-    """This is true if client certificates authenticate users."""
+    """True if client certificates authenticate users."""
 
 
 class _Connection(Protocol):

@@ -1,4 +1,4 @@
-"""This module runs one gRPC call on an HTTP/2 stream.
+"""Runs one gRPC call on an HTTP/2 stream.
 
 A `GrpcCall` splits the incoming bytes into messages and passes them to the method. It frames the
 responses, applies backpressure in both directions, and finally sends the status.
@@ -71,9 +71,9 @@ class CallRoute(msgspec.Struct):
     counters: CallCounters
     api_version: str
     gzip: bool = False
-    """This is true if the client compresses its messages. The responses are then compressed too."""
+    """True if the client compresses its messages. The responses are then compressed too."""
     metadata_bytes: int = 0
-    """This is 0 for ordinary metadata, which CALL_OVERHEAD_BYTES covers."""
+    """0 for ordinary metadata, which CALL_OVERHEAD_BYTES covers."""
 
 
 class CallConnection(Protocol):
@@ -124,13 +124,13 @@ class GrpcCall(msgspec.Struct, eq=False):
     _request_bytes: int = 0
     """The memory of the largest request so far, which the method may keep until the end."""
     _held_bytes: int = 0
-    """This is the call's share of the connection's `held_bytes`."""
+    """The call's share of the connection's `held_bytes`."""
     _incomplete_bytes: int = 0
-    """This is the call's share of the connection's `incomplete_bytes`."""
+    """The call's share of the connection's `incomplete_bytes`."""
     _paused: bool = False
     """While the handler has paused requests, they stay in `_buffer`."""
     _end_pending: bool = False
-    """This is true if the client has half-closed while requests were waiting in `_buffer`."""
+    """True if the client has half-closed while requests were waiting in `_buffer`."""
     _queue: ResponseQueue | None = None
     """This is created for the first large response, and is falsy while it is empty."""
     _waits_for_memory: bool = False

@@ -1,4 +1,4 @@
-"""This module adds gRPC calls to a client's HTTP/2 connection (`net.http2_connection`).
+"""Adds gRPC calls to a client's HTTP/2 connection (`net.http2_connection`).
 
 A request is gRPC if its content type says so. Any other is left to the base class.
 """

@@ -1,4 +1,4 @@
-"""This module serves ports that carry nothing but gRPC, because HTTP has ports of its own."""
+"""Serves ports that carry nothing but gRPC, because HTTP has ports of its own."""
 
 from typing import NoReturn
 

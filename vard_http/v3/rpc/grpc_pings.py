@@ -1,4 +1,4 @@
-"""This module detects gRPC clients that send PINGs too often (--grpc-keepalive-min-time)."""
+"""Detects gRPC clients that send PINGs too often (--grpc-keepalive-min-time)."""
 
 from typing import Final
 

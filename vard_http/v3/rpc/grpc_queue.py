@@ -1,4 +1,4 @@
-"""This module streams large responses on a gRPC call, and queues later responses behind them.
+"""Streams large responses on a gRPC call, and queues later responses behind them.
 
 A large response is read from the store in slices, only as fast as the client receives it.
 
@@ -47,7 +47,7 @@ class ResponseQueue:
         self._slices = slices
         self._waiting: deque[bytes | LargeResponse] = deque()
         self._parts: Iterator[bytes | Pause] | None = None
-        """This yields the remaining parts of the first response, once sending it has begun."""
+        """Yields the remaining parts of the first response, once sending it has begun."""
         self._ends_call = False
         self._scheduled = False
 

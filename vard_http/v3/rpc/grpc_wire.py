@@ -1,4 +1,4 @@
-"""This module defines how gRPC is laid out in HTTP/2 (v3 contract 1.2).
+"""Defines how gRPC is laid out in HTTP/2 (v3 contract 1.2).
 
 A request consists of headers, which name the method, followed by length-prefixed messages. A
 response consists of headers, messages, and trailers with the status. An error that precedes all

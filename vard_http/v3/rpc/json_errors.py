@@ -1,4 +1,4 @@
-"""This module renders the errors of the JSON gateway, in the form of the claimed etcd version.
+"""Renders the errors of the JSON gateway, in the form of the claimed etcd version.
 
 The forms are specified in v3 contract 7 and today's contract 6.
 """

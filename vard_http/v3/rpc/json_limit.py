@@ -1,4 +1,4 @@
-"""This module applies --max-concurrent-streams to the calls of the JSON gateway.
+"""Applies --max-concurrent-streams to the calls of the JSON gateway.
 
 etcd's gateway forwards the calls of all its clients over one gRPC connection. They therefore share
 one limit, and a call beyond it waits until another has ended.

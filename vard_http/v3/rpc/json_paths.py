@@ -1,4 +1,4 @@
-"""This module lists the paths of the JSON gateway (v3 contract 7)."""
+"""Lists the paths of the JSON gateway (v3 contract 7)."""
 
 from collections.abc import Mapping
 from typing import Final

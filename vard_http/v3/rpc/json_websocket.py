@@ -1,4 +1,4 @@
-"""This module serves the streaming methods of the JSON gateway over WebSockets (v3 contract 7.3).
+"""Serves the streaming methods of the JSON gateway over WebSockets (v3 contract 7.3).
 
 Each message from the client is a request, and each response is a text message. Unlike with a POST,
 a client can send further requests at any time.

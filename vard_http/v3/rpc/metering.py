@@ -1,4 +1,4 @@
-"""This module reports v3 calls to the member's `Accounting`, whichever transport carried them."""
+"""Reports v3 calls to the member's `Accounting`, whichever transport carried them."""
 
 from functools import partial
 from time import monotonic
@@ -33,7 +33,7 @@ STREAMS_PER_COLLECTION: Final = 2000
 """This many open streams are visited each second. Any others are visited in the next seconds."""
 
 _ANY_KEY: Final = (None, b"")
-"""This is the key and the range end of a request that names no key."""
+"""The key and the range end of a request that names no key."""
 
 
 def client_of(call: Call) -> Client:

@@ -1,4 +1,4 @@
-"""This module exports the v3 API's metrics under etcd's names.
+"""Exports the v3 API's metrics under etcd's names.
 
 Counters start at zero with the process.
 """
@@ -39,7 +39,7 @@ CODE_NAMES: Final = (
     "DataLoss",
     "Unauthenticated",
 )
-"""These are the names of the gRPC status codes, indexed by code."""
+"""The names of the gRPC status codes, indexed by code."""
 
 _LABEL_NAMES: Final = ("grpc_method", "grpc_service", "grpc_type")
 
@@ -83,9 +83,9 @@ class CallCounters:
 
     observer: CallObserver | None = None
     started: defaultdict[str, int] = field(default_factory=lambda: defaultdict(int))
-    """This counts calls by the API version of their client."""
+    """Counts calls by the API version of their client."""
     handled: list[int] = field(default_factory=lambda: [0] * len(CODE_NAMES))
-    """This counts finished calls, indexed by status code."""
+    """Counts finished calls, indexed by status code."""
     success_seconds: Histogram = field(default_factory=_new_histogram)
     failure_seconds: Histogram = field(default_factory=_new_histogram)
     received: int = 0

@@ -1,4 +1,4 @@
-"""This module schedules long reads in short slices, so that they do not block the event loop.
+"""Schedules long reads in short slices, so that they do not block the event loop.
 
 A long read is a generator that yields a `Pause` after each slice of work. All such reads share one
 queue and one time budget, so together they delay other requests no more than a single one does.

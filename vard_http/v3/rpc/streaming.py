@@ -1,4 +1,4 @@
-"""This module encodes a large response while it is being sent, as protobuf or as JSON.
+"""Encodes a large response while it is being sent, as protobuf or as JSON.
 
 It first builds a layout: the encoded message, with a gap for each field whose values are still in
 the store (`mvcc.deferred`). The sizes of the gaps are known, so gRPC can send the message length

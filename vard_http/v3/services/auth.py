@@ -1,4 +1,4 @@
-"""This module implements the Auth service: logins, users and roles (v3 contract 6).
+"""The Auth service: logins, users and roles (v3 contract 6).
 
 Passwords are hashed and verified in threads before anything is proposed, so the log never contains
 a plaintext password. The changes themselves are applied by `mvcc.auth_store`.

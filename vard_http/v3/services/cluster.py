@@ -1,4 +1,4 @@
-"""This module implements the Cluster service, which lists and changes the cluster's members.
+"""Implements the Cluster service, which lists and changes the cluster's members.
 
 A change responds with the list of all members once it has been applied on this member.
 """

@@ -1,4 +1,4 @@
-"""This module renders a member's v3 state as etcd's bbolt database file (v3 contract 8.4).
+"""Renders a member's v3 state as etcd's bbolt database file (v3 contract 8.4).
 
 The Snapshot and Hash methods of the Maintenance service use it.
 """
@@ -62,7 +62,7 @@ class EtcdDatabase:
             b"meta": meta,
         }
         self.size = 0
-        """This is the file's size in bytes. It is set once `file` yields a non-empty part."""
+        """The file's size in bytes. It is set once `file` yields a non-empty part."""
 
     def checksums(self) -> Iterator[int]:
         """Yields a running checksum after each slice. The last one is the result of etcd's Hash."""

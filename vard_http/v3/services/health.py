@@ -1,4 +1,4 @@
-"""This module implements gRPC's standard health service, which always reports SERVING.
+"""Implements gRPC's standard health service, which always reports SERVING.
 
 Only the empty service name, which stands for the whole server, is registered.
 """

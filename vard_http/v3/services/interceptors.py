@@ -1,4 +1,4 @@
-"""This module wraps every method with the checks for learners and for `hasleader`.
+"""Wraps every method with the checks for learners and for `hasleader`.
 
 A learner serves only serializable reads and its own status (v3 contract 8.1). A call with the
 metadata `hasleader: true` is rejected while the member knows no leader, and such a stream ends if

@@ -1,4 +1,4 @@
-"""This module implements the KV service (v3 contract 2.3).
+"""The KV service (v3 contract 2.3).
 
 Each method validates its request and passes it to `executor`.
 """

@@ -1,4 +1,4 @@
-"""This module implements the Lease service (v3 contract 5).
+"""The Lease service (v3 contract 5).
 
 Grants and revocations go through the Raft log. Renewals and remaining times do not: only the leader
 tracks expiry (`lessor`), so those requests are forwarded to it (`lease_forwarding`).

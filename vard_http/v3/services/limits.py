@@ -1,4 +1,4 @@
-"""This module holds the configurable limits of the KV and Watch services."""
+"""The configurable limits of the KV and Watch services."""
 
 from typing import Final, NamedTuple
 
@@ -8,7 +8,7 @@ GRPC_OVERHEAD_BYTES: Final = 512 << 10
 """A gRPC message, in either direction, may exceed --max-request-bytes by this much."""
 
 _JSON_BYTES_PER_OPERATION: Final = 512
-"""This covers the field names of a comparison and of an operation in each branch."""
+"""Covers the field names of a comparison and of an operation in each branch."""
 
 _MAX_JSON_EXPANSION: Final = 8
 

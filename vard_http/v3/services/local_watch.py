@@ -1,4 +1,4 @@
-"""This module lets code in this process watch keys with a client's permissions.
+"""Lets code in this process watch keys with a client's permissions.
 
 The Lock and Election services use it to wait for changes.
 """

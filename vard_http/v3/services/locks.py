@@ -1,4 +1,4 @@
-"""This module implements the Lock and Election services with ordinary requests (v3 contract 8.6).
+"""The Lock and Election services with ordinary requests (v3 contract 8.6).
 
 A client joins the queue for a lock or an election by putting the key NAME/LEASE_ID, attached to its
 lease. It holds the lock, or leads, once no key under NAME/ is older than its own. While it waits,

@@ -1,4 +1,4 @@
-"""This module implements the Maintenance service.
+"""The Maintenance service.
 
 It covers status, alarms, leadership transfer, defragmentation, hashes, snapshots and downgrades.
 Except for

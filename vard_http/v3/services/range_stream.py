@@ -1,4 +1,4 @@
-"""This module implements KV/RangeStream, which sends a Range in pieces (today's contract 4).
+"""Implements KV/RangeStream, which sends a Range in pieces (today's contract 4).
 
 The keys are selected once, as for a Range, so all pieces show the same revision. Their values are
 read one batch at a time, and only while the client keeps up. A stream that waits holds no values.
@@ -65,7 +65,7 @@ class RangeStreamCall:
         self._call = call
         self._has_request = False
         self._pending: PendingResponse | None = None
-        """This keeps the revision readable until the call closes."""
+        """Keeps the revision readable until the call closes."""
         self._steps: Iterator[Pause | None] = iter(())
         self._waits_for_client = False
         self._piece_keys = FIRST_PIECE_KEYS

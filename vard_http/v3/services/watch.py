@@ -1,4 +1,4 @@
-"""This module implements the Watch service (v3 contract 2.3).
+"""The Watch service (v3 contract 2.3).
 
 It connects each call to a `mvcc.watch_stream.WatchStream`, which manages the watchers and their
 events. It adds what needs a server: authorization, response headers and the progress timer.

@@ -1,4 +1,4 @@
-"""This package records who sends which requests to a member, and which of them are slow.
+"""Records who sends which requests to a member, and which of them are slow.
 
 Both APIs report to one `Accounting` (recorder.py). It samples frequent requests (sampling.py), sums
 them by client, method and key prefix (traffic.py), and lists the slow ones (slow.py). Its memory is

@@ -1,4 +1,4 @@
-"""This module defines what the accounting knows about a request, and who may see that."""
+"""What the accounting knows about a request, and who may see that."""
 
 from typing import Final, Literal, Self
 

@@ -1,4 +1,4 @@
-"""This module decides under which key prefixes a request is counted."""
+"""Decides under which key prefixes a request is counted."""
 
 import re
 from os.path import commonprefix
@@ -9,7 +9,7 @@ MAX_PREFIX_SEGMENTS: Final = 6
 
 _DIRECTORIES: Final = re.compile(rb"/?(?:[^/]*/){1,%d}" % MAX_PREFIX_SEGMENTS)
 _STEM: Final = re.compile(rb".[^0-9:]*:?", re.DOTALL)
-"""This matches `user-` in `user-17`, and `session:` in `session:af31`."""
+"""Matches `user-` in `user-17`, and `session:` in `session:af31`."""
 
 
 def prefix_of(key: bytes, range_end: bytes = b"") -> bytes:

@@ -1,4 +1,4 @@
-"""This module defines `Accounting`, to which both APIs report their requests."""
+"""`Accounting`, to which both APIs report their requests."""
 
 import asyncio
 from collections.abc import Callable

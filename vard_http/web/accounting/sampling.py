@@ -1,4 +1,4 @@
-"""This module chooses the requests that the accounting looks at.
+"""Chooses the requests that the accounting looks at.
 
 Describing a request takes a few microseconds, which is too long to do for all of them at full load.
 So requests are counted one by one only at a low rate. Otherwise a sample stands for

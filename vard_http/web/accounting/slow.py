@@ -1,4 +1,4 @@
-"""This module lists and logs slow requests, with the phases in which they spent their time.
+"""Lists and logs slow requests, with the phases in which they spent their time.
 
 Neither the list nor the log has values or credentials.
 """

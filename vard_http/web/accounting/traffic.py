@@ -1,4 +1,4 @@
-"""This module sums requests and bytes by client, method and key prefix, over the last minutes.
+"""Sums requests and bytes by client, method and key prefix, over the last minutes.
 
 Time is divided into intervals. Of a finished interval, only the groups with the most requests or
 the most bytes are kept. A flood of distinct keys or clients therefore cannot grow the tables, and

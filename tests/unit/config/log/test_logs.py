@@ -1,4 +1,4 @@
-"""These tests check that log lines have etcd's formats and respect the log level."""
+"""Checks that log lines have etcd's formats and respect the log level."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check each rule of log rotation, with a clock that stands still."""
+"""Tests of each rule of log rotation, with a clock that stands still."""
 
 import gzip
 import time

@@ -1,1 +1,1 @@
-"""This package tests the polling and the rules behind `vardctl check`."""
+"""Tests the polling and the rules behind `vardctl check`."""

@@ -1,4 +1,4 @@
-"""This module fakes the HTTP endpoints of members, for tests of the polling code."""
+"""Fakes the HTTP endpoints of members, for tests of the polling code."""
 
 from __future__ import annotations
 

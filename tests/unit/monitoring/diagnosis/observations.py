@@ -1,4 +1,4 @@
-"""This module builds Observations of a healthy cluster, which tests then modify."""
+"""Builds Observations of a healthy cluster, which tests then modify."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This module builds members, metrics and ClusterSnapshots for tests that start no server."""
+"""Builds members, metrics and ClusterSnapshots for tests that start no server."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests cover the rule that reports on scheduled backups."""
+"""The rule that reports on scheduled backups."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check how clock offsets and skew are estimated from Date headers."""
+"""How clock offsets and skew are estimated from Date headers."""
 
 from __future__ import annotations
 

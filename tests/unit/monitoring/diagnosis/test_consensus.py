@@ -1,4 +1,4 @@
-"""These tests cover the consensus rules: health, quorum, leader, term, lag and peer connections."""
+"""The consensus rules: health, quorum, leader, term, lag and peer connections."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests cover the rule that reports differences between the members' v3 data."""
+"""The rule that reports differences between the members' v3 data."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests cover the rules for clocks, fsync latency, disk space and open files."""
+"""The rules for clocks, fsync latency, disk space and open files."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests cover the rules for member lists, advertised URLs, learners and versions."""
+"""The rules for member lists, advertised URLs, learners and versions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check how /metrics and /debug/vars of vard_http and etcd are parsed."""
+"""How /metrics and /debug/vars of vard_http and etcd are parsed."""
 
 from __future__ import annotations
 

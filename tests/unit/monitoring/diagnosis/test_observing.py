@@ -1,4 +1,4 @@
-"""These tests check how an Observation, the input of the health rules, is collected."""
+"""How an Observation, the input of the health rules, is collected."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check that polling finds all members and tracks them as they fail and return."""
+"""Checks that polling finds all members and tracks them as they fail and return."""
 
 from __future__ import annotations
 

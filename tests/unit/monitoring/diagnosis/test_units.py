@@ -1,4 +1,4 @@
-"""These tests check the formatting of durations and sizes."""
+"""The formatting of durations and sizes."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""These tests cover the accounting, the usage scan and the decoder of Kubernetes objects."""
+"""The accounting, the usage scan and the decoder of Kubernetes objects."""

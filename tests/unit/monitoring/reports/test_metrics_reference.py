@@ -1,4 +1,4 @@
-"""This test checks that docs/metrics.md matches the source."""
+"""Checks that docs/metrics.md matches the source."""
 
 from scripts import metrics_reference
 

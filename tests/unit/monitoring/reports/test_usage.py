@@ -1,4 +1,4 @@
-"""These tests compare the usage scan with sums over the reports of single keys."""
+"""Tests that compare the usage scan with sums over the reports of single keys."""
 
 from unittest import mock
 

@@ -1,1 +1,1 @@
-"""These tests cover vard_http.net.tls: certificates, handshakes and TLS listeners."""
+"""Tests of vard_http.net.tls: certificates, handshakes and TLS listeners."""

@@ -1,4 +1,4 @@
-"""These tests check how a joining member validates the member list of a running cluster."""
+"""How a joining member validates the member list of a running cluster."""
 
 from __future__ import annotations
 

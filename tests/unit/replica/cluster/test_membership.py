@@ -1,4 +1,4 @@
-"""These tests check etcd's rules for membership changes (v2 contract 13.2 to 13.4)."""
+"""Tests of etcd's rules for membership changes (v2 contract 13.2 to 13.4)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check that a member survives a full disk at any write, and recovers afterwards."""
+"""Checks that a member survives a full disk at any write, and recovers afterwards."""
 
 import asyncio
 import random
@@ -147,7 +147,7 @@ async def test_a_leader_with_a_full_disk_steps_down_and_catches_up_later(tmp_pat
 
 @pytest.mark.parametrize("seed", range(6))
 async def test_a_follower_survives_a_full_disk_at_any_write(tmp_path, monkeypatch, seed):
-    """This covers appends, row slices, history, checkpoints, and local and received snapshots."""
+    """Covers appends, row slices, history, checkpoints, and local and received snapshots."""
     monkeypatch.setattr(revisions, "FLUSH_THRESHOLD_ROWS", 3)
     monkeypatch.setattr(key_history, "_BATCH_CHANGES", 3)
     network = Network()

@@ -1,4 +1,4 @@
-"""These tests check one member's Ready cycle: durability, errors, slow disks and key expiry."""
+"""Tests of one member's Ready cycle: durability, errors, slow disks and key expiry."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ from vard_http.storage import storage as storage_module
 
 
 class DiskSpy:
-    """This wraps a storage's `append`, so that tests can observe, block and fail writes.
+    """Wraps a storage's `append`, so that tests can observe, block and fail writes.
 
     `appended` lists the number of entries of each call, and `threads` its thread. Each call waits
     for `gate`, and then raises `error` if that is set.

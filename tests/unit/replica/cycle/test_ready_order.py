@@ -1,4 +1,4 @@
-"""These tests check which entries a follower applies before its write, and which after it."""
+"""Which entries a follower applies before its write, and which after it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check which writes the quota rejects when space runs out, and for how long."""
+"""Which writes the quota rejects when space runs out, and for how long."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check which chunks a follower gets: the stored ones, then persistent state."""
+"""Which chunks a follower gets: the stored ones, then persistent state."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This test checks that a series of writes cannot starve a read that needs the storage."""
+"""Checks that a series of writes cannot starve a read that needs the storage."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This test checks the erasure of purged history when the disk is too full to defragment."""
+"""Checks the erasure of purged history when the disk is too full to defragment."""
 
 import asyncio
 import shutil

@@ -1,4 +1,4 @@
-"""These tests check recovery when v3 rows are ahead of the log after an interrupted snapshot
+"""Tests of recovery when v3 rows are ahead of the log after an interrupted snapshot
 install.
 """
 

@@ -1,4 +1,4 @@
-"""These tests check that the values that a start has skipped are verified afterwards."""
+"""Checks that the values that a start has skipped are verified afterwards."""
 
 import pytest
 

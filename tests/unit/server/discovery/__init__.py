@@ -1,1 +1,1 @@
-"""These tests cover how a new cluster discovers its members."""
+"""How a new cluster discovers its members."""

@@ -1,4 +1,4 @@
-"""These tests check the requests that DiscoveryClient sends to a scripted discovery service."""
+"""The requests that DiscoveryClient sends to a scripted discovery service."""
 
 from __future__ import annotations
 

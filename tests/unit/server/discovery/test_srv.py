@@ -1,4 +1,4 @@
-"""These tests check discovery by DNS SRV records against a name server on loopback."""
+"""Tests of discovery by DNS SRV records against a name server on loopback."""
 
 from __future__ import annotations
 

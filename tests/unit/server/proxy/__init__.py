@@ -1,1 +1,1 @@
-"""These tests cover the parts of the v2 proxy."""
+"""The parts of the v2 proxy."""

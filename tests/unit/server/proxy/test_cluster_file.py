@@ -1,4 +1,4 @@
-"""These tests check the file in which the proxy stores the members' peer URLs."""
+"""The file in which the proxy stores the members' peer URLs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check which endpoints the proxy tries, and when it retries one that failed."""
+"""Which endpoints the proxy tries, and when it retries one that failed."""
 
 from __future__ import annotations
 

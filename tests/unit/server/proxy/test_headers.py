@@ -1,4 +1,4 @@
-"""These tests check how the proxy rewrites the headers of requests and responses."""
+"""How the proxy rewrites the headers of requests and responses."""
 
 from __future__ import annotations
 

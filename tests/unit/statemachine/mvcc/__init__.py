@@ -1,1 +1,1 @@
-"""These tests cover the v3 store in vard_http/statemachine/mvcc, with its rows held in memory."""
+"""The v3 store in vard_http/statemachine/mvcc, with its rows held in memory."""

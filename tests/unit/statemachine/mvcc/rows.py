@@ -1,4 +1,4 @@
-"""This module implements the v3 store's Rows protocol in memory, for tests."""
+"""The v3 store's Rows protocol in memory, for tests."""
 
 from __future__ import annotations
 

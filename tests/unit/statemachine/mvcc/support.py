@@ -1,4 +1,4 @@
-"""This module has the fakes and request builders that several tests of the v3 store share."""
+"""The fakes and request builders that several tests of the v3 store share."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field

@@ -1,4 +1,4 @@
-"""These tests replay KV and Txn requests against the store and compare with etcd 3.4.23.
+"""Tests that replay KV and Txn requests against the store and compare with etcd 3.4.23.
 
 The expected responses are the golden records of tests/conformance. No server is involved.
 """

@@ -1,1 +1,1 @@
-"""These tests cover the v2 store, without Raft or HTTP."""
+"""The v2 store, without Raft or HTTP."""

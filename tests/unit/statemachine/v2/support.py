@@ -1,4 +1,4 @@
-"""This module has helpers for the store's tests: a fixed time, shortcuts and random commands."""
+"""Helpers for the store's tests: a fixed time, shortcuts and random commands."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def keys(event: Event) -> list[str]:
 
 
 class EventCollector:
-    """An EventCollector is a watcher callback that records up to `capacity` events."""
+    """A watcher callback that records up to `capacity` events."""
 
     def __init__(self, capacity: int = 1_000_000) -> None:
         self.events: list[Event] = []

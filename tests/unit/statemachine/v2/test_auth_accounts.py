@@ -1,4 +1,4 @@
-"""These tests check how Accounts reads and caches the users and roles in the store."""
+"""How Accounts reads and caches the users and roles in the store."""
 
 from __future__ import annotations
 

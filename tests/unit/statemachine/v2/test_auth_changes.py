@@ -1,4 +1,4 @@
-"""These tests check how grants and revokes change users and roles, and when they are rejected."""
+"""How grants and revokes change users and roles, and when they are rejected."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check that users and roles follow Go's JSON rules (v2 contract 14.1)."""
+"""Checks that users and roles follow Go's JSON rules (v2 contract 14.1)."""
 
 from __future__ import annotations
 

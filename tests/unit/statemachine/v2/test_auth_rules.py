@@ -1,4 +1,4 @@
-"""These tests check which keys a role's patterns give access to (v2 contract 14.5)."""
+"""Which keys a role's patterns give access to (v2 contract 14.5)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check the errors of each operation and their precedence (v2 contract 5.2, 5.4)."""
+"""The errors of each operation and their precedence (v2 contract 5.2, 5.4)."""
 
 from __future__ import annotations
 

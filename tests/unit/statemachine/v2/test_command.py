@@ -1,4 +1,4 @@
-"""These tests check how the v2 commands of the Raft log are encoded, decoded and applied."""
+"""How the v2 commands of the Raft log are encoded, decoded and applied."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check the effect and the response of each operation (v2 contract 5.3, 5.5, 6)."""
+"""The effect and the response of each operation (v2 contract 5.3, 5.5, 6)."""
 
 from __future__ import annotations
 

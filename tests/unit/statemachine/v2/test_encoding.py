@@ -1,4 +1,4 @@
-"""These tests check that JSON strings and times are written as Go writes them (v2 contract 2)."""
+"""Checks that JSON strings and times are written as Go writes them (v2 contract 2)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check the status and body of each v2 error (v2 contract 7.1)."""
+"""The status and body of each v2 error (v2 contract 7.1)."""
 
 from __future__ import annotations
 

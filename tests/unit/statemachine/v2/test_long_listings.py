@@ -1,4 +1,4 @@
-"""These tests check that batched rendering of a listing equals rendering node by node."""
+"""Checks that batched rendering of a listing equals rendering node by node."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check that the fast path `Store.overwrite` is equivalent to `Store.set`."""
+"""Checks that the fast path `Store.overwrite` is equivalent to `Store.set`."""
 
 import pytest
 

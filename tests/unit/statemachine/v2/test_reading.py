@@ -1,4 +1,4 @@
-"""These tests check gets of files and directories (v2 contract 5.6, 5.7)."""
+"""Tests of gets of files and directories (v2 contract 5.6, 5.7)."""
 
 from __future__ import annotations
 

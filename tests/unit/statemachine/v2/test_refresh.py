@@ -1,4 +1,4 @@
-"""These tests check writes with refresh=true (v2 contract 9)."""
+"""Tests of writes with refresh=true (v2 contract 9)."""
 
 from __future__ import annotations
 

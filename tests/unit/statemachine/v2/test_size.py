@@ -1,4 +1,4 @@
-"""These tests check that `Store.size` matches the content of the tree."""
+"""Checks that `Store.size` matches the content of the tree."""
 
 from __future__ import annotations
 

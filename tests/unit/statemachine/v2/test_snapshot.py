@@ -1,4 +1,4 @@
-"""These tests check that a store can be snapshotted, restored and compared by digest."""
+"""Checks that a store can be snapshotted, restored and compared by digest."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check the counters of /v2/stats/store, with etcd's quirks (v2 contract 12.1)."""
+"""The counters of /v2/stats/store, with etcd's quirks (v2 contract 12.1)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check that the incremental cleanup of deleted directories is unobservable."""
+"""Checks that the incremental cleanup of deleted directories is unobservable."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check the tree's copy-on-write, garbage collection and handling of deep keys."""
+"""The tree's copy-on-write, garbage collection and handling of deep keys."""
 
 from __future__ import annotations
 

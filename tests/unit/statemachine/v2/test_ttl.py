@@ -1,4 +1,4 @@
-"""These tests check the arithmetic of TTLs and the order of expiry (v2 contract 8)."""
+"""The arithmetic of TTLs and the order of expiry (v2 contract 8)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check watches that start at an index in the history (v2 contract 10.3, 10.5)."""
+"""Tests of watches that start at an index in the history (v2 contract 10.3, 10.5)."""
 
 from __future__ import annotations
 

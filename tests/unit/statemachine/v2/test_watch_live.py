@@ -1,4 +1,4 @@
-"""These tests check which watchers get live events (v2 contract 10.1, 10.2, 10.4, 10.6)."""
+"""Which watchers get live events (v2 contract 10.1, 10.2, 10.4, 10.6)."""
 
 from __future__ import annotations
 

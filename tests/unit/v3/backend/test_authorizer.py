@@ -1,4 +1,4 @@
-"""This test checks that a rejected request is freed without waiting for the garbage collector."""
+"""Checks that a rejected request is freed without waiting for the garbage collector."""
 
 import asyncio
 import gc

@@ -1,4 +1,4 @@
-"""These tests check that the compactor finishes its work, and that no read blocks it forever."""
+"""Checks that the compactor finishes its work, and that no read blocks it forever."""
 
 import asyncio
 from types import SimpleNamespace

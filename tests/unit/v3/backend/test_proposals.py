@@ -1,4 +1,4 @@
-"""These tests check which requests share a log entry, and what proposals may hold in memory."""
+"""Which requests share a log entry, and what proposals may hold in memory."""
 
 import pytest
 

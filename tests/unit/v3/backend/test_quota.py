@@ -1,4 +1,4 @@
-"""These tests check that only the cluster's current size raises the NOSPACE alarm."""
+"""Checks that only the cluster's current size raises the NOSPACE alarm."""
 
 import asyncio
 import contextlib

@@ -1,4 +1,4 @@
-"""These tests check which user a simple token or JWT identifies, and when it expires."""
+"""Which user a simple token or JWT identifies, and when it expires."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check that the leader raises CORRUPT for exactly the members whose v3 data differ."""
+"""Checks that the leader raises CORRUPT for exactly the members whose v3 data differ."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check lease checkpoints on real replicas, whose lease clocks they advance."""
+"""Tests of lease checkpoints on real replicas, whose lease clocks they advance."""
 
 import asyncio
 from functools import partial

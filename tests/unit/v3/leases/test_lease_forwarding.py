@@ -1,4 +1,4 @@
-"""These tests forward lease queries to a leader that is missing, silent, undecided or older."""
+"""Tests that forward lease queries to a leader that is missing, silent, undecided or older."""
 
 import asyncio
 import time

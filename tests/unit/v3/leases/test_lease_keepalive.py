@@ -1,4 +1,4 @@
-"""These tests cover the response order and flow control of the LeaseKeepAlive stream."""
+"""The response order and flow control of the LeaseKeepAlive stream."""
 
 from __future__ import annotations
 

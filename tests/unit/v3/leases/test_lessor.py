@@ -1,4 +1,4 @@
-"""These tests run leases on real replicas in one event loop.
+"""Tests that run leases on real replicas in one event loop.
 
 They cover lost leadership, stalls, long applies and permissions.
 """

@@ -1,1 +1,1 @@
-"""These tests cover the v3 transports: gRPC and the JSON gateway."""
+"""The v3 transports: gRPC and the JSON gateway."""

@@ -1,4 +1,4 @@
-"""These tests check gRPC calls whose messages are compressed with gzip."""
+"""Tests of gRPC calls whose messages are compressed with gzip."""
 
 import gzip
 

@@ -1,4 +1,4 @@
-"""These tests check that one gRPC client cannot use unbounded memory or starve others."""
+"""Checks that one gRPC client cannot use unbounded memory or starve others."""
 
 import itertools
 import sys

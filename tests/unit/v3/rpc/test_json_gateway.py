@@ -1,4 +1,4 @@
-"""These tests check how the JSON gateway splits a body into the requests of a stream.
+"""How the JSON gateway splits a body into the requests of a stream.
 
 The expected results were recorded from etcd 3.4.23.
 """

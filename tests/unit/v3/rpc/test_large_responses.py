@@ -1,4 +1,4 @@
-"""These tests check that large responses are streamed with backpressure and arrive unchanged."""
+"""Checks that large responses are streamed with backpressure and arrive unchanged."""
 
 import asyncio
 from functools import partial

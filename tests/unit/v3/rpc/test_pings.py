@@ -1,4 +1,4 @@
-"""These tests check when PINGs are acknowledged, and when they end a connection."""
+"""When PINGs are acknowledged, and when they end a connection."""
 
 import pytest
 

@@ -1,1 +1,1 @@
-"""These tests cover the v3 services, on fake members and on replicas in one event loop."""
+"""The v3 services, on fake members and on replicas in one event loop."""

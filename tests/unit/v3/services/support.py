@@ -1,4 +1,4 @@
-"""This module has the helpers that several tests of the v3 services share."""
+"""The helpers that several tests of the v3 services share."""
 
 import msgspec
 

@@ -1,4 +1,4 @@
-"""This test checks that the time a v3 login takes does not reveal which users exist."""
+"""Checks that the time a v3 login takes does not reveal which users exist."""
 
 from types import SimpleNamespace
 

@@ -1,4 +1,4 @@
-"""These tests cover calls with `hasleader: true` on a member that knows no leader."""
+"""Tests of calls with `hasleader: true` on a member that knows no leader."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""These tests cover the queue behind locks and elections, including waiters that lose a lease."""
+"""The queue behind locks and elections, including waiters that lose a lease."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""These tests check that RangeStream shows one revision and sends no faster than its client
+"""Checks that RangeStream shows one revision and sends no faster than its client
 reads."""
 
 import pytest

@@ -1,4 +1,4 @@
-"""These tests cover single-key Ranges over gRPC, from their confirmation to the response."""
+"""Tests of single-key Ranges over gRPC, from their confirmation to the response."""
 
 from __future__ import annotations
 

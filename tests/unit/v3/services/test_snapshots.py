@@ -1,4 +1,4 @@
-"""These tests check that snapshots, hashes and backups are consistent despite concurrent writes."""
+"""Checks that snapshots, hashes and backups are consistent despite concurrent writes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests cover Ranges whose values have to be read from the disk."""
+"""Tests of Ranges whose values have to be read from the disk."""
 
 from types import SimpleNamespace
 

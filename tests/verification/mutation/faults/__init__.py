@@ -1,4 +1,4 @@
-"""This package holds the mutants, grouped by component.
+"""The mutants, grouped by component.
 
 Each function applies one bug through a MonkeyPatch, and its docstring describes the bug.
 """

@@ -1,4 +1,4 @@
-"""These mutants break the order of writes and messages, or the recovery after a restart."""
+"""Mutants that break the order of writes and messages, or the recovery after a restart."""
 
 from __future__ import annotations
 

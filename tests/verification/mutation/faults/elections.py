@@ -1,4 +1,4 @@
-"""These mutants break voting and terms."""
+"""Mutants that break voting and terms."""
 
 from __future__ import annotations
 

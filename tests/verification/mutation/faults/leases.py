@@ -1,4 +1,4 @@
-"""These mutants make the lessor decide without a quorum, outside its term, or on stale state."""
+"""Mutants that make the lessor decide without a quorum, outside its term, or on stale state."""
 
 from __future__ import annotations
 

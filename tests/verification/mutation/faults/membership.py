@@ -1,4 +1,4 @@
-"""These mutants break membership changes, learners and leadership transfer."""
+"""Mutants that break membership changes, learners and leadership transfer."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These mutants break the replica: the order of the Ready cycle and the responses to clients."""
+"""Mutants that break the replica: the order of the Ready cycle and the responses to clients."""
 
 from __future__ import annotations
 

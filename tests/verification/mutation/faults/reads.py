@@ -1,4 +1,4 @@
-"""These mutants break linearizable reads."""
+"""Mutants that break linearizable reads."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These mutants break the replication, commitment and application of entries."""
+"""Mutants that break the replication, commitment and application of entries."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These mutants break snapshots and compaction in the Raft core."""
+"""Mutants that break snapshots and compaction in the Raft core."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These mutants break what the storage persists, recovers and verifies."""
+"""Mutants that break what the storage persists, recovers and verifies."""
 
 from __future__ import annotations
 

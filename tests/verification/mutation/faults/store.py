@@ -1,4 +1,4 @@
-"""These mutants break the v2 store, its watchers, and the sessions of vard clients."""
+"""Mutants that break the v2 store, its watchers, and the sessions of vard clients."""
 
 from __future__ import annotations
 

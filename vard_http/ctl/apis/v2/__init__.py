@@ -1,1 +1,1 @@
-"""This package implements the interfaces of vardctl's commands with the v2 API."""
+"""The interfaces of vardctl's commands with the v2 API."""

@@ -1,4 +1,4 @@
-"""This module implements `Accounts` with the v2 API, with the requests and messages of etcdctl."""
+"""`Accounts` with the v2 API, with the requests and messages of etcdctl."""
 
 from collections.abc import Callable, Sequence
 from http import HTTPStatus

@@ -1,4 +1,4 @@
-"""This module implements `Keyspace` with the v2 API, sending the same requests as etcdctl."""
+"""`Keyspace` with the v2 API, sending the same requests as etcdctl."""
 
 import time
 from collections.abc import Iterator, Sequence
@@ -47,7 +47,7 @@ def hinting_at_v3(session: Session, key: str) -> Iterator[None]:
 
 
 class V2Keyspace(Keyspace):
-    """A V2Keyspace is a tree of directories and keys, in which each node can have a TTL."""
+    """A tree of directories and keys, in which each node can have a TTL."""
 
     name = "v2"
 

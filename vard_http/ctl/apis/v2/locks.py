@@ -1,4 +1,4 @@
-"""This module implements `Locks` with the v2 API."""
+"""`Locks` with the v2 API."""
 
 from vard_http.client import ApiError, Election, Lock
 from vard_http.ctl.api import needs_api
@@ -9,7 +9,7 @@ from vard_http.ctl.session import V3
 
 
 class V2Locks(Locks):
-    """V2Locks keeps its queues in the hidden directories /_locks and /_elections."""
+    """Keeps its queues in the hidden directories /_locks and /_elections."""
 
     def lock(self, name: str, ttl: int) -> Lock:
         return self._session.client.lock(_normalize_name(name), ttl=ttl)

@@ -1,4 +1,4 @@
-"""This module implements `Transfer` with the v2 API, using the planner of `vard_http.backup`."""
+"""`Transfer` with the v2 API, using the planner of `vard_http.backup`."""
 
 from collections.abc import Iterator, Sequence
 
@@ -33,7 +33,7 @@ from vard_http.ctl.output.console import ExitCode, command_error, echo_error
 
 
 class V2Transfer(Transfer):
-    """A V2Transfer copies keys and directories with their TTLs."""
+    """Copies keys and directories with their TTLs."""
 
     def dump(
         self, key: str, file_format: FileFormat, source: Source, hidden: Sequence[str]

@@ -1,4 +1,4 @@
-"""This module implements `Accounts` with the v3 API, whose permissions are ranges of keys."""
+"""`Accounts` with the v3 API, whose permissions are ranges of keys."""
 
 from collections.abc import Sequence
 from typing import Final, TypeVar
@@ -21,7 +21,7 @@ _ALL_KEYS: Final = KeyRange.of_prefix(b"")
 
 
 class V3Accounts(Accounts):
-    """V3Accounts gives clients without credentials no access once authentication is enabled."""
+    """Gives clients without credentials no access once authentication is enabled."""
 
     name = "v3"
 

@@ -1,4 +1,4 @@
-"""This module converts between v3 keys with their leases and the files of `dump` and `load`."""
+"""Converts between v3 keys with their leases and the files of `dump` and `load`."""
 
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
@@ -34,7 +34,7 @@ class DumpedKey(NamedTuple):
 
 
 class V3Document(NamedTuple):
-    """A V3Document holds the subtree of `root`, as it was at `revision`."""
+    """Holds the subtree of `root`, as it was at `revision`."""
 
     root: bytes
     keys: Mapping[bytes, DumpedKey]

@@ -1,4 +1,4 @@
-"""This module reads the past values of v3 keys.
+"""Reads the past values of v3 keys.
 
 vard_http has a key history with times and clients. etcd has only the revisions since its last
 compaction, which are used if the server has no key history.

@@ -1,4 +1,4 @@
-"""This module implements `Keyspace` with the v3 API.
+"""`Keyspace` with the v3 API.
 
 Results and errors take the form that they have in v2, so that scripts can treat both APIs alike.
 All reads are linearizable and sorted.
@@ -36,7 +36,7 @@ _MAX_OUTLINE_DEPTH: Final = 64
 
 
 class V3Keyspace(Keyspace):
-    """A V3Keyspace is a flat set of keys, in which slashes are shown as directories."""
+    """A flat set of keys, in which slashes are shown as directories."""
 
     name = "v3"
 

@@ -1,4 +1,4 @@
-"""This module formats and parses lease IDs, and looks up the time that many keys have left."""
+"""Formats and parses lease IDs, and looks up the time that many keys have left."""
 
 from typing import Final
 
@@ -24,7 +24,7 @@ def parse_lease(text: str) -> int:
 
 
 class LeaseTtls:
-    """LeaseTtls requests the remaining time of each lease once, however many keys share it."""
+    """Requests the remaining time of each lease once, however many keys share it."""
 
     def __init__(self, client: v3.Client) -> None:
         self._client = client

@@ -1,4 +1,4 @@
-"""This module executes the plan of a v3 load, in transactions of many conditional writes."""
+"""Executes the plan of a v3 load, in transactions of many conditional writes."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
@@ -15,7 +15,7 @@ _MAX_BATCH_BYTES: Final = 512 << 10
 
 
 class Loader:
-    """A Loader writes the keys in `wanted`, and grants each lease just before its first key."""
+    """Writes the keys in `wanted`, and grants each lease just before its first key."""
 
     def __init__(self, client: v3.Client, wanted: Mapping[bytes, DumpedKey]) -> None:
         self._client = client

@@ -1,4 +1,4 @@
-"""This module implements `Locks` with the v3 API, compatibly with etcdctl and etcd's Go client.
+"""`Locks` with the v3 API, compatibly with etcdctl and etcd's Go client.
 
 Each contender for NAME has a key below NAME/ that is attached to its lease. The key with the lowest
 create revision holds the lock.
@@ -24,7 +24,7 @@ _UNKNOWN: Final = "-"
 
 
 class Contender(NamedTuple):
-    """A Contender holds a lock or waits for it.
+    """Holds a lock or waits for it.
 
     `client` and `since` (in seconds since 1970) are empty and 0 if the server has not recorded
     them. `ttl` is None for a key without a lease.
@@ -37,7 +37,7 @@ class Contender(NamedTuple):
 
 
 class V3Locks(Locks):
-    """V3Locks uses names exactly as given, so /job and job are different locks, as in etcdctl."""
+    """Uses names exactly as given, so /job and job are different locks, as in etcdctl."""
 
     def lock(self, name: str, ttl: int) -> Lock:
         return self._session.v3.lock(_checked(name), ttl=ttl)

@@ -1,4 +1,4 @@
-"""This module reads ranges of v3 keys in pages, and treats the slashes in keys as directories.
+"""Reads ranges of v3 keys in pages, and treats the slashes in keys as directories.
 
 v3 itself has only a flat, sorted set of keys. Here the subtree of KEY is that key and all keys that
 begin with KEY/. If KEY is empty or ends with a slash, it is a plain prefix.
@@ -45,7 +45,7 @@ def is_in_subtree(key: bytes, root: bytes) -> bool:
 
 
 class Snapshot:
-    """A Snapshot reads keys at one revision: the given one, or else that of its first read.
+    """Reads keys at one revision: the given one, or else that of its first read.
 
     It holds one page at a time. A read raises Refused if the revision has been compacted.
     """

@@ -1,4 +1,4 @@
-"""This module lets the server search v3's keys and name their objects, which saves transfers."""
+"""Lets the server search v3's keys and name their objects, which saves transfers."""
 
 from collections.abc import Iterable, Iterator
 from itertools import islice

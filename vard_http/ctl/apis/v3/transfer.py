@@ -1,4 +1,4 @@
-"""This module implements `Transfer` with the v3 API: it reads dumps and plans loads."""
+"""`Transfer` with the v3 API: it reads dumps and plans loads."""
 
 from collections.abc import Iterable, Mapping, Sequence
 
@@ -26,7 +26,7 @@ from vard_http.ctl.session import V2
 
 
 class V3Transfer(Transfer):
-    """A V3Transfer copies keys byte for byte, with their leases."""
+    """Copies keys byte for byte, with their leases."""
 
     def dump(
         self, key: str, file_format: FileFormat, source: Source, hidden: Sequence[str]

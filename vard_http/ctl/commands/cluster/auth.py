@@ -1,4 +1,4 @@
-"""This module implements the commands `auth`, `user` and `role`, with etcdctl's v2 syntax."""
+"""The commands `auth`, `user` and `role`, with etcdctl's v2 syntax."""
 
 from collections.abc import Callable, Sequence
 

@@ -1,4 +1,4 @@
-"""This module implements `vardctl backup`, for a running member or a stopped data directory."""
+"""`vardctl backup`, for a running member or a stopped data directory."""
 
 from collections.abc import Sequence
 from pathlib import Path

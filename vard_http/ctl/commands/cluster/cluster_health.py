@@ -1,4 +1,4 @@
-"""This module implements etcdctl's `cluster-health`, which queries /health on every member."""
+"""Implements etcdctl's `cluster-health`, which queries /health on every member."""
 
 import time
 from collections.abc import Sequence

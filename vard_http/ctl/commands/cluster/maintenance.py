@@ -1,4 +1,4 @@
-"""This module implements `vardctl alarm`, `compact` and `defragment`, which maintain v3's store."""
+"""`vardctl alarm`, `compact` and `defragment`, which maintain v3's store."""
 
 from typing import Final
 

@@ -1,4 +1,4 @@
-"""This module implements etcdctl's `member` commands, which show and change the membership."""
+"""Implements etcdctl's `member` commands, which show and change the membership."""
 
 from collections.abc import Sequence
 

@@ -1,4 +1,4 @@
-"""This module implements `vardctl why`, which explains a user's permissions on a key."""
+"""`vardctl why`, which explains a user's permissions on a key."""
 
 from collections.abc import Iterator, Sequence
 from typing import Final

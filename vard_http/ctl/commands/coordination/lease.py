@@ -1,4 +1,4 @@
-"""This module implements `vardctl lease`, which shows, grants, renews and revokes v3 leases."""
+"""`vardctl lease`, which shows, grants, renews and revokes v3 leases."""
 
 import time
 from typing import Any, Final

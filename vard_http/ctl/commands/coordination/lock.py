@@ -1,4 +1,4 @@
-"""This module implements `vardctl lock` and `vardctl elect` on top of the client's locks."""
+"""`vardctl lock` and `vardctl elect` on top of the client's locks."""
 
 import contextlib
 import os

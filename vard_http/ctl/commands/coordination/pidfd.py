@@ -1,4 +1,4 @@
-"""This module opens and signals pidfds: descriptors that refer to a process even if its ID is
+"""Opens and signals pidfds: descriptors that refer to a process even if its ID is
 reused.
 
 Python has `os.pidfd_open` only if it was built against recent kernel headers, which conda-forge's

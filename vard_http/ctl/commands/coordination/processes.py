@@ -1,4 +1,4 @@
-"""This module runs the command of `vardctl lock` as a child process.
+"""Runs the command of `vardctl lock` as a child process.
 
 The child receives the signals that vardctl receives, and it is killed if vardctl dies.
 """

@@ -1,4 +1,4 @@
-"""This module implements `vardctl diff`, which compares keys with their values in the past."""
+"""`vardctl diff`, which compares keys with their values in the past."""
 
 import difflib
 import time

@@ -1,4 +1,4 @@
-"""This module implements etcdctl's commands for directories, which only the v2 API has."""
+"""Implements etcdctl's commands for directories, which only the v2 API has."""
 
 from typing import NoReturn
 

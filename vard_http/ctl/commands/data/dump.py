@@ -1,4 +1,4 @@
-"""This module implements `vardctl dump`, which writes a subtree to a JSON or YAML file."""
+"""`vardctl dump`, which writes a subtree to a JSON or YAML file."""
 
 from collections.abc import Sequence
 from pathlib import Path

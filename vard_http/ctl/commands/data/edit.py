@@ -1,4 +1,4 @@
-"""This module implements `vardctl edit`, which opens a value in the user's editor."""
+"""`vardctl edit`, which opens a value in the user's editor."""
 
 import re
 import signal

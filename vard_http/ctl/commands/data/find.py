@@ -1,4 +1,4 @@
-"""This module implements `vardctl find`, which searches the keys and values of both APIs."""
+"""`vardctl find`, which searches the keys and values of both APIs."""
 
 import re
 from typing import Final

@@ -1,4 +1,4 @@
-"""This module implements `vardctl history`, which lists the recorded changes of a key."""
+"""`vardctl history`, which lists the recorded changes of a key."""
 
 from typing import Any, Final
 

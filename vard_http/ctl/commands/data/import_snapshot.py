@@ -1,4 +1,4 @@
-"""This module implements `vardctl import`, which loads an etcd 0.4 snapshot as etcdctl 2 did."""
+"""`vardctl import`, which loads an etcd 0.4 snapshot as etcdctl 2 did."""
 
 import time
 from collections.abc import Sequence

@@ -1,4 +1,4 @@
-"""This module implements the commands that read and write keys, such as `get` and `set`.
+"""The commands that read and write keys, such as `get` and `set`.
 
 With the v2 API they behave as etcdctl's commands do.
 """

@@ -1,4 +1,4 @@
-"""This module implements `vardctl load`, which writes the nodes of a dump to a cluster.
+"""`vardctl load`, which writes the nodes of a dump to a cluster.
 
 It compares the dump with the cluster, shows the resulting plan and executes it.
 """

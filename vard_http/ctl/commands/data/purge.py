@@ -1,4 +1,4 @@
-"""This module implements `vardctl history purge`, which deletes key history on all members."""
+"""`vardctl history purge`, which deletes key history on all members."""
 
 import os
 import sys

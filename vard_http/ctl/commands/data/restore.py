@@ -1,4 +1,4 @@
-"""This module implements `vardctl restore`, which resets keys to their values in the past."""
+"""`vardctl restore`, which resets keys to their values in the past."""
 
 import sys
 

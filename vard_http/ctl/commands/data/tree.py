@@ -1,4 +1,4 @@
-"""This module implements `vardctl tree`, which draws a subtree like the `tree` command."""
+"""`vardctl tree`, which draws a subtree like the `tree` command."""
 
 import math
 import posixpath

@@ -1,4 +1,4 @@
-"""This module implements the commands `watch` and `exec-watch`."""
+"""The commands `watch` and `exec-watch`."""
 
 import os
 import shutil

@@ -1,4 +1,4 @@
-"""This module implements `vardctl bench`, which measures a cluster under v2 writes and reads."""
+"""`vardctl bench`, which measures a cluster under v2 writes and reads."""
 
 import asyncio
 import contextlib

@@ -1,4 +1,4 @@
-"""This module collects the results of `vardctl bench` and formats them as JSON or as a table."""
+"""Collects the results of `vardctl bench` and formats them as JSON or as a table."""
 
 import math
 from array import array

@@ -1,4 +1,4 @@
-"""This module implements `vardctl check`, which prints the findings of `vard_http.monitoring.diagnosis`."""
+"""`vardctl check`, which prints the findings of `vard_http.monitoring.diagnosis`."""
 
 from collections import Counter
 from collections.abc import Iterator, Sequence

@@ -1,4 +1,4 @@
-"""This module implements `vardctl du`, which shows what fills the v3 store."""
+"""`vardctl du`, which shows what fills the v3 store."""
 
 from collections.abc import Iterator
 from typing import Final

@@ -1,4 +1,4 @@
-"""This module implements `vardctl slow`, which lists slow requests and where their time went."""
+"""`vardctl slow`, which lists slow requests and where their time went."""
 
 from typing import Final
 

@@ -1,4 +1,4 @@
-"""This module implements `vardctl status`, which shows the members and the load on each API."""
+"""`vardctl status`, which shows the members and the load on each API."""
 
 import asyncio
 from collections.abc import Iterator, Mapping, Sequence

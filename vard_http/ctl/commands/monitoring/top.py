@@ -1,4 +1,4 @@
-"""This module implements `vardctl top`, which shows the members and their busiest clients.
+"""`vardctl top`, which shows the members and their busiest clients.
 
 It preserves the options, JSON fields and exit statuses that the command had in release 0.1.
 """

@@ -1,4 +1,4 @@
-"""This module implements `vardctl watchers`, which shows who watches what, and who lags."""
+"""`vardctl watchers`, which shows who watches what, and who lags."""
 
 from typing import Final
 

@@ -1,4 +1,4 @@
-"""This module stores the v3 API's users and roles and authorizes requests (v3 contract 6).
+"""Stores the v3 API's users and roles and authorizes requests (v3 contract 6).
 
 The state is persisted in the store's metadata, in etcd's own encoding:
 
@@ -24,7 +24,7 @@ from vard_http.statemachine.mvcc.keys.rows import MetadataValue
 from vard_http.statemachine.mvcc.lease.leases import Leases
 
 ROOT: Final = "root"
-"""This names both the user that must exist and the role that may do everything."""
+"""Names both the user that must exist and the role that may do everything."""
 
 LoginListener = Callable[[str, str], None]
 """A login listener receives the user name and the token of every applied login."""
@@ -48,13 +48,13 @@ class AuthStore:
         self.enabled = False
         self.revision = 1
         self.enabled_revision = 0
-        """This is the auth revision at which auth was last enabled."""
+        """The auth revision at which auth was last enabled."""
         self.users: dict[str, pb.User] = {}
         self.roles: dict[str, pb.Role] = {}
         self._on_login: LoginListener = lambda _user, _token: None
         self._set_metadata = set_metadata
         self._permission_cache: dict[str, UserPermissions] = {}
-        """This is keyed by user name. Every change updates or drops the entries it affects."""
+        """Keyed by user name. Every change updates or drops the entries it affects."""
 
     def set_login_listener(self, listener: LoginListener) -> None:
         """Registers the callback that receives every applied login."""
@@ -360,6 +360,6 @@ _BY_REQUEST: Final = {request: method for _, request, method in _METHODS}
 AUTH_WRITE_REQUESTS: Final = {
     number: request for number, request, _ in _METHODS if number != _NOT_LOGGED
 }
-"""This maps operation numbers to the request classes that go through the log."""
+"""Maps operation numbers to the request classes that go through the log."""
 
 AUTH_READ_REQUESTS: Final = [request for number, request, _ in _METHODS if number == _NOT_LOGGED]

@@ -1,4 +1,4 @@
-"""This module decides which keys a v3 user may read and write (v3 contract 6.1 and 6.4).
+"""Decides which keys a v3 user may read and write (v3 contract 6.1 and 6.4).
 
 `required_access` lists the key ranges that a request touches, and UserPermissions checks them
 against a user's roles. The same check runs on the member that receives the request and again when

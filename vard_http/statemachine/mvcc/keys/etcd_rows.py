@@ -1,4 +1,4 @@
-"""This module presents the store's rows as the key-value pairs of etcd's `key` bucket.
+"""Presents the store's rows as the key-value pairs of etcd's `key` bucket.
 
 Hashes and snapshots have to match etcd's byte for byte (v3 contract 3.8). The pairs are therefore
 those that etcd would hold after a compaction, even if this member has not finished its own.

@@ -1,4 +1,4 @@
-"""This module defines the key history: a record of which key changed, when, and by which client.
+"""The key history: a record of which key changed, when, and by which client.
 
 The v2 store adds a record for each change as it is applied, with the previous value, so that every
 change can be undone. storage/key_history.py persists the records. The v3 store needs no records:
@@ -18,7 +18,7 @@ V2: Final = 2
 V3: Final = 3
 
 DEFAULT_EXCLUDED_PREFIXES: Final = (b"/registry/secrets/",)
-"""This is the default of --history-exclude. Kubernetes stores its Secrets there."""
+"""The default of --history-exclude. Kubernetes stores its Secrets there."""
 
 MAX_AUTHOR_NAME_BYTES: Final = 256
 """Every change repeats its author, and no quota counts that, so a longer name is cut off."""

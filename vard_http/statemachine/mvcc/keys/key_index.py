@@ -1,4 +1,4 @@
-"""This module implements the in-memory index of all keys that have a stored row, in byte order.
+"""The in-memory index of all keys that have a stored row, in byte order.
 
 The keys are held in sorted chunks of a few hundred. An insertion therefore moves little data, the
 index never has to be copied as it grows, and counting a large range only sums per-chunk counts.
@@ -134,7 +134,7 @@ class KeyIndex:
             keys = list(map(_key_of, chunk_items))
             self._chunks.append(_Chunk(keys, chunk_items, _count_live(chunk_items), revision))
         self._firsts = [chunk.keys[0] for chunk in self._chunks]
-        """This holds the first key of each chunk. Chunks are never empty."""
+        """Holds the first key of each chunk. Chunks are never empty."""
 
     def __len__(self) -> int:
         """Returns the number of chunks, not of keys."""

@@ -1,4 +1,4 @@
-"""This module encodes and parses etcd's KeyValue message by hand, for speed.
+"""Encodes and parses etcd's KeyValue message by hand, for speed.
 
 A KeyValue is encoded once, when its key is written, and is then stored and sent as those bytes.
 The parsers read only what this module has encoded, so they can rely on the order of the fields:
@@ -27,7 +27,7 @@ _INT64_MAX: Final = (1 << 63) - 1
 _VALUE_TAG: Final = ord(KV_VALUE)
 
 _THREE_NUMBERS: Final = re.compile(rb".[\x80-\xff]*." * 3, re.DOTALL)
-"""This matches the two revisions and the version.
+"""Matches the two revisions and the version.
 
 Each is a tag and a varint, in which every byte but the last is 0x80 or more.
 """

@@ -1,4 +1,4 @@
-"""This module decides when the rows that later writes have made obsolete are dropped.
+"""Decides when the rows that later writes have made obsolete are dropped.
 
 A row is obsolete once a later row of its key exists. The row of a deletion is obsolete from the
 start. Each obsolete row passes two boundaries, and stays where it is on disk until the second:
@@ -59,7 +59,7 @@ class ObsoleteRows:
         self.history_start = 0
         """The rows show every state from this revision on, except for excluded or purged keys."""
         self.has_expired = False
-        """This is true once a row has been dropped because of the history's limits."""
+        """True once a row has been dropped because of the history's limits."""
 
     @property
     def retained_bytes(self) -> int:

@@ -1,4 +1,4 @@
-"""This module tracks long reads, so that compaction does not drop the rows that they still need.
+"""Tracks long reads, so that compaction does not drop the rows that they still need.
 
 Such a read runs in slices: short steps, between which the event loop runs and writes are applied.
 The module also limits the total memory that these reads hold.
@@ -51,7 +51,7 @@ class Reader:
         self.revision = revision
         self.memory_bytes = 0
         self.evictable = True
-        """This is False if the owner limits its own duration and detects a replaced store."""
+        """False if the owner limits its own duration and detects a replaced store."""
         self._open_readers = open_readers
         self.is_open = True
         open_readers.add(self)

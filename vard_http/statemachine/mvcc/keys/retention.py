@@ -1,4 +1,4 @@
-"""This module decides when the leader compacts automatically (v3 contract 8.3).
+"""Decides when the leader compacts automatically (v3 contract 8.3).
 
 It has one policy for each value of --auto-compaction-mode. The leader calls the policy's `due`
 regularly, with the time in seconds and the latest revision.
@@ -40,7 +40,7 @@ class PeriodicRetention:
         self._period = period
         self._interval = min(period, HOUR_SECONDS)
         self._samples: deque[tuple[float, int]] = deque()
-        """This holds (time, latest revision) pairs. At most the first is older than the period."""
+        """Holds (time, latest revision) pairs. At most the first is older than the period."""
         self._next_compaction = 0.0
 
     def due(self, now: float, revision: int) -> int:

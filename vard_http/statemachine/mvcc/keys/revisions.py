@@ -1,4 +1,4 @@
-"""This module is the MVCC core: it keeps every change of a key until that is compacted.
+"""The MVCC core: it keeps every change of a key until that is compacted.
 
 A write that changes anything creates one revision, however many keys it changes (v3 contract 3.1).
 Each change is a `Row`, which holds the encoded KeyValue exactly as it is sent to clients. Rows are
@@ -41,7 +41,7 @@ from vard_http.statemachine.mvcc.keys.stamps import (
 )
 
 FIRST_REVISION: Final = 1
-"""This is the revision of an empty store."""
+"""The revision of an empty store."""
 
 NEVER_COMPACTED: Final = -1
 
@@ -88,7 +88,7 @@ class Revisions:
     def __init__(self, rows: Rows) -> None:
         self.rows = rows
         self.revision = FIRST_REVISION
-        """This is the last committed revision."""
+        """The last committed revision."""
         self.compacted = NEVER_COMPACTED
         """Revisions before this one can no longer be read."""
         self.bumped_to = 0
@@ -98,18 +98,18 @@ class Revisions:
         self.next_number = 1
         """The next row gets this number."""
         self._uncommitted: list[Row] = []
-        """These are the rows of the write in progress."""
+        """The rows of the write in progress."""
         self.at = 0
         """New rows record this as the time of their request, in nanoseconds since 1970."""
         self.by = ""
         """New rows record this as their client."""
         self.size = 0
-        """This is the total size of the KeyValues that no compaction has freed."""
+        """The total size of the KeyValues that no compaction has freed."""
         self.obsolete = ObsoleteRows()
         self.swept_to = NEVER_COMPACTED
         """Every row that a compaction at this revision frees is dropped or part of the history."""
         self._expiry = (0, 0)
-        """This is a time, and the revision that was too old for the history then."""
+        """A time, and the revision that was too old for the history then."""
 
     @property
     def is_writing(self) -> bool:

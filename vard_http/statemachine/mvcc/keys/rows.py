@@ -1,4 +1,4 @@
-"""This module defines Row, the stored form of one change, and the protocol of the rows' storage.
+"""Defines Row, the stored form of one change, and the protocol of the rows' storage.
 
 storage/revisions.py implements the protocol on SQLite. Tests also implement it in memory.
 """
@@ -62,7 +62,7 @@ class RowSummary(Protocol):
 
 
 MetadataValue = bytes | Callable[[], bytes] | None
-"""This is a value, a function that computes it when it is written, or None to delete it."""
+"""A value, a function that computes it when it is written, or None to delete it."""
 
 
 class Rows(Protocol):

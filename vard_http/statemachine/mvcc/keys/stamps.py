@@ -1,4 +1,4 @@
-"""This module packs what the key index needs to know about a row into one integer, its stamp.
+"""Packs what the key index needs to know about a row into one integer, its stamp.
 
 | bits | content |
 | --- | --- |
@@ -25,10 +25,10 @@ _SIZE_MASK: Final = (1 << 32) - 1
 _SIZE_BITS: Final = _SIZE_MASK << _SIZE_SHIFT
 
 DELETION: Final = 1
-"""This is the deletion bit. Hot loops test it directly instead of calling `is_deletion`."""
+"""The deletion bit. Hot loops test it directly instead of calling `is_deletion`."""
 
 ABSENT: Final = DELETION
-"""This is the stamp of a key without a row. It reads as a deletion and sorts before all others."""
+"""The stamp of a key without a row. It reads as a deletion and sorts before all others."""
 
 
 def stamp_of(revision: int, number: int, size: int = 0, deleted: bool = False) -> int:

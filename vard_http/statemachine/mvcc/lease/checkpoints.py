@@ -1,4 +1,4 @@
-"""This module encodes the log command that records how much time leases have left.
+"""Encodes the log command that records how much time leases have left.
 
 Its body is a sequence of checkpoints, each two big-endian signed 64-bit integers: the ID of a lease
 and its remaining seconds. Zero seconds clear the lease's checkpoint.
@@ -14,7 +14,7 @@ _FORMAT: Final = struct.Struct(">qq")
 
 
 class Checkpoint(NamedTuple):
-    """A Checkpoint says that a lease has at most this many `seconds` left, or its full TTL if 0."""
+    """Says that a lease has at most this many `seconds` left, or its full TTL if 0."""
 
     lease: int
     seconds: int

@@ -1,4 +1,4 @@
-"""This module tracks when leases expire (v3 contract 5). It is used only on the leader.
+"""Tracks when leases expire (v3 contract 5). It is used only on the leader.
 
 Keepalives are not replicated, so a new leader gives every lease its full TTL again, or the time of
 its checkpoint. The caller supplies the time and proposes the revocations; see

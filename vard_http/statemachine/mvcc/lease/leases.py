@@ -1,4 +1,4 @@
-"""This module holds the replicated state of leases (v3 contract 5).
+"""The replicated state of leases (v3 contract 5).
 
 Every member knows each lease's ID, its granted TTL, its keys and its checkpoint. Only the leader
 knows when a lease expires; see lease_expiry.py.

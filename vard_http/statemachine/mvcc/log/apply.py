@@ -1,4 +1,4 @@
-"""This module connects the v3 store to the replicated state machine (statemachine/appliers.py).
+"""Connects the v3 store to the replicated state machine (statemachine/appliers.py).
 
 V3Applier applies committed v3 commands, publishes their events to watchers, and writes and restores
 the v3 section of a Raft snapshot.
@@ -86,7 +86,7 @@ class V3Applier:
         """This has the remaining slices of a half-applied KIND_TXN command."""
         self._supports: Callable[[str], bool] = lambda _: True
         self._sweep_holds = 0
-        """This counts the snapshots and hashes in progress, during which no row may be dropped."""
+        """Counts the snapshots and hashes in progress, during which no row may be dropped."""
 
     def register_support_check(self, supports: Callable[[str], bool]) -> None:
         """Is called by the machine that owns this applier, which knows the members' versions."""

@@ -1,4 +1,4 @@
-"""This module defines the log command that carries clients' writes, several in one entry.
+"""The log command that carries clients' writes, several in one entry.
 
 A batch holds the Puts, DeleteRanges, Txns, lease grants and lease revocations that one member
 received between two Ready cycles. They are MessagePack records, so no member decodes protobuf to
@@ -48,7 +48,7 @@ _RANGE_COST_KEYS: Final = 16
 """Finding a range in the index and counting its keys costs as much as visiting this many keys."""
 
 TOO_COSTLY: Final = object()
-"""This is the outcome of a write that was not applied, and needs an entry of its own."""
+"""The outcome of a write that was not applied, and needs an entry of its own."""
 
 
 class Write(msgspec.Struct, array_like=True, gc=False):
@@ -95,7 +95,7 @@ WRITE_TYPES: Final[dict[type[Message], type[Write]]] = {
 
 
 class Batch(msgspec.Struct, array_like=True, gc=False):
-    """This is the body of the command. `at` is the proposal's time in nanoseconds since 1970."""
+    """The body of the command. `at` is the proposal's time in nanoseconds since 1970."""
 
     at: int
     writes: Sequence[_Put | _DeleteRange | _Txn | _Grant | _Revoke]

@@ -1,4 +1,4 @@
-"""This module encodes, validates and applies the log commands that hold a single v3 request.
+"""Encodes, validates and applies the log commands that hold a single v3 request.
 
 Most writes of clients share an entry instead (batches.py). `services.proposals` lists the others.
 
@@ -37,7 +37,7 @@ A cluster whose members all support this kind also supports permanent learners.
 """
 
 KIND_BOUNDED: Final = "bounded 0.6.0"
-"""This is like KIND_ACCESS, for a Txn that is rejected at apply if it reads too many values."""
+"""Like KIND_ACCESS, for a Txn that is rejected at apply if it reads too many values."""
 
 _USER_LENGTH_BYTES: Final = 4
 

@@ -1,4 +1,4 @@
-"""This module reads the batches that versions 0.3 to 0.6 wrote to the log.
+"""Reads the batches that versions 0.3 to 0.6 wrote to the log.
 
 They hold only Puts of a key and a value, and swaps. A swap is a Txn with one comparison that makes
 such a Put on success, and on failure reads the key or does nothing. This version writes neither
@@ -18,7 +18,7 @@ KIND_SWAPS: Final = "swaps 0.4.0"
 
 
 class _OldBatch(msgspec.Struct, array_like=True):
-    """This is the body of both kinds."""
+    """The body of both kinds."""
 
     at: int
     puts: list[tuple[str, bytes, bytes]]

@@ -14,16 +14,16 @@ from vard_http.statemachine.mvcc.keys.stamps import size_of
 from vard_http.statemachine.mvcc.transactions import VALUE_TARGET
 
 MAX_OPERATIONS: Final = 16_384
-"""This includes the operations of nested Txns."""
+"""Includes the operations of nested Txns."""
 
 MAX_FIELDS: Final = 200_000
 """An older member cannot decode a request with more protobuf fields."""
 
 MAX_KEYS: Final = 100_000
-"""This counts the keys in all ranges, also in those of a branch that is not taken."""
+"""Counts the keys in all ranges, also in those of a branch that is not taken."""
 
 MAX_VALUE_BYTES: Final = 64 << 20
-"""This counts the values that are compared, or copied for `ignore_value`."""
+"""Counts the values that are compared, or copied for `ignore_value`."""
 
 
 def check_ranges(revisions: Revisions, request: pb.TxnRequest, budget: int) -> int:

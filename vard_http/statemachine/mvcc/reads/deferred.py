@@ -1,4 +1,4 @@
-"""This module provides response fields whose size is known but whose content is read later.
+"""Provides response fields whose size is known but whose content is read later.
 
 A large response can then be framed first and read from storage in batches while it is being sent.
 See pending.py for the responses that hold such fields.

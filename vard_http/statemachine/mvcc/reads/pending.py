@@ -1,4 +1,4 @@
-"""This module defines PendingResponse, a response whose values have not been read yet.
+"""Defines PendingResponse, a response whose values have not been read yet.
 
 Applying a log entry reads nothing from the disk for its response. It records what to read, and as
 of which point in the store's history. The member that serves the client then finishes the
@@ -77,7 +77,7 @@ class PendingResponse:
     """Collects the ranges and values that a response needs, and reads them later."""
 
     message: Message
-    """This is the whole response. `wrap` sets it."""
+    """The whole response. `wrap` sets it."""
 
     _reader: Reader
     """`open` sets this."""

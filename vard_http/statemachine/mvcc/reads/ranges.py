@@ -1,4 +1,4 @@
-"""This module selects the keys of a Range request: it filters, sorts and limits (v3 contract 3.3).
+"""Selects the keys of a Range request: it filters, sorts and limits (v3 contract 3.3).
 
 The key index has all fields of a key's current KeyValue except the value, so it can serve counts,
 filters, sorting and `keys_only` by itself. Rows are read only to sort by value, or for a key that
@@ -34,7 +34,7 @@ _EXAMINED_KEY_BYTES: Final = 128
 """A key that was filtered, sorted or stripped costs this much memory, plus its encoding."""
 
 _Described = tuple[int, int, int, bytes, int]
-"""This holds a key's create revision, mod revision, version, value and lease."""
+"""Holds a key's create revision, mod revision, version, value and lease."""
 
 _SortKey = Callable[[_Described], Any]
 
@@ -82,7 +82,7 @@ class Selection:
         self._filtered = _is_filtered(request)
         self._limit = max(0, request.limit)
         self.count = 0
-        """This is the number of keys in the range, regardless of filters and limit."""
+        """The number of keys in the range, regardless of filters and limit."""
         self.more = False
         self.values = EncodedValues() if request.keys_only else DeferredValues()
 

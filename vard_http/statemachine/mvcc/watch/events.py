@@ -1,4 +1,4 @@
-"""This module encodes watch events, including those of a revision too large to hold in memory.
+"""Encodes watch events, including those of a revision too large to hold in memory.
 
 All events of a revision go into one response, unless the watch allows fragments. The rows of a
 large revision are read twice: once to measure each watcher's response, and again while that
@@ -136,7 +136,7 @@ class LargeRevision(Generic[W]):
         # The previous revision has to stay readable for prev_kv.
         self.reader = revisions.readers.open(first.revision - 1)
         self.responses: dict[W, list[DeferredEvents]] = {}
-        """This maps each watcher to its one response, or to its fragments."""
+        """Maps each watcher to its one response, or to its fragments."""
         self._revisions = revisions
         self._number = first.number
         self._has_previous = first.revision > revisions.compacted

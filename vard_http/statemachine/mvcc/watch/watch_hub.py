@@ -1,4 +1,4 @@
-"""This module delivers changes to a member's watchers, completely and in order (v3 contract 4).
+"""Delivers changes to a member's watchers, completely and in order (v3 contract 4).
 
 A watcher is in one of three states:
 
@@ -54,11 +54,11 @@ class WatchHub:
         self._synced: WatcherIndex[RangeWatcher] = WatcherIndex()
         self._unsynced: dict[RangeWatcher, None] = {}
         self._large: LargeRevision[RangeWatcher] | None = None
-        """This is the large revision that `catch_up` is measuring, if any."""
+        """The large revision that `catch_up` is measuring, if any."""
         self.memory_bytes = 0
         """The streams maintain this total of `memory_bytes` over all uncancelled watchers."""
         self.events = 0
-        """This counts the events sent, for the metrics."""
+        """Counts the events sent, for the metrics."""
 
     def __len__(self) -> int:
         return len(self._synced) + len(self._unsynced)

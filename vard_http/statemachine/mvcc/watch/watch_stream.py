@@ -1,4 +1,4 @@
-"""This module implements one client's Watch stream (v3 contract 4).
+"""Implements one client's Watch stream (v3 contract 4).
 
 A WatchStream handles create, cancel and progress requests, assigns watch IDs, and builds the
 responses. Its watchers get their events from the member's WatchHub (watch_hub.py).
@@ -16,7 +16,7 @@ from vard_http.statemachine.mvcc.watch.watch_hub import WatchHub
 from vard_http.statemachine.mvcc.watch.watcher import RangeWatcher, WatchClient
 
 COMPACTED_REVISION: Final = -(1 << 64)
-"""This is the next revision of a compacted watcher. It is lower than any that a client can send."""
+"""The next revision of a compacted watcher. It is lower than any that a client can send."""
 
 _NO_WATCH_ID: Final = -1
 """etcd uses this ID in a response that does not belong to a particular watcher."""

@@ -1,4 +1,4 @@
-"""This module defines RangeWatcher, the state of a single v3 watch (v3 contract 4).
+"""Defines RangeWatcher, the state of a single v3 watch (v3 contract 4).
 
 A WatchStream (watch_stream.py) creates watchers for its client, and the member's WatchHub
 (watch_hub.py) decides which events each of them gets. The two protocols here describe where those
@@ -79,19 +79,19 @@ class RangeWatcher:
         start_revision: int,
     ) -> None:
         self.number = number
-        """This is the watch ID, which is unique within the stream."""
+        """The watch ID, which is unique within the stream."""
         self.encoded_id = encode(pb.WatchResponse(watch_id=number))
         self.stream = stream
         self.key = request.key
         self.range_end = request.range_end
         self.next_revision = request.start_revision
         self.start_revision = start_revision
-        """This is what the client requested. A progress response must not move it back."""
+        """What the client requested. A progress response must not move it back."""
         self.prev_kv = request.prev_kv
         self.fragment_bytes = stream.max_response if request.fragment else None
         self.progress_notify = request.progress_notify
         self.quiet = True
-        """This is True if no event was sent in the current progress notification interval."""
+        """True if no event was sent in the current progress notification interval."""
         self._no_put = pb.FilterType.NOPUT in request.filters
         self._no_delete = pb.FilterType.NODELETE in request.filters
 

@@ -1,4 +1,4 @@
-"""This module finds the watchers of a changed key without testing every watcher."""
+"""Finds the watchers of a changed key without testing every watcher."""
 
 from collections.abc import Iterator
 from typing import Generic, TypeVar
@@ -28,7 +28,7 @@ class WatcherIndex(Generic[W]):
 
     def __init__(self) -> None:
         self._prefixes: dict[int, dict[bytes, dict[W, None]]] = {}
-        """This is keyed by the length of the prefix, then by the prefix."""
+        """Keyed by the length of the prefix, then by the prefix."""
         self._keys: dict[bytes, dict[W, None]] = {}
         self._ranges: dict[W, tuple[bytes, bytes | None]] = {}
         self._all: dict[W, None] = {}

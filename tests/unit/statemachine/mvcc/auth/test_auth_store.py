@@ -1,4 +1,4 @@
-"""These tests check what v3 users may do, and that users and roles persist (v3 contract 6)."""
+"""What v3 users may do, and that users and roles persist (v3 contract 6)."""
 
 from __future__ import annotations
 

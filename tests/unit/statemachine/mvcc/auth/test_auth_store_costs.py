@@ -1,4 +1,4 @@
-"""These tests check that auth changes and permission checks scale to many users and roles.
+"""Checks that auth changes and permission checks scale to many users and roles.
 
 Work is counted in Python calls, which do not depend on the load of the machine.
 """

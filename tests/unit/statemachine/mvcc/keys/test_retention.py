@@ -1,4 +1,4 @@
-"""These tests check the two policies of automatic compaction."""
+"""The two policies of automatic compaction."""
 
 from __future__ import annotations
 

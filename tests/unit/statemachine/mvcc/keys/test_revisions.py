@@ -1,4 +1,4 @@
-"""These tests compare the MVCC core with a model that keeps the full state of every revision."""
+"""Tests that compare the MVCC core with a model that keeps the full state of every revision."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check granting leases, attaching keys, and the leader's tracking of expiry."""
+"""Tests of granting leases, attaching keys, and the leader's tracking of expiry."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""These tests check that the writes of a batch behave as if each had its own log entry."""
+"""Checks that the writes of a batch behave as if each had its own log entry."""
 
 import random
 

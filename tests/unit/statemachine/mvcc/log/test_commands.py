@@ -1,4 +1,4 @@
-"""These tests check that v3 log commands record their client and time, and obey alarms."""
+"""Checks that v3 log commands record their client and time, and obey alarms."""
 
 from __future__ import annotations
 

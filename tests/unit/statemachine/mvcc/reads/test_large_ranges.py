@@ -1,4 +1,4 @@
-"""These tests check that work on many keys is bounded or sliced, so it cannot block a member."""
+"""Checks that work on many keys is bounded or sliced, so it cannot block a member."""
 
 from __future__ import annotations
 

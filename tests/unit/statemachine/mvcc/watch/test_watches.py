@@ -1,4 +1,4 @@
-"""These tests check that every v3 watcher gets exactly its events, once and in order."""
+"""Checks that every v3 watcher gets exactly its events, once and in order."""
 
 from __future__ import annotations
 
