@@ -1,4 +1,4 @@
--- Generated from schema.py, whose CRC-32 was e0ff2731.
+-- Generated from schema.py, whose CRC-32 was 889bee19.
 BEGIN;
 CREATE TABLE "_sqlite_migrations" (
    "id" INTEGER PRIMARY KEY,

@@ -80,7 +80,7 @@ def test_a_newer_claim_logs_json_unless_capnslog_is_chosen(
     Logger("package").info("text")
     line = json.loads(capsys.readouterr().err)
     assert re.fullmatch(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}(Z|[+-]\d{4})", line["ts"])
-    assert re.fullmatch(r"unit/test_logs\.py:\d+", line["caller"])
+    assert re.fullmatch(r"log/test_logs\.py:\d+", line["caller"])
     plain = lines(capsys, f"--claim-version={claim}", "--logger=capnslog")[0]
     assert re.fullmatch(CAPNSLOG % ("I", "package", "text key=value"), plain)
 
