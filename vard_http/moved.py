@@ -160,7 +160,6 @@ NEW_PATHS: Final = {
     "replica.ready": "replica.cycle.ready",
     "replica.ready_handler": "replica.cycle.ready_handler",
     "replica.reconfiguration": "replica.cluster.reconfiguration",
-    "replica.scheduler": "replica.cycle.scheduler",
     "replica.scrub": "replica.maintenance.scrub",
     "replica.snapshot_sender": "replica.disk.snapshot_sender",
     "replica.snapshotter": "replica.disk.snapshotter",

@@ -22,7 +22,6 @@ from vard_http.replica.cluster.reconfiguration import Reconfiguration
 from vard_http.replica.cycle.full_disk import FullDiskHandler
 from vard_http.replica.cycle.loop import RaftLoop
 from vard_http.replica.cycle.ready_handler import ReplicaReadyHandler
-from vard_http.replica.cycle.scheduler import CycleScheduler
 from vard_http.replica.disk.quota import Quota, free_bytes
 from vard_http.replica.disk.snapshotter import Snapshotter
 from vard_http.replica.disk.writer import StorageWriter
@@ -30,6 +29,7 @@ from vard_http.replica.leadership import Leadership
 from vard_http.replica.metrics import Metrics, Traffic
 from vard_http.replica.requests.proposals import COUNTER_BITS, PendingProposals, Proposals
 from vard_http.replica.requests.reads import LinearizableReads, ReadCallback
+from vard_http.replica.scheduler import CycleScheduler
 from vard_http.replica.settings import ReplicaSettings
 from vard_http.statemachine import Cluster, M
 from vard_http.storage import Storage

@@ -12,10 +12,10 @@ from vard_http.peer import Transport
 from vard_http.raft import Raft
 from vard_http.replica.clock import Clock
 from vard_http.replica.cluster.reconfiguration import Reconfiguration
-from vard_http.replica.cycle.scheduler import CycleScheduler
 from vard_http.replica.errors import DiskFull, ReplicaError
 from vard_http.replica.metrics import Traffic
 from vard_http.replica.requests.proposals import Proposals
+from vard_http.replica.scheduler import CycleScheduler
 from vard_http.replica.settings import ReplicaSettings
 from vard_http.statemachine import Machine
 from vard_http.util.logger import Logger

@@ -32,7 +32,6 @@ from vard_http.replica.cluster.reconfiguration import Reconfiguration
 from vard_http.replica.cycle.full_disk import FullDiskHandler
 from vard_http.replica.cycle.ready import finish_ready, process_ready
 from vard_http.replica.cycle.ready_handler import ReplicaReadyHandler
-from vard_http.replica.cycle.scheduler import CycleScheduler
 from vard_http.replica.cycle.timer import DeadlineTimer
 from vard_http.replica.disk.quota import Quota
 from vard_http.replica.disk.snapshotter import Snapshotter
@@ -41,6 +40,7 @@ from vard_http.replica.leadership import Leadership
 from vard_http.replica.metrics import Metrics, Traffic
 from vard_http.replica.requests.proposals import Proposals
 from vard_http.replica.requests.reads import LinearizableReads
+from vard_http.replica.scheduler import CycleScheduler
 from vard_http.replica.settings import ReplicaSettings
 from vard_http.statemachine import MORE_DUE, Machine
 from vard_http.storage import StorageFull
