@@ -18,6 +18,7 @@ from tests.simulation.shrink import minimize, shrink
 from tests.verification.mutation.faults.replication import commit_by_counting
 from vard_http.replica import ServerReplica
 from vard_http.replica.requests.reads import ReadCallback
+from vard_http.replica.requests.waiting import WaitingRequests
 
 PRINT_TRACE = (
     "from tests.simulation.run import play; print(play('{}', 7, {}, full_trace=True).trace)"
@@ -65,7 +66,7 @@ def test_a_failing_run_of_members_is_minimized(monkeypatch: pytest.MonkeyPatch) 
     def read(node: ServerReplica, done: ReadCallback) -> None:
         asyncio.get_running_loop().call_soon(done, None)
 
-    monkeypatch.setattr(ServerReplica, "read", read)
+    monkeypatch.setattr(WaitingRequests, "read", read)
     seed, failure = first_failure("nodes-network", 400)
     found = shrink("nodes-network", seed, 400)
     assert found is not None

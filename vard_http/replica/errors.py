@@ -16,6 +16,13 @@ class ReplicaError(Exception):
         self.cause = cause
 
 
+class LeaderChanged(ReplicaError):
+    """A leader was elected while a read waited. The client may retry at once."""
+
+    def __init__(self) -> None:
+        super().__init__(b"etcdserver: leader changed")
+
+
 class NotLeader(ReplicaError):
     """The command is in no member's log and never will be (`NotLeader` in Verdi's Raft.v)."""
 

@@ -24,7 +24,6 @@ class Leadership:
     def __init__(
         self,
         *,
-        me: int,
         clock: Clock,
         raft: Raft,
         transport: Transport,
@@ -37,7 +36,7 @@ class Leadership:
         """This member learned of the latest leader at this monotonic() time."""
         self.elected_at_ns = clock.time_ns()
         """The same moment in nanoseconds since 1970."""
-        self._me = me
+        self._me = raft.state.me
         self._clock = clock
         self._raft = raft
         self._transport = transport

@@ -6,41 +6,28 @@ has its own module, and `loop` decides when they run.
 """
 
 import asyncio
-import contextlib
-import functools
 import time
-from collections.abc import Callable, Sequence
-from typing import Final, Generic, TypeVar
+from typing import Generic
 
 from vard_http.peer import Handshake, InboundConnection, Transport, check
 from vard_http.raft import Raft
-from vard_http.replica.callbacks import Callback, await_callback
 from vard_http.replica.clock import Clock
-from vard_http.replica.cluster.admission import Admission
-from vard_http.replica.cluster.presence import Presence
-from vard_http.replica.cluster.reconfiguration import Reconfiguration
-from vard_http.replica.cycle.full_disk import FullDiskHandler
+from vard_http.replica.cluster.components import Membership
+from vard_http.replica.context import ReplicaContext
 from vard_http.replica.cycle.loop import RaftLoop
 from vard_http.replica.cycle.ready_handler import ReplicaReadyHandler
-from vard_http.replica.disk.quota import Quota, free_bytes
-from vard_http.replica.disk.snapshotter import Snapshotter
+from vard_http.replica.disk.disk import Disk
 from vard_http.replica.disk.writer import StorageWriter
 from vard_http.replica.leadership import Leadership
 from vard_http.replica.metrics import Metrics, Traffic
-from vard_http.replica.requests.proposals import COUNTER_BITS, PendingProposals, Proposals
-from vard_http.replica.requests.reads import LinearizableReads, ReadCallback
+from vard_http.replica.requests.waiting import WaitingRequests
 from vard_http.replica.scheduler import CycleScheduler
 from vard_http.replica.settings import ReplicaSettings
 from vard_http.statemachine import Cluster, M
 from vard_http.storage import Storage
 from vard_http.util.logger import Logger
-from vard_http.util.randomness import rng
 
 log = Logger("node")
-
-T = TypeVar("T")
-
-_READ_CONTEXT_BITS: Final = 63
 
 
 class Replica(Generic[M]):
@@ -77,27 +64,9 @@ class Replica(Generic[M]):
         self.metrics = Metrics()
         self.traffic = Traffic(transport.active_since)
 
-        # These components use the disk.
-        free_disk_bytes = functools.partial(free_bytes, settings.data_dir)
-        pending = PendingProposals(self.me, rng.getrandbits(COUNTER_BITS))
-        self.quota = Quota(
-            machine, settings.quota_bytes, free_disk_bytes, storage.space, pending.total_bytes
-        )
-        self._writer = StorageWriter(storage, self.metrics)
-        self._snapshotter = Snapshotter(
-            settings=settings,
-            clock=clock,
-            raft=raft,
-            machine=machine,
-            storage=storage,
-            quota=self.quota,
-            metrics=self.metrics,
-        )
-
-        # These components queue input for the Raft core, and request cycles from the scheduler.
-        scheduler = CycleScheduler(self._writer)
+        writer = StorageWriter(storage, self.metrics)
+        scheduler = CycleScheduler(writer)
         self.leadership = Leadership(
-            me=self.me,
             clock=clock,
             raft=raft,
             transport=transport,
@@ -105,110 +74,48 @@ class Replica(Generic[M]):
             schedule=scheduler.schedule,
             election_timeout=settings.election_timeout,
         )
-        self.proposals = Proposals(
-            pending=pending,
-            clock=clock,
-            raft=raft,
-            machine=machine,
-            leadership=self.leadership,
-            schedule=scheduler.schedule,
-        )
-        self.reads = LinearizableReads(rng.getrandbits(_READ_CONTEXT_BITS))
-        self.admission = Admission(
-            me=self.me,
-            raft=raft,
-            machine=machine,
-            leadership=self.leadership,
-            schedule=scheduler.schedule,
-            hold_seconds=2 * settings.election_timeout,
-        )
-        self.reconfiguration = Reconfiguration(
+        self._context = context = ReplicaContext(
             me=self.me,
             settings=settings,
             clock=clock,
             raft=raft,
             machine=machine,
             transport=transport,
-            admission=self.admission,
-            read_barrier=self.read_barrier,
-        )
-        self.presence = Presence(
-            me=self.me,
-            settings=settings,
-            clock=clock,
-            raft=raft,
-            machine=machine,
-            transport=transport,
-            traffic=self.traffic,
             scheduler=scheduler,
-            proposals=self.proposals,
-            reconfiguration=self.reconfiguration,
-            get_applied=lambda: self.applied,
+            leadership=self.leadership,
+            metrics=self.metrics,
+            traffic=self.traffic,
             finished=self.finished,
         )
-
-        # These components run the cycles and process the core's output.
-        self._handler = ReplicaReadyHandler(
-            applied=applied,
-            clock=clock,
-            raft=raft,
-            machine=machine,
-            storage=storage,
-            writer=self._writer,
-            snapshotter=self._snapshotter,
-            transport=transport,
-            traffic=self.traffic,
-            metrics=self.metrics,
-            slow_apply_seconds=settings.slow_apply,
-            proposals=self.proposals,
-            reads=self.reads,
-            presence=self.presence,
-            reconfiguration=self.reconfiguration,
-        )
-        full_disk = FullDiskHandler(
-            clock=clock,
-            raft=raft,
-            storage=storage,
-            writer=self._writer,
-            quota=self.quota,
-            transport=transport,
-            metrics=self.metrics,
-            leadership=self.leadership,
-            admission=self.admission,
-            proposals=self.proposals,
-            reads=self.reads,
-            handler=self._handler,
-            wake=scheduler.wake,
-        )
-        self._raft_loop = RaftLoop(
-            settings=settings,
-            clock=clock,
-            raft=raft,
-            machine=machine,
-            scheduler=scheduler,
-            writer=self._writer,
-            handler=self._handler,
-            full_disk=full_disk,
-            snapshotter=self._snapshotter,
-            quota=self.quota,
-            transport=transport,
-            traffic=self.traffic,
-            metrics=self.metrics,
-            leadership=self.leadership,
-            admission=self.admission,
-            proposals=self.proposals,
-            reads=self.reads,
-            reconfiguration=self.reconfiguration,
-            finished=self.finished,
-        )
+        requests = WaitingRequests(context)
+        disk = Disk(context, storage, writer, requests.proposals.pending.total_bytes)
+        membership = Membership(context, requests, lambda: self.applied)
+        self._writer = writer
+        self._handler = ReplicaReadyHandler(context, disk, requests, membership, applied)
+        self._raft_loop = RaftLoop(context, disk, requests, membership, self._handler)
         transport.register_callbacks(
-            on_reply=self._raft_loop.receive, on_removed=self.presence.on_removed
+            on_reply=self._raft_loop.receive, on_removed=membership.presence.on_removed
         )
 
-        # Binding these methods directly saves a call per request.
+        # The assembly passes these to the components that need them.
+        self.quota = disk.quota
+        self.proposals = requests.proposals
+        self.reads = requests.reads
+        self.reconfiguration = membership.reconfiguration
+        self.presence = membership.presence
+
+        # These are bound methods rather than wrappers, which saves a call per request.
         self.schedule = scheduler.schedule
         self.propose = self.proposals.propose
         self.propose_as_leader = self.proposals.propose_as_leader
+        self.read = requests.read
+        self.read_barrier = requests.read_barrier
+        self.confirm_quorum = requests.confirm_quorum
+        self.when_free = writer.when_free
+        self.read_rows = disk.read_rows
+        self.submit_storage_job = disk.submit_job
+        self.run_storage_job = disk.run_job
+        self.request_snapshot = disk.request_snapshot
         self.receive = self._raft_loop.receive
         self.raft_time_ms = self._raft_loop.raft_time_ms
 
@@ -240,73 +147,12 @@ class Replica(Generic[M]):
     @property
     def is_ready_leader(self) -> bool:
         """Returns whether this member is the leader and has applied all earlier terms' entries."""
-        return self._raft_loop.is_ready_leader
-
-    def read(self, done: ReadCallback) -> None:
-        """Calls `done` with None once a read of the machine is linearizable, or with an error."""
-        now = self.clock.monotonic()
-        self.reads.add(done, now)
-        if self.reads.due(now):
-            self.schedule()
-
-    def confirm_quorum(self, done: ReadCallback) -> None:
-        """Works like `read`, but does not wait for entries to be applied.
-
-        If this member is the leader of the same term before and after, then a quorum has confirmed
-        its leadership in between.
-        """
-        now = self.clock.monotonic()
-        self.reads.add(done, now, needs_apply=False)
-        if self.reads.due(now):
-            self.schedule()
-
-    async def read_barrier(self) -> None:
-        """Waits until every write acknowledged by any member is applied. Raises ReplicaError."""
-        await await_callback(self.read)
+        return self._handler.is_ready_leader
 
     @property
     def is_writing(self) -> bool:
         """Returns whether the storage thread has a job, during which only it may change data."""
         return self._writer.busy
-
-    def when_free(self, callback: Callable[[None], None]) -> None:
-        """Calls `callback` after the storage thread's current job, or soon if it has none."""
-        self._writer.when_free(callback)
-
-    def read_rows(self, numbers: Sequence[int], done: Callable[[list[bytes] | None], None]) -> None:
-        """Reads the KeyValues of v3 rows in the reader thread. `done` gets None after an error."""
-        loop = asyncio.get_running_loop()
-        kvs: list[bytes] = []
-
-        def on_read(error: BaseException | None) -> None:
-            with contextlib.suppress(RuntimeError):  # The event loop may have been closed.
-                loop.call_soon_threadsafe(done, kvs if error is None else None)
-
-        self.storage.reader.run(lambda: kvs.extend(self.storage.revisions.kvs(numbers)), on_read)
-
-    def submit_storage_job(self, job: Callable[[], object], done: Callback) -> None:
-        """Runs `job` in the storage thread between two cycles.
-
-        `done` receives its result or its StorageError, in the event loop.
-        """
-        loop = asyncio.get_running_loop()
-
-        def on_done(outcome: object) -> None:
-            with contextlib.suppress(RuntimeError):  # The event loop may have been closed.
-                loop.call_soon_threadsafe(done, outcome)
-
-        self._snapshotter.submit(job, on_done)
-        self.schedule()
-
-    async def run_storage_job(self, job: Callable[[], T]) -> T:
-        """Works like `submit_storage_job`, and returns the result. Raises StorageError."""
-        result: T = await await_callback(functools.partial(self.submit_storage_job, job))
-        return result
-
-    def request_snapshot(self, index: int) -> None:
-        """Requests a snapshot once entry `index` is applied, unless the latest one covers it."""
-        self._snapshotter.requested_index = index
-        self.schedule()
 
     # The peer listener uses this method and `receive`.
 

@@ -6,8 +6,13 @@ from `loop.RaftLoop` so that these components do not depend on the loop that cal
 
 import asyncio
 from collections.abc import Callable
+from typing import Protocol
 
-from vard_http.replica.disk.writer import StorageWriter
+
+class Writer(Protocol):
+    """What the scheduler knows of `disk.writer.StorageWriter`."""
+
+    busy: bool
 
 
 class CycleScheduler:
@@ -17,7 +22,7 @@ class CycleScheduler:
     writer's job has ended.
     """
 
-    def __init__(self, writer: StorageWriter) -> None:
+    def __init__(self, writer: Writer) -> None:
         self._loop = asyncio.get_running_loop()
         self._writer = writer
         self._run_cycle: Callable[[], None] = lambda: None

@@ -16,6 +16,7 @@ from vard_http.replica import (
     ReplicaError,
     ServerReplica,
 )
+from vard_http.replica.requests.reads import ReadCallback
 from vard_http.statemachine import Cluster, Member, count_lookups
 from vard_http.statemachine.key_history import AuthoredCommand
 from vard_http.statemachine.v2 import (
@@ -137,7 +138,7 @@ class MemberBackend:
         self.pin_reads = store.pin_reads
         self.watch = store.watch
         store.on_deliver_error(lambda error: log.error("a watcher failed", exc_info=error))
-        self.read_index = replica.read
+        self.read_index: Callable[[ReadCallback], None] = replica.read
         self.read_barrier = replica.read_barrier
 
     def propose(self, command: Command, callback: OutcomeCallback, by: str = "") -> None:

@@ -32,7 +32,7 @@ from vard_http.statemachine.mvcc.keys.retention import (
 )
 from vard_http.v2.service import Service
 from vard_http.v3.backend.authorizer import Authorizer
-from vard_http.v3.backend.backend import MemberHost
+from vard_http.v3.backend.backend import V3Backend
 from vard_http.v3.backend.executor import RequestExecutor
 from vard_http.v3.backend.tokens import JwtTokens, SimpleTokens
 from vard_http.v3.leases.lease_forwarding import (
@@ -108,7 +108,7 @@ class V3Api:
         self._quota_bytes = config.quota_backend_bytes or DEFAULT_QUOTA_BYTES
         """As in etcd, a negative quota means no limit."""
         store_limit = self._quota_bytes if self._quota_bytes > 0 else sys.maxsize
-        self._member = MemberHost(replica, config.max_request_bytes, store_limit, memory)
+        self._member = V3Backend(replica, config.max_request_bytes, store_limit, memory)
         self._member.store.revisions.readers.max_memory_bytes = config.max_read_memory_bytes
         _record_logins(replica, tokens)
         self._lessor = Lessor(

@@ -28,7 +28,7 @@ from vard_http.replica.start import bootstrap_entries, resume
 from vard_http.statemachine.mvcc.log.apply import V3Applier
 from vard_http.storage import Identity, StorageFailed
 from vard_http.storage.revisions import SqliteRevisions
-from vard_http.v3.backend.backend import MemberHost
+from vard_http.v3.backend.backend import V3Backend
 from vard_http.v3.leases.lease_forwarding import LeaseForwarder
 from vard_http.v3.leases.lessor import LeaseQuery, Lessor
 from vard_http.vard.requests import RequestProposer
@@ -189,7 +189,7 @@ class Process:
         self.replica = replica
         self.requests = RequestProposer(replica)
         if world.profile.v3:
-            self.v3 = MemberHost(replica, 1 << 20, 1 << 30, MemoryBudget())
+            self.v3 = V3Backend(replica, 1 << 20, 1 << 30, MemoryBudget())
             self.lessor = Lessor(replica, None)
             self.relay = LeaseForwarder(replica, self.lessor, self._forward_lease_requests)
         world.started(self, replica)

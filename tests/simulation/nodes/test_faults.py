@@ -13,13 +13,13 @@ import pytest
 from tests.simulation.run import SimulationFailed, play
 from tests.unit.storage.in_memory import discard_unwritten_rows_immediately
 from vard_http.raft import Entry, Ready
-from vard_http.replica import ServerReplica
 from vard_http.replica.cycle.loop import RaftLoop
 from vard_http.replica.cycle.ready_handler import ReplicaReadyHandler
 from vard_http.replica.disk.snapshotter import Snapshotter
 from vard_http.replica.disk.writer import StorageWriter, WrittenCallback
 from vard_http.replica.requests.proposals import PendingProposals, Proposals
 from vard_http.replica.requests.reads import ReadCallback
+from vard_http.replica.requests.waiting import WaitingRequests
 from vard_http.statemachine.mvcc.watch.watch_hub import WatchHub
 from vard_http.statemachine.v2 import Store
 from vard_http.statemachine.v2.ttl import TTLIndex
@@ -51,10 +51,10 @@ def continue_after_a_failed_write(patch: pytest.MonkeyPatch) -> None:
 
 
 def read_without_confirmation(patch: pytest.MonkeyPatch) -> None:
-    def read(replica: ServerReplica, done: ReadCallback) -> None:
+    def read(requests, done: ReadCallback, fail_on_leader_change=False):
         asyncio.get_running_loop().call_soon(done, None)
 
-    patch.setattr(ServerReplica, "read", read)
+    patch.setattr(WaitingRequests, "read", read)
 
 
 def snapshot_later_than_its_index(patch: pytest.MonkeyPatch) -> None:
@@ -106,7 +106,7 @@ def respond_twice(patch: pytest.MonkeyPatch) -> None:
 
 
 def never_time_out(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(RaftLoop, "_expire_requests", lambda loop, now: None)
+    patch.setattr(WaitingRequests, "expire", lambda requests, now: None)
 
 
 def number_requests_by_the_date(patch: pytest.MonkeyPatch) -> None:

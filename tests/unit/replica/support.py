@@ -175,15 +175,8 @@ def make_replica(
 
 def make_snapshotter(replica: ServerReplica, quota: Quota, **settings: int) -> Snapshotter:
     """Returns a second snapshotter for `replica`, with `quota` and the changed `settings`."""
-    return Snapshotter(
-        settings=replace(replica.settings, **settings),
-        clock=time,
-        raft=replica.raft,
-        machine=replica.machine,
-        storage=replica.storage,
-        quota=quota,
-        metrics=replica.metrics,
-    )
+    context = replace(replica._context, settings=replace(replica.settings, **settings), clock=time)
+    return Snapshotter(context, replica.storage, quota)
 
 
 async def until(condition: Callable[[], bool]) -> None:

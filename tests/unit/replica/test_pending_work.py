@@ -13,7 +13,7 @@ from tests.unit.replica.support import (
     until,
     wait_until_ready,
 )
-from vard_http.replica.cycle import loop
+from vard_http.replica.cycle import periodic
 from vard_http.replica.disk.snapshotter import RETAINED_LOG_BYTES
 from vard_http.statemachine.v2 import Update
 from vard_http.storage import open_storage
@@ -21,7 +21,7 @@ from vard_http.storage import open_storage
 
 @pytest.fixture(autouse=True)
 def frequent_housekeeping(monkeypatch):
-    monkeypatch.setattr(loop, "HOUSEKEEPING_INTERVAL_SECONDS", 0.01)
+    monkeypatch.setattr(periodic, "HOUSEKEEPING_INTERVAL_SECONDS", 0.01)
 
 
 async def test_entries_and_snapshots_left_by_a_crash_are_deleted_after_a_restart(storage, tmp_path):

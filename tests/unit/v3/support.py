@@ -17,7 +17,7 @@ from vard_http.statemachine.mvcc.keys.revisions import WriteInProgress
 from vard_http.statemachine.mvcc.log.apply import V3Applier
 from vard_http.statemachine.mvcc.log.commands import KIND_V3, encode_command
 from vard_http.v3.backend.authorizer import Authorizer
-from vard_http.v3.backend.backend import MemberHost
+from vard_http.v3.backend.backend import V3Backend
 from vard_http.v3.backend.executor import RequestExecutor
 from vard_http.v3.leases.lease_forwarding import LeaseForwarder, PeerClient
 from vard_http.v3.leases.lessor import TTL_NOT_FOUND, Lessor
@@ -32,7 +32,7 @@ from vard_http.v3.services.range_stream import range_stream_methods
 from vard_http.v3.services.watch import WatchService
 
 
-class FakeMember(MemberHost):
+class FakeMember(V3Backend):
     """Has a store but no replica. It applies each proposal in the next event loop iteration."""
 
     has_leader = True
@@ -131,7 +131,7 @@ def methods_of(member, lessor=None, forwarder=None):
 @contextlib.asynccontextmanager
 async def server_of(replica):
     """Yields a gRPC server for a real replica."""
-    member = MemberHost(replica, 1 << 20, 1 << 30, MemoryBudget())
+    member = V3Backend(replica, 1 << 20, 1 << 30, MemoryBudget())
     lessor = Lessor(replica, None)
     peers = PeerClient(replica, ssl.create_default_context)
     forwarder = LeaseForwarder(replica, lessor, peers.send_queries)

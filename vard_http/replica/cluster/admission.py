@@ -4,7 +4,7 @@ An entry that members cannot apply would stop all of them, so the check has to c
 """
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
 import msgspec
 
@@ -14,15 +14,13 @@ from vard_http.raft import (
     Change,
     Proposal,
     Propose,
-    Raft,
     decode_change,
     encode_change,
 )
 from vard_http.replica.cluster.membership import filter_admissible
-from vard_http.replica.leadership import Leadership
+from vard_http.replica.context import ReplicaContext
 from vard_http.statemachine import (
     REQUEST_NUMBER_BYTES,
-    Machine,
     UnknownCommand,
     decode_change_context,
 )
@@ -38,22 +36,13 @@ class Admission:
     they are dropped, and the member that forwarded them times them out.
     """
 
-    def __init__(
-        self,
-        *,
-        me: int,
-        raft: Raft,
-        machine: Machine,
-        leadership: Leadership,
-        schedule: Callable[[], None],
-        hold_seconds: float,
-    ) -> None:
-        self._me = me
-        self._raft = raft
-        self._machine = machine
-        self._leadership = leadership
-        self._schedule = schedule
-        self._hold_seconds = hold_seconds
+    def __init__(self, context: ReplicaContext) -> None:
+        self._me = context.me
+        self._raft = context.raft
+        self._machine = context.machine
+        self._leadership = context.leadership
+        self._schedule = context.scheduler.schedule
+        self._hold_seconds = 2 * context.settings.election_timeout
         self.changes: list[Proposal] = []
         """This member's own membership changes wait here for the next `flush`."""
         self.forwarded: deque[tuple[float, Propose]] = deque()

@@ -8,16 +8,10 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-from vard_http.peer import Transport
-from vard_http.raft import Raft
-from vard_http.replica.clock import Clock
 from vard_http.replica.cluster.reconfiguration import Reconfiguration
+from vard_http.replica.context import ReplicaContext
 from vard_http.replica.errors import DiskFull, ReplicaError
-from vard_http.replica.metrics import Traffic
 from vard_http.replica.requests.proposals import Proposals
-from vard_http.replica.scheduler import CycleScheduler
-from vard_http.replica.settings import ReplicaSettings
-from vard_http.statemachine import Machine
 from vard_http.util.logger import Logger
 
 log = Logger("node")
@@ -33,40 +27,30 @@ class Presence:
 
     def __init__(
         self,
-        *,
-        me: int,
-        settings: ReplicaSettings,
-        clock: Clock,
-        raft: Raft,
-        machine: Machine,
-        transport: Transport,
-        traffic: Traffic,
-        scheduler: CycleScheduler,
+        context: ReplicaContext,
         proposals: Proposals,
         reconfiguration: Reconfiguration,
         get_applied: Callable[[], int],
-        finished: asyncio.Future[None],
     ) -> None:
-        """`get_applied` returns the applied index. `finished` is completed after a removal."""
-        self._me = me
-        self._settings = settings
-        self._clock = clock
-        self._raft = raft
-        self._machine = machine
-        self._transport = transport
-        self._traffic = traffic
-        self._scheduler = scheduler
+        self._me = context.me
+        self._settings = context.settings
+        self._clock = context.clock
+        self._raft = context.raft
+        self._machine = context.machine
+        self._transport = context.transport
+        self._traffic = context.traffic
+        self._scheduler = context.scheduler
         self._proposals = proposals
         self._reconfiguration = reconfiguration
         self._get_applied = get_applied
-        self._finished = finished
+        self._finished = context.finished
         self._loop = asyncio.get_running_loop()
         self.published: asyncio.Future[None] = self._loop.create_future()
         """Completes when the cluster has recorded this member's name and client URLs.
 
         It also completes if this member is the only voter and its disk is too full to record them.
         """
-        self.known_cluster = machine.cluster
+        self.known_cluster = context.machine.cluster
         """The membership that `update_peers` saw last."""
 
     def publish(self) -> None:

@@ -6,16 +6,13 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from vard_http.config.identity import format_id, member_id
-from vard_http.peer import Transport
-from vard_http.raft import Change, ChangeRejected, Operation, Raft
-from vard_http.replica.clock import Clock
+from vard_http.raft import Change, ChangeRejected, Operation
 from vard_http.replica.cluster.admission import Admission
 from vard_http.replica.cluster.membership import check_add, check_remove, validate
+from vard_http.replica.context import ReplicaContext
 from vard_http.replica.errors import MembershipError, ReplicaError
-from vard_http.replica.settings import ReplicaSettings
 from vard_http.statemachine import (
     ChangeContext,
-    Machine,
     Member,
     decode_change_context,
     encode_change_context,
@@ -53,23 +50,17 @@ class Reconfiguration:
 
     def __init__(
         self,
-        *,
-        me: int,
-        settings: ReplicaSettings,
-        clock: Clock,
-        raft: Raft,
-        machine: Machine,
-        transport: Transport,
+        context: ReplicaContext,
         admission: Admission,
         read_barrier: Callable[[], Awaitable[None]],
     ) -> None:
-        self._me = me
-        self._settings = settings
-        self._strict = settings.strict_reconfig_check
-        self._clock = clock
-        self._raft = raft
-        self._machine = machine
-        self._transport = transport
+        self._me = context.me
+        self._settings = context.settings
+        self._strict = context.settings.strict_reconfig_check
+        self._clock = context.clock
+        self._raft = context.raft
+        self._machine = context.machine
+        self._transport = context.transport
         self._admission = admission
         self._read_barrier = read_barrier
         self._waiting: dict[int, asyncio.Future[None]] = {}

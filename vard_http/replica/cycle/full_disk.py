@@ -21,20 +21,15 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from vard_http.peer import Transport
-from vard_http.raft import Raft, ReadState, Ready, suspension
-from vard_http.replica.callbacks import run_callback
-from vard_http.replica.clock import Clock
+from vard_http.raft import ReadState, Ready, suspension
 from vard_http.replica.cluster.admission import Admission
+from vard_http.replica.context import ReplicaContext
 from vard_http.replica.cycle.ready_handler import ReplicaReadyHandler
-from vard_http.replica.disk.quota import Quota
-from vard_http.replica.disk.writer import StorageWriter
+from vard_http.replica.disk.disk import Disk
 from vard_http.replica.errors import DiskFull
-from vard_http.replica.leadership import Leadership
-from vard_http.replica.metrics import Metrics
-from vard_http.replica.requests.proposals import Proposals
-from vard_http.replica.requests.reads import READ_BATCH_SECONDS, LinearizableReads
-from vard_http.storage import Storage, StorageFull
+from vard_http.replica.requests.reads import READ_BATCH_SECONDS
+from vard_http.replica.requests.waiting import WaitingRequests
+from vard_http.storage import StorageFull
 from vard_http.util.logger import Logger
 
 log = Logger("node")
@@ -51,39 +46,28 @@ class FullDiskHandler:
 
     def __init__(
         self,
-        *,
-        clock: Clock,
-        raft: Raft,
-        storage: Storage,
-        writer: StorageWriter,
-        quota: Quota,
-        transport: Transport,
-        metrics: Metrics,
-        leadership: Leadership,
+        context: ReplicaContext,
+        disk: Disk,
+        requests: WaitingRequests,
         admission: Admission,
-        proposals: Proposals,
-        reads: LinearizableReads,
         handler: ReplicaReadyHandler,
-        wake: Callable[[], None],
     ) -> None:
-        """`wake` requests a call of `run_cycle`, even if a cycle was requested during a write."""
         self.active = False
         self.since: float | None = None
         """The monotonic() time at which the disk was found full, or None if it is not."""
         self.next_attempt = 0.0
-        self._clock = clock
-        self._raft = raft
-        self._storage = storage
-        self._writer = writer
-        self._quota = quota
-        self._transport = transport
-        self._metrics = metrics
-        self._leadership = leadership
+        self._clock = context.clock
+        self._raft = context.raft
+        self._storage = disk.storage
+        self._writer = disk.writer
+        self._quota = disk.quota
+        self._transport = context.transport
+        self._leadership = context.leadership
         self._admission = admission
-        self._proposals = proposals
-        self._reads = reads
+        self._requests = requests
+        self._reads = requests.reads
         self._handler = handler
-        self._wake = wake
+        self._wake = context.scheduler.wake
         self._ready: Ready | None = None
         self._on_recovered: RecoveredCallback = lambda ready, seconds, error: None
 
@@ -105,9 +89,7 @@ class FullDiskHandler:
         if handler.unapplied and not handler.pending_snapshot:
             self._wake()  # A long command has more slices.
         self._admission.changes.clear()
-        for proposal in self._proposals.pop_expired(math.inf):
-            self._metrics.proposals_failed += 1
-            run_callback(proposal.done, DiskFull())
+        self._requests.fail_proposals(math.inf, lambda _: DiskFull())
         self._serve_reads(now)
         if now >= self.next_attempt:
             self._retry_write()
@@ -120,16 +102,13 @@ class FullDiskHandler:
         """Serves the waiting linearizable reads on the only voter, and fails them elsewhere."""
         reads = self._reads
         if not self._raft.is_leader:
-            for read in list(reads.pop_expired(math.inf)):
-                self._metrics.reads_failed += 1
-                run_callback(read.done, DiskFull())
+            self._requests.fail_reads(math.inf, lambda _: DiskFull())
             return
         # A member that still leads here is the only voter. Nothing can be committed without it,
         # so its commit index is current and needs no confirmation by a quorum.
         for context in list(reads.contexts_to_request(now + READ_BATCH_SECONDS, math.inf)):
             reads.confirm(ReadState(context, self._raft.commit_index))
-        for read in list(reads.pop_ready(self._handler.applied)):
-            run_callback(read.done, None)
+        self._requests.serve_reads(self._handler.applied)
 
     def _retry_write(self) -> None:
         self._writer.run(partial(self._write, self._ready), self._on_retry_done)

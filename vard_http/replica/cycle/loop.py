@@ -20,42 +20,22 @@ Two rules must hold. No cycle runs during a write or after an error. And untrust
 raises inside a cycle, because `admission` rejects it first.
 """
 
-import asyncio
 from typing import Final
 
-from vard_http.peer import Transport
-from vard_http.raft import AnyMessage, AppendEntries, AppendEntriesReply, Propose, Raft, Ready
-from vard_http.replica.callbacks import run_callback
-from vard_http.replica.clock import Clock
-from vard_http.replica.cluster.admission import Admission
-from vard_http.replica.cluster.reconfiguration import Reconfiguration
+from vard_http.raft import AnyMessage, AppendEntries, AppendEntriesReply, Propose, Ready
+from vard_http.replica.cluster.components import Membership
+from vard_http.replica.context import ReplicaContext
 from vard_http.replica.cycle.full_disk import FullDiskHandler
+from vard_http.replica.cycle.periodic import PeriodicWork
 from vard_http.replica.cycle.ready import finish_ready, process_ready
 from vard_http.replica.cycle.ready_handler import ReplicaReadyHandler
 from vard_http.replica.cycle.timer import DeadlineTimer
-from vard_http.replica.disk.quota import Quota
-from vard_http.replica.disk.snapshotter import Snapshotter
-from vard_http.replica.disk.writer import StorageWriter
-from vard_http.replica.leadership import Leadership
-from vard_http.replica.metrics import Metrics, Traffic
-from vard_http.replica.requests.proposals import Proposals
-from vard_http.replica.requests.reads import LinearizableReads
-from vard_http.replica.scheduler import CycleScheduler
-from vard_http.replica.settings import ReplicaSettings
-from vard_http.statemachine import MORE_DUE, Machine
+from vard_http.replica.disk.disk import Disk
+from vard_http.replica.requests.waiting import TIMEOUT_CHECK_INTERVAL_SECONDS, WaitingRequests
 from vard_http.storage import StorageFull
 
 READ_RETRY_SECONDS: Final = 0.5
 """A ReadIndex request is repeated if it has had no reply for this long."""
-
-HOUSEKEEPING_INTERVAL_SECONDS: Final = 1.0
-"""Round-trip times, free disk space and storage maintenance are checked at this interval."""
-
-TIMEOUT_CHECK_INTERVAL_SECONDS: Final = 0.1
-"""Waiting requests are checked for timeouts at this interval."""
-
-LEADER_TICK_INTERVAL_SECONDS: Final = 0.5
-"""A leader proposes the state machine's due commands, such as key expiry, at this interval."""
 
 STALL_THRESHOLD_SECONDS: Final = 0.1
 """The time that a cycle takes beyond this does not count on the Raft core's clock."""
@@ -72,58 +52,41 @@ class RaftLoop:
 
     def __init__(
         self,
-        *,
-        settings: ReplicaSettings,
-        clock: Clock,
-        raft: Raft,
-        machine: Machine,
-        scheduler: CycleScheduler,
-        writer: StorageWriter,
+        context: ReplicaContext,
+        disk: Disk,
+        requests: WaitingRequests,
+        membership: Membership,
         handler: ReplicaReadyHandler,
-        full_disk: FullDiskHandler,
-        snapshotter: Snapshotter,
-        quota: Quota,
-        transport: Transport,
-        traffic: Traffic,
-        metrics: Metrics,
-        leadership: Leadership,
-        admission: Admission,
-        proposals: Proposals,
-        reads: LinearizableReads,
-        reconfiguration: Reconfiguration,
-        finished: asyncio.Future[None],
     ) -> None:
-        self._settings = settings
-        self._clock = clock
-        self._raft = raft
-        self._machine = machine
-        self._scheduler = scheduler
-        self._writer = writer
+        self._clock = context.clock
+        self._raft = context.raft
+        self._machine = context.machine
+        self._scheduler = context.scheduler
+        self._writer = disk.writer
         self._handler = handler
-        self._full_disk = full_disk
-        self._snapshotter = snapshotter
-        self._quota = quota
-        self._transport = transport
-        self._traffic = traffic
-        self._metrics = metrics
-        self._leadership = leadership
-        self._admission = admission
-        self._proposals = proposals
-        self._reads = reads
-        self._reconfiguration = reconfiguration
-        self._finished = finished
+        self._full_disk = FullDiskHandler(context, disk, requests, membership.admission, handler)
+        self._snapshotter = disk.snapshotter
+        self._periodic = PeriodicWork(context, disk, requests.proposals)
+        self._requests = requests
+        self._transport = context.transport
+        self._traffic = context.traffic
+        self._metrics = context.metrics
+        self._leadership = context.leadership
+        self._admission = membership.admission
+        self._proposals = requests.proposals
+        self._reads = requests.reads
+        self._reconfiguration = membership.reconfiguration
+        self._finished = context.finished
 
         self.stopped = False
         self._inbox: list[tuple[int, AnyMessage]] = []
-        self._timer = DeadlineTimer(clock, self._on_timer)
-        self._next_timeout_check = 0.0
-        self._next_housekeeping = 0.0
-        self._cycle_started = clock.monotonic()
-        self._late_heartbeat_seconds = 2 * raft.state.settings.heartbeat_interval / 1000
+        self._timer = DeadlineTimer(context.clock, self._on_timer)
+        self._cycle_started = context.clock.monotonic()
+        self._late_heartbeat_seconds = 2 * context.raft.state.settings.heartbeat_interval / 1000
         self._stalled_seconds = 0.0
         """The total time in which no message could be received; see `raft_time_ms`."""
 
-        scheduler.register_cycle(self._run_cycle)
+        context.scheduler.register_cycle(self._run_cycle)
         handler.register_written_callback(self._on_written)
 
     def receive(self, source: int, message: AnyMessage) -> None:
@@ -144,17 +107,6 @@ class RaftLoop:
         after a long cycle, as if the leader had been silent.
         """
         return int((self._clock.monotonic() - self._stalled_seconds) * 1000)
-
-    @property
-    def is_ready_leader(self) -> bool:
-        """Returns whether this member is the leader and has applied all earlier terms' entries."""
-        raft = self._raft
-        # The core counts entries as applied once they are in a Ready, which may still be writing.
-        return (
-            raft.is_leader
-            and raft.state.log.term_at(self._handler.applied) == raft.term
-            and not self._handler.unapplied
-        )
 
     # The stages of a cycle, in order.
 
@@ -183,8 +135,8 @@ class RaftLoop:
 
     def _step_inputs(self, now: float) -> None:
         """Steps the Raft core with the time, and with all queued messages, proposals and reads."""
-        if now >= self._next_timeout_check:
-            self._expire_requests(now)
+        if now >= self._requests.next_timeout_check:
+            self._requests.expire(now)
         raft = self._raft
         admission = self._admission
         raft.tick(self.raft_time_ms())
@@ -200,16 +152,13 @@ class RaftLoop:
                 admission.receive(source, message, now)
             else:
                 raft.step(source, message)
-        if now >= self._scheduler.next_leader_tick and raft.is_leader:
-            self._leader_tick(now)
+        if now >= self._scheduler.next_leader_tick and self._handler.is_ready_leader:
+            self._periodic.run_leader_tick(now)
         self._proposals.flush()
         if admission.forwarded or admission.changes:
             admission.flush(now)
-        if now >= self._next_housekeeping:
-            self._next_housekeeping = now + HOUSEKEEPING_INTERVAL_SECONDS
-            self._metrics.record_round_trips(self._transport.peers)
-            self._quota.refresh()
-            self._snapshotter.tick(now)
+        if now >= self._periodic.next_housekeeping:
+            self._periodic.run_housekeeping(now)
         if self._reads:
             for context in self._reads.contexts_to_request(now, now - READ_RETRY_SECONDS):
                 raft.read_index(context)
@@ -225,7 +174,7 @@ class RaftLoop:
                 break
         if self._writer.busy:
             if self._reads:
-                self._serve_reads()
+                self._requests.serve_reads(self._handler.applied)
             # Requests must time out even if the write hangs.
             self._timer.set_if_idle(TIMEOUT_CHECK_INTERVAL_SECONDS)
         else:
@@ -252,11 +201,6 @@ class RaftLoop:
             self._fail(failure)
         self._scheduler.start_if_idle()
 
-    def _serve_reads(self) -> None:
-        """Serves the linearizable reads that are confirmed, and whose index is applied."""
-        for read in list(self._reads.pop_ready(self._handler.applied)):
-            run_callback(read.done, None)
-
     def _end_cycle(self) -> None:
         """Serves reads, records a leader change, starts background work and sets the timer."""
         scheduler = self._scheduler
@@ -265,7 +209,7 @@ class RaftLoop:
         if state.log.configuration.learners and self._reconfiguration.auto_promote():
             scheduler.schedule()
         if reads:
-            self._serve_reads()
+            self._requests.serve_reads(self._handler.applied)
             if reads.due(self._cycle_started):
                 scheduler.schedule()
         if state.leader_id != self._leadership.leader:
@@ -289,43 +233,15 @@ class RaftLoop:
             self._stalled_seconds += duration - STALL_THRESHOLD_SECONDS
         self._timer.set(self._raft.deadline() / 1000 + self._stalled_seconds)
 
-    # Periodic work.
+    # Between cycles.
 
     def _on_timer(self) -> None:
         """Schedules a cycle. During a write, when no cycle can run, it only times out requests."""
         if not self._writer.busy:
             self._scheduler.schedule()
         elif not self.stopped:
-            self._expire_requests(self._clock.monotonic())
+            self._requests.expire(self._clock.monotonic())
             self._timer.set_if_idle(TIMEOUT_CHECK_INTERVAL_SECONDS)
-
-    def _expire_requests(self, now: float) -> None:
-        """Fails the proposals and reads that have exceeded the request timeout."""
-        self._next_timeout_check = now + TIMEOUT_CHECK_INTERVAL_SECONDS
-        before = now - self._settings.request_timeout
-        expired = self._proposals.pop_expired(before)
-        self._metrics.proposals_failed += len(expired)
-        for proposal in expired:
-            run_callback(proposal.done, self._leadership.timeout_error(proposal.started))
-        for read in list(self._reads.pop_expired(before)):
-            self._metrics.reads_failed += 1
-            run_callback(read.done, self._leadership.timeout_error(read.started))
-
-    def _leader_tick(self, now: float) -> None:
-        """Proposes the state machine's due commands, once earlier terms' entries are applied.
-
-        The tick keeps its rhythm even when nothing can expire. So, as in etcd, a new key lives at
-        least until the next tick.
-        """
-        if self.is_ready_leader:
-            self._scheduler.next_leader_tick = now + LEADER_TICK_INTERVAL_SECONDS
-            leader_seconds = now - self._leadership.elected_at
-            for command in self._machine.due_commands(self._clock.time_ns(), leader_seconds):
-                self._proposals.propose_as_leader(command, self._on_due_command_applied)
-
-    def _on_due_command_applied(self, outcome: object) -> None:
-        if outcome is MORE_DUE:
-            self._scheduler.schedule_leader_tick()
 
     def _on_maintenance_done(self, error: BaseException | None) -> None:
         """Resumes the loop after the storage thread has run a slice of the snapshotter's work."""

@@ -8,21 +8,17 @@ from collections import deque
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from vard_http.peer import Transport
-from vard_http.raft import CONFIGURATION, NORMAL, Raft, Ready, decode_data
+from vard_http.raft import CONFIGURATION, NORMAL, Ready, decode_data
 from vard_http.raft.log import data_bytes
 from vard_http.raft.messages import AnyMessage, Entry, InstallSnapshot, ReadState, SnapshotMeta
 from vard_http.replica.callbacks import run_callback
-from vard_http.replica.clock import Clock
-from vard_http.replica.cluster.presence import Presence
-from vard_http.replica.cluster.reconfiguration import Reconfiguration
-from vard_http.replica.disk.snapshotter import Snapshotter
-from vard_http.replica.disk.writer import StorageWriter, WrittenCallback
-from vard_http.replica.metrics import Metrics, Traffic
-from vard_http.replica.requests.proposals import Proposals
-from vard_http.replica.requests.reads import LinearizableReads
-from vard_http.statemachine import REQUEST_NUMBER_BYTES, UNFINISHED, Machine
-from vard_http.storage import Storage, StorageFull
+from vard_http.replica.cluster.components import Membership
+from vard_http.replica.context import ReplicaContext
+from vard_http.replica.disk.disk import Disk
+from vard_http.replica.disk.writer import WrittenCallback
+from vard_http.replica.requests.waiting import WaitingRequests
+from vard_http.statemachine import REQUEST_NUMBER_BYTES, UNFINISHED
+from vard_http.storage import StorageFull
 from vard_http.util.logger import Logger
 
 log = Logger("node")
@@ -39,22 +35,11 @@ class ReplicaReadyHandler:
 
     def __init__(
         self,
-        *,
+        context: ReplicaContext,
+        disk: Disk,
+        requests: WaitingRequests,
+        membership: Membership,
         applied: int,
-        clock: Clock,
-        raft: Raft,
-        machine: Machine,
-        storage: Storage,
-        writer: StorageWriter,
-        snapshotter: Snapshotter,
-        transport: Transport,
-        traffic: Traffic,
-        metrics: Metrics,
-        slow_apply_seconds: float,
-        proposals: Proposals,
-        reads: LinearizableReads,
-        presence: Presence,
-        reconfiguration: Reconfiguration,
     ) -> None:
         self.applied = applied
         """The index of the last entry that the state machine has applied."""
@@ -65,25 +50,36 @@ class ReplicaReadyHandler:
 
         No entry is applied until it has been restored.
         """
-        self._clock = clock
-        self._raft = raft
-        self._machine = machine
-        self._storage = storage
-        self._writer = writer
-        self._snapshotter = snapshotter
-        self._transport = transport
-        self._traffic = traffic
-        self._metrics = metrics
-        self._slow_apply_seconds = slow_apply_seconds
+        self._clock = context.clock
+        self._raft = context.raft
+        self._machine = context.machine
+        self._storage = disk.storage
+        self._writer = disk.writer
+        self._snapshotter = disk.snapshotter
+        self._transport = context.transport
+        self._traffic = context.traffic
+        self._metrics = context.metrics
+        self._slow_apply_seconds = context.settings.slow_apply
         self._apply_seconds = 0.0
         """The slices of the entry that is being applied have taken this long so far."""
-        self._proposals = proposals
-        self._reads = reads
-        self._presence = presence
-        self._reconfiguration = reconfiguration
+        self._proposals = requests.proposals
+        self._reads = requests.reads
+        self._presence = membership.presence
+        self._reconfiguration = membership.reconfiguration
         self._new_entries: Sequence[Entry] = ()
         """The entries of the current Ready."""
         self._on_written: WrittenCallback = lambda ready, error: None
+
+    @property
+    def is_ready_leader(self) -> bool:
+        """Returns whether this member is the leader and has applied all earlier terms' entries."""
+        raft = self._raft
+        # The core counts entries as applied once they are in a Ready, which may still be writing.
+        return (
+            raft.is_leader
+            and raft.state.log.term_at(self.applied) == raft.term
+            and not self.unapplied
+        )
 
     def register_written_callback(self, on_written: WrittenCallback) -> None:
         """Sets the function that resumes a cycle after a write. The Raft loop registers it."""

@@ -11,13 +11,9 @@ from collections.abc import Callable, Iterator
 from itertools import count
 from typing import Final
 
-from vard_http.raft import Raft
-from vard_http.replica.clock import Clock
+from vard_http.replica.context import ReplicaContext
 from vard_http.replica.disk.quota import Quota
 from vard_http.replica.disk.snapshot_sender import SnapshotSender
-from vard_http.replica.metrics import Metrics
-from vard_http.replica.settings import ReplicaSettings
-from vard_http.statemachine import Machine
 from vard_http.storage import SnapshotWriter, Storage, StorageError, StorageFailed, StorageFull
 from vard_http.util.logger import Logger
 
@@ -74,27 +70,17 @@ class Snapshotter:
     the stored data, and the bytes written for snapshots proportional to those written by clients.
     """
 
-    def __init__(
-        self,
-        *,
-        settings: ReplicaSettings,
-        clock: Clock,
-        raft: Raft,
-        machine: Machine,
-        storage: Storage,
-        quota: Quota,
-        metrics: Metrics,
-    ) -> None:
-        self._clock = clock
-        self._raft = raft
-        self._machine = machine
+    def __init__(self, context: ReplicaContext, storage: Storage, quota: Quota) -> None:
+        self._clock = context.clock
+        self._raft = context.raft
+        self._machine = context.machine
         self._storage = storage
         self._quota = quota
-        self._metrics = metrics
-        self._snapshot_count = settings.snapshot_count
-        self._catch_up_entries = settings.catch_up_entries
-        self._max_pause_seconds = settings.election_timeout * MAX_PAUSE_FRACTION
-        self.sender = SnapshotSender(storage, machine)
+        self._metrics = context.metrics
+        self._snapshot_count = context.settings.snapshot_count
+        self._catch_up_entries = context.settings.catch_up_entries
+        self._max_pause_seconds = context.settings.election_timeout * MAX_PAUSE_FRACTION
+        self.sender = SnapshotSender(storage, context.machine)
         self._covered_bytes = 0
         """The value that `Storage.appended_bytes` had at the last snapshot."""
         self._retained_bytes = RETAINED_LOG_BYTES

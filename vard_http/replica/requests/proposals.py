@@ -9,12 +9,12 @@ from typing import Any, Final
 
 import msgspec
 
-from vard_http.raft import NORMAL, Proposal, Raft
+from vard_http.raft import NORMAL, Proposal
 from vard_http.replica.callbacks import Callback, run_callback
-from vard_http.replica.clock import Clock
+from vard_http.replica.context import ReplicaContext
 from vard_http.replica.errors import NotLeader
-from vard_http.replica.leadership import Leadership
-from vard_http.statemachine import REQUEST_NUMBER_BYTES, Machine
+from vard_http.statemachine import REQUEST_NUMBER_BYTES
+from vard_http.util.randomness import rng
 
 COUNTER_BITS: Final = 48
 _COUNTER_MASK: Final = (1 << COUNTER_BITS) - 1
@@ -83,26 +83,17 @@ class PendingProposals(dict[bytes, PendingProposal]):
 class Proposals:
     """Queues proposals until a leader is reachable, then passes them to the Raft core."""
 
-    def __init__(
-        self,
-        *,
-        pending: PendingProposals,
-        clock: Clock,
-        raft: Raft,
-        machine: Machine,
-        leadership: Leadership,
-        schedule: Callable[[], None],
-    ) -> None:
-        self.pending = pending
+    def __init__(self, context: ReplicaContext) -> None:
+        self.pending = PendingProposals(context.me, rng.getrandbits(COUNTER_BITS))
         self.queued: list[Proposal] = []
         """These proposals have not been passed to the Raft core yet."""
         self._leader_only: list[_LeaderProposal] = []
         self._batch_source: BatchSource = tuple  # This returns no commands.
-        self._clock = clock
-        self._raft = raft
-        self._machine = machine
-        self._leadership = leadership
-        self._schedule = schedule
+        self._clock = context.clock
+        self._raft = context.raft
+        self._machine = context.machine
+        self._leadership = context.leadership
+        self._schedule = context.scheduler.schedule
 
     def register_batch_source(self, source: BatchSource) -> None:
         """Proposes the commands that `source` returns in each cycle, replacing any earlier source.

@@ -5,6 +5,7 @@ batch and this member has applied that index, the reads may be served.
 """
 
 from collections.abc import Callable, Iterator
+from itertools import chain
 from typing import Final
 
 import msgspec
@@ -28,6 +29,9 @@ class PendingRead(msgspec.Struct):
     started: float
     needs_apply: bool = True
     """False if the caller waits only for the quorum's confirmation of the leader."""
+    fail_on_leader_change: bool = False
+    has_failed: bool = False
+    """The leader has changed, and the caller receives an error once the read is confirmed."""
 
 
 class ReadBatch(msgspec.Struct):
@@ -49,7 +53,7 @@ class LinearizableReads:
     """
 
     def __init__(self, first: int) -> None:
-        self.next_context = first + 1
+        self._next_context = first + 1
         """A read that is added now will be in the batch with this context."""
         self._new: list[PendingRead] = []
         self._batches: dict[int, ReadBatch] = {}
@@ -60,9 +64,19 @@ class LinearizableReads:
     def __bool__(self) -> bool:
         return bool(self._new or self._batches)
 
-    def add(self, done: ReadCallback, now: float, needs_apply: bool = True) -> None:
+    def add(
+        self,
+        done: ReadCallback,
+        now: float,
+        needs_apply: bool = True,
+        fail_on_leader_change: bool = False,
+    ) -> None:
         """Queues a read for the next batch."""
-        self._new.append(PendingRead(done, now, needs_apply))
+        self._new.append(PendingRead(done, now, needs_apply, fail_on_leader_change))
+
+    def record_new_leader(self) -> None:
+        for read in chain(self._new, *(batch.reads for batch in self._batches.values())):
+            read.has_failed = read.fail_on_leader_change
 
     def due(self, now: float) -> bool:
         """Returns whether new reads are waiting and their ReadIndex request should be sent now."""
@@ -81,8 +95,8 @@ class LinearizableReads:
                 yield context
         if self.due(now):
             self._batch_until = now + READ_BATCH_SECONDS
-            context = self.next_context
-            self.next_context += 1
+            context = self._next_context
+            self._next_context += 1
             self._batches[context] = ReadBatch(self._new, now)
             self._new = []
             yield context
@@ -90,7 +104,7 @@ class LinearizableReads:
     def confirm(self, state: ReadState) -> None:
         """Records that a batch may be served once `state.index` is applied."""
         # Once the latest request is confirmed, new reads have nothing to wait for.
-        if state.context == self.next_context - 1:
+        if state.context == self._next_context - 1:
             self._batch_until = 0.0
         batch = self._batches.get(state.context)
         if batch is not None and batch.index is None:

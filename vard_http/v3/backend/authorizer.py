@@ -9,7 +9,7 @@ from collections.abc import Callable
 from vard_http.pb.protobuf import Message
 from vard_http.replica import await_callback
 from vard_http.statemachine.mvcc.errors import UNKNOWN, StatusError
-from vard_http.v3.backend.backend import MemberHost
+from vard_http.v3.backend.backend import V3Backend
 from vard_http.v3.backend.tokens import Caller, JwtTokens, SimpleTokens
 from vard_http.v3.rpc.calls import Call
 
@@ -20,7 +20,7 @@ RejectionCallback = Callable[[StatusError | None], None]
 class Authorizer:
     """Checks calls against the users and roles in the store."""
 
-    def __init__(self, member: MemberHost, tokens: SimpleTokens | JwtTokens | None = None) -> None:
+    def __init__(self, member: V3Backend, tokens: SimpleTokens | JwtTokens | None = None) -> None:
         self._member = member
         self.tokens = tokens or SimpleTokens()
 

@@ -1,6 +1,6 @@
 """Connects the v3 services to the member on which they run.
 
-`MemberHost` gives the services the store, linearizable reads, proposals and response headers. It
+`V3Backend` gives the services the store, linearizable reads, proposals and response headers. It
 also owns the store's background work: compaction, watcher catch-up and the quota check.
 """
 
@@ -9,14 +9,10 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
-import msgspec
-
 from vard_http.net.memory import MemoryBudget
 from vard_http.pb.messages import ResponseHeader
 from vard_http.raft import NOBODY
 from vard_http.replica import ReplicaError, ServerReplica
-from vard_http.replica.callbacks import run_callback
-from vard_http.replica.requests.reads import READ_BATCH_SECONDS
 from vard_http.statemachine.mvcc import errors
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.statemachine.mvcc.reads.pending import PendingResponse
@@ -39,16 +35,7 @@ TICK_INTERVAL_SECONDS: Final = 0.5
 ReadCallback = Callable[[StatusError | None], None]
 
 
-class _ReadGroup(msgspec.Struct):
-    """Holds linearizable reads that wait for the same confirmation, as one read of the replica."""
-
-    callbacks: list[ReadCallback]
-    context: int
-    leader_changes: int
-    started: float
-
-
-class MemberHost:
+class V3Backend:
     """Provides what the v3 services need from the local member."""
 
     def __init__(
@@ -57,7 +44,6 @@ class MemberHost:
         """The two limits are the values of --max-request-bytes and --quota-backend-bytes."""
         self._replica = replica
         self._loop = asyncio.get_running_loop()
-        self._read_group: _ReadGroup | None = None
         self.applier = replica.v3
         self.claim = replica.settings.claim
         self.slices = SliceScheduler(replica.read_rows, replica.clock.monotonic)
@@ -108,33 +94,7 @@ class MemberHost:
 
         As in etcd, a read fails if the leader changes meanwhile, and the client has to retry.
         """
-        replica = self._replica
-        group = self._read_group
-        now = replica.clock.monotonic()
-        leader_changes = replica.metrics.leader_changes
-        # A group is open until the replica requests its confirmation. Its reads also share one
-        # timeout, so it closes soon even if a hanging disk delays that request.
-        if (
-            group is not None
-            and group.context == replica.reads.next_context
-            and group.leader_changes == leader_changes
-            and now - group.started < READ_BATCH_SECONDS
-        ):
-            group.callbacks.append(done)
-        else:
-            self._read_group = _ReadGroup([done], replica.reads.next_context, leader_changes, now)
-            replica.read(partial(self._finish_reads, self._read_group))
-
-    def _finish_reads(self, group: _ReadGroup, error: ReplicaError | None) -> None:
-        if group is self._read_group:
-            self._read_group = None
-        status = None
-        if error is not None:
-            status = errors.Status(errors.UNAVAILABLE, error.cause.decode())
-        elif self._replica.metrics.leader_changes != group.leader_changes:
-            status = errors.LEADER_CHANGED
-        for done in group.callbacks:
-            run_callback(done, None if status is None else status.error())
+        self._replica.read(partial(_finish_read, done), fail_on_leader_change=True)
 
     def when_free(self, callback: Callable[[None], None]) -> None:
         """Calls `callback` when a read that has found a write half applied may be retried."""
@@ -186,3 +146,7 @@ class MemberHost:
         self._compactor.wake()  # A read that was blocking compaction may have finished.
         self._quota.check_growth()
         self._quota.disarm_if_possible()
+
+
+def _finish_read(done: ReadCallback, error: ReplicaError | None) -> None:
+    done(None if error is None else StatusError(errors.UNAVAILABLE, error.cause.decode()))

@@ -15,7 +15,7 @@ from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.statemachine.mvcc.log.commands import Response
 from vard_http.statemachine.mvcc.store import MvccStore
 from vard_http.v3.backend.authorizer import Authorizer
-from vard_http.v3.backend.backend import MemberHost
+from vard_http.v3.backend.backend import V3Backend
 from vard_http.v3.rpc.calls import Call, status_of
 
 Query = Callable[[MvccStore], Response]
@@ -25,7 +25,7 @@ Query = Callable[[MvccStore], Response]
 class RequestExecutor:
     """Authorizes and executes a request, then responds to its call."""
 
-    def __init__(self, member: MemberHost, authorizer: Authorizer) -> None:
+    def __init__(self, member: V3Backend, authorizer: Authorizer) -> None:
         self._member = member
         self._authorizer = authorizer
 

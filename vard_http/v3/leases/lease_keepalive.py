@@ -13,7 +13,7 @@ import msgspec
 from vard_http.pb.messages import LeaseKeepAliveRequest, LeaseKeepAliveResponse
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.v3.backend.authorizer import Authorizer
-from vard_http.v3.backend.backend import MemberHost
+from vard_http.v3.backend.backend import V3Backend
 from vard_http.v3.leases.lease_forwarding import LeaseForwarder
 from vard_http.v3.leases.lessor import LeaseQuery
 from vard_http.v3.rpc.calls import Call
@@ -42,7 +42,7 @@ class KeepAliveStream:
     request_type = LeaseKeepAliveRequest
 
     def __init__(
-        self, member: MemberHost, forwarder: LeaseForwarder, authorizer: Authorizer, call: Call
+        self, member: V3Backend, forwarder: LeaseForwarder, authorizer: Authorizer, call: Call
     ) -> None:
         self._member = member
         self._forwarder = forwarder

@@ -20,7 +20,7 @@ from vard_http.statemachine.mvcc.errors import (
 )
 from vard_http.statemachine.mvcc.log.commands import KIND_ACCESS
 from vard_http.v3.backend.authorizer import Authorizer
-from vard_http.v3.backend.backend import MemberHost
+from vard_http.v3.backend.backend import V3Backend
 from vard_http.v3.backend.write_errors import not_capable
 from vard_http.v3.rpc.calls import Call, Methods, Unary, service_methods, task_handler
 
@@ -46,7 +46,7 @@ T = TypeVar("T")
 class ClusterService:
     """Serves etcdserverpb.Cluster."""
 
-    def __init__(self, replica: ServerReplica, member: MemberHost, authorizer: Authorizer) -> None:
+    def __init__(self, replica: ServerReplica, member: V3Backend, authorizer: Authorizer) -> None:
         self._replica = replica
         self._member = member
         self._authorizer = authorizer

@@ -13,7 +13,7 @@ from vard_http.statemachine.mvcc.errors import TOO_LARGE, TOO_MANY_REQUESTS, Sta
 from vard_http.statemachine.mvcc.log.sliced_txn import parts_of
 from vard_http.statemachine.mvcc.reads.pending import UncachedKey
 from vard_http.v3.backend.authorizer import Authorizer
-from vard_http.v3.backend.backend import MemberHost
+from vard_http.v3.backend.backend import V3Backend
 from vard_http.v3.backend.deferred_responses import SMALL_RESPONSE_BYTES
 from vard_http.v3.backend.executor import RequestExecutor
 from vard_http.v3.backend.proposals import ETCD_PROPOSAL_OVERHEAD_BYTES
@@ -27,7 +27,7 @@ class KvService:
 
     def __init__(
         self,
-        member: MemberHost,
+        member: V3Backend,
         authorizer: Authorizer,
         executor: RequestExecutor,
         limits: ServiceLimits,

@@ -11,7 +11,7 @@ from vard_http.pb import messages as pb
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.util.randomness import rng
 from vard_http.v3.backend.authorizer import Authorizer
-from vard_http.v3.backend.backend import MemberHost
+from vard_http.v3.backend.backend import V3Backend
 from vard_http.v3.backend.executor import RequestExecutor
 from vard_http.v3.leases.lease_forwarding import LeaseForwarder
 from vard_http.v3.leases.lease_keepalive import KeepAliveStream
@@ -28,7 +28,7 @@ class LeaseService:
 
     def __init__(
         self,
-        member: MemberHost,
+        member: V3Backend,
         authorizer: Authorizer,
         executor: RequestExecutor,
         lessor: Lessor,

@@ -28,7 +28,7 @@ from vard_http.statemachine.mvcc.errors import UNAVAILABLE, Status, StatusError
 from vard_http.statemachine.mvcc.keys.etcd_rows import hash_kv
 from vard_http.storage import StorageError
 from vard_http.v3.backend.authorizer import Authorizer
-from vard_http.v3.backend.backend import MemberHost
+from vard_http.v3.backend.backend import V3Backend
 from vard_http.v3.backend.compaction_hash import KeysHash
 from vard_http.v3.backend.executor import RequestExecutor
 from vard_http.v3.rpc.calls import (
@@ -75,7 +75,7 @@ class MaintenanceService:
     def __init__(
         self,
         replica: ServerReplica,
-        member: MemberHost,
+        member: V3Backend,
         authorizer: Authorizer,
         executor: RequestExecutor,
         quota_bytes: int,

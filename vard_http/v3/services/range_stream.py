@@ -19,7 +19,7 @@ from vard_http.statemachine.mvcc.keys.readers import Pause
 from vard_http.statemachine.mvcc.reads.deferred import BATCH_BYTES, Deferred
 from vard_http.statemachine.mvcc.reads.pending import PendingResponse
 from vard_http.v3.backend.authorizer import Authorizer
-from vard_http.v3.backend.backend import MemberHost
+from vard_http.v3.backend.backend import V3Backend
 from vard_http.v3.rpc.calls import Call, Methods, Streaming, service_methods, status_of
 
 FIRST_PIECE_KEYS: Final = 10
@@ -29,7 +29,7 @@ _CUSTOM_ORDER: Final = Status(UNIMPLEMENTED, "RangeStream does not support custo
 _FILTERS: Final = Status(UNIMPLEMENTED, "RangeStream does not support revision filters")
 
 
-def range_stream_methods(member: MemberHost, authorizer: Authorizer) -> Methods:
+def range_stream_methods(member: V3Backend, authorizer: Authorizer) -> Methods:
     """Returns the method RangeStream of etcdserverpb.KV."""
     open_stream = partial(RangeStreamCall, member, authorizer)
     return service_methods("etcdserverpb.KV", {"RangeStream": Streaming(open_stream)})
@@ -59,7 +59,7 @@ class RangeStreamCall:
 
     request_type = pb.RangeRequest
 
-    def __init__(self, member: MemberHost, authorizer: Authorizer, call: Call) -> None:
+    def __init__(self, member: V3Backend, authorizer: Authorizer, call: Call) -> None:
         self._member = member
         self._authorizer = authorizer
         self._call = call

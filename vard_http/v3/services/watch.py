@@ -17,7 +17,7 @@ from vard_http.statemachine.mvcc.watch.watch_stream import WatchStream
 from vard_http.util.logger import Logger
 from vard_http.util.randomness import rng
 from vard_http.v3.backend.authorizer import Authorizer
-from vard_http.v3.backend.backend import MemberHost
+from vard_http.v3.backend.backend import V3Backend
 from vard_http.v3.rpc.calls import NO_SUFFIXES, Call, Methods, Streaming, service_methods
 from vard_http.v3.rpc.metrics import CODE_NAMES
 from vard_http.v3.rpc.streaming import LargeResponse
@@ -57,7 +57,7 @@ class _SharedEncoder:
 class WatchService:
     """Serves etcdserverpb.Watch."""
 
-    def __init__(self, member: MemberHost, authorizer: Authorizer, limits: ServiceLimits) -> None:
+    def __init__(self, member: V3Backend, authorizer: Authorizer, limits: ServiceLimits) -> None:
         self._member = member
         self._authorizer = authorizer
         self._limits = limits
@@ -78,7 +78,7 @@ class WatchCall:
 
     def __init__(
         self,
-        member: MemberHost,
+        member: V3Backend,
         authorizer: Authorizer,
         limits: ServiceLimits,
         encoder: _SharedEncoder,

@@ -26,7 +26,7 @@ from tests.unit.storage.full_disk import FillableDisk
 from vard_http.pb.messages import PutRequest
 from vard_http.raft import NOBODY, InstallSnapshot
 from vard_http.replica import DiskFull
-from vard_http.replica.cycle import full_disk, loop
+from vard_http.replica.cycle import full_disk, periodic
 from vard_http.replica.disk import snapshotter
 from vard_http.replica.maintenance.free_space import shrink_file
 from vard_http.replica.start import resume
@@ -40,7 +40,7 @@ from vard_http.storage import StorageFull, key_history, open_storage, revisions
 def short_retry_intervals(monkeypatch):
     monkeypatch.setattr(full_disk, "RETRY_SECONDS", 0.005)
     monkeypatch.setattr(snapshotter, "POSTPONE_SECONDS", 0.005)
-    monkeypatch.setattr(loop, "HOUSEKEEPING_INTERVAL_SECONDS", 0.01)
+    monkeypatch.setattr(periodic, "HOUSEKEEPING_INTERVAL_SECONDS", 0.01)
 
 
 def make_member(storage, network=None, snapshot_count=100_000):

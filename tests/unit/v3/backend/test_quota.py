@@ -20,7 +20,7 @@ from vard_http.pb import messages as pb
 from vard_http.replica import await_callback
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.v3.backend.authorizer import Authorizer
-from vard_http.v3.backend.backend import MemberHost
+from vard_http.v3.backend.backend import V3Backend
 from vard_http.v3.backend.executor import RequestExecutor
 from vard_http.v3.backend.proposals import Proposer
 from vard_http.v3.backend.quota import SpaceQuota
@@ -170,7 +170,7 @@ async def test_writes_that_waited_for_their_permission_do_not_exceed_the_quota(m
         admin.AuthEnableRequest(),
     ):
         await members.write(request)
-    member = MemberHost(members.follower, 1 << 20, QUOTA_BYTES, MemoryBudget(limit=1 << 30))
+    member = V3Backend(members.follower, 1 << 20, QUOTA_BYTES, MemoryBudget(limit=1 << 30))
     with contextlib.closing(member):
         waiting_reads = []
         member.read = waiting_reads.append

@@ -32,7 +32,7 @@ from vard_http.replica import NotLeader, await_callback
 from vard_http.statemachine.mvcc import errors
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.statemachine.v2 import Set
-from vard_http.v3.backend.backend import MemberHost
+from vard_http.v3.backend.backend import V3Backend
 from vard_http.v3.leases import lessor
 from vard_http.v3.leases.lease_forwarding import LeaseForwarder
 from vard_http.v3.leases.lessor import UNDECIDED, LeaseQuery, Lessor
@@ -50,7 +50,7 @@ class Member:
         self.clock = AdjustableClock()
         storage = new_storage(directory / str(number), number, size)
         self.replica = make_replica(storage, network, settings=NO_ELECTIONS, clock=self.clock)
-        self.host = MemberHost(self.replica, 1 << 20, 1 << 30, MemoryBudget())
+        self.host = V3Backend(self.replica, 1 << 20, 1 << 30, MemoryBudget())
         self.lessor = Lessor(self.replica, None)
         self.forwarder = LeaseForwarder(
             self.replica,

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from functools import partial
 
 import pytest
 
@@ -22,7 +21,7 @@ from vard_http.net.http2_frames import (
 )
 from vard_http.pb.messages import PutRequest, RangeRequest
 from vard_http.pb.protobuf import Message, encode
-from vard_http.replica import ServerReplica, await_callback
+from vard_http.replica import ServerReplica
 from vard_http.replica.requests.reads import ReadCallback
 from vard_http.statemachine.mvcc.errors import INVALID_ARGUMENT
 from vard_http.v3.rpc.grpc import GrpcLimits, GrpcServer
@@ -37,7 +36,8 @@ class Reader(Client):
     def __init__(self, server: GrpcServer, replica: ServerReplica) -> None:
         super().__init__(server=server)
         self.confirmations: list[ReadCallback] = []
-        replica.read = self.confirmations.append
+        self.real_read = replica.read
+        replica.read = lambda done, fail_on_leader_change=False: self.confirmations.append(done)
         self.stream = -1
 
     def calls(self, method: str, request: Message, count: int = 1) -> bytes:
@@ -81,18 +81,6 @@ async def reader(replica: ServerReplica) -> AsyncIterator[Reader]:
         yield reader
 
 
-async def test_reads_share_a_confirmation_only_until_it_is_requested(
-    reader: Reader, replica: ServerReplica, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("vard_http.v3.backend.backend.READ_BATCH_SECONDS", 1000)
-    reader.send(reader.calls("KV/Range", LINEARIZABLE, 3), reader.calls("KV/Range", SERIALIZABLE))
-    assert (reader.open_streams, len(reader.confirmations)) == (3, 1)
-    await await_callback(partial(ServerReplica.read, replica))  # This sends a ReadIndex request.
-    reader.send(reader.calls("KV/Range", LINEARIZABLE))
-    reader.confirmations.pop(0)(None)
-    assert reader.open_streams == 1
-
-
 async def test_the_observer_learns_of_each_call_when_it_ends(reader: Reader) -> None:
     ended = []
     server = GrpcServer(
@@ -122,8 +110,13 @@ async def test_a_write_before_the_confirmation_is_in_the_response(reader: Reader
 async def test_a_leader_change_fails_every_unconfirmed_range(
     reader: Reader, replica: ServerReplica
 ) -> None:
+    replica.read = reader.real_read
     reader.send(reader.calls("KV/Range", LINEARIZABLE, 3))
-    replica.metrics.leader_changes += 1
+    v2_errors = []
+    replica.read(v2_errors.append)
+    replica.leadership.record_change()
+    await replica.read_barrier()
+    assert v2_errors == [None]
     reader.confirm()
     assert reader.transport.written.count(b"etcdserver: leader changed") == 3
 
