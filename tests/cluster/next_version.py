@@ -14,11 +14,11 @@ from unittest.mock import patch
 
 from tests.unit.statemachine.list_applier import KIND, Lists
 from vard_http import cli
+from vard_http.httpapi.service import Service
 from vard_http.replica import start
 from vard_http.server import member
 from vard_http.statemachine import ApplierCommand, ServerMachine, UnsupportedByCluster
 from vard_http.statemachine.appliers import Applier
-from vard_http.v2.service import Service
 from vard_http.web.request import Request, Response, message_response
 from vard_http.web.route_table import Route
 

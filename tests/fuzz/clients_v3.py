@@ -28,7 +28,7 @@ from vard_http.pb.messages import (
 )
 from vard_http.pb.protobuf import Message
 from vard_http.v3.rpc import json_gateway
-from vard_http.v3.rpc.json_paths import PATHS
+from vard_http.v3.services.catalog import PATHS
 
 _key = st.sampled_from((b"", b"a", b"b", b"\xff"))
 _number = st.integers(-1, 5)

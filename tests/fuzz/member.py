@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import cast
 
+from vard_http.httpapi.service import Service
 from vard_http.net.render import DateClock
 from vard_http.replica import ServerReplica
 from vard_http.replica.callbacks import Callback
@@ -14,7 +15,6 @@ from vard_http.statemachine import ServerMachine
 from vard_http.statemachine.v2 import Command
 from vard_http.storage import FreeSpace
 from vard_http.v2.backend import MemberBackend
-from vard_http.v2.service import Service
 
 NOW = 1_700_000_000 * 1_000_000_000
 

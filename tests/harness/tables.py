@@ -10,7 +10,7 @@ import functools
 from typing import NamedTuple
 
 from vard_http.embed import Server
-from vard_http.v3.rpc.json_paths import PATHS
+from vard_http.v3.services.catalog import PATHS
 
 
 class Tables(NamedTuple):

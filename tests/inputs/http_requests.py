@@ -10,7 +10,7 @@ from tests.inputs.catalog import MAY_BLOCK, catalog
 from tests.inputs.values import text
 from vard_http.httpapi.history_queries import HistoryQuery
 from vard_http.monitoring.reports import messages as reports
-from vard_http.v3.rpc.json_paths import PATHS
+from vard_http.v3.services.catalog import PATHS
 
 REPORTS = {
     query.__name__.removesuffix("Query").lower(): query for query in reports.Query.__subclasses__()

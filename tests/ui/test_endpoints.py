@@ -23,6 +23,7 @@ from tests.harness.processes import Endpoint, Server, start_server
 from tests.unit.httpapi.support import listening, make_service, running_replica
 from tests.unit.replica.support import until
 from vard_http.httpapi.app import make_app
+from vard_http.httpapi.service import Service
 from vard_http.monitoring.diagnosis.poll import Observer
 from vard_http.monitoring.diagnosis.snapshot import Observation
 from vard_http.monitoring.reports.statistics import ApiStatistics
@@ -31,7 +32,6 @@ from vard_http.server.routes import ui_routes
 from vard_http.ui import WebUi
 from vard_http.ui import events as events_module
 from vard_http.ui.static_files import FILES
-from vard_http.v2.service import Service
 
 CSRF_HEADERS = {"X-Vard-UI": "1"}
 

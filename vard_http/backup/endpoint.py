@@ -4,9 +4,9 @@ from collections.abc import Iterator
 from itertools import chain
 
 from vard_http.backup.archive import VERSIONS, Header, write_archive
+from vard_http.httpapi.service import Service
 from vard_http.replica import ReplicaError, ServerReplica
 from vard_http.v2.admin_access import require_administrator
-from vard_http.v2.service import Service
 from vard_http.web.request import Request, Response, message_response, without_cors
 from vard_http.web.scans import download_timeout_seconds, flush_history, unless_replaced
 

@@ -19,6 +19,7 @@ from vard_http.client.v3.messages import INVALID_ARGUMENT, Refused
 from vard_http.gateway.backend import GatewayBackend, to_v2_error, unauthorized_error
 from vard_http.gateway.layout import subtree_end
 from vard_http.gateway.upstream import UpstreamWatcher
+from vard_http.httpapi.service import Service
 from vard_http.pb import administration as pb
 from vard_http.replica import ServerReplica
 from vard_http.statemachine.mvcc.auth.permissions import RangeSet, UserPermissions
@@ -29,7 +30,6 @@ from vard_http.v2.backend import Backend
 from vard_http.v2.execution import StartWatch
 from vard_http.v2.keys import KeysRequest, Operation, Watch
 from vard_http.v2.metering import MeteredRequest
-from vard_http.v2.service import Service
 from vard_http.web import basic_auth
 from vard_http.web.passwords import put_bounded
 from vard_http.web.request import (

@@ -14,12 +14,12 @@ from aiohttp.http import HttpProcessingError
 from multidict import CIMultiDict
 
 from vard_http.httpapi.routing import subprotocol_of
+from vard_http.httpapi.service import Service
 from vard_http.httpapi.streaming import chunks_of, is_streamed, send_timeout_seconds
 from vard_http.net.handler import BODY_TIMEOUT_SECONDS, LARGE_WRITE_BYTES, WRITE_SLICE_BYTES
 from vard_http.net.http1 import FIELD_OVERHEAD_BYTES
 from vard_http.net.responses import REASON_PHRASES, Response
 from vard_http.util.logger import Logger
-from vard_http.v2.service import Service
 from vard_http.web.request import Request
 from vard_http.web.route_table import WebSocketHandler
 

@@ -14,7 +14,7 @@ from aiohttp import web
 from aiohttp.typedefs import Handler
 
 from vard_http.httpapi.aiohttp_io import respond
-from vard_http.v2.service import Service
+from vard_http.httpapi.service import Service
 from vard_http.web.request import message_response
 
 CHECK_INTERVAL_SECONDS: Final = 1.0

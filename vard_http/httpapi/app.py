@@ -32,6 +32,7 @@ from vard_http.httpapi.aiohttp_io import (
     serve_websocket,
 )
 from vard_http.httpapi.aiohttp_requests import OpenRequests
+from vard_http.httpapi.service import Service
 from vard_http.net.addresses import unmapped
 from vard_http.net.handler import TOO_MANY_REQUESTS
 from vard_http.net.http1 import MAX_HEAD_BYTES
@@ -40,7 +41,6 @@ from vard_http.net.responses import header_pairs
 from vard_http.net.urls import UrlError, split_target
 from vard_http.net.websocket import wants_websocket
 from vard_http.util.logger import Logger
-from vard_http.v2.service import Service
 from vard_http.web.request import TEXT, Request, Response, not_found
 from vard_http.web.route_table import Route
 

@@ -19,11 +19,11 @@ from vard_http.gocompat.formatting import (
     format_local_time,
 )
 from vard_http.gocompat.gojson import decode_first_value, object_fields, string_or
+from vard_http.httpapi.service import Service
 from vard_http.raft import NOBODY, Raft
 from vard_http.replica import Latency, Rate
 from vard_http.statemachine import Cluster
 from vard_http.util.logger import Logger
-from vard_http.v2.service import Service
 from vard_http.web.request import (
     CONTENT_JSON,
     JSON,

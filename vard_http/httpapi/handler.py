@@ -9,8 +9,8 @@ from contextlib import AsyncExitStack
 from functools import partial
 
 from vard_http.httpapi import routing
-from vard_http.httpapi.keys import keys, start_watch
 from vard_http.httpapi.routing import Match, Resolver
+from vard_http.httpapi.service import Service
 from vard_http.httpapi.streaming import is_streamed, send_stream
 from vard_http.net import (
     BadRequest,
@@ -29,7 +29,7 @@ from vard_http.net.urls import UrlError
 from vard_http.net.websocket import accept_headers, wants_websocket
 from vard_http.util.logger import Logger
 from vard_http.v2.keys import KeysRequest, parse_keys_head
-from vard_http.v2.service import Service
+from vard_http.v2.keys_handler import keys, start_watch
 from vard_http.web.request import Credentials, Request, Response
 from vard_http.web.route_table import Route
 

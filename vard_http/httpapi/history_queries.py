@@ -14,6 +14,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from vard_http.gocompat.encoding import KEYS_PREFIX
+from vard_http.httpapi.service import Service
 from vard_http.replica import ServerReplica
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.statemachine.mvcc.keys.key_history import V2, V3, Change, HistoryRules
@@ -23,7 +24,6 @@ from vard_http.statemachine.mvcc.keys.revisions import FIRST_REVISION, Revisions
 from vard_http.statemachine.mvcc.keys.stamps import is_deletion, size_of
 from vard_http.statemachine.mvcc.reads.deferred import read_batches
 from vard_http.statemachine.v2 import Event, Node
-from vard_http.v2.service import Service
 from vard_http.web.scans import read_when_storage_idle
 
 VALUE_PREVIEW_BYTES: Final = 160

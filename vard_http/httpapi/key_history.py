@@ -15,10 +15,10 @@ from vard_http.httpapi.history_queries import (
     list_changes,
     values_at,
 )
+from vard_http.httpapi.service import Service
 from vard_http.replica import await_callback
 from vard_http.statemachine.mvcc.keys.key_history import V2, V3
 from vard_http.statemachine.v2 import StoreError, errors
-from vard_http.v2.service import Service
 from vard_http.web.request import CONTENT_JSON, Request, Response, message_response, not_found
 from vard_http.web.scans import flush_history
 

@@ -19,11 +19,11 @@ from vard_http import __version__
 from vard_http.config import Config
 from vard_http.config.identity import format_id
 from vard_http.config.table import FEATURE_GATES
+from vard_http.httpapi.service import Service
 from vard_http.pb.messages import AlarmType
 from vard_http.raft import NOBODY
 from vard_http.replica import Histogram, ServerReplica
 from vard_http.statemachine.v2 import Store
-from vard_http.v2.service import Service
 from vard_http.web.request import Request, Response
 
 if TYPE_CHECKING:

@@ -9,12 +9,12 @@ from typing import Final
 import orjson
 
 from vard_http.config.claim import claim_of
+from vard_http.httpapi.service import Service
 from vard_http.net.urls import parse_parameters
 from vard_http.pb.messages import AlarmType, RangeRequest
 from vard_http.raft import NOBODY
 from vard_http.replica import ReplicaError, ServerReplica
 from vard_http.statemachine.mvcc.errors import NO_LEADER
-from vard_http.v2.service import Service
 from vard_http.web.request import TEXT, Request, Response, plain_error
 
 Check = Callable[[ServerReplica], Awaitable[str | None]]

@@ -8,12 +8,12 @@ from functools import partial
 import msgspec
 import orjson
 
+from vard_http.httpapi.service import Service
 from vard_http.replica import ReplicaError, await_callback
 from vard_http.replica.maintenance.history_erasure import HistoryEraser
 from vard_http.statemachine import ApplierCommand, UnsupportedByCluster, purges
 from vard_http.statemachine.mvcc.keys.key_history import Purge
 from vard_http.v2.admin_access import require_administrator
-from vard_http.v2.service import Service
 from vard_http.web.request import (
     CONTENT_JSON,
     Request,

@@ -12,7 +12,7 @@ from typing import Final
 import msgspec
 
 from vard_http.gocompat.govalues import quote
-from vard_http.httpapi.keys import keys
+from vard_http.httpapi.service import Service
 from vard_http.net import websocket
 from vard_http.net.urls import (
     clean_path,
@@ -23,7 +23,7 @@ from vard_http.net.urls import (
 )
 from vard_http.v2.keys import METHODS as KEYS_METHODS
 from vard_http.v2.keys import wants_form
-from vard_http.v2.service import Service
+from vard_http.v2.keys_handler import keys
 from vard_http.web.request import (
     TOO_LARGE,
     Response,

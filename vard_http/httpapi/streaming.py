@@ -6,10 +6,10 @@ from contextlib import aclosing
 from functools import partial
 from typing import Final
 
+from vard_http.httpapi.service import Service
 from vard_http.net import ResponseWriter
 from vard_http.net.responses import Response
 from vard_http.util.logger import Logger
-from vard_http.v2.service import Service
 from vard_http.web.scans import read_when_storage_idle
 
 log = Logger("api")

@@ -16,6 +16,7 @@ from vard_http.gateway.backend import GatewayBackend
 from vard_http.gateway.upstream import UpstreamWatcher
 from vard_http.gateway.users import GatewayService
 from vard_http.httpapi.handler import serve_clients
+from vard_http.httpapi.service import Service
 from vard_http.net import BoundSocket, ConnectionLimiter, bind
 from vard_http.net.limits import memory_budget, stream_limit
 from vard_http.net.listeners import bound_urls
@@ -32,7 +33,6 @@ from vard_http.server.routes import PROCESS_ROUTES, V2_ROUTES
 from vard_http.statemachine import Cluster, Member
 from vard_http.util.logger import Logger
 from vard_http.v2.execution import ClientLimits
-from vard_http.v2.service import Service
 from vard_http.web.request import CONTENT_JSON, Request, Response, not_found
 from vard_http.web.route_table import Route
 

@@ -19,6 +19,7 @@ from vard_http.config.model import MAX_REQUEST_BYTES
 from vard_http.config.urls import UNIX_SCHEMES, address_of, scheme_of
 from vard_http.httpapi.handler import serve_clients
 from vard_http.httpapi.peers import PeerHandler
+from vard_http.httpapi.service import Service
 from vard_http.monitoring.reports.endpoints import Insight
 from vard_http.monitoring.reports.peers import CONFIRM_PATH as INSIGHT_CONFIRM_PATH
 from vard_http.monitoring.reports.peers import PATH as INSIGHT_PATH
@@ -48,7 +49,6 @@ from vard_http.util.logger import Logger
 from vard_http.v2.backend import MemberBackend
 from vard_http.v2.execution import ClientLimits
 from vard_http.v2.keys import MAX_FORM_BYTES
-from vard_http.v2.service import Service
 from vard_http.v3.assembly import NANOSECONDS_PER_SECOND, V3Api
 from vard_http.v3.backend.tokens import JwtTokens, SimpleTokens, make_tokens
 from vard_http.v3.integrity.hash_check import HashCheck, Triggers

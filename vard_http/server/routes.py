@@ -11,8 +11,8 @@ from typing import Final
 from vard_http.backup import endpoint as backup
 from vard_http.httpapi import diagnostics, probes, purge
 from vard_http.httpapi.key_history import history
-from vard_http.httpapi.keys import keys
 from vard_http.httpapi.metrics import metrics
+from vard_http.httpapi.service import Service
 from vard_http.monitoring.reports.endpoints import MAX_BODY_BYTES, Insight
 from vard_http.replica.maintenance.history_erasure import HistoryEraser
 from vard_http.ui import WebUi
@@ -22,11 +22,11 @@ from vard_http.ui.routes import move_leader, redirect_browser, relay
 from vard_http.ui.tree import search, tree
 from vard_http.v2 import auth, members
 from vard_http.v2.keys import MAX_FORM_BYTES
-from vard_http.v2.service import Service
+from vard_http.v2.keys_handler import keys
 from vard_http.v3.assembly import PREFIXES as V3_PREFIXES
 from vard_http.v3.assembly import V3Api
-from vard_http.v3.rpc.json_paths import PATHS as V3_PATHS
-from vard_http.v3.rpc.json_paths import WAITING_PATHS as V3_WAITING_PATHS
+from vard_http.v3.services.catalog import PATHS as V3_PATHS
+from vard_http.v3.services.catalog import WAITING_PATHS as V3_WAITING_PATHS
 from vard_http.web.route_table import ANY_METHOD, Route
 
 _v2 = partial(Route, v2=True)

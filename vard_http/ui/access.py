@@ -10,9 +10,9 @@ from typing import Final
 
 import msgspec
 
+from vard_http.httpapi.service import Service
 from vard_http.statemachine.v2 import StoreError, errors
 from vard_http.statemachine.v2.auth_model import GUEST, Role, allows
-from vard_http.v2.service import Service
 from vard_http.web.request import CONTENT_JSON, Request, Response, message_response
 
 _KEYS_ROOT: Final = b"/1"

@@ -9,11 +9,11 @@ from typing import Final
 
 import msgspec
 
+from vard_http.httpapi.service import Service
 from vard_http.net.urls import parse_uint64
 from vard_http.statemachine.v2 import Event, Store
 from vard_http.ui.access import ReadAccess, key_of, read_access_for, store_path, uncached_json
 from vard_http.v2.form import Form
-from vard_http.v2.service import Service
 from vard_http.web.request import Request, Response, message_response
 
 LONG_POLL_SECONDS: Final = 20.0

@@ -18,13 +18,13 @@ import msgspec
 from vard_http.client import AsyncClient, ClientError
 from vard_http.client import Response as ClientResponse
 from vard_http.config.identity import format_id
+from vard_http.httpapi.service import Service
 from vard_http.monitoring.diagnosis.poll import CLUSTER_ID_HEADER, Observer, Prober
 from vard_http.monitoring.diagnosis.rules import findings_to_json, run_checks
 from vard_http.monitoring.reports.statistics import ApiStatistics
 from vard_http.net.tls import TlsContexts
 from vard_http.ui.access import uncached_json
 from vard_http.ui.status import status
-from vard_http.v2.service import Service
 from vard_http.web.request import Request, Response, message_response
 
 PEER_TIMEOUT_SECONDS: Final = 2.0

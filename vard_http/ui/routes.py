@@ -8,6 +8,7 @@ import msgspec
 
 from vard_http.config.identity import format_id
 from vard_http.httpapi.routing import check_body
+from vard_http.httpapi.service import Service
 from vard_http.monitoring.reports.statistics import ApiStatistics
 from vard_http.net.tls import TlsContexts
 from vard_http.net.urls import escape_path
@@ -20,7 +21,6 @@ from vard_http.v2.admin_access import require_administrator
 from vard_http.v2.keys import MAX_FORM_BYTES
 from vard_http.v2.keys import PREFIX as KEYS
 from vard_http.v2.members import PREFIX as MEMBERS
-from vard_http.v2.service import Service
 from vard_http.web.request import (
     Request,
     Response,

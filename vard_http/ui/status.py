@@ -12,13 +12,13 @@ import msgspec
 
 from vard_http import __version__
 from vard_http.config.identity import format_id
+from vard_http.httpapi.service import Service
 from vard_http.monitoring.reports.statistics import ApiStatistics
 from vard_http.pb.messages import AlarmType
 from vard_http.raft import NOBODY
 from vard_http.replica import REQUEST_BUCKETS_SECONDS
 from vard_http.statemachine.mvcc.log.apply import V3Applier
 from vard_http.ui.access import uncached_json
-from vard_http.v2.service import Service
 from vard_http.web.request import Request, Response
 
 SAMPLE_INTERVAL_SECONDS: Final = 10

@@ -10,11 +10,11 @@ from typing import Final
 
 import msgspec
 
+from vard_http.httpapi.service import Service
 from vard_http.statemachine.v2 import Directory, Node, StoreError, errors, json_string
 from vard_http.statemachine.v2.event import render_expiry
 from vard_http.ui.access import ReadAccess, key_of, read_access_for, store_path, uncached_json
 from vard_http.v2.form import Form
-from vard_http.v2.service import Service
 from vard_http.web.request import Request, Response, message_response
 
 VALUE_PREVIEW_BYTES: Final = 160

@@ -7,10 +7,10 @@ Each function returns the response that rejects a request, or None if it is allo
 
 from typing import Final
 
+from vard_http.httpapi.service import Service
 from vard_http.statemachine.mvcc.auth.auth_store import ROOT, AuthStore
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.statemachine.v2 import StoreError
-from vard_http.v2.service import Service
 from vard_http.web.basic_auth import parse_basic_auth
 from vard_http.web.passwords import NO_HASH, as_v3_user
 from vard_http.web.request import Request, Response, message_response

@@ -4,11 +4,11 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
 from typing import Final, TypeVar
 
+from vard_http.httpapi.service import Service
 from vard_http.replica import ReplicaError
 from vard_http.statemachine.v2 import StoreError, auth_json, auth_model, errors, json_string
 from vard_http.v2.admin_access import require_v2_root
 from vard_http.v2.form import Form
-from vard_http.v2.service import Service
 from vard_http.web.request import (
     CONTENT_JSON,
     Request,

@@ -10,11 +10,11 @@ import orjson
 from vard_http.config.identity import format_id
 from vard_http.config.urls import parse_peer_urls
 from vard_http.gocompat.gojson import read_peer_urls
+from vard_http.httpapi.service import Service
 from vard_http.replica import MemberConflict, MemberRemoved, MembershipError, MemberUnknown
 from vard_http.statemachine import Member
 from vard_http.util.logger import Logger
 from vard_http.v2.admin_access import require_administrator
-from vard_http.v2.service import Service
 from vard_http.web.request import (
     CONTENT_JSON,
     TEXT,

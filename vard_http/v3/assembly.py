@@ -18,6 +18,7 @@ from vard_http.config import Config
 from vard_http.config.setting import Nanoseconds
 from vard_http.httpapi.metrics import family, feature_metrics
 from vard_http.httpapi.routing import redirect
+from vard_http.httpapi.service import Service
 from vard_http.net.handler import RequestHandler
 from vard_http.net.limits import ConnectionLimiter, UpgradedProtocol, limits_streams
 from vard_http.net.memory import MemoryBudget
@@ -30,7 +31,6 @@ from vard_http.statemachine.mvcc.keys.retention import (
     Retention,
     RevisionRetention,
 )
-from vard_http.v2.service import Service
 from vard_http.v3.backend.authorizer import Authorizer
 from vard_http.v3.backend.backend import V3Backend
 from vard_http.v3.backend.executor import RequestExecutor
@@ -47,10 +47,10 @@ from vard_http.v3.rpc.calls import Methods, Streaming
 from vard_http.v3.rpc.grpc import GrpcLimits, GrpcServer
 from vard_http.v3.rpc.grpc_connection import GrpcConnection
 from vard_http.v3.rpc.json_limit import GatewayLimit
-from vard_http.v3.rpc.json_paths import PATHS
 from vard_http.v3.rpc.metering import CallMeter
 from vard_http.v3.rpc.metrics import call_metrics, duration_metrics, store_metrics
 from vard_http.v3.services.auth import AuthService
+from vard_http.v3.services.catalog import PATHS
 from vard_http.v3.services.cluster import ClusterService
 from vard_http.v3.services.health import health_methods
 from vard_http.v3.services.interceptors import intercept

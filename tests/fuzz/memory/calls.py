@@ -8,7 +8,7 @@ from vard_http.pb import messages as pb
 from vard_http.pb.jsonpb import to_json
 from vard_http.pb.protobuf import encode, fields, is_message
 from vard_http.v3.rpc.calls import LocalCall, Streaming
-from vard_http.v3.rpc.json_paths import PATHS
+from vard_http.v3.services.catalog import PATHS
 
 LARGE = 150_000
 LEASE = 7

@@ -8,8 +8,8 @@ import pytest
 
 from tests.unit.httpapi.support import Client, make_service, running_replica
 from vard_http.httpapi.handler import ClientHandler
+from vard_http.httpapi.service import Service
 from vard_http.net import DateClock
-from vard_http.v2.service import Service
 
 
 class StoppedClock(DateClock):

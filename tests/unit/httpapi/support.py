@@ -18,12 +18,12 @@ from tests.unit.replica.support import (
     wait_until_ready,
 )
 from vard_http.httpapi.handler import ClientHandler
+from vard_http.httpapi.service import Service
 from vard_http.net import ConnectionLimiter, Http1Connection, RequestHandler
 from vard_http.raft import Settings
 from vard_http.replica import ServerReplica
 from vard_http.server.routes import PROCESS_ROUTES, REPLICA_ROUTES, V2_AUTH_ROUTES, V2_ROUTES
 from vard_http.v2.backend import MemberBackend
-from vard_http.v2.service import Service
 
 
 @contextlib.asynccontextmanager

@@ -14,9 +14,9 @@ from tests.unit.httpapi.serving import AIOHTTP, APP, BUILTIN, MOUNTED, PREFIX, m
 from tests.unit.replica.support import until
 from vard_http.embed import Server
 from vard_http.httpapi import aiohttp_requests, create_app
-from vard_http.httpapi.keys import MAX_BACKLOG_EVENTS, keys
 from vard_http.net.handler import WRITE_SLICE_BYTES
 from vard_http.v2.keys import MAX_FORM_BYTES
+from vard_http.v2.keys_handler import MAX_BACKLOG_EVENTS, keys
 from vard_http.web.request import Request
 
 KEY = "/v2/keys/k"

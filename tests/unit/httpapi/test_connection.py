@@ -12,12 +12,12 @@ from tests.harness.wire import FORM, request_bytes
 from tests.unit.httpapi.support import Client
 from tests.unit.replica.support import until
 from vard_http.httpapi.handler import ClientHandler
+from vard_http.httpapi.service import Service
 from vard_http.net import ConnectionLimiter, MemoryBudget
 from vard_http.net.connection import MAX_READ_AHEAD_BYTES, MAX_REQUESTS_PER_ITERATION
 from vard_http.net.handler import WRITE_SLICE_BYTES
 from vard_http.net.http1 import MAX_DISCARDED_BYTES, find_head_end
 from vard_http.v2 import execution
-from vard_http.v2.service import Service
 
 KEY = "/v2/keys/k"
 GET = request_bytes("GET", KEY)

@@ -12,9 +12,9 @@ from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.wire import FORM, request_bytes
 from tests.unit.httpapi.support import Client, listening
 from tests.unit.replica.support import propose, put, until
+from vard_http.httpapi.service import Service
 from vard_http.pb.administration import AuthUserAddRequest, AuthUserGrantRoleRequest
 from vard_http.v2.keys import MAX_FORM_BYTES
-from vard_http.v2.service import Service
 
 KEY = "/v2/keys/k"
 JSON = {"Content-Type": "application/json"}

@@ -8,11 +8,11 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from vard_http.httpapi.keys import keys
 from vard_http.httpapi.routing import Match, resolve
+from vard_http.httpapi.service import Service
 from vard_http.net.urls import UrlError, without_port
 from vard_http.server.routes import PROCESS_ROUTES, REPLICA_ROUTES, V2_AUTH_ROUTES, V2_ROUTES
-from vard_http.v2.service import Service
+from vard_http.v2.keys_handler import keys
 from vard_http.web.request import Request, Response
 from vard_http.web.route_table import ANY_METHOD, Route, RouteTable
 

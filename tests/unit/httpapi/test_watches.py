@@ -11,12 +11,12 @@ from tests.harness.wire import request_bytes
 from tests.unit.httpapi.support import Client
 from tests.unit.replica.support import propose, put
 from vard_http.httpapi.handler import ClientHandler
-from vard_http.httpapi.keys import MAX_BACKLOG_EVENTS
+from vard_http.httpapi.service import Service
 from vard_http.net import ConnectionLimiter, MemoryBudget
 from vard_http.net.http1 import MAX_DISCARDED_BYTES
 from vard_http.statemachine.v2 import Event, Store
 from vard_http.statemachine.v2.event_history import MAX_HISTORY_EVENTS
-from vard_http.v2.service import Service
+from vard_http.v2.keys_handler import MAX_BACKLOG_EVENTS
 
 KEY = "/v2/keys/k"
 LAST_CHUNK = b"0\r\n\r\n"

@@ -13,6 +13,7 @@ from vard_http.net.http2_frames import DATA, END_HEADERS, END_STREAM, HEADERS, f
 from vard_http.net.limits import ConnectionLimiter
 from vard_http.net.memory import MemoryBudget
 from vard_http.pb.protobuf import encode
+from vard_http.replica.slices import SliceScheduler
 from vard_http.statemachine.mvcc.keys.revisions import WriteInProgress
 from vard_http.statemachine.mvcc.log.apply import V3Applier
 from vard_http.statemachine.mvcc.log.commands import KIND_V3, encode_command
@@ -24,7 +25,6 @@ from vard_http.v3.leases.lessor import TTL_NOT_FOUND, Lessor
 from vard_http.v3.rpc.grpc import GrpcLimits, GrpcServer
 from vard_http.v3.rpc.grpc_connection import GrpcConnection
 from vard_http.v3.rpc.grpc_wire import MESSAGE_PREFIX_BYTES
-from vard_http.v3.rpc.slices import SliceScheduler
 from vard_http.v3.services.kv import KvService
 from vard_http.v3.services.lease import LeaseService
 from vard_http.v3.services.limits import ServiceLimits

@@ -10,11 +10,11 @@ from contextlib import asynccontextmanager
 from http import HTTPStatus
 from typing import Final
 
+from vard_http.httpapi.service import Service
 from vard_http.statemachine.mvcc.auth.auth_store import ROOT, AuthStore
 from vard_http.statemachine.mvcc.keys.key_index import KeyRange
 from vard_http.statemachine.v2.auth_model import ROOT as V2_ROOT
 from vard_http.v2.admin_access import TOKEN_HEADER, v3_caller
-from vard_http.v2.service import Service
 from vard_http.web.accounting.model import Scope, Visibility
 from vard_http.web.accounting.prefixes import end_of
 from vard_http.web.request import Request

@@ -10,6 +10,7 @@ from typing import Any, Final, Literal, TypeVar
 
 import msgspec
 
+from vard_http.httpapi.service import Service
 from vard_http.monitoring.reports import messages as reports
 from vard_http.monitoring.reports.access import Rejected, is_within, readable_ranges, scope_of
 from vard_http.monitoring.reports.peers import PartCollector
@@ -22,7 +23,6 @@ from vard_http.raft import NOBODY
 from vard_http.replica import ReplicaError, await_callback
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.statemachine.v2 import StoreError
-from vard_http.v2.service import Service
 from vard_http.web.accounting.model import Api, Scope
 from vard_http.web.request import CONTENT_JSON, Request, Response, message_response, without_cors
 from vard_http.web.route_table import Handler

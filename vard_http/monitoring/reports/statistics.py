@@ -16,11 +16,11 @@ from time import monotonic
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from vard_http.httpapi.metrics import family
+from vard_http.httpapi.service import Service
 from vard_http.monitoring.diagnosis.quantiles import MIN_FSYNC_SAMPLES, p99
 from vard_http.raft import NOBODY
 from vard_http.replica import REQUEST_BUCKETS_SECONDS, Histogram
 from vard_http.statemachine.mvcc import errors
-from vard_http.v2.service import Service
 from vard_http.v3.rpc.metrics import CallCounters
 
 if TYPE_CHECKING:

@@ -7,11 +7,11 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from vard_http.httpapi.keys import EventStream
+from vard_http.httpapi.service import Service
 from vard_http.monitoring.reports.messages import WatcherGroup
 from vard_http.statemachine.mvcc.watch.watch_hub import WatchHub
+from vard_http.v2.keys_handler import EventStream
 from vard_http.v2.metering import range_of
-from vard_http.v2.service import Service
 from vard_http.v3.rpc.metering import client_of
 from vard_http.v3.services.watch import WatchCall
 from vard_http.web.accounting.model import MAX_KEY_BYTES, Api, Client, Scope

@@ -13,6 +13,7 @@ from vard_http.net.memory import MemoryBudget
 from vard_http.pb.messages import ResponseHeader
 from vard_http.raft import NOBODY
 from vard_http.replica import ReplicaError, ServerReplica
+from vard_http.replica.slices import SliceScheduler
 from vard_http.statemachine.mvcc import errors
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.statemachine.mvcc.reads.pending import PendingResponse
@@ -20,7 +21,6 @@ from vard_http.statemachine.mvcc.store import MvccStore
 from vard_http.statemachine.mvcc.watch.watch_hub import WatchHub
 from vard_http.v3.backend.compaction import Compactor
 from vard_http.v3.backend.compaction_hash import CompactionHasher
-from vard_http.v3.backend.deferred_responses import send_deferred
 from vard_http.v3.backend.proposals import (
     ETCD_PROPOSAL_OVERHEAD_BYTES,
     Proposer,
@@ -28,7 +28,7 @@ from vard_http.v3.backend.proposals import (
 from vard_http.v3.backend.quota import SpaceQuota
 from vard_http.v3.backend.watcher_sync import WatcherSyncer
 from vard_http.v3.rpc.calls import Call
-from vard_http.v3.rpc.slices import SliceScheduler
+from vard_http.v3.rpc.long_reads import send_deferred
 
 TICK_INTERVAL_SECONDS: Final = 0.5
 

@@ -6,9 +6,9 @@ from storage, which happens in short slices so that other requests are not delay
 
 from collections.abc import Callable
 
+from vard_http.replica.slices import SliceScheduler
 from vard_http.statemachine.mvcc.keys.revisions import WriteInProgress
 from vard_http.statemachine.mvcc.log.apply import V3Applier
-from vard_http.v3.rpc.slices import SliceScheduler
 
 
 class WatcherSyncer:

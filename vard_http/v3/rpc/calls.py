@@ -20,7 +20,7 @@ from vard_http.net.charges import Charge
 from vard_http.pb.protobuf import Message
 from vard_http.statemachine.mvcc.errors import INTERNAL, StatusError
 from vard_http.util.logger import Logger
-from vard_http.v3.rpc.streaming import LargeResponse
+from vard_http.v3.rpc.large_response import LargeResponse
 
 log = Logger("v3")
 

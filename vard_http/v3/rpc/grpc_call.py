@@ -45,9 +45,9 @@ from vard_http.v3.rpc.grpc_wire import (
     decompress,
     error_trailers,
 )
+from vard_http.v3.rpc.large_response import LargeResponse
 from vard_http.v3.rpc.metrics import CallCounters
 from vard_http.v3.rpc.request_sizes import MIN_EXPANDING_BYTES, expansion_of
-from vard_http.v3.rpc.streaming import LargeResponse
 
 MAX_MESSAGES_PER_BURST: Final = 32
 """After this many messages a stream yields to its connection, which checks its time budget."""

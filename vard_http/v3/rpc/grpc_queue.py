@@ -9,12 +9,12 @@ from collections import deque
 from collections.abc import Iterator
 from typing import Protocol
 
+from vard_http.replica.slices import SliceScheduler
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.statemachine.mvcc.keys.readers import Pause
 from vard_http.v3.rpc.calls import status_of
 from vard_http.v3.rpc.grpc_wire import MESSAGE_PREFIX_BYTES
-from vard_http.v3.rpc.slices import SliceScheduler
-from vard_http.v3.rpc.streaming import LargeResponse
+from vard_http.v3.rpc.large_response import LargeResponse
 
 
 class Sink(Protocol):

@@ -37,6 +37,7 @@ from vard_http.v3.rpc.calls import (
 )
 from vard_http.v3.rpc.grpc_wire import OK_CODE
 from vard_http.v3.rpc.json_errors import error_line, gateway_error, method_error, stream_error
+from vard_http.v3.rpc.large_response import LargeResponse
 from vard_http.v3.rpc.metrics import UNEXPORTED, CallCounters
 from vard_http.v3.rpc.request_sizes import (
     MIN_EXPANDING_BYTES,
@@ -44,7 +45,6 @@ from vard_http.v3.rpc.request_sizes import (
     expansion_of,
     metadata_size,
 )
-from vard_http.v3.rpc.streaming import LargeResponse
 
 MAX_COMMAS_PER_REQUEST: Final = 50_000
 """Counting commas cheaply limits the number of JSON values, which cost more than their bytes."""

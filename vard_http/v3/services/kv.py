@@ -14,10 +14,10 @@ from vard_http.statemachine.mvcc.log.sliced_txn import parts_of
 from vard_http.statemachine.mvcc.reads.pending import UncachedKey
 from vard_http.v3.backend.authorizer import Authorizer
 from vard_http.v3.backend.backend import V3Backend
-from vard_http.v3.backend.deferred_responses import SMALL_RESPONSE_BYTES
 from vard_http.v3.backend.executor import RequestExecutor
 from vard_http.v3.backend.proposals import ETCD_PROPOSAL_OVERHEAD_BYTES
 from vard_http.v3.rpc.calls import Call, Methods, Unary, service_methods
+from vard_http.v3.rpc.long_reads import SMALL_RESPONSE_BYTES
 from vard_http.v3.rpc.request_worker import RequestWorker
 from vard_http.v3.services.limits import ServiceLimits
 

@@ -10,7 +10,7 @@ from vard_http.pb.messages import FilterType, WatchCreateRequest, WatchRequest, 
 from vard_http.pb.protobuf import Message
 from vard_http.statemachine.mvcc.errors import UNKNOWN, StatusError
 from vard_http.v3.rpc.calls import NO_SUFFIXES, Call, LocalCall
-from vard_http.v3.rpc.streaming import LargeResponse
+from vard_http.v3.rpc.large_response import LargeResponse
 from vard_http.v3.services.watch import WatchService
 
 

@@ -19,8 +19,8 @@ from vard_http.util.randomness import rng
 from vard_http.v3.backend.authorizer import Authorizer
 from vard_http.v3.backend.backend import V3Backend
 from vard_http.v3.rpc.calls import NO_SUFFIXES, Call, Methods, Streaming, service_methods
+from vard_http.v3.rpc.large_response import LargeResponse
 from vard_http.v3.rpc.metrics import CODE_NAMES
-from vard_http.v3.rpc.streaming import LargeResponse
 from vard_http.v3.services.limits import GRPC_OVERHEAD_BYTES, ServiceLimits
 
 log = Logger("v3")

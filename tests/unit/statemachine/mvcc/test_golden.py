@@ -20,7 +20,7 @@ from vard_http.pb.protobuf import Message
 from vard_http.statemachine.mvcc import validation
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.statemachine.mvcc.store import MvccStore
-from vard_http.v3.rpc.json_paths import PATHS
+from vard_http.v3.services.catalog import PATHS
 
 NEED_THE_SERVER = {"kv-size", "kv-size-flag", "txn-limits-flag"}
 SCENARIOS = [name for name in load() if name.startswith(("kv-", "txn-", "k8s-"))]

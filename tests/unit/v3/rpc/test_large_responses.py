@@ -28,11 +28,11 @@ from vard_http.pb.jsonpb import to_json
 from vard_http.pb.protobuf import decode, encode
 from vard_http.statemachine.mvcc import errors
 from vard_http.statemachine.mvcc.reads import deferred
-from vard_http.v3.rpc import streaming
+from vard_http.v3.rpc import large_response as streaming
 from vard_http.v3.rpc.grpc import GrpcLimits, GrpcServer
 from vard_http.v3.rpc.grpc_connection import GrpcConnection
 from vard_http.v3.rpc.json_gateway import handle_request
-from vard_http.v3.rpc.streaming import LargeResponse
+from vard_http.v3.rpc.large_response import LargeResponse
 
 ALL = pb.RangeRequest(key=b"\0", range_end=b"\0")
 VALUE = bytes(100_000)

@@ -10,7 +10,7 @@ from vard_http.pb.messages import PutRequest, RangeRequest
 from vard_http.statemachine.mvcc.keys.keyvalue import fields_of
 from vard_http.statemachine.mvcc.keys.readers import Fetch
 from vard_http.statemachine.mvcc.log.apply import V3Applier
-from vard_http.v3.rpc import streaming
+from vard_http.v3.rpc import large_response as streaming
 from vard_http.v3.rpc.calls import LocalCall
 
 

@@ -21,7 +21,7 @@ from vard_http.statemachine.mvcc import errors, slice_budget
 from vard_http.statemachine.mvcc import store as store_module
 from vard_http.statemachine.mvcc.log import old_limits, sliced_txn
 from vard_http.statemachine.mvcc.log.sliced_txn import KIND_TXN
-from vard_http.v3.rpc.streaming import LargeResponse
+from vard_http.v3.rpc.large_response import LargeResponse
 
 ALL = pb.RangeRequest(b"a", b"z")
 READS = [pb.RequestOp(request_range=read) for read in (ALL, pb.RangeRequest(b"a"))]

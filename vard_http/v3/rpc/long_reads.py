@@ -10,11 +10,11 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Final
 
+from vard_http.replica.slices import SliceScheduler
 from vard_http.statemachine.mvcc.keys.readers import Pause
 from vard_http.statemachine.mvcc.reads.pending import PendingResponse
 from vard_http.v3.rpc.calls import Call, status_of
-from vard_http.v3.rpc.slices import SliceScheduler
-from vard_http.v3.rpc.streaming import LargeResponse, lay_out_in_slices
+from vard_http.v3.rpc.large_response import LargeResponse, lay_out_in_slices
 
 SMALL_RESPONSE_BYTES: Final = 64 << 10
 SMALL_RESPONSE_VALUES: Final = 128

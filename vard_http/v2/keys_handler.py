@@ -10,10 +10,10 @@ from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass, field
 from typing import Final, Protocol
 
+from vard_http.httpapi.service import Service
 from vard_http.net.memory import LARGE_CALL_BYTES, MemoryBudget, Reservation
 from vard_http.statemachine.v2 import Event, StoreError
 from vard_http.v2.keys import Watch
-from vard_http.v2.service import Service
 from vard_http.web.request import Credentials, Request, Response
 
 MAX_BACKLOG_EVENTS: Final = 100

@@ -14,12 +14,12 @@ from typing import Any, Final, NamedTuple
 from vard_http.pb.jsonpb import to_json
 from vard_http.pb.messages import ResponseHeader, ResponseOp
 from vard_http.pb.protobuf import Field, Message, decode, encode, fields, is_message, varint
+from vard_http.replica.slices import SliceScheduler
 from vard_http.statemachine.mvcc.errors import RESOURCE_EXHAUSTED, StatusError
 from vard_http.statemachine.mvcc.keys.readers import Fetch, Pause
 from vard_http.statemachine.mvcc.reads.deferred import Deferred
 from vard_http.statemachine.mvcc.reads.pending import PendingResponse
 from vard_http.statemachine.mvcc.slice_budget import OPERATION_KEYS, SliceBudget, Sliced, run_all
-from vard_http.v3.rpc.slices import SliceScheduler
 
 MAX_MESSAGE_BYTES: Final = (1 << 31) - 1
 """gRPC cannot send a larger message."""
