@@ -4,15 +4,13 @@ import functools
 from typing import NamedTuple
 
 from vard_http.embed import Server
-from vard_http.pb import administration, messages
+from vard_http.v3.services.catalog import RPCS
+from vard_http.v3.services.declaration import Shape
 
 STREAM_REQUESTS = {
-    "/etcdserverpb.KV/RangeStream": messages.RangeRequest,
-    "/etcdserverpb.Lease/LeaseKeepAlive": messages.LeaseKeepAliveRequest,
-    "/etcdserverpb.Maintenance/Snapshot": administration.SnapshotRequest,
-    "/etcdserverpb.Watch/Watch": messages.WatchRequest,
-    "/grpc.health.v1.Health/Watch": messages.HealthCheckRequest,
-    "/v3electionpb.Election/Observe": administration.LeaderRequest,
+    f"/{name}".encode(): rpc.request_type
+    for name, rpc in RPCS.items()
+    if rpc.shape is not Shape.UNARY
 }
 """A streaming method names its request type only once it is open."""
 

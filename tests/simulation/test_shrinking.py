@@ -16,8 +16,6 @@ from tests.simulation.run import SimulationFailed, play
 from tests.simulation.schedule import Action, Schedule, bits
 from tests.simulation.shrink import minimize, shrink
 from tests.verification.mutation.faults.replication import commit_by_counting
-from vard_http.replica import ServerReplica
-from vard_http.replica.requests.reads import ReadCallback
 from vard_http.replica.requests.waiting import WaitingRequests
 
 PRINT_TRACE = (
@@ -63,7 +61,7 @@ def test_a_failing_run_of_cores_is_minimized(monkeypatch: pytest.MonkeyPatch) ->
 
 
 def test_a_failing_run_of_members_is_minimized(monkeypatch: pytest.MonkeyPatch) -> None:
-    def read(node: ServerReplica, done: ReadCallback) -> None:
+    def read(requests, done, fail_on_leader_change=False):
         asyncio.get_running_loop().call_soon(done, None)
 
     monkeypatch.setattr(WaitingRequests, "read", read)

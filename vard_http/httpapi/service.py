@@ -11,10 +11,10 @@ from vard_http.net import Cors, DateClock, MemoryBudget
 from vard_http.net.urls import without_port
 from vard_http.replica import ServerReplica
 from vard_http.statemachine.mvcc.auth.auth_store import AuthStore
-from vard_http.v2.administration import AuthAdministration
 from vard_http.v2.backend import Backend
-from vard_http.v2.execution import ClientLimits, KeysService
+from vard_http.v2.execution import ClientLimits
 from vard_http.v2.keys import PREFIX as KEYS_PREFIX
+from vard_http.v2.service import TokenResolver, V2Service
 from vard_http.web.accounting.recorder import Accounting
 from vard_http.web.route_table import Route, RouteTable
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 NO_LIMITS: Final = ClientLimits()
 
 
-class Service(KeysService):
+class Service(V2Service):
     """Gives every endpoint the backend, the HTTP settings and the routes."""
 
     def __init__(
@@ -39,24 +39,20 @@ class Service(KeysService):
         limits: ClientLimits = NO_LIMITS,
         memory: MemoryBudget | None = None,
         accounting: Accounting | None = None,
-        caller_of_token: Callable[[AuthStore, str], tuple[str, int]] = lambda *_: ("", 0),
+        caller_of_token: TokenResolver = lambda *_: ("", 0),
     ) -> None:
         """`replica` is this member, which metrics, statistics, backups and the web UI need.
 
-        A gateway has no replica and none of those endpoints. `caller_of_token` returns the user of
-        a v3 token and the auth revision for which the token holds, or raises StatusError.
+        A gateway has no replica and none of those endpoints.
         """
-        super().__init__(backend, limits, accounting or Accounting())
+        super().__init__(
+            backend, limits, accounting or Accounting(), memory or MemoryBudget(), caller_of_token
+        )
         self._replica = replica
-        self.caller_of_token = caller_of_token
-        self.store = backend.store
         self.health_counts: Counter[bool] = Counter()
         """Counts the healthy (True) and unhealthy (False) responses of /health."""
         self.metric_sources: list[Callable[[], Iterable[Metric]]] = []
         """Lists further sources for /metrics, such as the v3 API."""
-        self.administration = AuthAdministration(
-            backend, backend.accounts, self.authorizer.passwords
-        )
         self.search_lock = asyncio.Lock()
         self.history_lock = asyncio.Lock()
         """Only one search of the v2 keys and one query of the key history run at a time."""
@@ -65,7 +61,6 @@ class Service(KeysService):
         self.hosts = frozenset(host.encode() for host in host_whitelist)
         self.v2 = v2
         self.client_cert_auth = client_cert_auth
-        self.memory = memory or MemoryBudget()
         self.routes = RouteTable()
         """Holds the routes that clients can reach."""
         self.internal_routes = RouteTable()

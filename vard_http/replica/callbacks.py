@@ -7,17 +7,23 @@ Proposals and reads complete through plain callbacks, which cost less per reques
 import asyncio
 from collections.abc import Callable
 from functools import partial
-from typing import Any
+from typing import Any, TypeVar
 
+from vard_http.replica.errors import ReplicaError
 from vard_http.util.logger import Logger
 
 log = Logger("node")
 
-Callback = Callable[[Any], None]
-"""A Callback receives the state machine's outcome for a command, or a ReplicaError."""
+T = TypeVar("T")
+
+OutcomeCallback = Callable[[T | ReplicaError], None]
+"""Receives the state machine's outcome for a command, or the reason why it is unknown."""
+
+Callback = OutcomeCallback[Any]
+"""An OutcomeCallback inside the replica, to which outcomes are opaque."""
 
 
-def run_callback(done: Callback, outcome: object) -> None:
+def run_callback(done: Callable[[T], None], outcome: T) -> None:
     """Calls `done` with `outcome`, and logs any exception instead of raising it."""
     try:
         done(outcome)
@@ -27,7 +33,7 @@ def run_callback(done: Callback, outcome: object) -> None:
         log.exception("response callback failed")
 
 
-async def await_callback(start: Callable[[Callback], None]) -> Any:
+async def await_callback(start: Callable[[Callable[[Any], None]], None]) -> Any:
     """Calls `start` with a callback, and returns the value that the callback receives.
 
     `start` may call back immediately or later. A value that is an exception is raised.

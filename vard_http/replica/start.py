@@ -24,6 +24,7 @@ from vard_http.replica.cluster.join import SslContextFactory, is_bootstrapped, j
 from vard_http.replica.errors import StartError
 from vard_http.replica.replica import Replica
 from vard_http.replica.settings import ReplicaSettings
+from vard_http.replica.slices import SliceScheduler
 from vard_http.statemachine import ChangeContext, ServerMachine, encode_change_context
 from vard_http.statemachine.key_history import HistoryApplier
 from vard_http.statemachine.mvcc.log.apply import V3Applier
@@ -54,6 +55,11 @@ class ServerReplica(Replica[ServerMachine]):
             applier for applier in self.machine.appliers if isinstance(applier, V3Applier)
         )
         return applier
+
+    @cached_property
+    def slices(self) -> SliceScheduler:
+        """Runs all long reads of the v3 store, whichever API has asked for them."""
+        return SliceScheduler(self.read_rows, self.clock.monotonic)
 
 
 def start_replica(

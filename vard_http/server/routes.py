@@ -68,7 +68,7 @@ REPLICA_ROUTES: Final = (
 
 
 def v3_routes(v3: V3Api) -> list[Route]:
-    """Returns the JSON gateway: /v3/kv/range, /v3/watch and the other paths of json_paths.py."""
+    """Returns the JSON gateway: /v3/kv/range, /v3/watch and the paths of the other RPCs."""
     gateway = partial(Route, handler=v3.handle, guard=v3.authorize, max_body=v3.max_body)
     routes = []
     for prefix in map(bytes.decode, V3_PREFIXES):

@@ -7,10 +7,10 @@ Each function returns the response that rejects a request, or None if it is allo
 
 from typing import Final
 
-from vard_http.httpapi.service import Service
 from vard_http.statemachine.mvcc.auth.auth_store import ROOT, AuthStore
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.statemachine.v2 import StoreError
+from vard_http.v2.service import V2Service
 from vard_http.web.basic_auth import parse_basic_auth
 from vard_http.web.passwords import NO_HASH, as_v3_user
 from vard_http.web.request import Request, Response, message_response
@@ -20,7 +20,7 @@ TOKEN_HEADER: Final = b"grpc-metadata-token"
 
 
 async def require_administrator(
-    service: Service, request: Request, *, even_with_auth_off: bool = False
+    service: V2Service, request: Request, *, even_with_auth_off: bool = False
 ) -> Response | None:
     """Rejects a caller that is not root in each API that has auth enabled.
 
@@ -33,13 +33,13 @@ async def require_administrator(
     return await _check_root(service, request, v2=v2, v3=v3_auth if v3 else None)
 
 
-async def require_v2_root(service: Service, request: Request) -> Response | None:
+async def require_v2_root(service: V2Service, request: Request) -> Response | None:
     """Rejects a caller that may not manage v2's users and roles."""
     return await _check_root(service, request, v2=service.authorizer.accounts.enabled, v3=None)
 
 
 async def _check_root(
-    service: Service, request: Request, *, v2: bool, v3: AuthStore | None
+    service: V2Service, request: Request, *, v2: bool, v3: AuthStore | None
 ) -> Response | None:
     """Requires root in v2 if `v2` is true, and in v3 if an auth store is given."""
     try:
@@ -53,7 +53,7 @@ async def _check_root(
 
 
 async def v3_caller(
-    service: Service, request: Request, v3_auth: AuthStore, *, for_keys: bool = False
+    service: V2Service, request: Request, v3_auth: AuthStore, *, for_keys: bool = False
 ) -> str:
     """Returns the v3 user that a token, password or client certificate identifies, or "".
 

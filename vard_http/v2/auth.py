@@ -4,11 +4,11 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
 from typing import Final, TypeVar
 
-from vard_http.httpapi.service import Service
 from vard_http.replica import ReplicaError
 from vard_http.statemachine.v2 import StoreError, auth_json, auth_model, errors, json_string
 from vard_http.v2.admin_access import require_v2_root
 from vard_http.v2.form import Form
+from vard_http.v2.service import V2Service
 from vard_http.web.request import (
     CONTENT_JSON,
     Request,
@@ -19,8 +19,8 @@ from vard_http.web.request import (
 
 T = TypeVar("T")
 _StatusAndBody = tuple[int, bytes]
-_ListHandler = Callable[[Service, Request], Awaitable[_StatusAndBody]]
-_ItemHandler = Callable[[Service, Request, bytes], Awaitable[_StatusAndBody]]
+_ListHandler = Callable[[V2Service, Request], Awaitable[_StatusAndBody]]
+_ItemHandler = Callable[[V2Service, Request, bytes], Awaitable[_StatusAndBody]]
 
 MAX_BODY_BYTES: Final = 1 << 20
 
@@ -28,12 +28,12 @@ _ITEM_METHODS: Final = (b"GET", b"PUT", b"DELETE")
 _INTERNAL: Final = "Internal Server Error"
 
 
-async def authorize_enable(service: Service, request: Request) -> Response | None:
+async def authorize_enable(service: V2Service, request: Request) -> Response | None:
     """Guards /v2/auth/enable. Anybody may read it, but only root may change it."""
     return None if request.method == b"GET" else await require_v2_root(service, request)
 
 
-async def authorize_collection(service: Service, request: Request) -> Response | None:
+async def authorize_collection(service: V2Service, request: Request) -> Response | None:
     """Guards the users and the roles. As in etcd, the path and the method are checked first."""
     names = _item_names(request)
     if len(names) > 1:
@@ -49,7 +49,7 @@ def _item_names(request: Request) -> list[bytes]:
     return request.path.rstrip(b"/").split(b"/")[4:]
 
 
-async def enable(service: Service, request: Request) -> Response:
+async def enable(service: V2Service, request: Request) -> Response:
     """Serves /v2/auth/enable (v2 contract 14.4)."""
     enabled = service.authorizer.accounts.enabled
     if request.method == b"GET":
@@ -63,7 +63,7 @@ async def enable(service: Service, request: Request) -> Response:
 async def _serve_collection(
     list_handler: _ListHandler,
     item_handlers: Mapping[bytes, _ItemHandler],
-    service: Service,
+    service: V2Service,
     request: Request,
 ) -> Response:
     """Serves a collection, such as /v2/auth/users, or one item in it."""
@@ -74,7 +74,7 @@ async def _serve_collection(
     return await _build_response(service, list_handler(service, request))
 
 
-async def _build_response(service: Service, handling: Awaitable[_StatusAndBody]) -> Response:
+async def _build_response(service: V2Service, handling: Awaitable[_StatusAndBody]) -> Response:
     """Awaits a handler, and converts its result or its error to a response."""
     try:
         status, body = await handling
@@ -105,7 +105,7 @@ def _parse_body(read: Callable[[bytes], T], request: Request) -> T:
         raise auth_model.AuthError(400, b"Invalid JSON in request body.") from None
 
 
-async def _list_users(service: Service, request: Request) -> _StatusAndBody:
+async def _list_users(service: V2Service, request: Request) -> _StatusAndBody:
     accounts = service.authorizer.accounts
     names = accounts.user_names()
     _check_query(request)
@@ -118,7 +118,7 @@ async def _list_users(service: Service, request: Request) -> _StatusAndBody:
     return 200, b'{"users":[%b]}\n' % b",".join(encoded)
 
 
-async def _get_user(service: Service, request: Request, name: bytes) -> _StatusAndBody:
+async def _get_user(service: V2Service, request: Request, name: bytes) -> _StatusAndBody:
     accounts = service.authorizer.accounts
     user = accounts.require_user(name)
     _check_query(request)
@@ -132,7 +132,7 @@ def _user_with_roles(user: auth_model.User, user_roles: Iterable[auth_model.Role
     return b'{"user":%b,"roles":[%b]}' % (json_string(user.name), encoded)
 
 
-async def _put_user(service: Service, request: Request, name: bytes) -> _StatusAndBody:
+async def _put_user(service: V2Service, request: Request, name: bytes) -> _StatusAndBody:
     change = _parse_body(auth_json.parse_user_change, request)
     if change.name != name:
         raise auth_model.AuthError(400, b"User JSON name does not match the name in the URL")
@@ -153,7 +153,7 @@ async def _put_user(service: Service, request: Request, name: bytes) -> _StatusA
     return 201 if is_new else 200, body
 
 
-async def _list_roles(service: Service, request: Request) -> _StatusAndBody:
+async def _list_roles(service: V2Service, request: Request) -> _StatusAndBody:
     accounts = service.authorizer.accounts
     names = accounts.role_names()
     _check_query(request)
@@ -161,12 +161,12 @@ async def _list_roles(service: Service, request: Request) -> _StatusAndBody:
     return 200, b'{"roles":[%b]}\n' % encoded
 
 
-async def _get_role(service: Service, _: Request, name: bytes) -> _StatusAndBody:
+async def _get_role(service: V2Service, _: Request, name: bytes) -> _StatusAndBody:
     role = service.authorizer.accounts.require_role(name)
     return 200, auth_json.encode_role(role) + b"\n"
 
 
-async def _put_role(service: Service, request: Request, name: bytes) -> _StatusAndBody:
+async def _put_role(service: V2Service, request: Request, name: bytes) -> _StatusAndBody:
     role = _parse_body(auth_json.parse_role, request)
     if role.name != name:
         raise auth_model.AuthError(400, b"Role JSON name does not match the name in the URL")

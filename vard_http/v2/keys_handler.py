@@ -1,7 +1,7 @@
 """Serves /v2/keys, with long polls and streams.
 
 `keys` is the handler of that route. The built-in listener has a fast path that needs no task: it
-calls `Service.handle_keys` and `start_watch` itself.
+calls `V2Service.handle_keys` and `start_watch` itself.
 """
 
 import asyncio
@@ -10,10 +10,10 @@ from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass, field
 from typing import Final, Protocol
 
-from vard_http.httpapi.service import Service
 from vard_http.net.memory import LARGE_CALL_BYTES, MemoryBudget, Reservation
 from vard_http.statemachine.v2 import Event, StoreError
 from vard_http.v2.keys import Watch
+from vard_http.v2.service import V2Service
 from vard_http.web.request import Credentials, Request, Response
 
 MAX_BACKLOG_EVENTS: Final = 100
@@ -49,7 +49,7 @@ class WatchWriter(Protocol):
     def end(self, part: bytes = b"") -> None: ...
 
 
-async def keys(service: Service, request: Request) -> Response:
+async def keys(service: V2Service, request: Request) -> Response:
     """Reads, writes or watches a key. The response to a watch is a stream of its events."""
     size = len(request.body) + len(request.query)
     if size > LARGE_CALL_BYTES:
@@ -64,7 +64,7 @@ async def keys(service: Service, request: Request) -> Response:
     return buffer.response
 
 
-async def _handle_large(service: Service, request: Request, size: int) -> Response | Watch:
+async def _handle_large(service: V2Service, request: Request, size: int) -> Response | Watch:
     """Counts the parsed value and its log entry until the outcome, even if the client leaves."""
     reservation = Reservation()
     service.memory.reserve(reservation, 2 * size, None, server_bytes=2 * size)
@@ -74,7 +74,7 @@ async def _handle_large(service: Service, request: Request, size: int) -> Respon
 
 
 def start_watch(
-    service: Service, watch: Watch, credentials: Credentials, writer: WatchWriter
+    service: V2Service, watch: Watch, credentials: Credentials, writer: WatchWriter
 ) -> None:
     """Registers a v2 watcher and starts the response that carries its events."""
     service.meter.count_watch(watch.path, credentials, recursive=watch.recursive)

@@ -10,11 +10,11 @@ import orjson
 from vard_http.config.identity import format_id
 from vard_http.config.urls import parse_peer_urls
 from vard_http.gocompat.gojson import read_peer_urls
-from vard_http.httpapi.service import Service
 from vard_http.replica import MemberConflict, MemberRemoved, MembershipError, MemberUnknown
 from vard_http.statemachine import Member
 from vard_http.util.logger import Logger
 from vard_http.v2.admin_access import require_administrator
+from vard_http.v2.service import V2Service
 from vard_http.web.request import (
     CONTENT_JSON,
     TEXT,
@@ -32,12 +32,12 @@ _HEX = re.compile(rb"[0-9a-fA-F]+")
 log = Logger("membership")
 
 
-async def authorize(service: Service, request: Request) -> Response | None:
+async def authorize(service: V2Service, request: Request) -> Response | None:
     """Guards /v2/members. Anybody may read, but changes require an administrator."""
     return None if request.method == b"GET" else await require_administrator(service, request)
 
 
-async def members(service: Service, request: Request) -> Response:
+async def members(service: V2Service, request: Request) -> Response:
     """Serves /v2/members and the paths below it."""
     subpath = request.path.removeprefix(PREFIX).removeprefix(b"/")
     if request.method == b"GET":
@@ -53,12 +53,12 @@ async def members(service: Service, request: Request) -> Response:
     return Response(response.status, (*response.pairs, service.cluster_id), response.body)
 
 
-async def member_list(service: Service, request: Request) -> Response:
+async def member_list(service: V2Service, request: Request) -> Response:
     """Serves /vard/members, which is GET /v2/members for monitoring while v2 is disabled."""
     return await members(service, msgspec.structs.replace(request, path=PREFIX))
 
 
-async def _change_membership(service: Service, request: Request, member: int) -> Response:
+async def _change_membership(service: V2Service, request: Request, member: int) -> Response:
     """Adds a member, or updates or removes `member` (v2 contract 13.2 to 13.4)."""
     method = request.method
     backend = service.backend
@@ -93,7 +93,7 @@ async def _change_membership(service: Service, request: Request, member: int) ->
     return Response(204, ())
 
 
-def _get(service: Service, subpath: bytes) -> Response:
+def _get(service: V2Service, subpath: bytes) -> Response:
     by_id = service.backend.cluster.members
     if not subpath:
         return _json_response(
@@ -124,7 +124,7 @@ def _json_response(status: int, value: Mapping[str, object]) -> Response:
     return Response(status, (CONTENT_JSON,), body)
 
 
-async def machines(service: Service, _: Request) -> Response:
+async def machines(service: V2Service, _: Request) -> Response:
     """Serves GET /v2/machines, which lists the client URLs of all members."""
     by_id = service.backend.cluster.members
     urls = sorted(url for member in by_id.values() for url in member.client_urls)

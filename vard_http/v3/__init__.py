@@ -1,7 +1,7 @@
 """etcd's v3 API.
 
+- `assembly` builds the API of a member, so it is the place to start.
 - `rpc` has the transports: gRPC and the JSON gateway.
-- `services` implements the RPCs (KV, Watch, Lease, Auth and others) on top of the Raft replica.
-- `mvcc` is the multi-version key-value store to which log entries are applied.
-- `pb` has the protobuf messages and their codecs.
+- `services` has the handlers, which reach the replica and the store through `backend`.
+- `leases` and `integrity` are the leader's work, with their requests between members.
 """

@@ -18,7 +18,6 @@ from vard_http.config import Config
 from vard_http.config.setting import Nanoseconds
 from vard_http.httpapi.metrics import family, feature_metrics
 from vard_http.httpapi.routing import redirect
-from vard_http.httpapi.service import Service
 from vard_http.net.handler import RequestHandler
 from vard_http.net.limits import ConnectionLimiter, UpgradedProtocol, limits_streams
 from vard_http.net.memory import MemoryBudget
@@ -52,14 +51,13 @@ from vard_http.v3.rpc.metrics import call_metrics, duration_metrics, store_metri
 from vard_http.v3.services.auth import AuthService
 from vard_http.v3.services.catalog import PATHS
 from vard_http.v3.services.cluster import ClusterService
-from vard_http.v3.services.health import health_methods
+from vard_http.v3.services.health import HealthService
 from vard_http.v3.services.interceptors import intercept
 from vard_http.v3.services.kv import KvService
 from vard_http.v3.services.lease import LeaseService
 from vard_http.v3.services.limits import GRPC_OVERHEAD_BYTES, ServiceLimits, max_json_bytes
 from vard_http.v3.services.locks import LockService
 from vard_http.v3.services.maintenance import MaintenanceService
-from vard_http.v3.services.range_stream import range_stream_methods
 from vard_http.v3.services.watch import WatchService
 from vard_http.web.accounting.recorder import Accounting
 from vard_http.web.passwords import PasswordChecker
@@ -159,9 +157,8 @@ class V3Api:
         lease = LeaseService(member, authorizer, executor, self._lessor, self._forwarder, min_ttl)
         methods = {
             **kv.methods(),
-            **range_stream_methods(member, authorizer),
             **watch.methods(),
-            **health_methods(),
+            **HealthService().methods(),
             **lease.methods(),
             **LockService(kv, watch, lease).methods(),
             **AuthService(authorizer, executor, passwords, member.claim).methods(),
@@ -206,13 +203,13 @@ class V3Api:
         """Returns whether a path of the gateway, such as `watch`, calls a streaming method."""
         return isinstance(self._methods[f"/{PATHS[path]}".encode()], Streaming)
 
-    async def authorize(self, _: Service, request: Request) -> Response | None:
+    async def authorize(self, _: object, request: Request) -> Response | None:
         """Guards the gateway, which as in etcd identifies users by tokens, not by certificates."""
         if request.peer_names and self._member.store.auth.enabled:
             return plain_error(400, _COMMON_NAME_ERROR)
         return None
 
-    async def handle(self, _: Service, request: Request) -> Response:
+    async def handle(self, _: object, request: Request) -> Response:
         """Serves a JSON gateway request under one of PREFIXES."""
         if request.path == b"/v3":
             return redirect(request.method, request.prefix + b"/v3/", b"")

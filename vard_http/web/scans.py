@@ -1,8 +1,6 @@
 """Reads large parts of a member's state in slices, while the member keeps serving.
 
 Snapshots, backups, hashes and history queries use it. A scan sees the state at its start, or fails.
-
-A slice is a short step of work, after which the event loop can run other tasks.
 """
 
 import asyncio
@@ -57,10 +55,10 @@ def unless_replaced(replica: ServerReplica, slices: Iterator[T]) -> Iterator[T]:
 
 
 async def scan(replica: ServerReplica, slices: Iterator[T]) -> AsyncIterator[T]:
-    """Yields `unless_replaced(replica, slices)`, and lets other tasks run after each step."""
-    for item in unless_replaced(replica, slices):
+    """Yields `unless_replaced(replica, slices)`, in turn with the other long reads."""
+    items = unless_replaced(replica, slices)
+    while (item := await replica.slices.next_part(items)) is not None:
         yield item
-        await asyncio.sleep(0)
 
 
 async def flush_history(replica: ServerReplica) -> None:

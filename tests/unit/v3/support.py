@@ -28,7 +28,6 @@ from vard_http.v3.rpc.grpc_wire import MESSAGE_PREFIX_BYTES
 from vard_http.v3.services.kv import KvService
 from vard_http.v3.services.lease import LeaseService
 from vard_http.v3.services.limits import ServiceLimits
-from vard_http.v3.services.range_stream import range_stream_methods
 from vard_http.v3.services.watch import WatchService
 
 
@@ -122,7 +121,6 @@ def methods_of(member, lessor=None, forwarder=None):
     services = Services(member, lessor, forwarder)
     return {
         **services.kv.methods(),
-        **range_stream_methods(member, Authorizer(member)),
         **services.watch.methods(),
         **services.lease.methods(),
     }

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TypeVar
 
-from vard_http.replica.callbacks import Callback, await_callback
+from vard_http.replica.callbacks import await_callback
 from vard_http.replica.context import ReplicaContext
 from vard_http.replica.disk.quota import Quota, free_bytes
 from vard_http.replica.disk.snapshotter import Snapshotter
@@ -46,7 +46,7 @@ class Disk:
             lambda error: self._call_in_loop(done, kvs if error is None else None),
         )
 
-    def submit_job(self, job: Callable[[], object], done: Callback) -> None:
+    def submit_job(self, job: Callable[[], object], done: Callable[[object], None]) -> None:
         """Runs `job` in the storage thread between two cycles.
 
         `done` receives its result or its StorageError, in the event loop.

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
-from vard_http.replica.callbacks import Callback, await_callback
+from vard_http.replica.callbacks import await_callback
 from vard_http.replica.replica import Replica
 from vard_http.storage import StorageError
 
@@ -30,7 +30,9 @@ CHECKS_BEFORE_SHRINKING: Final = 3
 """Free pages are left alone if new writes use them up within this many checks."""
 
 
-def run_paced(replica: Replica[Any], step: Callable[[], object], done: Callback) -> None:
+def run_paced(
+    replica: Replica[Any], step: Callable[[], object], done: Callable[[object], None]
+) -> None:
     """Runs a step of background work in the storage thread, and then rests as long as it took.
 
     Clients therefore get at least half of the disk's time. After the rest, `done` receives the

@@ -7,15 +7,16 @@ also owns the store's background work: compaction, watcher catch-up and the quot
 import asyncio
 from collections.abc import Callable
 from functools import partial
+from time import monotonic
 from typing import Any, Final
 
 from vard_http.net.memory import MemoryBudget
 from vard_http.pb.messages import ResponseHeader
 from vard_http.raft import NOBODY
-from vard_http.replica import ReplicaError, ServerReplica
-from vard_http.replica.slices import SliceScheduler
+from vard_http.replica import ReplicaError, ServerReplica, await_callback
 from vard_http.statemachine.mvcc import errors
 from vard_http.statemachine.mvcc.errors import StatusError
+from vard_http.statemachine.mvcc.log.commands import Outcome
 from vard_http.statemachine.mvcc.reads.pending import PendingResponse
 from vard_http.statemachine.mvcc.store import MvccStore
 from vard_http.statemachine.mvcc.watch.watch_hub import WatchHub
@@ -46,7 +47,7 @@ class V3Backend:
         self._loop = asyncio.get_running_loop()
         self.applier = replica.v3
         self.claim = replica.settings.claim
-        self.slices = SliceScheduler(replica.read_rows, replica.clock.monotonic)
+        self.slices = replica.slices
 
         request_limit = max_request_bytes - ETCD_PROPOSAL_OVERHEAD_BYTES
         proposer = Proposer(replica, request_limit, memory)
@@ -56,6 +57,7 @@ class V3Backend:
 
         # These are bound methods rather than wrappers, which saves a call for each request.
         self.propose = self._quota.propose
+        self.when_free = replica.when_free
         self.has_space = self._quota.has_space
         self.confirm_space = self._quota.confirm_space
         self.catch_up = WatcherSyncer(self.applier, self.slices, replica.when_free).wake
@@ -66,6 +68,7 @@ class V3Backend:
     def close(self) -> None:
         """Stops the background work."""
         self._timer.cancel()
+        self._quota.close()
         self._compactor.close()
         self.compaction_hasher.close()
 
@@ -95,10 +98,6 @@ class V3Backend:
         As in etcd, a read fails if the leader changes meanwhile, and the client has to retry.
         """
         self._replica.read(partial(_finish_read, done), fail_on_leader_change=True)
-
-    def when_free(self, callback: Callable[[None], None]) -> None:
-        """Calls `callback` when a read that has found a write half applied may be retried."""
-        self._replica.when_free(callback)
 
     # Responses.
 
@@ -130,11 +129,19 @@ class V3Backend:
             self.identify(response.header)
         call.respond(response)
 
+    def finish(self, call: Call, outcome: Outcome) -> None:
+        """Ends `call` with the outcome of its proposal."""
+        call.trace.decided_at = monotonic()
+        if isinstance(outcome, StatusError):
+            call.end(outcome)
+        else:
+            self.respond(call, outcome)
+
     # Background work.
 
-    def when_compacted(self, done: Callable[[], None]) -> None:
-        """Calls `done` once the rows freed by all compactions so far have been swept."""
-        self._compactor.when_done(done)
+    async def wait_until_compacted(self) -> None:
+        """Waits until the rows freed by all compactions so far have been swept."""
+        await await_callback(lambda done: self._compactor.when_done(partial(done, None)))
 
     def _wake_background_work(self) -> None:
         self.compaction_hasher.notice_compaction()

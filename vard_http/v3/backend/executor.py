@@ -7,7 +7,7 @@ local store. A write is authorized and proposed, and the response is sent once i
 from collections.abc import Callable
 from functools import partial
 from time import monotonic
-from typing import Any
+from typing import TypeVar
 
 from vard_http.pb.protobuf import Message
 from vard_http.replica import await_callback
@@ -17,6 +17,8 @@ from vard_http.statemachine.mvcc.store import MvccStore
 from vard_http.v3.backend.authorizer import Authorizer
 from vard_http.v3.backend.backend import V3Backend
 from vard_http.v3.rpc.calls import Call, status_of
+
+M = TypeVar("M", bound=Message)
 
 Query = Callable[[MvccStore], Response]
 """A Query computes a response from the store. It may raise StatusError."""
@@ -59,12 +61,11 @@ class RequestExecutor:
 
     # Writes.
 
-    def retry_if_space(
-        self, call: Call, request: Message, handler: Callable[[Call, Any], None]
-    ) -> None:
+    def retry_if_space(self, call: Call, request: M, handler: Callable[[Call, M], None]) -> None:
         """Handles a write that has to wait for the quota's decision.
 
-        It calls `handler` again if the write fits after all, and otherwise ends the call.
+        It calls `handler` again if the write fits after all, and otherwise ends the call. A
+        coroutine would resume too late: the write must be proposed before the next one is decided.
         """
 
         def decided(rejection: StatusError | None) -> None:
@@ -84,7 +85,9 @@ class RequestExecutor:
         """Authorizes and proposes `request`, and responds once it is applied."""
         # `admit` alone would do, but testing first saves closures in the common case.
         if self._authorizer.rejection(call, request) is None:
-            self._member.propose(request, call.peer, partial(self.respond, call), call.trace.user)
+            self._member.propose(
+                request, call.peer, partial(self._member.finish, call), call.trace.user
+            )
         else:
             self._authorizer.admit(call, request, partial(self.propose_if_space, call, request))
 
@@ -94,20 +97,8 @@ class RequestExecutor:
         The quota does not count a write until it is proposed, so an earlier check no longer holds.
         """
         if self._member.has_space(request):
-            self.propose_authorized(call, request, partial(self.respond, call))
+            self._member.propose(
+                request, call.peer, partial(self._member.finish, call), call.trace.user
+            )
         else:
             self.retry_if_space(call, request, self.propose_if_space)
-
-    def propose_authorized(
-        self, call: Call, request: Message, applied: Callable[[Any], None]
-    ) -> None:
-        """Proposes a request that the authorizer has allowed, and passes on its outcome."""
-        self._member.propose(request, call.peer, applied, call.trace.user)
-
-    def respond(self, call: Call, outcome: Response | StatusError) -> None:
-        """Ends `call` with the outcome of its proposal."""
-        call.trace.decided_at = monotonic()
-        if isinstance(outcome, StatusError):
-            call.end(outcome)
-        else:
-            self._member.respond(call, outcome)

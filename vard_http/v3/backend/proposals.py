@@ -12,9 +12,9 @@ its own (`mvcc.commands`, or `mvcc.sliced_txn` for a Txn) in these cases:
 """
 
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 
@@ -22,7 +22,7 @@ from vard_http.net.memory import MemoryBudget, Reservation
 from vard_http.pb import messages as pb
 from vard_http.pb.protobuf import Message, encode
 from vard_http.replica import ReplicaError, ServerReplica
-from vard_http.replica.callbacks import Callback, run_callback
+from vard_http.replica.callbacks import OutcomeCallback, run_callback
 from vard_http.statemachine import ApplierCommand, Cluster, UnsupportedByCluster
 from vard_http.statemachine.mvcc import errors, validation
 from vard_http.statemachine.mvcc.errors import StatusError
@@ -46,7 +46,7 @@ _MAX_PROTOBUF_EXPANSION: Final = 2
 _DECODED_OPERATION_BYTES: Final = 128
 """The objects of one operation of a Txn take about this much memory."""
 
-ResponseCallback = Callable[[commands.Response | StatusError], None]
+ResponseCallback = Callable[[commands.Outcome], None]
 
 _Arguments = tuple[Message, str, ResponseCallback, str]
 """The arguments of `Proposer.propose`."""
@@ -131,31 +131,38 @@ class Proposer:
         if size > (sizes.MAX_COMMAND_BYTES if is_current else sizes.MAX_COMMAND_BYTES_BEFORE_0_8):
             raise errors.TOO_LARGE.error()
 
-    def _take_batches(self) -> Iterator[tuple[ApplierCommand, Callback]]:
+    def _take_batches(
+        self,
+    ) -> Iterator[tuple[ApplierCommand, OutcomeCallback[Sequence[batches.WriteOutcome]]]]:
         """Yields the command of each waiting batch, with the callback for its outcome."""
         while self._batches:
             batch = self._batches.popleft()
             if not self._supports_batches():
                 # A member of an older version has joined since these requests were accepted.
-                self._complete(batch, batches.TOO_COSTLY)
+                self._complete(batch, [batches.TOO_COSTLY] * len(batch.requests))
                 continue
             body = batches.encode_batch(batch.records, self._replica.clock.time_ns())
             batch.records.clear()
             yield ApplierCommand(batches.KIND_BATCH, body), partial(self._complete, batch)
 
-    def _complete(self, batch: _PendingBatch, outcome: Any) -> None:
-        """Finishes a batch's requests. `outcome` is a list with an item for each, or is for all."""
+    def _complete(
+        self,
+        batch: _PendingBatch,
+        outcome: Sequence[batches.WriteOutcome] | StatusError | ReplicaError,
+    ) -> None:
+        """Finishes a batch's requests. A single error applies to all of them."""
         if batch.reservation is not None:
             self._memory.release(batch.reservation)
         if isinstance(outcome, ReplicaError):
             outcome = status_of_failed_write(self._replica, outcome)
-        results = outcome if type(outcome) is list else [outcome] * len(batch.requests)
+        results = [outcome] * len(batch.requests) if isinstance(outcome, StatusError) else outcome
         for (request, peer, done, user), result in zip(batch.requests, results, strict=True):
             exceeds_old_limit = (
                 type(result) is StatusError and result.status == errors.TOO_MANY_KEYS
             )
             if not (
-                result is batches.TOO_COSTLY or (exceeds_old_limit and self._supports(KIND_TXN))
+                isinstance(result, batches.TooCostly)
+                or (exceeds_old_limit and self._supports(KIND_TXN))
             ):
                 run_callback(done, result)
                 continue
@@ -175,7 +182,7 @@ class Proposer:
         if reservation is not None and self._memory.under_pressure:
             raise errors.TOO_MANY_REQUESTS.error()
 
-        def applied(outcome: Any) -> None:
+        def applied(outcome: commands.Outcome | ReplicaError) -> None:
             if reservation is not None:
                 self._memory.release(reservation)
             if isinstance(outcome, ReplicaError):

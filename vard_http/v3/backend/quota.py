@@ -12,6 +12,7 @@ member's size is outdated while it lags behind the leader, and until it has subt
 compaction has freed.
 """
 
+import asyncio
 import contextlib
 from collections import deque
 from collections.abc import Callable
@@ -22,7 +23,6 @@ from vard_http.pb.messages import AlarmAction, AlarmRequest, AlarmType
 from vard_http.pb.protobuf import Message, encode
 from vard_http.replica import ReplicaError, ServerReplica
 from vard_http.replica.callbacks import run_callback
-from vard_http.replica.requests.reads import ReadCallback
 from vard_http.statemachine.mvcc import errors
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.statemachine.mvcc.growth import (
@@ -71,16 +71,21 @@ class SpaceQuota:
         self._in_flight_bytes = 0
         self._waiting: deque[_WaitingWrite] = deque()
         self._last_number = 0
-        self._is_confirming = False
+        self._confirmation: asyncio.Task[None] | None = None
         self._admitted: Message | None = None
         """`has_space` accepts this request while its callback runs, although others wait."""
         self._alarm_in_flight = False
         self._last_size = replica.v3.store.size
         self._has_grown = False
         """True from when the store grows beyond the quota until that has been checked."""
-        self._is_checking_growth = False
+        self._growth_check: asyncio.Task[None] | None = None
         self._rejected_bytes = 0
         """The alarm stays until a write of this size, like the one that raised it, would fit."""
+
+    def close(self) -> None:
+        for task in (self._confirmation, self._growth_check):
+            if task is not None:
+                task.cancel()
 
     def has_space(self, request: Message) -> bool:
         """Returns whether `request` may be proposed at once. If not, `confirm_space` must decide.
@@ -160,21 +165,21 @@ class SpaceQuota:
                 rejection = errors.TIMED_OUT.error()
             elif self._fits_in_flight(self._max_growth(write.request)):
                 rejection = None
-            elif self._in_flight_bytes or self._is_confirming:
+            elif self._in_flight_bytes or self._confirmation is not None:
                 return
             elif write.number <= confirmed:
                 rejection = self._check_alone(write.request)
             else:
-                self._is_confirming = True
-                self._update_size(partial(self._end_confirmation, self._last_number))
+                self._confirmation = asyncio.create_task(self._confirm_size(self._last_number))
                 return
             self._waiting.popleft()
             self._admitted = write.request
             run_callback(write.done, rejection)
             self._admitted = None
 
-    def _end_confirmation(self, confirmed: int, error: ReplicaError | None) -> None:
-        self._is_confirming = False
+    async def _confirm_size(self, confirmed: int) -> None:
+        error = await self._update_size()
+        self._confirmation = None
         self._decide_waiting(confirmed, error)
 
     def _check_alone(self, request: Message) -> StatusError | None:
@@ -195,32 +200,36 @@ class SpaceQuota:
         size = self._replica.v3.store.size
         self._has_grown = size > self._quota_bytes and (self._has_grown or size > self._last_size)
         self._last_size = size
-        if self._has_grown and not self._is_checking_growth:
-            self._is_checking_growth = True
-            self._update_size(self._finish_growth_check)
+        if self._has_grown and self._growth_check is None:
+            self._growth_check = asyncio.create_task(self._confirm_growth())
 
-    def _finish_growth_check(self, error: ReplicaError | None) -> None:
-        self._is_checking_growth = False
+    async def _confirm_growth(self) -> None:
+        error = await self._update_size()
+        self._growth_check = None
         if error is not None:
             return  # The next `check_growth` tries again.
         self._has_grown = False
         if self._replica.v3.store.size > self._quota_bytes:
             self._raise_alarm()
 
-    def _update_size(self, done: ReadCallback) -> None:
-        """Calls `done` with None once the store's size is up to date, or with an error."""
-        self._replica.read(partial(self._subtract_compacted, done))
-
-    def _subtract_compacted(self, done: ReadCallback, error: ReplicaError | None) -> None:
-        """Subtracts compacted rows in slices, because the compactor may be busy deleting others."""
+    async def _update_size(self) -> ReplicaError | None:
+        """Brings the store's size up to date, or returns why that has failed."""
         replica = self._replica
-        revisions = replica.v3.store.revisions
-        if error is None and revisions.size_includes_compacted:
+        try:
+            await replica.read_barrier()
+        except ReplicaError as error:
+            return error.with_traceback(None)
+
+        # The next write may begin before a task resumes, so a slice runs in the callback itself.
+        def subtract_slice(done: Callable[[None], None], _: None) -> None:
             if not replica.is_writing:
-                revisions.release_compacted(SWEEP_SLICE_ROWS)
-            replica.when_free(partial(self._subtract_compacted, done))
-        else:
-            run_callback(done, error)
+                replica.v3.store.revisions.release_compacted(SWEEP_SLICE_ROWS)
+            done(None)
+
+        # The compactor would subtract these rows too, but it may be busy deleting others.
+        while replica.v3.store.revisions.size_includes_compacted:
+            await await_callback(lambda done: replica.when_free(partial(subtract_slice, done)))
+        return None
 
     def disarm_if_possible(self) -> None:
         """With --auto-disarm-nospace, disarms this member's alarm once it has space again.

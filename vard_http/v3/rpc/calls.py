@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass, field
+from enum import Enum, auto
 from time import monotonic
 from typing import Any, Final, NamedTuple, Protocol
 
@@ -153,6 +154,14 @@ Offload = Callable[[Call, Callable[[], Message], Callable[[Call, Any], None]], N
 """The type of `request_worker.RequestWorker.run`."""
 
 
+class OnLearner(Enum):
+    """What a learner does with a call (v3 contract 8.1)."""
+
+    REJECT = auto()
+    SERVE = auto()
+    SERVE_IF_SERIALIZABLE = auto()
+
+
 class Unary(NamedTuple):
     """Describes a method with one request and one response. `handle` may raise StatusError."""
 
@@ -160,23 +169,20 @@ class Unary(NamedTuple):
     handle: Callable[[Call, Any], None]
     offload: Offload | None = None
     """Decodes a request with very many fields. Without it, such a request is rejected."""
+    on_learner: OnLearner = OnLearner.REJECT
 
 
 class Streaming(NamedTuple):
     """Describes a method with any number of requests and responses."""
 
     open: Callable[[Call], StreamHandler]
+    on_learner: OnLearner = OnLearner.REJECT
 
 
 Method = Unary | Streaming
 
 Methods = Mapping[bytes, Method]
 """Maps gRPC paths, such as b"/etcdserverpb.KV/Range", to methods."""
-
-
-def service_methods(service: str, methods: Mapping[str, Method]) -> Methods:
-    """Returns the methods of a service, such as "etcdserverpb.KV", keyed by their gRPC paths."""
-    return {f"/{service}/{name}".encode(): method for name, method in methods.items()}
 
 
 class LocalCall:

@@ -1,8 +1,6 @@
 """Streams large responses on a gRPC call, and queues later responses behind them.
 
 A large response is read from the store in slices, only as fast as the client receives it.
-
-A slice is a short step of work, after which the event loop can run other tasks.
 """
 
 from collections import deque

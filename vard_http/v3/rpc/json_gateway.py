@@ -1,8 +1,8 @@
 """Serves the v3 methods as JSON over HTTP, like etcd's gRPC gateway (v3 contract 7).
 
 A unary call has one JSON object in each direction. For a streaming call, the request body is a
-sequence of JSON objects, and the response has one line for each message. `json_paths` lists the
-URL paths.
+sequence of JSON objects, and the response has one line for each message. `services.catalog` lists
+the URL paths.
 """
 
 import asyncio

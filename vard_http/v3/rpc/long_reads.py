@@ -2,12 +2,9 @@
 
 It first selects the keys, in slices. A small result is then read and sent as an ordinary message,
 and a large one is streamed as a `LargeResponse`.
-
-A slice is a short step of work, after which the event loop can run other tasks.
 """
 
 from collections.abc import Iterator
-from functools import partial
 from typing import Final
 
 from vard_http.replica.slices import SliceScheduler
@@ -21,27 +18,58 @@ SMALL_RESPONSE_VALUES: Final = 128
 """A response within both of these limits is sent in one piece."""
 
 
+class LongRead:
+    """Runs the slices of a call's read, and keeps its revision readable meanwhile.
+
+    `steps` yields a Pause between two slices, or None to wait for `resume` (backpressure). If it
+    reaches its end, it must have closed `pending` or passed that duty on.
+    """
+
+    __slots__ = ("_call", "_pending", "_slices", "_steps", "_waits_for_client")
+
+    def __init__(
+        self,
+        call: Call,
+        pending: PendingResponse,
+        slices: SliceScheduler,
+        steps: Iterator[Pause | None],
+    ) -> None:
+        pending.open()
+        self._call = call
+        self._pending = pending
+        self._slices = slices
+        self._steps = steps
+        self._waits_for_client = False
+
+    def step(self) -> None:
+        """Runs one slice, and schedules the next."""
+        if self._call.closed:
+            self.close()
+            return
+        try:
+            pause = next(self._steps, None)
+        except Exception as error:
+            self.close()
+            self._call.end(status_of(error))
+            return
+        if pause is None:
+            self._waits_for_client = True
+        else:
+            self._slices.schedule(self.step, pause)
+
+    def resume(self) -> None:
+        if self._waits_for_client:
+            self._waits_for_client = False
+            self._slices.schedule(self.step)
+
+    def close(self) -> None:
+        self._steps = iter(())  # The generator may refer back to the owner of this read.
+        self._pending.close()
+
+
 def send_deferred(call: Call, pending: PendingResponse, slices: SliceScheduler) -> None:
     """Responds to `call`. The first slice runs immediately, and most responses need no other."""
-    pending.open()
-    _step(call, pending, slices, _steps(call, pending, slices))
-
-
-def _step(
-    call: Call, pending: PendingResponse, slices: SliceScheduler, steps: Iterator[Pause]
-) -> None:
-    """Runs one slice of `steps`, and schedules the next."""
-    if call.closed:
-        pending.close()
-        return
-    try:
-        pause = next(steps, None)
-    except Exception as error:
-        pending.close()
-        call.end(status_of(error))
-        return
-    if pause is not None:
-        slices.schedule(partial(_step, call, pending, slices, steps), pause)
+    LongRead(call, pending, slices, _steps(call, pending, slices)).step()
 
 
 def _steps(call: Call, pending: PendingResponse, slices: SliceScheduler) -> Iterator[Pause]:

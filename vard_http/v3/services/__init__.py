@@ -1,6 +1,5 @@
-"""The v3 services on top of a member's Raft replica and MVCC store.
+"""The handlers of the v3 API, one module for each gRPC service.
 
-`api` builds all services and connects them to the transports, so it is the place to start. Every
-request goes through `interceptors` to a service (such as `kv`), and from there through `executor`
-to `member`.
+A call passes `interceptors`, reaches the handler that `declaration.Rpc` has bound to it, and goes
+on through `v3.backend`.
 """

@@ -11,8 +11,6 @@ from vard_http.config.claim import Claim
 from vard_http.pb import administration as pb
 from vard_http.pb.protobuf import Message
 from vard_http.statemachine.mvcc.auth.auth_store import (
-    AUTH_READ_REQUESTS,
-    AUTH_WRITE_REQUESTS,
     ROOT,
 )
 from vard_http.statemachine.mvcc.errors import (
@@ -31,13 +29,9 @@ from vard_http.v3.backend.authorizer import Authorizer
 from vard_http.v3.backend.executor import RequestExecutor
 from vard_http.v3.rpc.calls import (
     Call,
-    Method,
-    Methods,
-    Unary,
     call_locally,
-    service_methods,
-    task_handler,
 )
+from vard_http.v3.services.declaration import Allow, Rpc, RpcService
 from vard_http.web.passwords import NO_HASH, PasswordChecker, as_v3_user
 
 _BCRYPT_PREFIX: Final = "$2"
@@ -56,8 +50,8 @@ _UNUSABLE_HASH: Final = Status(
 )
 
 
-class AuthService:
-    """Serves etcdserverpb.Auth."""
+class AuthService(RpcService):
+    name = "etcdserverpb.Auth"
 
     def __init__(
         self,
@@ -71,25 +65,29 @@ class AuthService:
         self._passwords = passwords
         self._claim = claim
 
-    def methods(self) -> Methods:
-        methods: dict[str, Method] = {
-            "Authenticate": Unary(pb.AuthenticateRequest, task_handler(self.authenticate))
-        }
-        for request_type in AUTH_WRITE_REQUESTS.values():
-            if request_type is pb.Session:
-                continue  # Only `authenticate` may propose a login.
-            if request_type in (pb.AuthUserAddRequest, pb.AuthUserChangePasswordRequest):
-                method = Unary(request_type, task_handler(self.set_password))
-            elif request_type is pb.AuthRoleGrantPermissionRequest:
-                method = Unary(request_type, self.grant_permission)
-            else:
-                method = Unary(request_type, self._executor.propose)
-            methods[_method_name(request_type)] = method
-        for request_type in AUTH_READ_REQUESTS:
-            methods[_method_name(request_type)] = Unary(request_type, self._read)
-        return service_methods("etcdserverpb.Auth", methods)
+    @Rpc("AuthEnable", pb.AuthEnableRequest, "auth/enable", Allow.PER_REQUEST)
+    @Rpc("AuthDisable", pb.AuthDisableRequest, "auth/disable", Allow.PER_REQUEST)
+    @Rpc("UserDelete", pb.AuthUserDeleteRequest, "auth/user/delete", Allow.PER_REQUEST)
+    @Rpc("UserGrantRole", pb.AuthUserGrantRoleRequest, "auth/user/grant", Allow.PER_REQUEST)
+    @Rpc("UserRevokeRole", pb.AuthUserRevokeRoleRequest, "auth/user/revoke", Allow.PER_REQUEST)
+    @Rpc("RoleAdd", pb.AuthRoleAddRequest, "auth/role/add", Allow.PER_REQUEST)
+    @Rpc("RoleDelete", pb.AuthRoleDeleteRequest, "auth/role/delete", Allow.PER_REQUEST)
+    @Rpc(
+        "RoleRevokePermission",
+        pb.AuthRoleRevokePermissionRequest,
+        "auth/role/revoke",
+        Allow.PER_REQUEST,
+    )
+    def write(self, call: Call, request: Message) -> None:
+        """Serves the changes that enter the log as they are."""
+        self._executor.propose(call, request)
 
-    def _read(self, call: Call, request: Message) -> None:
+    @Rpc("AuthStatus", pb.AuthStatusRequest, "auth/status", Allow.PER_REQUEST)
+    @Rpc("UserGet", pb.AuthUserGetRequest, "auth/user/get", Allow.PER_REQUEST)
+    @Rpc("UserList", pb.AuthUserListRequest, "auth/user/list", Allow.PER_REQUEST)
+    @Rpc("RoleGet", pb.AuthRoleGetRequest, "auth/role/get", Allow.PER_REQUEST)
+    @Rpc("RoleList", pb.AuthRoleListRequest, "auth/role/list", Allow.PER_REQUEST)
+    def read(self, call: Call, request: Message) -> None:
         """Serves a request that reads users or roles."""
 
         def query(store: MvccStore) -> pb.Headed:
@@ -101,6 +99,12 @@ class AuthService:
 
         self._executor.read(call, request, query, serializable=False)
 
+    @Rpc(
+        "RoleGrantPermission",
+        pb.AuthRoleGrantPermissionRequest,
+        "auth/role/grant",
+        Allow.PER_REQUEST,
+    )
     def grant_permission(self, call: Call, request: pb.AuthRoleGrantPermissionRequest) -> None:
         """Serves RoleGrantPermission. Some claimed versions reject a range without keys."""
 
@@ -112,6 +116,13 @@ class AuthService:
 
         self._authorizer.admit(call, request, admitted)
 
+    @Rpc("UserAdd", pb.AuthUserAddRequest, "auth/user/add", Allow.PER_REQUEST)
+    @Rpc(
+        "UserChangePassword",
+        pb.AuthUserChangePasswordRequest,
+        "auth/user/changepw",
+        Allow.PER_REQUEST,
+    )
     async def set_password(self, call: Call, request: Any) -> Any:
         """Serves UserAdd and UserChangePassword, proposing only the bare bcrypt hash.
 
@@ -153,6 +164,7 @@ class AuthService:
         max_cost = max(_ALWAYS_ACCEPTED_COST, self._passwords.cost)
         return match is not None and int(match[1]) <= max_cost
 
+    @Rpc("Authenticate", pb.AuthenticateRequest, "auth/authenticate", Allow.ANYONE)
     async def authenticate(self, call: Call, request: pb.AuthenticateRequest) -> Any:
         """Verifies a password, and proposes the login so that all members learn its token."""
         store = await self._executor.current_store()
@@ -174,12 +186,6 @@ class AuthService:
         token = self._authorizer.tokens.make((request.name, store.auth.revision), store.applied)
         session = pb.Session(name=request.name, token=token, hashedPassword=stored_hash)
         return await call_locally(call, self._executor.propose, session)
-
-
-def _method_name(request_type: type[Message]) -> str:
-    """Returns the name of the RPC, such as "UserAdd" for AuthUserAddRequest."""
-    name = request_type.__name__.removesuffix("Request")
-    return name.removeprefix("Auth") if name.startswith(("AuthUser", "AuthRole")) else name
 
 
 def _covers_no_key(permission: pb.Permission) -> bool:

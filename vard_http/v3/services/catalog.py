@@ -1,62 +1,37 @@
-"""Lists the paths of the JSON gateway (v3 contract 7)."""
+"""Tables of all RPCs, derived from their declarations."""
 
 from collections.abc import Mapping
 from typing import Final
 
-PATHS: Final[Mapping[str, str]] = {
-    "kv/range": "etcdserverpb.KV/Range",
-    "kv/put": "etcdserverpb.KV/Put",
-    "kv/deleterange": "etcdserverpb.KV/DeleteRange",
-    "kv/txn": "etcdserverpb.KV/Txn",
-    "kv/compaction": "etcdserverpb.KV/Compact",
-    "watch": "etcdserverpb.Watch/Watch",
-    "lease/grant": "etcdserverpb.Lease/LeaseGrant",
-    "lease/revoke": "etcdserverpb.Lease/LeaseRevoke",
-    "kv/lease/revoke": "etcdserverpb.Lease/LeaseRevoke",
-    "lease/keepalive": "etcdserverpb.Lease/LeaseKeepAlive",
-    "lease/timetolive": "etcdserverpb.Lease/LeaseTimeToLive",
-    "kv/lease/timetolive": "etcdserverpb.Lease/LeaseTimeToLive",
-    "lease/leases": "etcdserverpb.Lease/LeaseLeases",
-    "kv/lease/leases": "etcdserverpb.Lease/LeaseLeases",
-    "auth/enable": "etcdserverpb.Auth/AuthEnable",
-    "auth/disable": "etcdserverpb.Auth/AuthDisable",
-    "auth/status": "etcdserverpb.Auth/AuthStatus",
-    "auth/authenticate": "etcdserverpb.Auth/Authenticate",
-    "auth/user/add": "etcdserverpb.Auth/UserAdd",
-    "auth/user/get": "etcdserverpb.Auth/UserGet",
-    "auth/user/list": "etcdserverpb.Auth/UserList",
-    "auth/user/delete": "etcdserverpb.Auth/UserDelete",
-    "auth/user/changepw": "etcdserverpb.Auth/UserChangePassword",
-    "auth/user/grant": "etcdserverpb.Auth/UserGrantRole",
-    "auth/user/revoke": "etcdserverpb.Auth/UserRevokeRole",
-    "auth/role/add": "etcdserverpb.Auth/RoleAdd",
-    "auth/role/get": "etcdserverpb.Auth/RoleGet",
-    "auth/role/list": "etcdserverpb.Auth/RoleList",
-    "auth/role/delete": "etcdserverpb.Auth/RoleDelete",
-    "auth/role/grant": "etcdserverpb.Auth/RoleGrantPermission",
-    "auth/role/revoke": "etcdserverpb.Auth/RoleRevokePermission",
-    "lock/lock": "v3lockpb.Lock/Lock",
-    "lock/unlock": "v3lockpb.Lock/Unlock",
-    "election/campaign": "v3electionpb.Election/Campaign",
-    "election/proclaim": "v3electionpb.Election/Proclaim",
-    "election/leader": "v3electionpb.Election/Leader",
-    "election/observe": "v3electionpb.Election/Observe",
-    "election/resign": "v3electionpb.Election/Resign",
-    "cluster/member/add": "etcdserverpb.Cluster/MemberAdd",
-    "cluster/member/list": "etcdserverpb.Cluster/MemberList",
-    "cluster/member/promote": "etcdserverpb.Cluster/MemberPromote",
-    "cluster/member/remove": "etcdserverpb.Cluster/MemberRemove",
-    "cluster/member/update": "etcdserverpb.Cluster/MemberUpdate",
-    "maintenance/alarm": "etcdserverpb.Maintenance/Alarm",
-    "maintenance/defragment": "etcdserverpb.Maintenance/Defragment",
-    "maintenance/downgrade": "etcdserverpb.Maintenance/Downgrade",
-    "maintenance/hash": "etcdserverpb.Maintenance/Hash",
-    "maintenance/hashkv": "etcdserverpb.Maintenance/HashKV",
-    "maintenance/snapshot": "etcdserverpb.Maintenance/Snapshot",
-    "maintenance/status": "etcdserverpb.Maintenance/Status",
-    "maintenance/transfer-leadership": "etcdserverpb.Maintenance/MoveLeader",
-}
-"""Maps each path under /v3/ or /v3beta/ to the gRPC method that serves it."""
+from vard_http.v3.services.auth import AuthService
+from vard_http.v3.services.cluster import ClusterService
+from vard_http.v3.services.declaration import Rpc
+from vard_http.v3.services.health import HealthService
+from vard_http.v3.services.kv import KvService
+from vard_http.v3.services.lease import LeaseService
+from vard_http.v3.services.locks import LockService
+from vard_http.v3.services.maintenance import MaintenanceService
+from vard_http.v3.services.watch import WatchService
 
-WAITING_PATHS: Final = ("watch", "lock/lock", "election/campaign", "election/observe")
-"""No timeout limits how long these wait before their first response."""
+_SERVICES: Final = (
+    KvService,
+    WatchService,
+    HealthService,
+    LeaseService,
+    LockService,
+    AuthService,
+    ClusterService,
+    MaintenanceService,
+)
+
+RPCS: Final[Mapping[str, Rpc]] = {
+    name: rpc for service in _SERVICES for name, rpc, _ in service.declarations()
+}
+"""By full name, such as "etcdserverpb.KV/Range"."""
+
+PATHS: Final[Mapping[str, str]] = {
+    path: name for name, rpc in RPCS.items() for path in (rpc.json, rpc.json_alias) if path
+}
+"""Maps each path under /v3/ or /v3beta/ to the name of its RPC (v3 contract 7)."""
+
+WAITING_PATHS: Final = tuple(path for path, name in PATHS.items() if RPCS[name].may_wait_forever)

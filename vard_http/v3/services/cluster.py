@@ -9,7 +9,7 @@ from typing import Final, TypeVar
 from vard_http.config.urls import parse_peer_urls
 from vard_http.pb import administration as pb
 from vard_http.pb.messages import Member, MemberListRequest, MemberListResponse, ResponseHeader
-from vard_http.replica import MembershipError, ServerReplica
+from vard_http.replica import MembershipError, ServerReplica, await_callback
 from vard_http.statemachine import UnsupportedByCluster
 from vard_http.statemachine.mvcc import errors
 from vard_http.statemachine.mvcc.errors import (
@@ -22,7 +22,8 @@ from vard_http.statemachine.mvcc.log.commands import KIND_ACCESS
 from vard_http.v3.backend.authorizer import Authorizer
 from vard_http.v3.backend.backend import V3Backend
 from vard_http.v3.backend.write_errors import not_capable
-from vard_http.v3.rpc.calls import Call, Methods, Unary, service_methods, task_handler
+from vard_http.v3.rpc.calls import Call
+from vard_http.v3.services.declaration import Allow, Rpc, RpcService
 
 _TRANSLATED_ERRORS: Final = {
     "membership: ID exists": (FAILED_PRECONDITION, "member ID already exist"),
@@ -43,46 +44,29 @@ _ERROR_CODES: Final = {
 T = TypeVar("T")
 
 
-class ClusterService:
-    """Serves etcdserverpb.Cluster."""
+class ClusterService(RpcService):
+    name = "etcdserverpb.Cluster"
 
     def __init__(self, replica: ServerReplica, member: V3Backend, authorizer: Authorizer) -> None:
         self._replica = replica
         self._member = member
         self._authorizer = authorizer
 
-    def methods(self) -> Methods:
-        return service_methods(
-            "etcdserverpb.Cluster",
-            {
-                "MemberList": Unary(MemberListRequest, self.list_members),
-                "MemberAdd": Unary(pb.MemberAddRequest, task_handler(self.add)),
-                "MemberRemove": Unary(pb.MemberRemoveRequest, task_handler(self.remove)),
-                "MemberUpdate": Unary(pb.MemberUpdateRequest, task_handler(self.update)),
-                "MemberPromote": Unary(pb.MemberPromoteRequest, task_handler(self.promote)),
-            },
-        )
+    @Rpc("MemberList", MemberListRequest, "cluster/member/list", Allow.USERS)
+    async def list_members(self, call: Call, request: MemberListRequest) -> MemberListResponse:
+        if request.linearizable:
+            await await_callback(self._member.read)
+        return MemberListResponse(header=self._header(), members=self._members())
 
-    def list_members(self, call: Call, request: MemberListRequest) -> None:
-        """Lists the members from local state, after a linearizable read if that is requested."""
-
-        def respond(error: StatusError | None) -> None:
-            if error is None:
-                call.respond(MemberListResponse(header=self._header(), members=self._members()))
-            else:
-                call.end(error)
-
-        def admitted() -> None:
-            if request.linearizable:
-                self._member.read(respond)
-            else:
-                respond(None)
-
-        self._authorizer.admit(call, request, admitted)
-
+    @Rpc(
+        "MemberAdd",
+        pb.MemberAddRequest,
+        "cluster/member/add",
+        Allow.ROOT,
+        precheck=lambda request: _parse_peer_urls(request.peerURLs),
+    )
     async def add(self, call: Call, request: pb.MemberAddRequest) -> pb.MemberAddResponse:
         urls = _parse_peer_urls(request.peerURLs)
-        await self._authorizer.authorize(call, request)
         if request.isLearner:
             try:
                 # Support for learners came in the same version as this kind of command.
@@ -94,23 +78,23 @@ class ClusterService:
         member = Member(ID=added.id, peerURLs=urls, isLearner=added.learner)
         return pb.MemberAddResponse(header=self._header(), member=member, members=self._members())
 
+    @Rpc("MemberRemove", pb.MemberRemoveRequest, "cluster/member/remove", Allow.ROOT)
     async def remove(self, call: Call, request: pb.MemberRemoveRequest) -> pb.MembersResponse:
-        await self._authorizer.authorize(call, request)
         response = await self._members_after(self._replica.reconfiguration.remove(request.ID))
         # A member that learned of its own removal from its peers still lists itself.
         response.members = [member for member in response.members if member.ID != request.ID]
         return response
 
+    @Rpc("MemberUpdate", pb.MemberUpdateRequest, "cluster/member/update", Allow.ROOT)
     async def update(self, call: Call, request: pb.MemberUpdateRequest) -> pb.MembersResponse:
-        await self._authorizer.authorize(call, request)
         _parse_peer_urls(request.peerURLs)  # etcd crashes on invalid ones.
         # They are normalized one by one, because etcd keeps their order.
         urls = tuple(_parse_peer_urls([url])[0] for url in request.peerURLs)
         change = self._replica.reconfiguration.update(request.ID, urls)
         return await self._members_after(change)
 
+    @Rpc("MemberPromote", pb.MemberPromoteRequest, "cluster/member/promote", Allow.ROOT)
     async def promote(self, call: Call, request: pb.MemberPromoteRequest) -> pb.MembersResponse:
-        await self._authorizer.authorize(call, request)
         return await self._members_after(self._replica.reconfiguration.promote(request.ID))
 
     async def _members_after(self, change: Awaitable[None]) -> pb.MembersResponse:

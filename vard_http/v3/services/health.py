@@ -7,34 +7,38 @@ import asyncio
 
 from vard_http.pb import messages as pb
 from vard_http.statemachine.mvcc.errors import NOT_FOUND, StatusError
-from vard_http.v3.rpc.calls import Call, Methods, ServerStream, Streaming, Unary, service_methods
+from vard_http.v3.rpc.calls import (
+    Call,
+    OnLearner,
+    ServerStream,
+)
+from vard_http.v3.services.declaration import Allow, Rpc, RpcService, Shape
 
 
-def health_methods() -> Methods:
-    """Returns the methods of grpc.health.v1.Health."""
-    return service_methods(
-        "grpc.health.v1.Health",
-        {
-            "Check": Unary(pb.HealthCheckRequest, _check),
-            "List": Unary(pb.HealthListRequest, _list),
-            "Watch": Streaming(lambda call: ServerStream(call, pb.HealthCheckRequest, _watch)),
-        },
+class HealthService(RpcService):
+    name = "grpc.health.v1.Health"
+
+    @Rpc("Check", pb.HealthCheckRequest, None, Allow.ANYONE, on_learner=OnLearner.SERVE)
+    def check(self, call: Call, request: pb.HealthCheckRequest) -> None:
+        if request.service:
+            raise StatusError(NOT_FOUND, "unknown service")
+        call.respond(pb.HealthCheckResponse(status=pb.ServingStatus.SERVING))
+
+    @Rpc("List", pb.HealthListRequest, None, Allow.ANYONE, on_learner=OnLearner.SERVE)
+    def list_services(self, call: Call, _: pb.HealthListRequest) -> None:
+        serving = pb.HealthCheckResponse(status=pb.ServingStatus.SERVING)
+        call.respond(pb.HealthListResponse(statuses=[pb.ServiceHealth(key="", value=serving)]))
+
+    @Rpc(
+        "Watch",
+        pb.HealthCheckRequest,
+        None,
+        Allow.ANYONE,
+        shape=Shape.SERVER_STREAM,
+        on_learner=OnLearner.SERVE,
     )
-
-
-def _check(call: Call, request: pb.HealthCheckRequest) -> None:
-    if request.service:
-        raise StatusError(NOT_FOUND, "unknown service")
-    call.respond(pb.HealthCheckResponse(status=pb.ServingStatus.SERVING))
-
-
-def _list(call: Call, _: pb.HealthListRequest) -> None:
-    serving = pb.HealthCheckResponse(status=pb.ServingStatus.SERVING)
-    call.respond(pb.HealthListResponse(statuses=[pb.ServiceHealth(key="", value=serving)]))
-
-
-async def _watch(stream: ServerStream, request: pb.HealthCheckRequest) -> None:
-    """Sends the status, which never changes, and keeps the stream open until it is cancelled."""
-    status = pb.ServingStatus.SERVICE_UNKNOWN if request.service else pb.ServingStatus.SERVING
-    await stream.send(pb.HealthCheckResponse(status=status))
-    await asyncio.Event().wait()
+    async def watch(self, stream: ServerStream, request: pb.HealthCheckRequest) -> None:
+        """Sends the status, which never changes, and leaves the stream open until cancelled."""
+        status = pb.ServingStatus.SERVICE_UNKNOWN if request.service else pb.ServingStatus.SERVING
+        await stream.send(pb.HealthCheckResponse(status=status))
+        await asyncio.Event().wait()

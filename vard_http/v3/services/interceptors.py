@@ -11,22 +11,13 @@ from typing import Any, Final
 
 from vard_http.config.claim import DEFAULT_CLAIM, Claim
 from vard_http.statemachine.mvcc.errors import NO_LEADER, NOT_FOR_LEARNERS
-from vard_http.v3.rpc.calls import Call, Method, Methods, StreamHandler, Streaming, Unary
+from vard_http.v3.rpc.calls import Call, Method, Methods, OnLearner, StreamHandler, Streaming, Unary
 
 MAX_NO_LEADER_CHECKS: Final = 3
 """A `hasleader` stream ends after this many consecutive checks find no leader.
 
 The checks are one election timeout apart.
 """
-
-LEARNER_METHODS: Final = (
-    b"/etcdserverpb.KV/RangeStream",  # It rejects a linearizable request itself.
-    b"/etcdserverpb.Maintenance/Status",
-    b"/grpc.health.v1.Health/Check",
-    b"/grpc.health.v1.Health/List",
-    b"/grpc.health.v1.Health/Watch",
-)
-"""A learner serves these methods in addition to serializable reads."""
 
 
 def intercept(
@@ -47,14 +38,15 @@ def intercept(
             raise NO_LEADER.error()
         return requires_leader
 
-    def wrap(path: bytes, method: Method) -> Method:
-        is_learner_method = path in LEARNER_METHODS
+    def wrap(method: Method) -> Method:
+        is_learner_method = method.on_learner is OnLearner.SERVE
+        may_be_serializable = method.on_learner is OnLearner.SERVE_IF_SERIALIZABLE
         if isinstance(method, Unary):
             inner_handle = method.handle
 
             def handle(call: Call, request: Any) -> None:
                 if is_learner() or b"hasleader" in call.metadata:
-                    check(call, is_learner_method or getattr(request, "serializable", False))
+                    check(call, is_learner_method or (may_be_serializable and request.serializable))
                 inner_handle(call, request)
 
             return method._replace(handle=handle)
@@ -68,7 +60,7 @@ def intercept(
 
         return Streaming(open_stream)
 
-    return {path: wrap(path, method) for path, method in methods.items()}
+    return {path: wrap(method) for path, method in methods.items()}
 
 
 class _LeaderRequiredStream:

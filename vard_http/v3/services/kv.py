@@ -16,14 +16,16 @@ from vard_http.v3.backend.authorizer import Authorizer
 from vard_http.v3.backend.backend import V3Backend
 from vard_http.v3.backend.executor import RequestExecutor
 from vard_http.v3.backend.proposals import ETCD_PROPOSAL_OVERHEAD_BYTES
-from vard_http.v3.rpc.calls import Call, Methods, Unary, service_methods
+from vard_http.v3.rpc.calls import Call, OnLearner, call_locally
 from vard_http.v3.rpc.long_reads import SMALL_RESPONSE_BYTES
 from vard_http.v3.rpc.request_worker import RequestWorker
+from vard_http.v3.services.declaration import Allow, Rpc, RpcService, Shape
 from vard_http.v3.services.limits import ServiceLimits
+from vard_http.v3.services.range_stream import RangeStreamCall
 
 
-class KvService:
-    """Serves etcdserverpb.KV."""
+class KvService(RpcService):
+    name = "etcdserverpb.KV"
 
     def __init__(
         self,
@@ -36,20 +38,15 @@ class KvService:
         self._authorizer = authorizer
         self._executor = executor
         self._limits = limits
-        self._worker = RequestWorker()
+        self._offload = RequestWorker().run
 
-    def methods(self) -> Methods:
-        return service_methods(
-            "etcdserverpb.KV",
-            {
-                "Range": Unary(pb.RangeRequest, self.range),
-                "Put": Unary(pb.PutRequest, self.put),
-                "DeleteRange": Unary(pb.DeleteRangeRequest, self.delete_range),
-                "Txn": Unary(pb.TxnRequest, self.txn, self._worker.run),
-                "Compact": Unary(pb.CompactionRequest, self.compact),
-            },
-        )
-
+    @Rpc(
+        "Range",
+        pb.RangeRequest,
+        "kv/range",
+        Allow.PER_REQUEST,
+        on_learner=OnLearner.SERVE_IF_SERIALIZABLE,
+    )
     def range(self, call: Call, request: pb.RangeRequest) -> None:
         validation.check_range(request)
         if self._member.claim.rejects_unknown_sort_order:
@@ -89,6 +86,19 @@ class KvService:
     ) -> None:
         self._executor.finish_read(call, request, lambda store: store.range(request), error)
 
+    @Rpc(
+        "RangeStream",
+        pb.RangeRequest,
+        None,
+        Allow.PER_REQUEST,
+        shape=Shape.STREAM_HANDLER,
+        on_learner=OnLearner.SERVE,
+    )
+    def range_stream(self, call: Call) -> RangeStreamCall:
+        """On a learner the handler rejects a linearizable request, which arrives only later."""
+        return RangeStreamCall(self._member, self._authorizer, call)
+
+    @Rpc("Put", pb.PutRequest, "kv/put", Allow.PER_REQUEST)
     def put(self, call: Call, request: pb.PutRequest) -> None:
         if not self._member.has_space(request):
             self._executor.retry_if_space(call, request, self.put)
@@ -96,14 +106,16 @@ class KvService:
         validation.check_put(request)
         self._executor.propose(call, request)
 
+    @Rpc("DeleteRange", pb.DeleteRangeRequest, "kv/deleterange", Allow.PER_REQUEST)
     def delete_range(self, call: Call, request: pb.DeleteRangeRequest) -> None:
         validation.check_delete(request)
         self._executor.propose(call, request)
 
+    @Rpc("Txn", pb.TxnRequest, "kv/txn", Allow.PER_REQUEST, may_be_large=True)
     def txn(self, call: Call, request: pb.TxnRequest) -> None:
         """Proposes a Txn, unless it consists of Ranges only and can be served as a read."""
         if validation.count_operations(request) > validation.LARGE_TXN_OPERATIONS:
-            self._worker.run(call, partial(self._check_large_txn, request), self._execute_large_txn)
+            self._offload(call, partial(self._check_large_txn, request), self._execute_large_txn)
             return
         if not self._member.has_space(request):
             self._executor.retry_if_space(call, request, self.txn)
@@ -145,17 +157,14 @@ class KvService:
             call, request, lambda store: store.read_only_txn(request), serializable=serializable
         )
 
-    def compact(self, call: Call, request: pb.CompactionRequest) -> None:
-        """Compacts the store. With `physical`, it responds once the rows are deleted locally."""
-
-        def applied(outcome: Message | StatusError) -> None:
-            if request.physical and not isinstance(outcome, StatusError):
-                self._member.when_compacted(partial(self._executor.respond, call, outcome))
-            else:
-                self._executor.respond(call, outcome)
-
-        propose = partial(self._executor.propose_authorized, call, request, applied)
-        self._authorizer.admit(call, request, propose)
+    @Rpc("Compact", pb.CompactionRequest, "kv/compaction", Allow.PER_REQUEST)
+    async def compact(self, call: Call, request: pb.CompactionRequest) -> Message:
+        """With `physical`, it responds once the rows are deleted locally."""
+        response: Message = await call_locally(call, self._executor.propose, request)
+        if request.physical:
+            await self._member.wait_until_compacted()
+            call.trace.decided_at = monotonic()
+        return response
 
 
 def _is_read_only(request: pb.TxnRequest) -> bool:

@@ -16,15 +16,16 @@ from vard_http.v3.backend.executor import RequestExecutor
 from vard_http.v3.leases.lease_forwarding import LeaseForwarder
 from vard_http.v3.leases.lease_keepalive import KeepAliveStream
 from vard_http.v3.leases.lessor import TTL_NOT_FOUND, LeaseQuery, Lessor
-from vard_http.v3.rpc.calls import Call, Methods, Streaming, Unary, service_methods
+from vard_http.v3.rpc.calls import Call
+from vard_http.v3.services.declaration import Allow, Rpc, RpcService, Shape
 
 # A generated lease id is shaped like etcd's: 15 bits of the member's id, a 1, and 47 random bits.
 _ID_MEMBER_MASK: Final = 0x7FFF << 48
 _ID_RANDOM_BITS: Final = 47
 
 
-class LeaseService:
-    """Serves etcdserverpb.Lease."""
+class LeaseService(RpcService):
+    name = "etcdserverpb.Lease"
 
     def __init__(
         self,
@@ -42,19 +43,7 @@ class LeaseService:
         self._forwarder = forwarder
         self._min_ttl_seconds = min_ttl_seconds
 
-    def methods(self) -> Methods:
-        open_keepalive = partial(KeepAliveStream, self._member, self._forwarder, self._authorizer)
-        return service_methods(
-            "etcdserverpb.Lease",
-            {
-                "LeaseGrant": Unary(pb.LeaseGrantRequest, self.grant),
-                "LeaseRevoke": Unary(pb.LeaseRevokeRequest, self._executor.propose),
-                "LeaseTimeToLive": Unary(pb.LeaseTimeToLiveRequest, self.time_to_live),
-                "LeaseLeases": Unary(pb.LeaseLeasesRequest, self.leases),
-                "LeaseKeepAlive": Streaming(open_keepalive),
-            },
-        )
-
+    @Rpc("LeaseGrant", pb.LeaseGrantRequest, "lease/grant", Allow.PER_REQUEST)
     def grant(self, call: Call, request: pb.LeaseGrantRequest) -> None:
         """Proposes a lease. Its id and TTL are fixed here, so that all members apply the same."""
         if not self._member.has_space(request):
@@ -65,10 +54,37 @@ class LeaseService:
         self._lessor.prepare_grant()
         self._executor.propose(call, request)
 
+    @Rpc(
+        "LeaseRevoke",
+        pb.LeaseRevokeRequest,
+        "lease/revoke",
+        Allow.PER_REQUEST,
+        json_alias="kv/lease/revoke",
+    )
+    def revoke(self, call: Call, request: pb.LeaseRevokeRequest) -> None:
+        self._executor.propose(call, request)
+
+    @Rpc(
+        "LeaseKeepAlive",
+        pb.LeaseKeepAliveRequest,
+        "lease/keepalive",
+        Allow.PER_REQUEST,
+        shape=Shape.STREAM_HANDLER,
+    )
+    def keep_alive(self, call: Call) -> KeepAliveStream:
+        return KeepAliveStream(self._member, self._forwarder, self._authorizer, call)
+
     def _new_id(self) -> int:
         member_bits = self._member.header().member_id & _ID_MEMBER_MASK
         return member_bits | 1 << _ID_RANDOM_BITS | rng.getrandbits(_ID_RANDOM_BITS)
 
+    @Rpc(
+        "LeaseTimeToLive",
+        pb.LeaseTimeToLiveRequest,
+        "lease/timetolive",
+        Allow.PER_REQUEST,
+        json_alias="kv/lease/timetolive",
+    )
     def time_to_live(self, call: Call, request: pb.LeaseTimeToLiveRequest) -> None:
         """Gets the remaining time from the leader, and the rest from a linearizable local read."""
 
@@ -109,6 +125,13 @@ class LeaseService:
                 response.keys = sorted(lease.keys)
         call.respond(response)
 
+    @Rpc(
+        "LeaseLeases",
+        pb.LeaseLeasesRequest,
+        "lease/leases",
+        Allow.PER_REQUEST,
+        json_alias="kv/lease/leases",
+    )
     def leases(self, call: Call, request: pb.LeaseLeasesRequest) -> None:
         """Lists the leases from local state."""
 

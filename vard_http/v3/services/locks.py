@@ -20,15 +20,10 @@ from vard_http.statemachine.mvcc.keys.keyvalue import Fields, fields_of, key_of
 from vard_http.v3.rpc.calls import (
     Call,
     LocalCall,
-    Method,
-    Methods,
     ServerStream,
-    Streaming,
-    Unary,
     call_locally,
-    service_methods,
-    task_handler,
 )
+from vard_http.v3.services.declaration import Allow, Rpc, RpcService, Shape
 from vard_http.v3.services.kv import KvService
 from vard_http.v3.services.lease import LeaseService
 from vard_http.v3.services.local_watch import LocalWatch
@@ -47,8 +42,10 @@ _NO_LEADER: Final = Status(UNKNOWN, "election: no leader")
 _NO_KEY: Final = Status(UNKNOWN, '"leader" field must be provided')
 
 
-class LockService:
+class LockService(RpcService):
     """Serves v3lockpb.Lock and v3electionpb.Election, with the permissions of each caller."""
+
+    name = "v3lockpb.Lock"
 
     def __init__(self, kv: KvService, watch: WatchService, lease: LeaseService) -> None:
         self._kv = kv
@@ -60,36 +57,28 @@ class LockService:
             messages.LeaseGrantRequest: lease.grant,
         }
 
-    def methods(self) -> Methods:
-        lock: dict[str, Method] = {
-            "Lock": Unary(pb.LockRequest, task_handler(self.lock)),
-            "Unlock": Unary(pb.UnlockRequest, task_handler(self.unlock)),
-        }
-        election: dict[str, Method] = {
-            "Campaign": Unary(pb.CampaignRequest, task_handler(self.campaign)),
-            "Proclaim": Unary(pb.ProclaimRequest, task_handler(self.proclaim)),
-            "Resign": Unary(pb.ResignRequest, task_handler(self.resign)),
-            "Leader": Unary(pb.LeaderRequest, task_handler(self.leader)),
-            "Observe": Streaming(lambda call: ServerStream(call, pb.LeaderRequest, self.observe)),
-        }
-        return {
-            **service_methods("v3lockpb.Lock", lock),
-            **service_methods("v3electionpb.Election", election),
-        }
-
     # Locks.
 
+    @Rpc("Lock", pb.LockRequest, "lock/lock", Allow.PER_REQUEST, may_wait_forever=True)
     async def lock(self, call: Call, request: pb.LockRequest) -> pb.LockResponse:
         key, _, enqueued = await self._enqueue(call, request, b"")
         header = await self._wait_until_first(call, key, enqueued, _EXPIRED)
         return pb.LockResponse(header=header, key=key)
 
+    @Rpc("Unlock", pb.UnlockRequest, "lock/unlock", Allow.PER_REQUEST)
     async def unlock(self, call: Call, request: pb.UnlockRequest) -> pb.Headed:
         deleted = await self._execute(call, messages.DeleteRangeRequest(key=request.key))
         return pb.Headed(header=deleted.header)
 
     # Elections.
 
+    @Rpc(
+        "v3electionpb.Election/Campaign",
+        pb.CampaignRequest,
+        "election/campaign",
+        Allow.PER_REQUEST,
+        may_wait_forever=True,
+    )
     async def campaign(self, call: Call, request: pb.CampaignRequest) -> pb.CampaignResponse:
         key, lease, enqueued = await self._enqueue(call, request, request.value)
         created = _create_revision(enqueued)
@@ -100,6 +89,9 @@ class LockService:
         await self._wait_until_first(call, key, enqueued, _NOT_LEADER)
         return pb.CampaignResponse(header=enqueued.header, leader=leader)
 
+    @Rpc(
+        "v3electionpb.Election/Proclaim", pb.ProclaimRequest, "election/proclaim", Allow.PER_REQUEST
+    )
     async def proclaim(self, call: Call, request: pb.ProclaimRequest) -> pb.Headed:
         leader = request.leader
         if leader is None:
@@ -111,6 +103,7 @@ class LockService:
             raise _NOT_LEADER.error()
         return pb.Headed(header=response.header)
 
+    @Rpc("v3electionpb.Election/Resign", pb.ResignRequest, "election/resign", Allow.PER_REQUEST)
     async def resign(self, call: Call, request: pb.ResignRequest) -> pb.Headed:
         leader = request.leader
         if leader is None:
@@ -119,12 +112,21 @@ class LockService:
         response = await self._execute(call, _if_created_at(leader.key, leader.rev, delete))
         return pb.Headed(header=response.header)
 
+    @Rpc("v3electionpb.Election/Leader", pb.LeaderRequest, "election/leader", Allow.PER_REQUEST)
     async def leader(self, call: Call, request: pb.LeaderRequest) -> pb.LeaderResponse:
         oldest = await self._execute(call, _oldest_key_request(request.name + b"/"))
         if not oldest.kvs:
             raise _NO_LEADER.error()
         return pb.LeaderResponse(header=oldest.header, kv=oldest.kvs[0])
 
+    @Rpc(
+        "v3electionpb.Election/Observe",
+        pb.LeaderRequest,
+        "election/observe",
+        Allow.PER_REQUEST,
+        shape=Shape.SERVER_STREAM,
+        may_wait_forever=True,
+    )
     async def observe(self, stream: ServerStream, request: pb.LeaderRequest) -> None:
         """Sends the current leader, then every change of its value and every new leader."""
         prefix = request.name + b"/"

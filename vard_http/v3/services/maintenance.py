@@ -1,15 +1,14 @@
 """The Maintenance service.
 
 It covers status, alarms, leadership transfer, defragmentation, hashes, snapshots and downgrades.
-Except for
-alarms, each method concerns only the member that receives the request.
+Except for alarms, each method concerns only the member that receives the request.
 """
 
 import asyncio
 import hashlib
 import re
 from collections.abc import Iterator
-from typing import Final
+from typing import Final, NoReturn
 
 from vard_http.pb import administration as pb
 from vard_http.pb.messages import (
@@ -21,7 +20,7 @@ from vard_http.pb.messages import (
     StatusRequest,
     StatusResponse,
 )
-from vard_http.replica import ServerReplica, await_callback
+from vard_http.replica import ServerReplica
 from vard_http.replica.maintenance.free_space import shrink_file
 from vard_http.statemachine.mvcc import errors
 from vard_http.statemachine.mvcc.errors import UNAVAILABLE, Status, StatusError
@@ -33,14 +32,11 @@ from vard_http.v3.backend.compaction_hash import KeysHash
 from vard_http.v3.backend.executor import RequestExecutor
 from vard_http.v3.rpc.calls import (
     Call,
-    Methods,
+    OnLearner,
     ServerStream,
-    Streaming,
-    Unary,
     call_locally,
-    service_methods,
-    task_handler,
 )
+from vard_http.v3.services.declaration import Allow, Rpc, RpcService, Shape
 from vard_http.v3.services.etcd_database import EtcdDatabase
 from vard_http.web.scans import download_timeout_seconds, pinned, scan
 
@@ -69,8 +65,8 @@ _DOWNGRADE_TARGET: Final = re.compile(r"[0-9]+\.[0-9]+(\.[0-9]+([-+][0-9A-Za-z.+
 """Matches MAJOR.MINOR or a semantic version."""
 
 
-class MaintenanceService:
-    """Serves etcdserverpb.Maintenance."""
+class MaintenanceService(RpcService):
+    name = "etcdserverpb.Maintenance"
 
     def __init__(
         self,
@@ -89,23 +85,7 @@ class MaintenanceService:
         self._snapshot_slots = asyncio.Semaphore(MAX_CONCURRENT_SCANS)
         self._hash_slots = asyncio.Semaphore(MAX_CONCURRENT_SCANS)
 
-    def methods(self) -> Methods:
-        return service_methods(
-            "etcdserverpb.Maintenance",
-            {
-                "Alarm": Unary(AlarmRequest, task_handler(self.alarm)),
-                "Status": Unary(StatusRequest, self.status),
-                "MoveLeader": Unary(pb.MoveLeaderRequest, task_handler(self.move_leader)),
-                "Defragment": Unary(pb.DefragmentRequest, task_handler(self.defragment)),
-                "Downgrade": Unary(pb.DowngradeRequest, self.downgrade),
-                "Hash": Unary(pb.HashRequest, task_handler(self.hash)),
-                "HashKV": Unary(pb.HashKVRequest, task_handler(self.hash_kv)),
-                "Snapshot": Streaming(
-                    lambda call: ServerStream(call, pb.SnapshotRequest, self.snapshot)
-                ),
-            },
-        )
-
+    @Rpc("Alarm", AlarmRequest, "maintenance/alarm", Allow.PER_REQUEST)
     async def alarm(self, call: Call, request: AlarmRequest) -> AlarmResponse:
         """Lists, raises or disarms alarms."""
         self._authorizer.authorize_locally(call, request)
@@ -122,10 +102,8 @@ class MaintenanceService:
         else:
             self._executor.propose(call, request)
 
-    def status(self, call: Call, request: StatusRequest) -> None:
-        self._authorizer.admit(call, request, lambda: call.respond(self._current_status()))
-
-    def _current_status(self) -> StatusResponse:
+    @Rpc("Status", StatusRequest, "maintenance/status", Allow.USERS, on_learner=OnLearner.SERVE)
+    async def status(self, call: Call, request: StatusRequest) -> StatusResponse:
         replica = self._replica
         problems = [] if self._member.has_leader else [errors.NO_LEADER.text]
         for alarm, member_id in sorted(self._member.store.alarms.raised):
@@ -149,18 +127,18 @@ class MaintenanceService:
             status.downgradeInfo = DowngradeInfo()
         return status
 
-    def downgrade(self, call: Call, request: pb.DowngradeRequest) -> None:
+    @Rpc("Downgrade", pb.DowngradeRequest, "maintenance/downgrade", Allow.ROOT_LOCALLY)
+    async def downgrade(self, call: Call, request: pb.DowngradeRequest) -> NoReturn:
         """Rejects every request: the stored format does not depend on the claimed version."""
-        self._authorizer.authorize_locally(call, request)
         if request.action == pb.DowngradeAction.CANCEL:
             raise _NO_DOWNGRADE.error()
         if not _DOWNGRADE_TARGET.fullmatch(request.version):
             raise _MALFORMED_TARGET.error()
         raise _INVALID_TARGET.error()
 
+    @Rpc("MoveLeader", pb.MoveLeaderRequest, "maintenance/transfer-leadership", Allow.ROOT)
     async def move_leader(self, call: Call, request: pb.MoveLeaderRequest) -> pb.Headed:
         """Transfers leadership to a voter. Only the leader accepts this request."""
-        await self._authorizer.authorize(call, request)
         replica = self._replica
         target = request.targetID
         if not replica.is_leader:
@@ -171,11 +149,11 @@ class MaintenanceService:
             raise errors.TIMED_OUT.error()
         return pb.Headed()
 
+    @Rpc("Defragment", pb.DefragmentRequest, "maintenance/defragment", Allow.ROOT_LOCALLY)
     async def defragment(self, call: Call, request: pb.DefragmentRequest) -> pb.Headed:
         """Returns this member's free space to the file system, while it keeps serving."""
-        self._authorizer.authorize_locally(call, request)
         # Compacted rows must be deleted first, so that their space is reclaimed too.
-        await await_callback(lambda done: self._member.when_compacted(lambda: done(None)))
+        await self._member.wait_until_compacted()
         self._replica.metrics.defragmentations += 1
         try:
             await shrink_file(self._replica)
@@ -185,9 +163,9 @@ class MaintenanceService:
             self._replica.metrics.defragmentations -= 1
         return pb.Headed()
 
+    @Rpc("Hash", pb.HashRequest, "maintenance/hash", Allow.ROOT_LOCALLY)
     async def hash(self, call: Call, request: pb.HashRequest) -> pb.HashResponse:
         """Hashes all buckets. etcd has this only for tests: members with equal keys may differ."""
-        self._authorizer.authorize_locally(call, request)
         async with self._hash_slots:
             with pinned(self._member.store) as store:
                 header = self._member.header()
@@ -195,9 +173,9 @@ class MaintenanceService:
                 checksum = await self._final_checksum(database.checksums())
         return pb.HashResponse(header=header, hash=checksum)
 
+    @Rpc("HashKV", pb.HashKVRequest, "maintenance/hashkv", Allow.ROOT_LOCALLY)
     async def hash_kv(self, call: Call, request: pb.HashKVRequest) -> pb.HashKVResponse:
         """Hashes the keys as etcd does. `compact_revision` is -1 before the first compaction."""
-        self._authorizer.authorize_locally(call, request)
         async with self._hash_slots:
             # The revision is chosen after this wait, during which it could have been compacted.
             recorded = await self._member.compaction_hasher.hash_of(request.revision)
@@ -228,13 +206,19 @@ class MaintenanceService:
         """Computes a running checksum slice by slice, and returns its last value."""
         return [crc async for crc in scan(self._replica, checksums)][-1]
 
+    @Rpc(
+        "Snapshot",
+        pb.SnapshotRequest,
+        "maintenance/snapshot",
+        Allow.ROOT_LOCALLY,
+        shape=Shape.SERVER_STREAM,
+    )
     async def snapshot(self, stream: ServerStream, request: pb.SnapshotRequest) -> None:
         """Streams this member's v3 state as an etcd database file, followed by its SHA-256.
 
         Nothing is written to disk: pages are generated as fast as the client reads them. Compacted
         rows cannot be deleted meanwhile, so a client that stalls or is very slow gets an error.
         """
-        self._authorizer.authorize_locally(stream.call, request)
         async with self._snapshot_slots:
             with pinned(self._member.store) as store:
                 database = EtcdDatabase(store, self._replica.cluster, self._replica.applied)

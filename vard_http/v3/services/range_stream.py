@@ -2,8 +2,6 @@
 
 The keys are selected once, as for a Range, so all pieces show the same revision. Their values are
 read one batch at a time, and only while the client keeps up. A stream that waits holds no values.
-
-A slice is a short step of work, after which the event loop can run other tasks.
 """
 
 from collections.abc import Iterator, Sequence
@@ -20,19 +18,14 @@ from vard_http.statemachine.mvcc.reads.deferred import BATCH_BYTES, Deferred
 from vard_http.statemachine.mvcc.reads.pending import PendingResponse
 from vard_http.v3.backend.authorizer import Authorizer
 from vard_http.v3.backend.backend import V3Backend
-from vard_http.v3.rpc.calls import Call, Methods, Streaming, service_methods, status_of
+from vard_http.v3.rpc.calls import Call
+from vard_http.v3.rpc.long_reads import LongRead
 
 FIRST_PIECE_KEYS: Final = 10
 """As in etcd, the pieces start this small and then double. None is larger than a batch."""
 
 _CUSTOM_ORDER: Final = Status(UNIMPLEMENTED, "RangeStream does not support custom sort orders")
 _FILTERS: Final = Status(UNIMPLEMENTED, "RangeStream does not support revision filters")
-
-
-def range_stream_methods(member: V3Backend, authorizer: Authorizer) -> Methods:
-    """Returns the method RangeStream of etcdserverpb.KV."""
-    open_stream = partial(RangeStreamCall, member, authorizer)
-    return service_methods("etcdserverpb.KV", {"RangeStream": Streaming(open_stream)})
 
 
 def _validate(request: pb.RangeRequest) -> None:
@@ -64,10 +57,7 @@ class RangeStreamCall:
         self._authorizer = authorizer
         self._call = call
         self._has_request = False
-        self._pending: PendingResponse | None = None
-        """Keeps the revision readable until the call closes."""
-        self._steps: Iterator[Pause | None] = iter(())
-        self._waits_for_client = False
+        self._read: LongRead | None = None
         self._piece_keys = FIRST_PIECE_KEYS
         self._unsent_keys = 0
 
@@ -90,14 +80,12 @@ class RangeStreamCall:
             raise StatusError(errors.INTERNAL, "unexpected EOF")
 
     def resume(self) -> None:
-        if self._waits_for_client:
-            self._waits_for_client = False
-            self._member.slices.schedule(self._step)
+        if self._read is not None:
+            self._read.resume()
 
     def close(self) -> None:
-        self._steps = iter(())  # The generator refers back to this handler.
-        if self._pending is not None:
-            self._pending.close()
+        if self._read is not None:
+            self._read.close()
 
     # These are the stages of the call, in order.
 
@@ -113,26 +101,11 @@ class RangeStreamCall:
             return
         result = self._member.store.range(request)
         if isinstance(result, PendingResponse):
-            result.open()
-            self._pending = result
-            self._steps = self._select_and_send(result)
-            self._step()
+            steps = self._select_and_send(result)
+            self._read = LongRead(self._call, result, self._member.slices, steps)
+            self._read.step()
         else:
             self._send_last(result, result.kvs)
-
-    def _step(self) -> None:
-        """Runs one slice, and schedules the next unless the client has to read first."""
-        if self._call.closed:
-            return
-        try:
-            pause = next(self._steps, None)
-        except Exception as error:
-            self._call.end(status_of(error))
-            return
-        if pause is None:
-            self._waits_for_client = True
-        else:
-            self._member.slices.schedule(self._step, pause)
 
     def _select_and_send(self, pending: PendingResponse) -> Iterator[Pause | None]:
         """Yields a Pause between slices, and None for backpressure."""

@@ -18,9 +18,10 @@ from vard_http.util.logger import Logger
 from vard_http.util.randomness import rng
 from vard_http.v3.backend.authorizer import Authorizer
 from vard_http.v3.backend.backend import V3Backend
-from vard_http.v3.rpc.calls import NO_SUFFIXES, Call, Methods, Streaming, service_methods
+from vard_http.v3.rpc.calls import NO_SUFFIXES, Call
 from vard_http.v3.rpc.large_response import LargeResponse
 from vard_http.v3.rpc.metrics import CODE_NAMES
+from vard_http.v3.services.declaration import Allow, Rpc, RpcService, Shape
 from vard_http.v3.services.limits import GRPC_OVERHEAD_BYTES, ServiceLimits
 
 log = Logger("v3")
@@ -54,8 +55,8 @@ class _SharedEncoder:
         return encoded
 
 
-class WatchService:
-    """Serves etcdserverpb.Watch."""
+class WatchService(RpcService):
+    name = "etcdserverpb.Watch"
 
     def __init__(self, member: V3Backend, authorizer: Authorizer, limits: ServiceLimits) -> None:
         self._member = member
@@ -63,9 +64,14 @@ class WatchService:
         self._limits = limits
         self._encoder = _SharedEncoder()
 
-    def methods(self) -> Methods:
-        return service_methods("etcdserverpb.Watch", {"Watch": Streaming(self.watch)})
-
+    @Rpc(
+        "Watch",
+        WatchRequest,
+        "watch",
+        Allow.PER_REQUEST,
+        shape=Shape.STREAM_HANDLER,
+        may_wait_forever=True,
+    )
     def watch(self, call: Call) -> "WatchCall":
         """Opens a watch stream for `call`."""
         return WatchCall(self._member, self._authorizer, self._limits, self._encoder, call)

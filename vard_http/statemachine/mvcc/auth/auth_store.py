@@ -361,5 +361,3 @@ AUTH_WRITE_REQUESTS: Final = {
     number: request for number, request, _ in _METHODS if number != _NOT_LOGGED
 }
 """Maps operation numbers to the request classes that go through the log."""
-
-AUTH_READ_REQUESTS: Final = [request for number, request, _ in _METHODS if number == _NOT_LOGGED]

@@ -17,11 +17,16 @@ from vard_http.pb.protobuf import Message
 from vard_http.statemachine.mvcc.keys.key_index import KeyRange
 from vard_http.statemachine.mvcc.lease.leases import Lease, Leases
 
-UNRESTRICTED_REQUESTS: Final = (
-    messages.LeaseGrantRequest,
-    messages.MemberListRequest,
-    messages.StatusRequest,
-)
+
+class AnyUser(Message):
+    """Is authorized in place of a request that every existing user may make."""
+
+
+class RootUser(Message):
+    """Is authorized in place of a request that needs the root role."""
+
+
+UNRESTRICTED_REQUESTS: Final = (AnyUser, messages.LeaseGrantRequest)
 """Every existing user may make these requests."""
 
 _KV_REQUESTS: Final = (

@@ -47,8 +47,14 @@ _BYTES_PER_KEY: Final = 1 << 10
 _RANGE_COST_KEYS: Final = 16
 """Finding a range in the index and counting its keys costs as much as visiting this many keys."""
 
-TOO_COSTLY: Final = object()
-"""The outcome of a write that was not applied, and needs an entry of its own."""
+
+class TooCostly:
+    """The outcome of a write that was not applied, and needs an entry of its own."""
+
+
+TOO_COSTLY: Final = TooCostly()
+
+WriteOutcome = commands.Outcome | TooCostly
 
 
 class Write(msgspec.Struct, array_like=True, gc=False):
@@ -128,7 +134,7 @@ def check_batch(batch: Batch) -> None:
 
 def apply_batch(
     store: MvccStore, batch: Batch, publish: Callable[[], None], *, bounded: bool = True
-) -> list[object]:
+) -> list[WriteOutcome]:
     """Applies the writes, and returns for each its response, a StatusError or TOO_COSTLY.
 
     It calls `publish` after each write that has left rows in `store.changes`. The work budget
@@ -136,10 +142,8 @@ def apply_batch(
     """
     revisions = store.revisions
     revisions.at = batch.at
-    # No write of a batch can enable auth or raise an alarm.
-    restricted = store.auth.enabled or bool(store.alarms.raised)
     budget = WORK_BUDGET_KEYS
-    outcomes: list[object] = []
+    outcomes: list[WriteOutcome] = []
     for write in batch.writes:
         request: Any = write.request
         if bounded and (type(request) is not pb.PutRequest or request.ignore_value):
@@ -153,8 +157,7 @@ def apply_batch(
         user = write.user.decode("utf-8", "surrogateescape") if write.user else ""
         revisions.by = author_of(write.user, write.client) if user else write.client
         try:
-            if restricted:
-                commands.check_alarms_and_auth(store, user, request)
+            commands.check_alarms_and_auth(store, user, request)
             # The budget covers all slices of the write.
             while (response := commands.BY_REQUEST[type(request)].apply(store, request)) is None:
                 pass

@@ -1,6 +1,6 @@
 """Encodes, validates and applies the log commands that hold a single v3 request.
 
-Most writes of clients share an entry instead (batches.py). `services.proposals` lists the others.
+Most writes of clients share an entry instead (batches.py). `v3.backend.proposals` lists the rest.
 
 A command holds the request in protobuf form, the time it was proposed and the client's address.
 Every command has a kind, which determines the layout of its body:
@@ -191,6 +191,9 @@ def apply_command(store: MvccStore, body: bytes, kind: str = KIND_V3) -> Outcome
 def check_alarms_and_auth(store: MvccStore, user: str, request: Message) -> None:
     """Raises StatusError if an alarm forbids the request, or if `user` may not execute it.
 
+    Every write of a client passes through here, whichever kind of command carries it. A new check
+    changes what an entry does, so it may apply only to state that older versions cannot create.
+
     Alarms can be checked reliably only when the command is applied: a lagging member may still see
     an alarm that has been disarmed.
     """
@@ -200,7 +203,8 @@ def check_alarms_and_auth(store: MvccStore, user: str, request: Message) -> None
             raise CORRUPT.error()
         if alarms.has(pb.AlarmType.NOSPACE) and validation.added_bytes(request):
             raise NO_SPACE.error()
-    store.auth.check(user, request, store.leases)
+    if store.auth.enabled:
+        store.auth.check(user, request, store.leases)
 
 
 def _decode(body: bytes) -> tuple[_Operation, Message]:
