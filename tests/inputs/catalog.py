@@ -8,11 +8,8 @@ from vard_http.v3.services.catalog import RPCS
 from vard_http.v3.services.declaration import Shape
 
 STREAM_REQUESTS = {
-    f"/{name}".encode(): rpc.request_type
-    for name, rpc in RPCS.items()
-    if rpc.shape is not Shape.UNARY
+    f"/{name}": rpc.request_type for name, rpc in RPCS.items() if rpc.shape is not Shape.UNARY
 }
-"""A streaming method names its request type only once it is open."""
 
 MAY_BLOCK = {
     *STREAM_REQUESTS,

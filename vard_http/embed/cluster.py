@@ -284,7 +284,7 @@ class Cluster:
         replica = member._replica
         if replica is None:
             return False
-        return 2 * len(self._reachable_from(member)) > len(replica.raft.configuration.voters)
+        return 2 * len(self._reachable_from(member)) > len(replica.voters)
 
     def _has_leader(self) -> bool:
         """Returns whether there is a leader. Raises NoLeader if none can be elected."""

@@ -94,7 +94,7 @@ def key_range(query: HistoryQuery) -> tuple[bytes, bytes]:
 
 async def _stored_changes(replica: ServerReplica, query: HistoryQuery) -> AsyncIterator[Change]:
     """Yields the changes of the query's keys from the history table, newest first."""
-    history = replica.storage.history
+    history = replica.key_history
     directory = query.key.rstrip(b"/") + b"/"
     for span in reversed(await read_when_storage_idle(replica, history.spans)):
         read = partial(history.read, span, query.api, *key_range(query))
@@ -121,7 +121,7 @@ async def list_changes(service: Service, query: HistoryQuery) -> dict[str, Any]:
             break
         changes.append(_state_to_json(state, _UNLIMITED if query.whole else VALUE_PREVIEW_BYTES))
         size += len(state.value or b"")
-    compacted = service.replica.v3.store.revisions.compacted if query.api == V3 else 0
+    compacted = service.replica.mvcc.revisions.compacted if query.api == V3 else 0
     return {"changes": changes, "more": more, "compacted": compacted}
 
 
@@ -154,7 +154,7 @@ async def _key_states(service: Service, query: HistoryQuery) -> AsyncIterator[Ke
             revision = node.modified
             value = node.value
     else:
-        revisions = replica.v3.store.revisions
+        revisions = replica.mvcc.revisions
         before = query.before
         while True:
             states = _read_v3_states(revisions, replica.v3.history_rules, query.key, before)
@@ -214,7 +214,7 @@ async def values_at(
     """
     is_v3 = query.api == V3
     by_time = query.then is None
-    revisions = replica.v3.store.revisions
+    revisions = replica.mvcc.revisions
     time_ns = (query.at or 0) * _NANOSECONDS_PER_MILLISECOND
     revision = query.then or 0
     if by_time and is_v3:
@@ -228,7 +228,7 @@ async def values_at(
             raise HistoryUnavailable(
                 "The history of this key was purged, or is not kept: see --history-exclude"
             )
-        if not replica.storage.history.is_enabled:
+        if not replica.key_history.is_enabled:
             raise HistoryUnavailable("This member keeps no history: see --history-bytes")
     if is_v3 and revision >= revisions.obsolete.history_start:
         return await _v3_values_at(replica, query, revision, {}), unknown
@@ -249,7 +249,7 @@ async def values_at(
 
     if is_v3:
         # A snapshot or the history's limits may have removed rows while the table was read.
-        if revisions is not replica.v3.store.revisions or revisions.obsolete.has_expired:
+        if revisions is not replica.mvcc.revisions or revisions.obsolete.has_expired:
             raise HistoryUnavailable(_COMPACTED_MEANWHILE)
         values = await _v3_values_at(replica, query, revision, values)
     return values, unknown
@@ -262,7 +262,7 @@ async def _v3_values_at(
 
     `older` has the values that the history table shows, for keys whose rows begin later.
     """
-    revisions = replica.v3.store.revisions
+    revisions = replica.mvcc.revisions
     stamps = dict(revisions.changed_since(*key_range(query), revision))
     size = sum(len(key) + size_of(stamp) for key, stamp in stamps.items())
     size += sum(len(key) + len(value or b"") for key, value in older.items())
@@ -290,7 +290,7 @@ async def _require_history_from(replica: ServerReplica, query: HistoryQuery, tim
         raise HistoryUnavailable(_BEGINS_AT.format(expired.index))
     oldest = await _oldest_change(replica, query.api)
     if oldest is None and query.api == V3:
-        start = replica.v3.store.revisions.obsolete.history_start
+        start = replica.mvcc.revisions.obsolete.history_start
         raise HistoryUnavailable(_BEGINS_AT.format(start))
     if oldest is None or oldest.revision <= _FIRST_USER_REVISION[query.api]:
         return
@@ -301,7 +301,7 @@ async def _require_history_from(replica: ServerReplica, query: HistoryQuery, tim
 
 def _last_expired_event(replica: ServerReplica) -> Event | None:
     """Returns the last v2 change that is too old. An empty table cannot show that there was one."""
-    expired_before = replica.storage.history.expired_before
+    expired_before = replica.key_history.expired_before
     last = None
     for event in replica.store.history.since(0):
         if event.now < expired_before and event.path.startswith(KEYS_PREFIX) and not event.refresh:
@@ -311,7 +311,7 @@ def _last_expired_event(replica: ServerReplica) -> Event | None:
 
 async def _oldest_change(replica: ServerReplica, api: int) -> Change | None:
     """Returns the oldest change of an API in the history table, or None if it has none."""
-    history = replica.storage.history
+    history = replica.key_history
     for span in await read_when_storage_idle(replica, history.spans):
         changes = await read_when_storage_idle(replica, partial(history.read, span))
         for change in reversed(changes):
@@ -323,7 +323,7 @@ async def _oldest_change(replica: ServerReplica, api: int) -> Change | None:
 
 def _prefixes_without_history(replica: ServerReplica, query: HistoryQuery) -> tuple[bytes, ...]:
     """Returns the prefixes that overlap the query and are excluded, or were purged after it."""
-    history = replica.storage.history
+    history = replica.key_history
     if query.then is None:
         time_ns = (query.at or 0) * _NANOSECONDS_PER_MILLISECOND
         purges = [purge for purge in history.purges if purge.at > time_ns]

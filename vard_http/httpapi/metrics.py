@@ -136,7 +136,7 @@ def _store_metrics(store: Store) -> Iterator[Metric]:
 def _disk_metrics(replica: ServerReplica) -> Iterator[Metric]:
     """Yields the metrics of the SQLite database, which also holds the v3 store."""
     counters = replica.metrics
-    store = replica.v3.store
+    store = replica.mvcc
     yield family("etcd_debugging_mvcc_db_total_size_in_bytes", store.allocated_size)
     yield family("etcd_mvcc_db_total_size_in_bytes", store.allocated_size)
     yield family("etcd_mvcc_db_total_size_in_use_in_bytes", store.size_in_use)
@@ -185,9 +185,9 @@ def _server_metrics(service: Service) -> Iterator[Metric]:
     yield family("etcd_cluster_version", {(version,): 1} if version else {}, "cluster_version")
     yield family("etcd_server_has_leader", replica.leader != NOBODY)
     yield family("etcd_server_is_leader", replica.is_leader)
-    yield family("etcd_server_is_learner", replica.me in replica.raft.configuration.learners)
+    yield family("etcd_server_is_learner", replica.me in replica.learners)
     yield family("etcd_server_proposals_applied_total", replica.applied)
-    yield family("etcd_server_proposals_committed_total", replica.raft.commit_index)
+    yield family("etcd_server_proposals_committed_total", replica.commit_index)
     yield family("etcd_server_proposals_pending", len(replica.proposals.pending))
     yield family("etcd_server_health_failures", service.health_counts[False])
     yield family("etcd_server_health_success", service.health_counts[True])
@@ -229,19 +229,19 @@ def feature_metrics(config: Config) -> Iterator[Metric]:
 def vard_metrics(replica: ServerReplica) -> Iterator[Metric]:
     """Yields the metrics that etcd does not have."""
     yield family("vard_build_info", {(__version__,): 1}, "version")
-    corrupt = sorted(replica.v3.store.alarms.members(AlarmType.CORRUPT))
+    corrupt = sorted(replica.mvcc.alarms.members(AlarmType.CORRUPT))
     yield family("vard_corrupt_alarm", {(format_id(id),): 1 for id in corrupt}, "member")
     yield family("vard_database_size_bytes", replica.storage.file_bytes)
     yield family("vard_disk_free_bytes", replica.quota.free_bytes())
     causes = {
         ("disk",): replica.quota.alarm and not replica.quota.is_at_limit,
         ("v2-quota",): replica.quota.is_at_limit,
-        ("v3-alarm",): replica.v3.store.alarms.has(AlarmType.NOSPACE),
+        ("v3-alarm",): replica.mvcc.alarms.has(AlarmType.NOSPACE),
     }
     yield family("vard_nospace_alarm", any(causes.values()))
     yield family("vard_nospace_cause", causes, "cause")
     v2 = replica.store.size
-    v3 = replica.v3.store.size
+    v3 = replica.mvcc.size
     yield family("vard_quota_used_bytes", max(v2, v3) if replica.quota.limit else v3)
     yield family("vard_raft_term", replica.term)
     yield family("vard_store_size_bytes", v2 + v3)

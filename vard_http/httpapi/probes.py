@@ -26,7 +26,7 @@ _SMALLEST_KEY: Final = b"\0"
 
 async def _serializable_read(replica: ServerReplica) -> str | None:
     """Reads from the local store, which needs neither a leader nor a write to the disk."""
-    replica.v3.store.try_read_key(RangeRequest(_SMALLEST_KEY), 0)
+    replica.mvcc.try_read_key(RangeRequest(_SMALLEST_KEY), 0)
     return None
 
 
@@ -42,7 +42,7 @@ async def _linearizable_read(replica: ServerReplica) -> str | None:
 
 
 async def _data_corruption(replica: ServerReplica) -> str | None:
-    is_corrupt = replica.v3.store.alarms.has(AlarmType.CORRUPT)
+    is_corrupt = replica.mvcc.alarms.has(AlarmType.CORRUPT)
     return "alarm activated: CORRUPT" if is_corrupt else None
 
 

@@ -81,7 +81,7 @@ async def _respond(eraser: HistoryEraser, service: Service, request: Request) ->
 
 async def _propose(service: Service, prefix: bytes) -> Response:
     replica = service.replica
-    revisions = replica.v3.store.revisions
+    revisions = replica.mvcc.revisions
     revision = revisions.revision
     compacted = max(0, revisions.compacted)
     body = purges.encode(Purge(prefix, replica.store.index, revision, replica.clock.time_ns()))

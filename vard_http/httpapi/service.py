@@ -77,7 +77,7 @@ class Service(V2Service):
     @property
     def v3_access(self) -> AuthStore | None:
         """Returns the users and roles of this member's v3 store, or None on a gateway."""
-        return None if self._replica is None else self._replica.v3.store.auth
+        return None if self._replica is None else self._replica.mvcc.auth
 
     def mount(self, *routes: Route) -> None:
         """Adds routes. All must precede the first request, because the servers cache them."""

@@ -10,7 +10,7 @@ import time
 from typing import Generic
 
 from vard_http.peer import Handshake, InboundConnection, Transport, check
-from vard_http.raft import Raft
+from vard_http.raft import Entry, Raft
 from vard_http.replica.clock import Clock
 from vard_http.replica.cluster.components import Membership
 from vard_http.replica.context import ReplicaContext
@@ -33,7 +33,8 @@ log = Logger("node")
 class Replica(Generic[M]):
     """A running member of the cluster. Use it only from within the event loop.
 
-    Other packages may read `raft`, `transport` and `storage`, but must not modify them.
+    The APIs use its methods and properties. Only `server`, which passes them to components, and
+    the endpoints that report on them may read `raft`, `transport`, `storage` and `machine`.
 
     The `finished` future completes when the replica stops by itself. Its result is None after the
     member's removal. Its exception is StorageFailed if the storage failed, UnknownCommand if this
@@ -103,11 +104,15 @@ class Replica(Generic[M]):
         self.reads = requests.reads
         self.reconfiguration = membership.reconfiguration
         self.presence = membership.presence
+        self.published = membership.presence.published
 
         # These are bound methods rather than wrappers, which saves a call per request.
         self.schedule = scheduler.schedule
         self.propose = self.proposals.propose
         self.propose_as_leader = self.proposals.propose_as_leader
+        self.register_batch_source = self.proposals.register_batch_source
+        self.on_leader_change = self.leadership.add_observer
+        self.transfer_leadership = self.leadership.transfer
         self.read = requests.read
         self.read_barrier = requests.read_barrier
         self.confirm_quorum = requests.confirm_quorum
@@ -142,7 +147,30 @@ class Replica(Generic[M]):
 
     @property
     def term(self) -> int:
-        return self.raft.term
+        return self.raft.state.current_term
+
+    @property
+    def commit_index(self) -> int:
+        return self.raft.state.commit_index
+
+    @property
+    def voters(self) -> tuple[int, ...]:
+        """As of the last entry in the log, which may be ahead of `cluster`."""
+        return self.raft.configuration.voters
+
+    @property
+    def learners(self) -> tuple[int, ...]:
+        """Unlike `cluster`, this includes new voters until they have caught up."""
+        return self.raft.configuration.learners
+
+    def entries_after(self, index: int) -> list[Entry]:
+        """Returns the rest of the log, committed or not. `index` must not be below `applied`."""
+        raft_log = self.raft.state.log
+        return raft_log.slice(index + 1, raft_log.last_index + 1)
+
+    def connected_since(self, member: int) -> float | None:
+        """Returns the monotonic() time at which a peer became reachable, or None if it is not."""
+        return self.transport.active_since(member)
 
     @property
     def is_ready_leader(self) -> bool:
@@ -154,6 +182,11 @@ class Replica(Generic[M]):
         """Returns whether the storage thread has a job, during which only it may change data."""
         return self._writer.busy
 
+    @property
+    def is_storage_busy(self) -> bool:
+        """Like `is_writing`, but false as soon as the job has ended, before its callback runs."""
+        return self.storage.worker.is_busy_in_other_thread
+
     # The peer listener uses this method and `receive`.
 
     def accept_peer(self, handshake: Handshake, connection: InboundConnection) -> None:
@@ -164,7 +197,7 @@ class Replica(Generic[M]):
     # The server uses these methods.
 
     def start(self) -> None:
-        """Starts the member. `presence.published` completes when it is ready to serve clients."""
+        """Starts the member. `published` completes when it is ready to serve clients."""
         self.presence.update_peers()
         self.presence.publish()
         self.schedule()

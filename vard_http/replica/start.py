@@ -28,8 +28,11 @@ from vard_http.replica.slices import SliceScheduler
 from vard_http.statemachine import ChangeContext, ServerMachine, encode_change_context
 from vard_http.statemachine.key_history import HistoryApplier
 from vard_http.statemachine.mvcc.log.apply import V3Applier
+from vard_http.statemachine.mvcc.store import MvccStore
 from vard_http.statemachine.v2 import Store
+from vard_http.statemachine.vard_sessions import ClientCache
 from vard_http.storage import Durable, Identity, Storage, exists, open_storage
+from vard_http.storage.key_history import SqliteKeyHistory
 from vard_http.util.logger import Logger
 
 log = Logger("start")
@@ -55,6 +58,27 @@ class ServerReplica(Replica[ServerMachine]):
             applier for applier in self.machine.appliers if isinstance(applier, V3Applier)
         )
         return applier
+
+    @property
+    def mvcc(self) -> MvccStore:
+        """The v3 store. A snapshot from the leader replaces it, so do not keep it."""
+        return self.v3.store
+
+    @property
+    def key_history(self) -> SqliteKeyHistory:
+        return self.storage.history
+
+    @property
+    def vard_clients(self) -> ClientCache:
+        return self.machine.clients
+
+    def request_history_flush(self) -> bool:
+        """Returns whether all key history is on disk. If not, the next cycle writes it."""
+        return self.storage.request_history_flush()
+
+    def supports(self, kind: str) -> bool:
+        """Returns whether every member can apply commands of this kind."""
+        return self.machine.supports(kind)
 
     @cached_property
     def slices(self) -> SliceScheduler:

@@ -503,7 +503,7 @@ async def _prepare_v2_keys(
     replica: ServerReplica, config: Config, v2_on_v3: "V2OnV3 | None"
 ) -> None:
     """Waits until this member is published and v2's keys can be served. Raises StartError."""
-    await asyncio.shield(replica.presence.published)
+    await asyncio.shield(replica.published)
     await agree_on_v2_data(replica, config.v2_data)
     if v2_on_v3 is not None:
         await v2_on_v3.start()

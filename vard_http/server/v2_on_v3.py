@@ -73,7 +73,7 @@ class V2OnV3:
             v3,
             setting.removeprefix("v3:").encode(),
             can_fail_over=False,
-            requires_auth=lambda: replica.v3.store.auth.enabled,
+            requires_auth=lambda: replica.mvcc.auth.enabled,
         )
         version = replica.settings.claimed_version
         self._keys = GatewayBackend(self._upstream, replica.cluster, version)

@@ -178,7 +178,7 @@ async def move_leader(service: Service, request: Request) -> Response:
         return message_response(404, f"No such member: {given}")
     if not replica.is_leader:
         return message_response(409, "This member is not the leader")
-    if to != replica.me and not await replica.leadership.transfer(to):
+    if to != replica.me and not await replica.transfer_leadership(to):
         return message_response(503, "The leadership transfer timed out")
     leader = format_id(replica.leader)
     log.info("leadership transferred at a client's request", to=leader)

@@ -61,7 +61,7 @@ def sample(service: Service, statistics: ApiStatistics) -> dict[str, object]:
     return {
         "now": replica.clock.time_ns() // _NANOSECONDS_PER_MILLISECOND,
         "started": replica.started // _NANOSECONDS_PER_MILLISECOND,
-        "commit": replica.raft.state.commit_index,
+        "commit": replica.commit_index,
         "received": {method.decode(): n for method, n in service.received.items()},
         "seconds": [sum(bucket) for bucket in zip(*counts, strict=True)],
         "v3": {"received": dict(v3.received), "seconds": v3.seconds.counts},
@@ -103,7 +103,7 @@ def status(service: Service, statistics: ApiStatistics) -> dict[str, object]:
                 "name": member.name,
                 "peerURLs": member.peer_urls,
                 "clientURLs": member.client_urls,
-                "learner": id in replica.raft.configuration.learners,
+                "learner": id in replica.learners,
             }
             for id, member in replica.cluster.members.items()
         ],
@@ -121,7 +121,7 @@ def status(service: Service, statistics: ApiStatistics) -> dict[str, object]:
         },
         "store_v3": _v3_store_status(replica.v3, statistics.v3_quota_bytes),
         "auth": service.authorizer.accounts.enabled_uncounted,
-        "auth_v3": replica.v3.store.auth.enabled,
+        "auth_v3": replica.mvcc.auth.enabled,
         "v2": service.v2,
     }
 

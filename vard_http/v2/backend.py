@@ -148,8 +148,7 @@ class MemberBackend:
             self._replica.propose(AuthoredCommand(by, command), callback)
 
     def raft_position(self) -> tuple[int, int]:
-        state = self._replica.raft.state
-        return state.commit_index, state.current_term
+        return self._replica.commit_index, self._replica.term
 
     @property
     def cluster(self) -> Cluster:
@@ -179,7 +178,7 @@ class MemberBackend:
     async def health_failure(self, *, excluded: Container[AlarmType], serializable: bool) -> str:
         """Implements `Backend.health_failure`. As in etcd, a success counts as a v2 get."""
         replica = self._replica
-        alarms = replica.v3.store.alarms
+        alarms = replica.mvcc.alarms
         is_raised = {
             AlarmType.NOSPACE: replica.quota.alarm or alarms.has(AlarmType.NOSPACE),
             AlarmType.CORRUPT: alarms.has(AlarmType.CORRUPT),

@@ -278,8 +278,8 @@ def _record_logins(replica: ServerReplica, tokens: SimpleTokens | JwtTokens) -> 
 
     def on_login(user: str, token: str) -> None:
         # Logins that are replayed during startup ended with the previous process.
-        if replica.presence.published.done():
-            tokens.add(replica.v3.store.auth, user, token)
+        if replica.published.done():
+            tokens.add(replica.mvcc.auth, user, token)
 
     replica.v3.set_login_listener(on_login)
 

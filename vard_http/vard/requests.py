@@ -40,7 +40,7 @@ class RequestProposer:
         self._replica = replica
         self._accounts = Accounts(replica.store)
         self._pending: set[PendingRequest] = set()
-        replica.leadership.add_observer(self._leader_changed)
+        replica.on_leader_change(self._leader_changed)
 
     def submit(self, client: bytes, request: Request, reply: Reply) -> None:
         """Submits a request.
@@ -79,7 +79,7 @@ class RequestProposer:
 
     def _finish_from_cache(self, pending: PendingRequest) -> None:
         """Responds from the replicated output cache. A request that is missing there was lost."""
-        last = self._replica.machine.clients.last(pending.client)
+        last = self._replica.vard_clients.last(pending.client)
         if last is None or last.number < pending.number:
             self._finish(pending, encode_not_leader(pending.number))
         elif last.number == pending.number:

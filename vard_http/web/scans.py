@@ -44,10 +44,10 @@ def unless_replaced(replica: ServerReplica, slices: Iterator[T]) -> Iterator[T]:
     Raises StatusError once a snapshot from the leader has replaced that store, because further
     slices would read the rows of the new one.
     """
-    store = replica.v3.store
+    store = replica.mvcc
 
     def step() -> T | None:
-        if replica.v3.store is not store:
+        if replica.mvcc is not store:
             raise REPLACED.error()
         return next(slices, None)
 
@@ -63,9 +63,9 @@ async def scan(replica: ServerReplica, slices: Iterator[T]) -> AsyncIterator[T]:
 
 async def flush_history(replica: ServerReplica) -> None:
     """Waits until all recorded key history is on disk, unless the disk is full."""
-    while not (replica.quota.disk_full or replica.storage.request_history_flush()):
+    while not (replica.quota.disk_full or replica.request_history_flush()):
         replica.schedule()
-        if not replica.storage.worker.is_busy_in_other_thread:
+        if not replica.is_storage_busy:
             # The write may have been postponed for lack of disk space.
             await asyncio.sleep(_FLUSH_POLL_SECONDS)
         await await_callback(replica.when_free)
@@ -78,7 +78,7 @@ async def read_when_storage_idle(replica: ServerReplica, read: Callable[[], T]) 
     """
 
     def attempt(callback: Callable[[T | Exception], None]) -> None:
-        if replica.storage.worker.is_busy_in_other_thread:
+        if replica.is_storage_busy:
             replica.when_free(lambda _: attempt(callback))
             return
         try:

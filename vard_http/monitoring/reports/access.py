@@ -37,7 +37,7 @@ def _unauthorized() -> Rejected:
 
 async def scope_of(service: Service, request: Request) -> Scope:
     """Returns whose requests the caller may see. Raises Rejected, or StoreError when overloaded."""
-    auth = service.replica.v3.store.auth
+    auth = service.replica.mvcc.auth
     scope: Scope = {
         "v2": await _v2_visibility(service, request),
         "v3": await _v3_visibility(service, request, auth),
@@ -87,7 +87,7 @@ async def readable_ranges(
     """
     # No key is empty, so a zero byte is the smallest one.
     whole = (prefix or b"\0", end_of(prefix))
-    auth = service.replica.v3.store.auth
+    auth = service.replica.mvcc.auth
     name = await v3_caller(service, request, auth, for_keys=True) if auth.enabled else ""
     ranges = _readable_within(service, name, whole)
     yield ranges, ranges != [whole]
@@ -97,7 +97,7 @@ async def readable_ranges(
 
 def _readable_within(service: Service, name: str, whole: KeyRange) -> list[KeyRange]:
     """Returns the parts of `whole` that a user may read now. Raises Rejected."""
-    auth = service.replica.v3.store.auth
+    auth = service.replica.mvcc.auth
     if not auth.enabled:
         return [whole]
     if name not in auth.users:

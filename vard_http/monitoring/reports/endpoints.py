@@ -140,7 +140,7 @@ class Insight:
         await self._catch_up()
         readable = readable_ranges(self._service, request, query.prefix)
         async with readable as (ranges, partial), self._scanning:
-            search = Search(self._replica.v3.store.revisions, query)
+            search = Search(self._replica.mvcc.revisions, query)
             deadline = monotonic() + SEARCH_PAGE_SECONDS
             async for _ in scan(self._replica, search.run(ranges)):
                 if monotonic() >= deadline:
@@ -157,7 +157,7 @@ class Insight:
 
     async def _objects_of(self, keys: list[bytes]) -> dict[bytes, StoredObject | None]:
         objects: dict[bytes, StoredObject | None] = {}
-        slices = describe_keys(self._replica.v3.store.revisions, dict.fromkeys(keys), objects)
+        slices = describe_keys(self._replica.mvcc.revisions, dict.fromkeys(keys), objects)
         async for _ in scan(self._replica, slices):
             pass
         return objects

@@ -151,7 +151,7 @@ class ApiStatistics:
 
     def _store_metrics(self) -> Iterator[Metric]:
         replica = self._service.replica
-        sizes = {("v2",): replica.store.size, ("v3",): replica.v3.store.size}
+        sizes = {("v2",): replica.store.size, ("v3",): replica.mvcc.size}
         quotas = {("v2",): replica.quota.limit, ("v3",): self.v3_quota_bytes}
         watchers = {("v2",): self._service.store.watchers, ("v3",): len(replica.v3.hub)}
         yield family("vard_data_bytes", sizes, "api")

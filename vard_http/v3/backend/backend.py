@@ -87,7 +87,7 @@ class V3Backend:
 
     def is_learner(self) -> bool:
         """Returns whether this member is a learner, which has no vote until it is promoted."""
-        me = self._replica.machine.cluster.members.get(self._replica.me)
+        me = self._replica.cluster.members.get(self._replica.me)
         return me is not None and me.learner
 
     # Reads.
@@ -112,7 +112,7 @@ class V3Backend:
         replica = self._replica
         header.cluster_id = replica.cluster_id
         header.member_id = replica.me
-        header.raft_term = replica.raft.state.current_term
+        header.raft_term = replica.term
 
     def fill_header(self, response: Any) -> None:
         """Completes the header of a response from the store, if it has a header."""

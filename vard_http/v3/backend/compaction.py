@@ -15,7 +15,7 @@ from collections.abc import Callable
 from typing import Final
 
 from vard_http.replica import ServerReplica
-from vard_http.replica.maintenance.free_space import run_paced
+from vard_http.replica.maintenance.free_space import start_cleanup
 from vard_http.statemachine.mvcc.log.apply import V3Applier
 from vard_http.storage import StorageError
 from vard_http.util.logger import Logger
@@ -67,9 +67,7 @@ class Compactor:
             self._loop.call_soon(self._work)
             return
         self._notify()
-        if replica.storage.has_cleanup:
-            run_paced(replica, replica.storage.clean_up, self._on_cleaned_up)
-        else:
+        if not start_cleanup(replica, self._on_cleaned_up):
             self._scheduled = False
 
     def _on_cleaned_up(self, outcome: object) -> None:

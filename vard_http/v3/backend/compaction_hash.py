@@ -35,13 +35,13 @@ class CompactionHasher:
         self._replica = replica
         self._on_done = on_done
         self._is_enabled = replica.settings.claim.hashes_compacted_revision
-        self._store = replica.v3.store
+        self._store = replica.mvcc
         self._compacted = self._store.revisions.compacted
         self._task: asyncio.Task[KeysHash | None] | None = None
 
     def notice_compaction(self) -> None:
         """Starts to hash a new compaction. It must be called before any of its rows is deleted."""
-        store = self._replica.v3.store
+        store = self._replica.mvcc
         previous = self._compacted
         if store is self._store and store.revisions.compacted == previous:
             return

@@ -69,7 +69,7 @@ class Proposer:
         self, replica: ServerReplica, max_request_bytes: int, memory: MemoryBudget
     ) -> None:
         self._replica = replica
-        self._supports = replica.machine.supports
+        self._supports = replica.supports
         self._max_request_bytes = max_request_bytes
         self._memory = memory
         self._batches: deque[_PendingBatch] = deque()
@@ -77,7 +77,7 @@ class Proposer:
         self._checked_cluster: Cluster | None = None
         self._batches_supported = False
         """Caches whether all members of `_checked_cluster` can apply batches."""
-        replica.proposals.register_batch_source(self._take_batches)
+        replica.register_batch_source(self._take_batches)
 
     def propose(self, request: Message, peer: str, done: ResponseCallback, user: str = "") -> None:
         """Proposes `request`, and calls `done` with its response or an error.
@@ -118,10 +118,10 @@ class Proposer:
             self._memory.reserve(batch.reservation, batch.size, None, server_bytes=batch.size)
 
     def _supports_batches(self) -> bool:
-        machine = self._replica.machine
+        cluster = self._replica.cluster
         # A Cluster is immutable, so the same object means the same members.
-        if machine.cluster is not self._checked_cluster:
-            self._checked_cluster = machine.cluster
+        if cluster is not self._checked_cluster:
+            self._checked_cluster = cluster
             self._batches_supported = self._supports(batches.KIND_BATCH)
         return self._batches_supported
 
@@ -210,7 +210,7 @@ class Proposer:
                 commands.check_command(body)
             except ValueError:
                 raise errors.TOO_MANY_OPERATIONS.error() from None
-        store = self._replica.v3.store
+        store = self._replica.mvcc
         if isinstance(request, pb.TxnRequest) and any(old_limits.value_ranges(request)):
             # Members before 0.6 cannot enforce this limit when they apply the Txn.
             old_limits.check_values(store.revisions, request)

@@ -21,7 +21,7 @@ from typing import Final, NamedTuple
 
 from vard_http.pb.messages import AlarmAction, AlarmRequest, AlarmType
 from vard_http.pb.protobuf import Message, encode
-from vard_http.replica import ReplicaError, ServerReplica
+from vard_http.replica import ReplicaError, ServerReplica, await_callback
 from vard_http.replica.callbacks import run_callback
 from vard_http.statemachine.mvcc import errors
 from vard_http.statemachine.mvcc.errors import StatusError
@@ -75,7 +75,7 @@ class SpaceQuota:
         self._admitted: Message | None = None
         """`has_space` accepts this request while its callback runs, although others wait."""
         self._alarm_in_flight = False
-        self._last_size = replica.v3.store.size
+        self._last_size = replica.mvcc.size
         self._has_grown = False
         """True from when the store grows beyond the quota until that has been checked."""
         self._growth_check: asyncio.Task[None] | None = None
@@ -128,7 +128,7 @@ class SpaceQuota:
     def _check_account(self, request: Message) -> None:
         """As in etcd, the quota stops no change of users and roles. But they must be storable."""
         size = len(encode(request))
-        if account_bytes(self._replica.v3.store.auth, request) + size > MAX_ACCOUNT_BYTES:
+        if account_bytes(self._replica.mvcc.auth, request) + size > MAX_ACCOUNT_BYTES:
             raise _ACCOUNT_TOO_LARGE.error()
         if self._replica.quota.rejects_for_disk(size):
             raise errors.NO_SPACE.error()
@@ -144,11 +144,11 @@ class SpaceQuota:
         return added_bytes(request) + len(copied_keys(request)) * self._max_value_bytes
 
     def _current_growth(self, request: Message) -> int:
-        return added_bytes(request) + copied_bytes(self._replica.v3.store.revisions, request)
+        return added_bytes(request) + copied_bytes(self._replica.mvcc.revisions, request)
 
     def _fits_in_flight(self, size: int) -> bool:
         replica = self._replica
-        remaining = min(self._quota_bytes - replica.v3.store.size, replica.quota.disk_room_bytes)
+        remaining = min(self._quota_bytes - replica.mvcc.size, replica.quota.disk_room_bytes)
         return (self._in_flight_bytes + size) * IN_FLIGHT_DIVISOR <= remaining
 
     def _decide_waiting(self, confirmed: int = 0, error: ReplicaError | None = None) -> None:
@@ -185,7 +185,7 @@ class SpaceQuota:
     def _check_alone(self, request: Message) -> StatusError | None:
         """Decides by the up-to-date size, while this member has no write in flight."""
         size = self._current_growth(request)
-        if self._replica.v3.store.size + size <= self._quota_bytes:
+        if self._replica.mvcc.size + size <= self._quota_bytes:
             return None
         # A write that can never fit must not keep the alarm raised forever.
         self._rejected_bytes = min(size, self._quota_bytes // 2)
@@ -197,7 +197,7 @@ class SpaceQuota:
 
         This catches writes that entered the log through other members.
         """
-        size = self._replica.v3.store.size
+        size = self._replica.mvcc.size
         self._has_grown = size > self._quota_bytes and (self._has_grown or size > self._last_size)
         self._last_size = size
         if self._has_grown and self._growth_check is None:
@@ -209,7 +209,7 @@ class SpaceQuota:
         if error is not None:
             return  # The next `check_growth` tries again.
         self._has_grown = False
-        if self._replica.v3.store.size > self._quota_bytes:
+        if self._replica.mvcc.size > self._quota_bytes:
             self._raise_alarm()
 
     async def _update_size(self) -> ReplicaError | None:
@@ -223,11 +223,11 @@ class SpaceQuota:
         # The next write may begin before a task resumes, so a slice runs in the callback itself.
         def subtract_slice(done: Callable[[None], None], _: None) -> None:
             if not replica.is_writing:
-                replica.v3.store.revisions.release_compacted(SWEEP_SLICE_ROWS)
+                replica.mvcc.revisions.release_compacted(SWEEP_SLICE_ROWS)
             done(None)
 
         # The compactor would subtract these rows too, but it may be busy deleting others.
-        while replica.v3.store.revisions.size_includes_compacted:
+        while replica.mvcc.revisions.size_includes_compacted:
             await await_callback(lambda done: replica.when_free(partial(subtract_slice, done)))
         return None
 
@@ -237,7 +237,7 @@ class SpaceQuota:
         The leader also disarms alarms that name no member, as after a removal or a restore.
         """
         replica = self._replica
-        store = replica.v3.store
+        store = replica.mvcc
         if not (store.alarms.raised and replica.settings.auto_disarm_nospace):
             return
         if store.size > self._quota_bytes * DISARM_BELOW_FRACTION:

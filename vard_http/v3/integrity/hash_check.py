@@ -152,17 +152,17 @@ class HashCheck:
         """Returns the connected peers, each with the time at which it connected."""
         replica = self._replica
         others = (member for member in replica.cluster.members if member != replica.me)
-        since = {member: replica.transport.active_since(member) for member in others}
+        since = {member: replica.connected_since(member) for member in others}
         return {member: time for member, time in since.items() if time is not None}
 
     def _state(self) -> _State:
-        store = self._replica.v3.store
+        store = self._replica.mvcc
         alarmed = store.alarms.members(AlarmType.CORRUPT)
         return _State(self._replica.term, self._connected(), store.revisions.compacted, alarmed)
 
     def is_due(self) -> bool:
         """Returns whether to check now. Disarming an alarm counts as a member's start."""
-        if not self._replica.is_ready_leader or not self._replica.v3.store.applied:
+        if not self._replica.is_ready_leader or not self._replica.mvcc.applied:
             return False
         triggers = self._triggers
         idle_seconds = self._replica.clock.monotonic() - self._last_ended_at
@@ -207,7 +207,7 @@ class HashCheck:
         """Runs both rounds of queries, and records the fingerprints in `check`."""
         replica = self._replica
         positions = await self._query_all(
-            check, [replica.me, *self._connected()], replica.v3.store.applied
+            check, [replica.me, *self._connected()], replica.mvcc.applied
         )
         if len(positions) <= 1:
             return
@@ -250,7 +250,7 @@ class HashCheck:
             own_seconds = replica.clock.monotonic() - began
             timeout = 2 * CATCH_UP_TIMEOUT_SECONDS + SLOWER_FACTOR * own_seconds
             if revision:
-                timeout += replica.v3.store.size / SLOWEST_BYTES_PER_SECOND
+                timeout += replica.mvcc.size / SLOWEST_BYTES_PER_SECOND
             async with asyncio.timeout(timeout):
                 await asyncio.gather(*tasks.values())
         except TimeoutError:
@@ -269,7 +269,7 @@ class HashCheck:
             member: value for member, value in check.fingerprints.items() if member in members
         }
         check.fingerprints = fingerprints
-        corrupt = find_corrupt_members(fingerprints, self._replica.raft.configuration.voters)
+        corrupt = find_corrupt_members(fingerprints, self._replica.voters)
         if corrupt is not None and UNKNOWN_MEMBER not in corrupt:
             check.equal = len(fingerprints) - len(corrupt)
         if corrupt == []:
@@ -283,7 +283,7 @@ class HashCheck:
         log.error(
             "hash check found different data", revision=check.revision, fingerprints=str(by_name)
         )
-        alarmed = self._replica.v3.store.alarms.members(AlarmType.CORRUPT)
+        alarmed = self._replica.mvcc.alarms.members(AlarmType.CORRUPT)
         # The alarms are proposed concurrently, so that all of them fall in the term of the check.
         raised = await asyncio.gather(*map(self._raise_alarm, set(corrupt or ()) - alarmed))
         check.incomplete |= not all(raised)

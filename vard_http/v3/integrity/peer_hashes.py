@@ -118,7 +118,7 @@ class PeerHashes:
         if (query.cluster, query.member) != (replica.cluster_id, replica.me):
             raise NoReply("a different member is listening at this URL")
         deadline = replica.clock.monotonic() + CATCH_UP_TIMEOUT_SECONDS
-        while replica.v3.store.applied < query.applied:
+        while replica.mvcc.applied < query.applied:
             if replica.clock.monotonic() > deadline:
                 raise NoReply("the member is lagging")
             await asyncio.sleep(POLL_INTERVAL_SECONDS)
@@ -136,13 +136,13 @@ class PeerHashes:
                 raise NoReply(error.text) from None
 
     def _position(self) -> HashReply:
-        store = self._replica.v3.store
+        store = self._replica.mvcc
         return HashReply(store.applied, store.revisions.revision, store.revisions.compacted)
 
     async def _hash(self, query: HashQuery) -> int:
         """Returns the hash. Raises StatusError if the store is replaced or compaction aborts it."""
         clock = self._replica.clock
-        revisions = self._replica.v3.store.revisions
+        revisions = self._replica.mvcc.revisions
         reader = revisions.readers.open(query.compacted)
         # Version 0.7 ignores the row of a bump, and its snapshots do not pass it on.
         pairs = stored_pairs(revisions, query.revision, query.compacted, with_bump=False)

@@ -48,7 +48,7 @@ class LeaseCheckpointer:
         """The entries of all earlier terms must have been applied."""
         self._replica = replica
         self._term = replica.term
-        self._leases = replica.v3.store.leases
+        self._leases = replica.mvcc.leases
         self._deadlines = deadlines
         self._unapplied = unapplied
         self._next_write = 0

@@ -94,7 +94,7 @@ class LeaseForwarder:
         """The next batch is sent early if this attempt succeeds."""
         self._closed = False
         self._loop = asyncio.get_running_loop()
-        replica.leadership.add_observer(self._leader_changed)
+        replica.on_leader_change(self._leader_changed)
 
     def submit(self, query: LeaseQuery, done: ResultCallback) -> None:
         """Calls `done` with the seconds (0 or less for a missing lease) or with an error."""

@@ -105,7 +105,7 @@ class Lessor:
     def leases(self) -> Iterable[Lease]:
         """Returns all leases that this member knows. The leader sorts them by expiry."""
         term = self._current_term()
-        leases = self._replica.v3.store.leases
+        leases = self._replica.mvcc.leases
         return leases if term is None else term.deadlines.in_order(leases)
 
     # Queries.
@@ -127,7 +127,7 @@ class Lessor:
         self._confirm(term, confirmed)
 
     def _resolve_one(self, term: _Term, query: LeaseQuery) -> int:
-        store = self._replica.v3.store
+        store = self._replica.mvcc
         lease = store.leases.get(query.lease)
         if lease is None:
             if term.unapplied.grants(query.lease):
@@ -137,7 +137,7 @@ class Lessor:
         if query.renew:
             if not self._may_renew(query):
                 # A committed entry that is not applied yet may grant the permission.
-                is_lagging = self._replica.applied < self._replica.raft.commit_index
+                is_lagging = self._replica.applied < self._replica.commit_index
                 return UNDECIDED if is_lagging else DENIED
             # This happens even if the result is UNDECIDED, because the revocation may be rejected.
             term.deadlines.renew(lease, now)
@@ -152,7 +152,7 @@ class Lessor:
 
     def _may_renew(self, query: LeaseQuery) -> bool:
         """Checks permissions on the leader, because a follower may not know the latest keys."""
-        store = self._replica.v3.store
+        store = self._replica.mvcc
         if query.user is None or not store.auth.enabled:
             return True
         user = query.user.decode("utf-8", "surrogateescape")
@@ -175,7 +175,7 @@ class Lessor:
             self._schedule_check()
             return
         compact_to = self._compaction_due()
-        if compact_to or len(self._replica.v3.store.leases):
+        if compact_to or len(self._replica.mvcc.leases):
             began = term.clock.read(self._monotonic_ns())
             self._timer = self._loop.call_later(
                 LEASE_CHECK_INTERVAL_SECONDS, self._keep_clock_running, term
@@ -206,7 +206,7 @@ class Lessor:
         """Returns the revision to compact to, or 0 if no compaction is due."""
         if self._retention is None:
             return 0
-        revisions = self._replica.v3.store.revisions
+        revisions = self._replica.mvcc.revisions
         due = self._retention.due(self._replica.clock.monotonic(), revisions.revision)
         return due if due > max(0, revisions.compacted) else 0
 
@@ -220,8 +220,8 @@ class Lessor:
         if self._replica.is_ready_leader:
             # Keepalives that arrived after this round began are still waiting for their own round.
             cutoff = min(began, term.clock.advance(self._monotonic_ns()))
-            leases = self._replica.v3.store.leases
-            if not self._replica.v3.store.alarms.has(pb.AlarmType.CORRUPT):
+            leases = self._replica.mvcc.leases
+            if not self._replica.mvcc.alarms.has(pb.AlarmType.CORRUPT):
                 for lease_id in term.deadlines.due(cutoff):
                     self._expire(term, leases.find(lease_id), cutoff)
             if self._writes_checkpoints:
@@ -239,11 +239,11 @@ class Lessor:
         The cluster's own commands bypass alarms when they are applied, so this is the only check.
         """
         corrupt = pb.AlarmType.CORRUPT
-        return not (self._replica.v3.store.alarms.has(corrupt) or term.unapplied.raises(corrupt))
+        return not (self._replica.mvcc.alarms.has(corrupt) or term.unapplied.raises(corrupt))
 
     def _expire(self, term: _Term, lease: Lease, cutoff: int) -> None:
         """Proposes to revoke a lease. If that fails, a later check finds the lease again."""
-        store = self._replica.v3.store
+        store = self._replica.mvcc
 
         def still_expired() -> bool:
             # A client may have revoked the lease and granted the same id again. That lease stays.
@@ -286,7 +286,7 @@ class Lessor:
         replica = self._replica
         term = self._term
         if term is not None and not (replica.is_leader and replica.term == term.number):
-            replica.v3.store.leases.clear_listeners()
+            replica.mvcc.leases.clear_listeners()
             self._term = None
         if self._term is None and replica.is_ready_leader:
             self._term = self._begin_term()
@@ -294,7 +294,7 @@ class Lessor:
 
     def _begin_term(self) -> _Term:
         replica = self._replica
-        leases = replica.v3.store.leases
+        leases = replica.mvcc.leases
         max_step_ns = int(MAX_CLOCK_STEP_SECONDS * _NANOSECONDS_PER_SECOND)
         clock = LeaseClock(self._monotonic_ns(), max_step_ns)
         # As in etcd, clients get one extra election timeout to find the new leader.

@@ -54,18 +54,15 @@ class UnappliedLeaseChanges:
     def _update(self) -> None:
         """Forgets the entries that have been applied, and reads those that have been appended."""
         applied = self._replica.applied
-        log = self._replica.raft.state.log
         while self._in_order and self._in_order[0][0] <= applied:
             index, applied_change = self._in_order.popleft()
             if self._last_index.get(applied_change) == index:  # No later entry repeats the change.
                 del self._last_index[applied_change]
-        if self._scanned == log.last_index:
-            return
-        for entry in log.slice(max(self._scanned, applied) + 1, log.last_index + 1):
+        for entry in self._replica.entries_after(max(self._scanned, applied)):
             for change in _changes_in(entry):
                 self._in_order.append((entry.index, change))
                 self._last_index[change] = entry.index
-        self._scanned = log.last_index
+            self._scanned = entry.index
 
 
 def _changes_in(entry: Entry) -> list[_Change]:

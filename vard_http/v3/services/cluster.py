@@ -10,7 +10,6 @@ from vard_http.config.urls import parse_peer_urls
 from vard_http.pb import administration as pb
 from vard_http.pb.messages import Member, MemberListRequest, MemberListResponse, ResponseHeader
 from vard_http.replica import MembershipError, ServerReplica, await_callback
-from vard_http.statemachine import UnsupportedByCluster
 from vard_http.statemachine.mvcc import errors
 from vard_http.statemachine.mvcc.errors import (
     FAILED_PRECONDITION,
@@ -67,12 +66,9 @@ class ClusterService(RpcService):
     )
     async def add(self, call: Call, request: pb.MemberAddRequest) -> pb.MemberAddResponse:
         urls = _parse_peer_urls(request.peerURLs)
-        if request.isLearner:
-            try:
-                # Support for learners came in the same version as this kind of command.
-                self._replica.machine.require_supported(KIND_ACCESS)
-            except UnsupportedByCluster:
-                raise not_capable(self._replica) from None
+        # Support for learners came in the same version as this kind of command.
+        if request.isLearner and not self._replica.supports(KIND_ACCESS):
+            raise not_capable(self._replica)
         change = self._replica.reconfiguration.add(urls, learner=request.isLearner)
         added = await _await_change(change)
         member = Member(ID=added.id, peerURLs=urls, isLearner=added.learner)

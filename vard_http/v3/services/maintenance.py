@@ -114,7 +114,7 @@ class MaintenanceService(RpcService):
             version=self._claim.version,
             dbSize=self._member.store.allocated_size,
             leader=replica.leader,
-            raftIndex=replica.raft.commit_index,
+            raftIndex=replica.commit_index,
             raftTerm=replica.term,
             raftAppliedIndex=replica.applied,
             errors=problems,
@@ -143,9 +143,9 @@ class MaintenanceService(RpcService):
         target = request.targetID
         if not replica.is_leader:
             raise errors.NOT_LEADER.error()
-        if target not in replica.raft.configuration.voters:
+        if target not in replica.voters:
             raise _BAD_TRANSFEREE.error()
-        if target != replica.me and not await replica.leadership.transfer(target):
+        if target != replica.me and not await replica.transfer_leadership(target):
             raise errors.TIMED_OUT.error()
         return pb.Headed()
 
@@ -232,7 +232,6 @@ class MaintenanceService(RpcService):
         """Sends the file in blobs, then its digest. Raises TimeoutError if the client stalls."""
         version = self._claim.storage_version
         digest = hashlib.sha256()
-        stall_seconds = SNAPSHOT_STALL_FRACTION * self._replica.settings.download_timeout
         sent = 0
         buffer = bytearray()
         async for part in scan(self._replica, database.file()):
@@ -247,5 +246,6 @@ class MaintenanceService(RpcService):
                 response = pb.SnapshotResponse(
                     remaining_bytes=remaining, blob=blob, version=version
                 )
+                stall_seconds = SNAPSHOT_STALL_FRACTION * self._replica.settings.download_timeout
                 await stream.send(response, stall_seconds)
         stream.call.send(pb.SnapshotResponse(blob=digest.digest(), version=version))

@@ -12,8 +12,9 @@ from vard_http.pb.protobuf import DecodeError
 from vard_http.statemachine.mvcc import validation
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.statemachine.mvcc.keys.key_history import author_of
+from vard_http.statemachine.mvcc.log import commands
 from vard_http.statemachine.mvcc.log.batches import decode_batch
-from vard_http.statemachine.mvcc.log.commands import Outcome, check_alarms_and_auth
+from vard_http.statemachine.mvcc.log.commands import Outcome
 from vard_http.statemachine.mvcc.slice_budget import Sliced
 from vard_http.statemachine.mvcc.store import MvccStore
 
@@ -49,10 +50,11 @@ def apply_sliced_txn(store: MvccStore, body: bytes) -> Sliced[Outcome]:
     store.revisions.at = batch.at
     store.revisions.by = author_of(write.user, write.client)
     try:
-        if write.client and (store.auth.enabled or store.alarms.raised):
-            for part in parts_of(request):
-                check_alarms_and_auth(store, user, part)
-                yield
+        if write.client:
+            for number, part in enumerate(parts_of(request)):
+                if number:
+                    yield
+                commands.check_alarms_and_auth(store, user, part)
         return (yield from store.txn_in_slices(request, validation.count_operations(request)))
     except StatusError as error:
         return error.with_traceback(None)

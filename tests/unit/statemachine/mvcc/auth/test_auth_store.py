@@ -16,7 +16,6 @@ from vard_http.pb.messages import (
     LeaseLeasesRequest,
     LeaseRevokeRequest,
     LeaseTimeToLiveRequest,
-    MemberListRequest,
     PutRequest,
     RangeRequest,
     RequestOp,
@@ -24,7 +23,7 @@ from vard_http.pb.messages import (
     WatchCreateRequest,
 )
 from vard_http.pb.protobuf import Message
-from vard_http.statemachine.mvcc.auth.permissions import RangeSet
+from vard_http.statemachine.mvcc.auth.permissions import AnyUser, RangeSet, RootUser
 from vard_http.statemachine.mvcc.errors import DENIED, USER_EMPTY, USER_NOT_FOUND, StatusError
 from vard_http.statemachine.mvcc.log.apply import V3Applier
 from vard_http.statemachine.mvcc.log.commands import (
@@ -100,7 +99,8 @@ def puts(request: PutRequest) -> TxnRequest:
         (LeaseTimeToLiveRequest(ID=2), True),
         (LeaseTimeToLiveRequest(ID=2, keys=True), False),
         (LeaseLeasesRequest(), False),
-        (MemberListRequest(), True),
+        (AnyUser(), True),
+        (RootUser(), False),
         (CompactionRequest(revision=1), False),
         (pb.MemberRemoveRequest(), False),
         (pb.HashKVRequest(), False),
