@@ -12,7 +12,7 @@ import os
 import socket
 import ssl
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Coroutine, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final, TypeAlias, TypeVar
 from urllib.parse import SplitResult, urlsplit
@@ -21,6 +21,7 @@ FALLBACK_DELAY_SECONDS: Final = 0.3
 """The next address is tried after this long, or as soon as an attempt has failed."""
 
 _AddressInfo: TypeAlias = tuple[socket.AddressFamily, socket.SocketKind, int, str, Any]
+_Result = TypeVar("_Result")
 _Protocol = TypeVar("_Protocol", bound=asyncio.Protocol)
 
 
@@ -30,14 +31,18 @@ async def create_connection(
     port: int,
     tls: ssl.SSLContext | None,
     tcp_timeout: float | None = None,
+    options: Iterable[tuple[int, int, int]] = (),
 ) -> tuple[asyncio.Transport, _Protocol]:
     """Does what the event loop's method of this name does, on a socket from `connect`.
 
-    `tcp_timeout` limits the time between name resolution and the TLS handshake.
+    `tcp_timeout` limits the time between name resolution and the TLS handshake. Each of `options`
+    holds the arguments for a call of `setsockopt`.
     """
     addresses = await _resolve(host, port)
     async with asyncio.timeout(tcp_timeout):
         connection = await _connect_to_any(addresses)
+    for option in options:
+        connection.setsockopt(*option)
     return await asyncio.get_running_loop().create_connection(
         make_protocol,
         sock=connection,
@@ -59,25 +64,33 @@ def split_url(url: str) -> SplitResult:
     return parts
 
 
+def port_of(url: SplitResult) -> int:
+    """Returns the port of a URL, or the default for its scheme."""
+    if url.port is not None:
+        return url.port
+    return 443 if url.scheme == "https" else 80
+
+
 async def connect(host: str, port: int) -> socket.socket:
     """Returns a connected, non-blocking socket. Raises the OSError of the first address."""
     return await _connect_to_any(await _resolve(host, port))
 
 
+def run_blocking(coroutine: Coroutine[Any, Any, _Result]) -> _Result:
+    """Runs a coroutine in a thread of its own, because the caller's may have an event loop."""
+    with ThreadPoolExecutor(1) as thread:
+        return thread.submit(asyncio.run, coroutine).result()
+
+
 def connect_blocking(host: str, port: int, timeout: float) -> socket.socket:
     """Returns a socket from `connect`, with `timeout` for connecting and for each later operation.
 
-    It uses a thread of its own, because the caller's may be running an event loop.
+    Only programs written for release 0.7 call it.
     """
-
-    def run() -> socket.socket:
-        return asyncio.run(asyncio.wait_for(connect(host, port), timeout))
-
-    with ThreadPoolExecutor(1) as thread:
-        try:
-            connection = thread.submit(run).result()
-        except TimeoutError:
-            raise TimeoutError("timed out") from None
+    try:
+        connection = run_blocking(asyncio.wait_for(connect(host, port), timeout))
+    except TimeoutError:
+        raise TimeoutError("timed out") from None
     connection.settimeout(timeout)
     return connection
 

@@ -47,13 +47,13 @@ async def test_a_connection_that_the_peer_has_closed_is_replaced():
 INVALID = {
     "nothing": b"",
     "not HTTP": b"SSH-2.0\r\n\r\n",
-    "no length": b"HTTP/1.1 200 OK\r\n\r\nok",
+    "a negative length": b"HTTP/1.1 200 OK\r\nContent-Length: -1\r\n\r\nok",
     "a truncated body": WITH_LENGTH[:-1],
     "a large body": b"HTTP/1.1 200 OK\r\nContent-Length: 21\r\n\r\n" + bytes(21),
     "many chunks": CHUNKED_HEAD + b"1\r\nx\r\n" * 21 + b"0\r\n\r\n",
     "a negative chunk": CHUNKED_HEAD + b"-1\r\n\r\n",
     "a long chunk": CHUNKED_HEAD + b"1\r\nxyz\r\n0\r\n\r\n",
-    "an endless head": b"HTTP/1.1 200 OK\r\n" + bytes(100_000),
+    "an endless head": b"HTTP/1.1 200 OK\r\n" + bytes(2_000_000),
 }
 
 

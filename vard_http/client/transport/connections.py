@@ -1,23 +1,13 @@
-"""A small HTTP/1.1 client on asyncio, with a connection pool and streamed bodies.
-
-It exists because the standard library has no HTTP client for asyncio, and importing aiohttp takes
-longer than most runs of `vardctl` do.
-"""
+"""Performs the steps of the client's operations (see exchange.py) with the HTTP client."""
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import errno
-import math
-import os
-import socket
 import ssl
 from collections.abc import Callable
 from dataclasses import dataclass
 from http import HTTPStatus
-from typing import Any, TypeVar
-from urllib.parse import urlsplit
+from typing import TypeVar
 
 from vard_http.client.compat import renamed_keywords
 from vard_http.client.model import Response
@@ -30,99 +20,28 @@ from vard_http.client.transport.exchange import (
     Outcome,
     Step,
 )
-from vard_http.dial.dialing import create_connection
-from vard_http.dial.sockets import KEEPALIVE
+from vard_http.dial import http
+from vard_http.dial.errors import describe_error
+from vard_http.dial.http.connection import Connection
 from vard_http.dial.tls import SYSTEM_TLS
 
 T = TypeVar("T")
 
-_READ_BYTES = 1 << 16
-_MAX_HEADER_BYTES = 1 << 18
-_STATUSES_WITHOUT_BODY = (HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED)
-_TRUNCATED_RESPONSE = "the connection ended within the response"
-_CONNECTION_ERRORS = (OSError, EOFError, ValueError, asyncio.LimitOverrunError)
-
-
-class _Connection(asyncio.StreamReader):
-    """A stream reader that notices data arriving while it is in the pool."""
-
-    endpoint: str
-    writer: asyncio.StreamWriter
-    reused = False
-    """Is true once a complete response has been read from the connection."""
-    received = False
-    """Is true if data or EOF has arrived since that response."""
-
-    def feed_data(self, data: Any) -> None:
-        self.received = True
-        super().feed_data(data)
-
-    def feed_eof(self) -> None:
-        self.received = True
-        super().feed_eof()
-
-    def is_idle(self) -> bool:
-        """Returns whether it can take a request. Anything sent unrequested means it is closing."""
-        return not (self.received or self.at_eof() or self.writer.is_closing())
-
-    def abort(self) -> None:
-        """Closes the connection and discards unsent data."""
-        self.writer.transport.abort()
-
 
 class IncomingResponse:
-    """An IncomingResponse has its status and headers, and reads its body on demand."""
+    """Collects a response's body over several steps."""
 
-    def __init__(
-        self, connections: Connections, connection: _Connection, method: str, head: bytes
-    ) -> None:
-        """Parses the status line and headers in `head`. Raises ValueError if it is not HTTP."""
-        status_line, *header_lines = head.decode("latin-1").rstrip("\r\n").split("\r\n")
-        version, status, *_ = status_line.split(" ", 2)
-        self.status = int(status)
-        fields = (line.partition(":") for line in header_lines)
-        self.headers = {name.lower(): value.strip() for name, _, value in fields}
+    def __init__(self, response: http.Response) -> None:
+        self.status = response.status
+        self.headers = response.headers
+        self._response = response
         self._pieces: list[bytes] = []
-        self._connections = connections
-        self._connection = connection
-
-        has_body = method != "HEAD" and self.status not in _STATUSES_WITHOUT_BODY
-        length = float(self.headers.get("content-length", math.inf))
-        self._chunked = has_body and "chunked" in self.headers.get("transfer-encoding", "").lower()
-        self._in_trailers = False
-        self._remaining = length if has_body and not self._chunked else 0
-        """The unread bytes of the body or current chunk; infinite if the body ends at EOF."""
-        closes = "close" in self.headers.get("connection", "").lower() or version != "HTTP/1.1"
-        self._reusable = not closes and self._remaining != math.inf
 
     def response(self) -> Response:
         """Returns a Response whose body is what has been read since the last call."""
         body = b"".join(self._pieces)
         self._pieces = []
         return Response(self.status, self.headers, body)
-
-    async def _read(self) -> bytes:
-        """Returns the next piece of the body, or b"" at its end.
-
-        Reading can continue after a cancellation. Raises OSError, EOFError and ValueError.
-        """
-        # Between two chunks: read lines up to the next chunk size, or to the end of the trailers.
-        while self._chunked and not self._remaining:
-            line = (await self._connection.readuntil(b"\r\n")).strip()
-            if line and not self._in_trailers:
-                self._remaining = int(line.partition(b";")[0], 16)  # extensions follow the ";"
-                self._in_trailers = not self._remaining  # the last chunk has the size 0
-            elif self._in_trailers and not line:
-                self._chunked = False
-        piece = b""
-        if self._remaining:
-            piece = await self._connection.read(int(min(self._remaining, _READ_BYTES)))
-        self._remaining -= len(piece)
-        if not piece:
-            if 0 < self._remaining < math.inf:
-                raise EOFError(_TRUNCATED_RESPONSE)
-            self._connections.release(self._connection, reusable=self._reusable)
-        return piece
 
     async def read_for(self, seconds: float, *, some: bool = False) -> Response | Failure | None:
         """Reads the rest of the body and returns the response, or None after `seconds`.
@@ -131,15 +50,15 @@ class IncomingResponse:
         """
         try:
             async with asyncio.timeout(seconds):
-                while piece := await self._read():
+                while piece := await self._response.read_some():
                     self._pieces.append(piece)
                     if some:
                         return None
         except TimeoutError:
             return None
-        except _CONNECTION_ERRORS as error:
+        except OSError as error:
             self.close()
-            return Failure(_describe_error(error), sent=True)
+            return Failure(describe_error(error), sent=True)
         except BaseException:
             self.close()
             raise
@@ -147,7 +66,7 @@ class IncomingResponse:
 
     def close(self) -> None:
         """Abandons the rest of the body by closing the connection."""
-        self._connection.abort()
+        self._response.close()
 
 
 @dataclass(eq=False, repr=False)
@@ -163,8 +82,11 @@ class Connections:
 
     def __post_init__(self) -> None:
         self._reachable: dict[str, bool] = {}
-        self._idle: dict[str, list[_Connection]] = {}
-        self._loop: asyncio.AbstractEventLoop | None = None
+        self._http = http.HttpClient(
+            lambda: self.context or SYSTEM_TLS.context(),
+            http.Timeouts(connect=self.connect_timeout),
+            unix_socket=self.unix_socket,
+        )
 
     def timeout_for(self, attempt: Attempt) -> float:
         """Returns the attempt's own timeout in seconds, or else the client's."""
@@ -172,51 +94,22 @@ class Connections:
 
     async def send(self, attempt: Attempt) -> IncomingResponse | Failure:
         """Sends the request and returns the response as soon as its headers have arrived."""
-        connection = None
-        sent = False
-        message = _encode_request(attempt, self.authorization)
+        request = _http_request(attempt, self.authorization)
         try:
-            async with asyncio.timeout(self.timeout_for(attempt)):
-                connection = await self._acquire(attempt.endpoint)
-                transport = connection.writer.transport
-                transport.write(message)
-                # The server cannot act on a request that the kernel has not accepted completely.
-                # TLS has its own buffers, so there the request must count as sent.
-                tls = attempt.endpoint.startswith("https:")
-                sent = tls or not transport.get_write_buffer_size()
-                await connection.writer.drain()
-                sent = True
-                response = await self._read_head(connection, attempt.request.method)
-            self._record_reachability(attempt.endpoint, True)
-            return response
-        except BaseException as error:
-            if connection is not None:
-                connection.abort()
-            if not isinstance(error, _CONNECTION_ERRORS):
-                raise
-            was_reused = connection is not None and connection.reused
-            if was_reused and attempt.request.repeatable and not isinstance(error, TimeoutError):
-                # The server had probably just closed the idle connection, so try another one.
-                return await self.send(attempt)
+            response = await self._http.send(request, self.timeout_for(attempt))
+        except http.RequestFailed as error:
             self._record_reachability(attempt.endpoint, False)
-            return Failure(_describe_error(error), sent)
-
-    def release(self, connection: _Connection, *, reusable: bool) -> None:
-        """Puts a connection back into the pool after a complete response, or closes it."""
-        connection.received = False
-        connection.reused = True
-        if reusable and connection.is_idle():
-            self._idle.setdefault(connection.endpoint, []).append(connection)
-        else:
-            connection.abort()
+            return Failure(str(error), error.sent)
+        try:
+            self._record_reachability(attempt.endpoint, True)
+        except BaseException:  # from the user's `on_connection`
+            response.close()
+            raise
+        return IncomingResponse(response)
 
     async def close(self) -> None:
         """Closes the idle connections."""
-        for connection in [each for pool in self._idle.values() for each in pool]:
-            connection.writer.close()
-            with contextlib.suppress(OSError):
-                await connection.writer.wait_closed()
-        self._idle.clear()
+        await self._http.aclose()
 
     def _record_reachability(self, endpoint: str, reachable: bool) -> None:
         was_reachable = self._reachable.get(endpoint, False)
@@ -224,57 +117,17 @@ class Connections:
         if self.on_connection is not None and reachable != was_reachable:
             self.on_connection(endpoint, reachable)
 
-    async def _acquire(self, endpoint: str) -> _Connection:
-        """Returns an idle connection that is still open, or a new one. Raises OSError."""
-        loop = asyncio.get_running_loop()
-        if self._loop is not loop:
-            # The pooled connections belong to another loop, or to the parent of a fork.
-            self._loop = loop
-            self._idle = {}
-        # Let the loop read what has arrived, so that no write goes out on a connection that the
-        # server has closed: the write would be lost, and its outcome unknown.
-        await asyncio.sleep(0)  # the loop polls the sockets
-        await asyncio.sleep(0)  # the loop runs the read callbacks
-        pool = self._idle.get(endpoint, [])
-        while pool:
-            connection = pool.pop()
-            if connection.is_idle():
-                return connection
-            connection.abort()
-        async with asyncio.timeout(self.connect_timeout):
-            return await self._connect(endpoint, loop)
+    # Earlier releases had the methods below, and programs may still call them.
 
-    async def _connect(self, endpoint: str, loop: asyncio.AbstractEventLoop) -> _Connection:
-        parts = urlsplit(endpoint)
-        assert parts.hostname is not None
-        tls = (self.context or SYSTEM_TLS.context()) if parts.scheme == "https" else None
-        reader = _Connection(limit=_MAX_HEADER_BYTES, loop=loop)
-        protocol = asyncio.StreamReaderProtocol(reader, loop=loop)
-        host = parts.hostname
-        port = parts.port or (80 if tls is None else 443)
-        if self.unix_socket:
-            transport, _ = await loop.create_unix_connection(lambda: protocol, self.unix_socket)
+    patience = timeout_for
+
+    def release(self, connection: Connection, *, reusable: bool) -> None:
+        if reusable:
+            self._http.release(connection)
         else:
-            transport, _ = await create_connection(lambda: protocol, host, port, tls)
-            for option in KEEPALIVE:
-                transport.get_extra_info("socket").setsockopt(*option)
-        transport.set_write_buffer_limits(0)  # so that `drain` waits for the last byte
-        reader.endpoint = endpoint
-        reader.writer = asyncio.StreamWriter(transport, protocol, reader, loop)
-        return reader
+            connection.abort()
 
-    async def _read_head(self, connection: _Connection, method: str) -> IncomingResponse:
-        """Reads the status line and headers, skipping informational (1xx) responses."""
-        while True:
-            head = await connection.readuntil(b"\r\n\r\n")
-            response = IncomingResponse(self, connection, method, head)
-            if response.status >= HTTPStatus.OK:
-                return response
-
-    patience = timeout_for  # the name in earlier releases
-
-    def give_back(self, connection: _Connection, *, kept: bool) -> None:
-        """Calls `release`, which had this name in earlier releases."""
+    def give_back(self, connection: Connection, *, kept: bool) -> None:
         self.release(connection, reusable=kept)
 
 
@@ -348,38 +201,21 @@ async def run_operation(operation: Operation[T], executor: Executor, step: Step 
         return result
 
 
-def _encode_request(attempt: Attempt, authorization: str | None) -> bytes:
-    """Returns the request's bytes. Raises ValueError for a line break in its target or headers."""
+def _http_request(attempt: Attempt, authorization: str | None) -> http.Request:
     request = attempt.request
     credentials = authorization if request.token is None else request.token
     headers = {
-        "Host": urlsplit(attempt.endpoint).netloc,
         "Content-Type": request.content_type,
         "Authorization": credentials if attempt.trusted else None,
     }
-    lines = [f"{request.method} {request.target} HTTP/1.1"]
-    lines += [f"{name}: {value}" for name, value in headers.items() if value]
-    if request.body is not None or request.method in ("POST", "PUT"):
-        lines.append(f"Content-Length: {len(request.body or b'')}")
-    if any(set(line) & {"\r", "\n"} for line in lines):
-        raise ValueError("a line break in the head of a request")
-    return "\r\n".join([*lines, "", ""]).encode("latin-1") + (request.body or b"")
-
-
-def _describe_error(error: Exception) -> str:
-    """Returns the operating system's message, which asyncio replaces or wraps with addresses."""
-    if isinstance(error, TimeoutError):
-        return "timed out"
-    if isinstance(error, ConnectionResetError):
-        return os.strerror(errno.ECONNRESET)
-    if isinstance(error, asyncio.IncompleteReadError):
-        return _TRUNCATED_RESPONSE if error.partial else "the connection ended before the response"
-    if isinstance(error, OSError):
-        # The errno of TLS and DNS errors is not a system error number.
-        if error.errno and not isinstance(error, ssl.SSLError | socket.gaierror):
-            return os.strerror(error.errno)
-        return error.strerror or str(error) or type(error).__name__
-    return str(error) or type(error).__name__
+    return http.Request(
+        request.method,
+        attempt.endpoint,
+        request.target,
+        [(name, value) for name, value in headers.items() if value],
+        request.body,
+        request.repeatable,
+    )
 
 
 # Earlier releases used these names, and programs may still import them.

@@ -4,18 +4,20 @@ A member without a data directory uses it at startup, to learn its own id and th
 detect that it has lost its data. The requests block, because the member serves nothing yet.
 """
 
-import http.client
+import asyncio
 import ssl
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import closing
+from contextlib import aclosing
+from http import HTTPStatus
 from typing import Final
-from urllib.parse import urlsplit
 
 import msgspec
 
 from vard_http.config.identity import format_id
 from vard_http.config.urls import resolve_urls
-from vard_http.dial.dialing import connect_blocking
+from vard_http.dial.dialing import run_blocking
+from vard_http.dial.errors import describe_error
+from vard_http.dial.http import HttpClient, Request
 from vard_http.replica.errors import StartError
 from vard_http.util.logger import Logger
 
@@ -24,7 +26,6 @@ log = Logger("start")
 JOIN_TIMEOUT_SECONDS: Final = 10.0
 BOOTSTRAP_CHECK_TIMEOUT_SECONDS: Final = 1.0
 MAX_RESPONSE_BYTES: Final = 1 << 20
-"""A longer response is truncated, and then fails to parse as a member list."""
 
 _ID_LIMIT: Final = 1 << 64
 
@@ -98,9 +99,9 @@ def fetch_cluster(
     """
     for url in urls:
         try:
-            return _request_members(url, timeout, make_context)
-        except (OSError, http.client.HTTPException, msgspec.MsgspecError, ValueError) as error:
-            log_failure("could not get cluster response", url=url, error=str(error))
+            return run_blocking(request_cluster(url, timeout, make_context))
+        except (OSError, ValueError) as error:
+            log_failure("could not get cluster response", url=url, error=describe_error(error))
     return None
 
 
@@ -128,19 +129,20 @@ def assign_ids(
     return ids
 
 
-def _request_members(url: str, timeout: float, make_context: SslContextFactory) -> RemoteCluster:
-    parts = urlsplit(url)
-    host = parts.hostname or ""
-    is_secure = parts.scheme == "https"
-    port = parts.port or (http.client.HTTPS_PORT if is_secure else http.client.HTTP_PORT)
-    with closing(http.client.HTTPConnection(host, port)) as connection:
-        connection.sock = connect_blocking(host, port, timeout)
-        if is_secure:
-            connection.sock = make_context().wrap_socket(connection.sock, server_hostname=host)
-        connection.request("GET", "/members")
-        response = connection.getresponse()
-        members = msgspec.json.decode(response.read(MAX_RESPONSE_BYTES), type=list[RemoteMember])
-        cluster = int(response.getheader("X-Etcd-Cluster-Id", ""), 16)
+async def request_cluster(
+    url: str, timeout: float, make_context: SslContextFactory
+) -> RemoteCluster:
+    """Asks the member at one peer URL. Raises OSError, or ValueError for an invalid response."""
+    async with aclosing(HttpClient(make_context)) as client, asyncio.timeout(timeout):
+        response = await client.send(Request("GET", url, "/members"))
+        body = await response.read(MAX_RESPONSE_BYTES)
+    if response.status != HTTPStatus.OK:
+        raise ValueError(f"the response has status {response.status}")
+    try:
+        members = msgspec.json.decode(body, type=list[RemoteMember])
+    except msgspec.MsgspecError as error:
+        raise ValueError(f"invalid member list: {error}") from error
+    cluster = int(response.headers.get("x-etcd-cluster-id", ""), 16)
     if not members:
         raise ValueError("the member list is empty")
     if not all(0 < id < _ID_LIMIT for id in (cluster, *(member.id for member in members))):

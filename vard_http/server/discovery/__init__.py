@@ -3,6 +3,7 @@
 `service` uses a v2 discovery service, `registry` a v3 one, and `srv` uses DNS SRV records.
 """
 
+from contextlib import aclosing
 from dataclasses import replace
 from types import MappingProxyType
 
@@ -72,17 +73,13 @@ async def _query_service(config: Config, own: int) -> Members:
 
     It registers the ID `own` unless that is 0.
     """
-    # The imports are late, so that other starts do not load aiohttp.
-    import aiohttp
-
+    # The import is late, so that other starts do not load the v2 client.
     from vard_http.server.discovery.service import DiscoveryClient
 
     tls = SYSTEM_TLS.context()
     limit_versions(tls, config.tls_min_version, config.tls_max_version)
-    async with aiohttp.ClientSession(
-        connector=aiohttp.TCPConnector(ssl=tls), cookie_jar=aiohttp.DummyCookieJar()
-    ) as session:
-        client = DiscoveryClient(session, config.discovery, own, config.discovery_proxy)
+    client = DiscoveryClient(tls, config.discovery, own, config.discovery_proxy)
+    async with aclosing(client):
         if not own:
             return await client.members()
         return await client.join(config.name, config.initial_advertise_peer_urls)

@@ -7,17 +7,17 @@ watches the token until as many keys exist as `_config/size` says.
 import asyncio
 import posixpath
 import re
+import ssl
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from typing import Final
 from urllib.parse import quote as percent_encode
-from urllib.parse import unquote, urlencode, urlsplit, urlunsplit
-
-import aiohttp
-from yarl import URL
+from urllib.parse import unquote, urlencode, urljoin, urlsplit, urlunsplit
 
 from vard_http.client import ClientError, EtcdError, Node, NodeExists, Response, Result
 from vard_http.client.model import read_result
 from vard_http.config.identity import format_id
+from vard_http.dial.http import HttpClient, Request, Timeouts
 from vard_http.gocompat.govalues import quote
 from vard_http.server.discovery.common import (
     DUPLICATE_ID,
@@ -39,6 +39,8 @@ STALE_WATCH_ERROR_CODES: Final = frozenset({400, 401})
 
 DIAL_TIMEOUT_SECONDS: Final = 30.0
 REQUEST_TIMEOUT_SECONDS: Final = 5.0
+MAX_REDIRECTS: Final = 10
+MAX_RESPONSE_BYTES: Final = 16 << 20
 
 _INVALID_ESCAPE = re.compile(r"%(?![0-9A-Fa-f]{2})")
 _READ_QUERY: Final = "quorum=false&recursive=false&sorted=false"
@@ -53,7 +55,7 @@ class DiscoveryClient:
 
     def __init__(
         self,
-        session: aiohttp.ClientSession,
+        tls: ssl.SSLContext,
         url: str,
         member: int,
         proxy: str = "",
@@ -65,11 +67,17 @@ class DiscoveryClient:
         self._token = posixpath.normpath("/" + unquote(parts.path).lstrip("/"))
         self._display_url = f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}"
         self._base = urlunsplit((parts.scheme, parts.netloc, "", "", ""))
-        self._session = session
-        self._proxy = _proxy_url(proxy)
+        timeouts = Timeouts(connect=DIAL_TIMEOUT_SECONDS)
+        try:
+            self._http = HttpClient(lambda: tls, timeouts, proxy=_proxy_url(proxy))
+        except (OSError, ValueError) as error:
+            raise DiscoveryError(f"invalid proxy address {quote(proxy)}: {error}") from error
         self._member_key = format_id(member)
         self._sleep = sleep
         self._failures = 0
+
+    async def aclose(self) -> None:
+        await self._http.aclose()
 
     async def join(self, name: str, peer_urls: Iterable[str]) -> Members:
         """Registers as `name`, waits until the cluster is complete and returns its members.
@@ -141,20 +149,20 @@ class DiscoveryClient:
         """Sends a request for a key below the token. Raises ServiceDown, DiscoveryError."""
         seconds = None if is_watch else REQUEST_TIMEOUT_SECONDS
         path = percent_encode(posixpath.join(self._token, key) if key else self._token)
+        request = Request(
+            method,
+            self._base,
+            f"{path}?{query}",
+            [("Content-Type", "application/x-www-form-urlencoded")] if form else [],
+            form.encode() if form else None,
+            repeatable=method == "GET",
+        )
         try:
-            async with self._session.request(
-                method,
-                URL(f"{self._base}{path}?{query}", encoded=True),
-                data=form,
-                headers={"Content-Type": "application/x-www-form-urlencoded"} if form else {},
-                proxy=self._proxy,
-                timeout=aiohttp.ClientTimeout(total=seconds, sock_connect=DIAL_TIMEOUT_SECONDS),
-            ) as raw:
-                index = {"x-etcd-index": raw.headers.get("X-Etcd-Index", "")}
-                response = Response(raw.status, index, await raw.read())
+            async with asyncio.timeout(seconds):
+                response = await self._follow_redirects(request)
         except TimeoutError as error:
             raise ServiceDown("the request timed out") from error
-        except (aiohttp.ClientError, OSError) as error:
+        except (OSError, ValueError) as error:  # The latter is for an invalid redirect.
             raise ServiceDown(str(error)) from error
         if response.status // 100 == 5:
             raise ServiceDown(f"the discovery service returned {response.status}: it has no leader")
@@ -170,6 +178,22 @@ class DiscoveryClient:
             raise DiscoveryError(DUPLICATE_ID if is_duplicate else str(error)) from error
         except ClientError as error:
             raise DiscoveryError("discovery: bad discovery endpoint") from error
+
+    async def _follow_redirects(self, request: Request) -> Response:
+        """Like etcd, it keeps the method and the body. Credentials stay with their server."""
+        for _ in range(MAX_REDIRECTS):
+            response = await self._http.send(request)
+            body = await response.read(MAX_RESPONSE_BYTES)
+            if response.status // 100 != 3 or "location" not in response.headers:
+                return Response(response.status, response.headers, body)
+            url = urlsplit(urljoin(request.origin + request.target, response.headers["location"]))
+            origin = f"{url.scheme}://{url.netloc}"
+            request = replace(
+                request,
+                origin=self._base if origin == self._display_url else origin,
+                target=urlunsplit(("", "", url.path or "/", url.query, "")),
+            )
+        raise ServiceDown("too many redirects")
 
 
 def parse_members(nodes: Sequence[Node], size: int) -> Members:

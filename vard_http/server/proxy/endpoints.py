@@ -7,12 +7,12 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-import aiohttp
 import msgspec
 
 from vard_http.config import Config
+from vard_http.dial.errors import describe_error
 from vard_http.net.tls import TlsContexts
-from vard_http.replica.cluster.join import RemoteMember
+from vard_http.replica.cluster.join import RemoteMember, request_cluster
 from vard_http.util.files import atomic_write
 from vard_http.util.logger import Logger
 from vard_http.util.randomness import rng
@@ -61,7 +61,6 @@ class Upstreams:
     config: Config
     peer_urls: Sequence[str]
     path: Path
-    session: aiohttp.ClientSession
     security: TlsContexts
     _unavailable_until: dict[str, float] = field(default_factory=dict)
 
@@ -114,17 +113,15 @@ class Upstreams:
             log.info("updated peer urls in cluster file", old=self.peer_urls, new=peer_urls)
         self.peer_urls = peer_urls
 
-    async def _fetch_members(self) -> list[RemoteMember]:
+    async def _fetch_members(self) -> Sequence[RemoteMember]:
         for url in self.peer_urls:
             try:
-                async with self.session.get(
-                    f"{url}/members",
-                    ssl=self.security.client_context(),
-                    timeout=aiohttp.ClientTimeout(total=MEMBERS_TIMEOUT_SECONDS),
-                    raise_for_status=True,
-                ) as response:
-                    return msgspec.json.decode(await response.read(), type=list[RemoteMember])
-            except (aiohttp.ClientError, OSError, TimeoutError, msgspec.MsgspecError) as error:
-                log.warning(f"could not get cluster response from {url}: {error}")
+                cluster = await request_cluster(
+                    url, MEMBERS_TIMEOUT_SECONDS, self.security.client_context
+                )
+            except (OSError, ValueError) as error:
+                log.warning(f"could not get cluster response from {url}: {describe_error(error)}")
+            else:
+                return cluster.members
         log.warning("could not retrieve cluster information from the given URLs")
         return []

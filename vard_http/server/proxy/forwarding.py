@@ -1,18 +1,16 @@
 """Forwards each client request to the first member that responds (v2 contract 17)."""
 
-import asyncio
 import time
 from collections import Counter
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import Iterable
+from contextlib import closing
 from typing import Final
 
-import aiohttp
 import orjson
-from multidict import CIMultiDict
 from prometheus_client.core import Metric
-from yarl import URL
 
 from vard_http.config import Config
+from vard_http.dial.http import HttpClient, Request
 from vard_http.httpapi.metrics import exposition, family
 from vard_http.httpapi.routing import BAD_ASTERISK, GENERAL_OPTIONS, redirect
 from vard_http.net import (
@@ -24,7 +22,6 @@ from vard_http.net import (
     ResponseWriter,
 )
 from vard_http.net.http1 import all_fields
-from vard_http.net.tls import TlsContexts
 from vard_http.net.urls import UrlError, clean_path, escape_non_ascii, escape_path, split_target
 from vard_http.replica import Histogram
 from vard_http.replica.metrics import REQUEST_BUCKETS_SECONDS
@@ -43,17 +40,14 @@ from vard_http.web.request import (
 
 log = Logger("proxy")
 
-WRITE_CHUNK_BYTES: Final = 1 << 16
-"""A request body is written in chunks of this size, and the write timeout applies to each."""
-
 MAX_BODY_BYTES: Final = 16 << 20
 """Limits the body of a forwarded request. No member accepts a larger one."""
 
 CONFIG_PATH: Final = b"/v2/config/local/proxy"
 METRICS_PATH: Final = b"/metrics"
 
-_AUTOMATIC_HEADERS: Final = ("Accept", "Accept-Encoding", "Content-Type", "User-Agent")
-"""aiohttp would add these headers, but the proxy must send only what the client sent."""
+_REPEATABLE_METHODS: Final = ("GET", "HEAD", "OPTIONS", "TRACE")
+"""As in Go. A PUT or DELETE may carry a condition that fails the second time."""
 
 
 class ProxyMetrics:
@@ -83,18 +77,12 @@ class ProxyMetrics:
 class ProxyHandler(RequestHandler):
     """Forwards requests. With --proxy=readonly it rejects all methods but GET."""
 
-    def __init__(self, config: Config, endpoints: Upstreams, tls: TlsContexts) -> None:
+    def __init__(self, config: Config, endpoints: Upstreams, client: HttpClient) -> None:
         super().__init__(Cors(config.cors))
         self._endpoints = endpoints
-        self._tls = tls
+        self._client = client
         self._metrics = ProxyMetrics()
         self._readonly = config.proxy == "readonly"
-        self._write_timeout = config.proxy_write_timeout / 1000
-        self._timeout = aiohttp.ClientTimeout(
-            total=None,
-            sock_connect=config.proxy_dial_timeout / 1000 or None,
-            sock_read=config.proxy_read_timeout / 1000 or None,
-        )
 
     def find_route(self, head: Head, *, secure: bool) -> Response | bytes:
         """Returns the request's path, or a response if the proxy handles the request itself."""
@@ -150,8 +138,8 @@ class ProxyHandler(RequestHandler):
         endpoints = self._endpoints.available()
         for url in endpoints:
             try:
-                response = await self._send_upstream(url, head, body, writer.address)
-            except (aiohttp.ClientError, OSError, TimeoutError) as error:
+                response = await self._client.send(_forwarded(url, head, body, writer.address))
+            except OSError as error:
                 metrics.dropped[method, "failed_sending_request"] += 1
                 log.warning(f"failed to direct request to {url}: {error}")
                 self._endpoints.mark_failed(url)
@@ -159,7 +147,7 @@ class ProxyHandler(RequestHandler):
             metrics.handled[method, str(response.status)] += 1
             histogram = metrics.seconds.setdefault((method,), Histogram(REQUEST_BUCKETS_SECONDS))
             histogram.observe(time.monotonic() - start)
-            async with response:
+            with closing(response):
                 await relay(head, response, self.cors, writer)
             return
         if endpoints:
@@ -170,32 +158,17 @@ class ProxyHandler(RequestHandler):
             metrics.dropped[method, "zero_endpoints"] += 1
             writer.respond(_error_response(503, "zero endpoints currently available"))
 
-    async def _send_upstream(
-        self, url: str, head: Head, body: bytes, client: str
-    ) -> aiohttp.ClientResponse:
-        headers = CIMultiDict(request_headers(all_fields(head.fields), client))
-        if body or head.method not in (b"GET", b"HEAD"):
-            headers["Content-Length"] = str(len(body))
-        async with asyncio.timeout(None) as timeout:
-            return await self._endpoints.session.request(
-                head.method.decode(),
-                URL(url + _forwarded_target(head.target), encoded=True),
-                headers=headers,
-                skip_auto_headers=_AUTOMATIC_HEADERS,
-                data=self._body_chunks(body, timeout) if body else None,
-                allow_redirects=False,
-                ssl=self._tls.client_context(),
-                timeout=self._timeout,
-            )
 
-    async def _body_chunks(self, body: bytes, timeout: asyncio.Timeout) -> AsyncIterator[bytes]:
-        """Yields the body in chunks. `timeout` is armed only while a chunk is being written."""
-        loop = asyncio.get_running_loop()
-        for start in range(0, len(body), WRITE_CHUNK_BYTES):
-            if self._write_timeout:
-                timeout.reschedule(loop.time() + self._write_timeout)
-            yield body[start : start + WRITE_CHUNK_BYTES]
-        timeout.reschedule(None)
+def _forwarded(url: str, head: Head, body: bytes, client: str) -> Request:
+    method = head.method.decode()
+    return Request(
+        method,
+        url,
+        _forwarded_target(head.target),
+        request_headers(all_fields(head.fields), client),
+        body if body or method not in ("GET", "HEAD") else None,
+        repeatable=method in _REPEATABLE_METHODS,
+    )
 
 
 def _error_response(status: int, reason: str) -> Response:

@@ -22,7 +22,7 @@ def request_headers(received: Pairs, client: str) -> list[tuple[str, str]]:
     All X-Forwarded-For headers are merged into one, and the address `client` is appended. That
     address is empty for a client on a Unix socket.
     """
-    pairs = [(name, value.decode("utf-8", "surrogateescape")) for name, value in received]
+    pairs = [(name, value.decode("latin-1")) for name, value in received]
     dropped = HOP_BY_HOP_HEADERS | {_FORWARDED_FOR, b"content-length", b"expect"}
     headers = [(name.decode(), value) for name, value in pairs if name.lower() not in dropped]
     addresses = [value for name, value in pairs if name.lower() == _FORWARDED_FOR]

@@ -6,11 +6,9 @@ from collections.abc import Sequence
 from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
-from typing import Final
-
-import aiohttp
 
 from vard_http.config import Config
+from vard_http.dial.http import HttpClient, Timeouts
 from vard_http.net import (
     ConnectionLimiter,
     Http1Connection,
@@ -26,9 +24,6 @@ from vard_http.server.proxy.forwarding import ProxyHandler
 from vard_http.util.logger import Logger
 
 log = Logger("proxy")
-
-IDLE_TIMEOUT_SECONDS: Final = 90.0
-"""An idle connection to an endpoint stays open this long, as in Go."""
 
 
 async def run_proxy(config: Config) -> signal.Signals:
@@ -47,12 +42,13 @@ async def run_proxy(config: Config) -> signal.Signals:
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     peer_urls = await _initial_peer_urls(config, path)
     async with AsyncExitStack() as stack:
-        session = await stack.enter_async_context(_make_session())
-        endpoints = Upstreams(config, tuple(peer_urls), path, session, peer_tls)
+        client = HttpClient(upstream_tls.client_context, _timeouts(config))
+        stack.push_async_callback(client.aclose)
+        endpoints = Upstreams(config, tuple(peer_urls), path, peer_tls)
         await unless_stopped(endpoints.refresh())
         refreshing = asyncio.ensure_future(endpoints.refresh_periodically())
         stack.callback(refreshing.cancel)
-        handler = ProxyHandler(config, endpoints, upstream_tls)
+        handler = ProxyHandler(config, endpoints, client)
         limiter = ConnectionLimiter(max_streams=stream_limit(config))
         stack.callback(limiter.close)
         for server in await serve(
@@ -71,16 +67,12 @@ async def run_proxy(config: Config) -> signal.Signals:
         return stop.result()
 
 
-def _make_session() -> aiohttp.ClientSession:
-    """Returns a session that leaves responses unchanged: no cookies, no decoding, large headers."""
-    return aiohttp.ClientSession(
-        connector=aiohttp.TCPConnector(
-            limit=0, use_dns_cache=False, keepalive_timeout=IDLE_TIMEOUT_SECONDS
-        ),
-        cookie_jar=aiohttp.DummyCookieJar(),
-        auto_decompress=False,
-        max_line_size=1 << 20,
-        max_field_size=1 << 20,
+def _timeouts(config: Config) -> Timeouts:
+    """Converts the flags, which are in milliseconds with 0 for no limit."""
+    return Timeouts(
+        connect=config.proxy_dial_timeout / 1000 or None,
+        write=config.proxy_write_timeout / 1000 or None,
+        read=config.proxy_read_timeout / 1000 or None,
     )
 
 

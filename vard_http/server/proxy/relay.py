@@ -2,8 +2,7 @@
 
 from typing import Final
 
-import aiohttp
-
+from vard_http.dial.http import Response
 from vard_http.net import (
     Cors,
     Head,
@@ -22,9 +21,7 @@ As a result, a watch sends nothing before its event.
 """
 
 
-async def relay(
-    head: Head, response: aiohttp.ClientResponse, cors: Cors, writer: ResponseWriter
-) -> None:
+async def relay(head: Head, response: Response, cors: Cors, writer: ResponseWriter) -> None:
     """Streams a member's response to the client. As in etcd, a truncated body just ends there."""
     lines = response_block(
         response.raw_headers, header_pairs(cors.header_lines(head.fields.origin))
@@ -36,26 +33,22 @@ async def relay(
         await _relay_http1(head, response, lines, writer)
 
 
-async def _relay_http2(
-    response: aiohttp.ClientResponse, lines: bytes, writer: Http2Exchange
-) -> None:
+async def _relay_http2(response: Response, lines: bytes, writer: Http2Exchange) -> None:
     writer.begin(lines, cors=False, status=response.status)
     while data := await _read_some(response):
         writer.send(data)
         await writer.drained()
-    if "Content-Length" in response.headers and response.content.exception():
+    if "content-length" in response.headers and not response.complete:
         writer.abort()
     else:
         writer.end()
 
 
-async def _relay_http1(
-    head: Head, response: aiohttp.ClientResponse, lines: bytes, writer: Http1Writer
-) -> None:
+async def _relay_http1(head: Head, response: Response, lines: bytes, writer: Http1Writer) -> None:
     status = response.status
     minor_version = min(head.minor, 1)
     bodiless = head.method == b"HEAD" or status in (204, 304)
-    has_length = bodiless or "Content-Length" in response.headers
+    has_length = bodiless or "content-length" in response.headers
     buffered = b""
     while (
         not has_length
@@ -85,13 +78,14 @@ async def _relay_http1(
     if frame is chunk:
         writer.write(LAST_CHUNK)
     # A client can detect a body that is shorter than its Content-Length only if we close.
-    truncated = has_length and response.content.exception()
+    truncated = has_length and not response.complete
     writer.finish_response(keep_alive=keeps_alive and not truncated)
 
 
-async def _read_some(response: aiohttp.ClientResponse) -> bytes:
+async def _read_some(response: Response) -> bytes:
     """Returns the next part of the body, or b"" at its end or after an error."""
     try:
-        return await response.content.readany()
-    except (aiohttp.ClientError, OSError, TimeoutError):
+        return await response.read_some()
+    except OSError:
+        response.close()
         return b""

@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import AsyncIterator
+from contextlib import aclosing
 from typing import Any
 
-import aiohttp
 import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
@@ -67,8 +67,10 @@ def service() -> FakeService:
 async def client(service: FakeService) -> AsyncIterator[DiscoveryClient]:
     app = web.Application()
     app.router.add_route("*", "/{path:.*}", service.handle)
-    async with TestServer(app) as server, aiohttp.ClientSession() as session:
-        yield DiscoveryClient(session, str(server.make_url(TOKEN)), OWN_ID, sleep=service.sleep)
+    async with TestServer(app) as server:
+        url = str(server.make_url(TOKEN))
+        async with aclosing(DiscoveryClient(None, url, OWN_ID, sleep=service.sleep)) as client:
+            yield client
 
 
 async def join(client: DiscoveryClient) -> dict[str, tuple[str, ...]]:
@@ -227,14 +229,35 @@ async def test_requests_go_through_the_discovery_proxy(service: FakeService, sch
     app = web.Application()
     app.router.add_route("*", "/{path:.*}", service.handle)
     service.responses = [size("1"), listing(node("c", 9))]
-    async with TestServer(app) as server, aiohttp.ClientSession() as session:
+    async with TestServer(app) as server:
         proxy = f"{scheme}127.0.0.1:{server.port}"
-        await DiscoveryClient(session, "http://nowhere.invalid/v2/keys/d/t", 0, proxy).members()
+        client = DiscoveryClient(None, "http://nowhere.invalid/v2/keys/d/t", 0, proxy)
+        async with aclosing(client):
+            await client.members()
     assert service.requests[0] == f"GET http://nowhere.invalid{TOKEN}/_config/size?{READ_QUERY}"
 
 
 @pytest.mark.parametrize("url", ["ftp://h/t", "h/t", "http:///t"])
 async def test_a_url_without_an_http_scheme_or_host_is_rejected(url: str) -> None:
-    async with aiohttp.ClientSession() as session:
-        with pytest.raises(DiscoveryError, match="unsupported protocol scheme"):
-            DiscoveryClient(session, url, 0)
+    with pytest.raises(DiscoveryError, match="unsupported protocol scheme"):
+        DiscoveryClient(None, url, 0)
+
+
+async def test_a_redirect_to_another_server_is_followed_without_the_credentials(
+    service, aiohttp_raw_server
+):
+    credentials = []
+
+    async def redirect(request):
+        credentials.append(request.headers.get("Authorization"))
+        if request.url.port == second.port:
+            return await service.handle(request)
+        raise web.HTTPTemporaryRedirect(second.make_url(request.raw_path))
+
+    first = await aiohttp_raw_server(redirect)
+    second = await aiohttp_raw_server(redirect)
+    service.responses = [size("1"), listing(node("c", 9))]
+    url = f"http://u:p@127.0.0.1:{first.port}{TOKEN}"
+    async with aclosing(DiscoveryClient(None, url, 0)) as client:
+        assert list(await client.members()) == ["c"]
+    assert credentials == ["Basic dTpw", None] * 2

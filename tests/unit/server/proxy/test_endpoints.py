@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import Callable
 from pathlib import Path
 
-import aiohttp
 import pytest
 
 from vard_http.config import Config
@@ -17,13 +16,12 @@ Make = Callable[[int], Upstreams]
 
 
 @pytest.fixture
-async def make(tmp_path: Path) -> AsyncIterator[Make]:
+def make(tmp_path: Path) -> Make:
     """Returns a factory for Upstreams with a given --proxy-failure-wait in milliseconds."""
-    async with aiohttp.ClientSession() as session:
-        security = TlsContexts(TlsSettings())
-        yield lambda milliseconds: Upstreams(
-            Config(proxy_failure_wait=milliseconds), (), tmp_path, session, security
-        )
+    security = TlsContexts(TlsSettings())
+    return lambda milliseconds: Upstreams(
+        Config(proxy_failure_wait=milliseconds), (), tmp_path, security
+    )
 
 
 async def test_no_endpoint_is_available_initially(make: Make) -> None:
