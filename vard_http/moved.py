@@ -167,6 +167,7 @@ NEW_PATHS: Final = {
     "replica.timer": "replica.cycle.timer",
     "replica.writer": "replica.disk.writer",
     "rotating_file": "config.log.rotating_file",
+    "server.discovery.grpc_client": "dial.grpc",
     "storage.auto_vacuum": "storage.legacy.auto_vacuum",
     "storage.old_rows": "storage.legacy.old_rows",
     "terminal": "util.terminal",

@@ -1,4 +1,4 @@
-"""Outgoing connections, for members and clients alike.
+"""Outgoing connections, for members and clients alike: dialing, TLS, HTTP/1.1 and gRPC.
 
-The Python client needs only the standard library, so importing this package loads nothing else.
+The Python client needs only the standard library, so nothing outside `grpc` may import more.
 """

@@ -8,12 +8,14 @@ enough keys. The keys that were created first are the cluster.
 import asyncio
 import os
 import posixpath
-from contextlib import aclosing, closing
+from contextlib import closing
 from typing import Final
 
 from vard_http.client.v3.keys import prefix_range_end
 from vard_http.config import Config
 from vard_http.config.identity import format_id
+from vard_http.config.urls import split_endpoint
+from vard_http.dial.grpc import CallFailed, Channel, ChannelSettings, Code
 from vard_http.dial.tls import Tls
 from vard_http.net.tls.contexts import limit_versions
 from vard_http.pb.administration import AuthenticateRequest, AuthenticateResponse
@@ -37,11 +39,11 @@ from vard_http.server.discovery.common import (
     parse_size,
     retry_delay_seconds,
 )
-from vard_http.server.discovery.grpc_client import CallFailed, Channel, ChannelSettings
-from vard_http.statemachine.mvcc.errors import FAILED_PRECONDITION, INVALID_ARGUMENT
 from vard_http.util.logger import Logger
 
 log = Logger("discovery")
+
+_MAX_MESSAGE_BYTES: Final = 4 << 20
 
 _MIN_KEEPALIVE_SECONDS: Final = 10.0
 """Go's gRPC client pings no more often either, because servers reject frequent pings."""
@@ -71,10 +73,11 @@ class Registry:
         """
         while True:
             for endpoint in self._config.discovery_endpoints:
+                url = _url(endpoint, self._config)
                 try:
-                    with closing(await Channel.open(endpoint, self._settings)) as channel:
+                    with closing(await Channel.open(url, self._settings)) as channel:
                         return await self._join(channel)
-                except (ServiceDown, DecodeError) as error:
+                except (CallFailed, ServiceDown, DecodeError) as error:
                     log.warning("discovery service failed", endpoint=endpoint, error=str(error))
             self._failures += 1
             seconds = retry_delay_seconds(self._failures)
@@ -83,6 +86,8 @@ class Registry:
 
     async def _join(self, channel: Channel) -> Members:
         """Runs the protocol on one connection. Every step is safe to repeat on another."""
+        # A server without a leader then ends a watch, so that another endpoint can be tried.
+        channel.metadata["hasleader"] = "true"
         await self._log_in(channel)
         size = await self._read_size(channel)
         admitted, revision = await self._read_admitted(channel, size)
@@ -108,12 +113,12 @@ class Registry:
                 "/etcdserverpb.Auth/Authenticate", request, AuthenticateResponse
             )
         except CallFailed as error:
-            if error.code == INVALID_ARGUMENT:  # The name or the password is wrong.
+            if error.code == Code.INVALID_ARGUMENT:  # The name or the password is wrong.
                 raise DiscoveryError(str(error)) from error
-            if error.code != FAILED_PRECONDITION:  # That code means that auth is disabled.
+            if error.code != Code.FAILED_PRECONDITION:  # That code means that auth is disabled.
                 raise
         else:
-            channel.token = response.token
+            channel.metadata["token"] = response.token
 
     async def _read_size(self, channel: Channel) -> int:
         kvs, _ = await _read_range(channel, self._size_key)
@@ -156,9 +161,8 @@ class Registry:
         create = WatchCreateRequest(
             key=self._prefix, range_end=prefix_range_end(self._prefix), start_revision=revision + 1
         )
-        request = WatchRequest(create_request=create)
-        watch = channel.stream("/etcdserverpb.Watch/Watch", request, WatchResponse)
-        async with aclosing(watch):
+        async with channel.stream("/etcdserverpb.Watch/Watch", WatchResponse) as watch:
+            await watch.send(WatchRequest(create_request=create))
             async for response in watch:
                 if response.events:
                     return
@@ -175,25 +179,35 @@ async def _read_range(channel: Channel, key: bytes, end: bytes = b"") -> tuple[l
     return [decode(KeyValue, kv) for kv in response.kvs], revision
 
 
-def _channel_settings(config: Config) -> ChannelSettings:
-    """Translates the --discovery-* flags. Raises DiscoveryError if a file cannot be used."""
-    tls = Tls(
+def _tls(config: Config) -> Tls:
+    return Tls(
         ca=config.discovery_cacert or None,
         cert=config.discovery_cert or None,
         key=config.discovery_key or None,
         verify=not config.discovery_insecure_skip_tls_verify,
     )
+
+
+def _url(endpoint: str, config: Config) -> str:
+    """As in etcd, the flags decide about TLS for an endpoint without a scheme, and for `unix:`."""
+    scheme, address = split_endpoint(endpoint)
+    if _tls(config) != Tls() or not config.discovery_insecure_transport:
+        scheme = {"": "https", "unix": "unixs"}.get(scheme, scheme)
+    return f"{scheme or 'http'}://{address}"
+
+
+def _channel_settings(config: Config) -> ChannelSettings:
+    """Translates the --discovery-* flags. Raises DiscoveryError if a file cannot be used."""
     try:
-        context = tls.context()
+        context = _tls(config).context()
     except (OSError, ValueError) as error:
         flags = "--discovery-cert, --discovery-key or --discovery-cacert"
         raise DiscoveryError(f"cannot use {flags}: {error}") from error
-    context.set_alpn_protocols(["h2"])
     limit_versions(context, config.tls_min_version, config.tls_max_version)
     keepalive = _seconds(config.discovery_keepalive_time)
     return ChannelSettings(
         tls=context,
-        prefers_tls=tls != Tls() or not config.discovery_insecure_transport,
+        max_message_bytes=_MAX_MESSAGE_BYTES,
         dial_seconds=_seconds(config.discovery_dial_timeout),
         request_seconds=_seconds(config.discovery_request_timeout),
         keepalive_seconds=keepalive and max(keepalive, _MIN_KEEPALIVE_SECONDS),
