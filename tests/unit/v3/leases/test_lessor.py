@@ -50,6 +50,7 @@ class Member:
         self.clock = AdjustableClock()
         storage = new_storage(directory / str(number), number, size)
         self.replica = make_replica(storage, network, settings=NO_ELECTIONS, clock=self.clock)
+        self.confirm_quorum = self.replica.confirm_quorum
         self.host = V3Backend(self.replica, 1 << 20, 1 << 30, MemoryBudget())
         self.lessor = Lessor(self.replica, None)
         self.forwarder = LeaseForwarder(
@@ -223,7 +224,6 @@ async def test_a_pause_without_an_election_does_not_count_against_leases(tmp_pat
 async def hold_rounds(leader):
     """Collects the leader's quorum rounds for the test to confirm, and waits for the first."""
     rounds = []
-    confirm_quorum = leader.replica.confirm_quorum
     leader.replica.confirm_quorum = rounds.append
     await until(lambda: bool(rounds))
     return rounds
@@ -234,7 +234,7 @@ async def test_leases_age_at_full_speed_while_slow_rounds_keep_completing(tmp_pa
         await leader.grant(7, 600)
         rounds = await hold_rounds(leader)
         await until(lambda: len(rounds) >= 10)
-        leader.replica.confirm_quorum = confirm_quorum
+        leader.replica.confirm_quorum = leader.confirm_quorum
         for confirmed in rounds[:10]:
             leader.clock.ahead += 0.4
             confirmed(None)
@@ -247,7 +247,7 @@ async def test_a_keepalive_in_time_saves_a_lease_that_expires_during_its_round(t
         await leader.grant(7, 600)
         rounds = await hold_rounds(leader)
         results = leader.resolve(RENEW)
-        leader.replica.confirm_quorum = confirm_quorum
+        leader.replica.confirm_quorum = leader.confirm_quorum
         leader.age_leases(601)
         rounds[0](None)  # This is the periodic check's round, which began before the keepalive.
         assert not leader.replica.proposals.pending
