@@ -12,6 +12,8 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from vard_http.moved import MovedModules
+
 if TYPE_CHECKING:
     from vard_http.embed import Cluster, Server
 
@@ -25,7 +27,10 @@ class _PlainImporter:
 
     @staticmethod
     def find_spec(name: str, path: Sequence[str] | None, _: object = None, /) -> ModuleSpec | None:
-        return PathFinder.find_spec(name, path) if name.startswith("vard_http.") else None
+        if not name.startswith("vard_http."):
+            return None
+        # PathFinder would load a module of a moved package again, under its old name.
+        return MovedModules().find_spec(name, path) or PathFinder.find_spec(name, path)
 
 
 @pytest.hookimpl(tryfirst=True)
