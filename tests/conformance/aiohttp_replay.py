@@ -115,8 +115,8 @@ class V2Replay(golden.Replay):
         super().__init__(scenario, server, None, created=True)
         self._client = client
 
-    def mismatches(self) -> list[golden.Mismatch]:
-        return list(self.run(lambda _: None))
+    def mismatches(self, sleep) -> list[golden.Mismatch]:
+        return list(self.run(lambda _: None, sleep))
 
     def _request(self, request: golden.Request) -> ClientResponse:
         target = self.placeholders.fill(request.path)

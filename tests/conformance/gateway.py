@@ -9,6 +9,7 @@ from typing import Any, Final
 from unittest.mock import patch
 
 from tests.cluster.client import get, wait_until
+from tests.conformance.clock import driven_clock
 from tests.conformance.golden import Mismatch, Scenario, Step, replay
 from tests.harness import v3
 from tests.harness.gateway import PREFIX, Gateway
@@ -81,6 +82,7 @@ def replay_through_gateway(scenario: Scenario, kind: Kind) -> list[Mismatch]:
             upstream, SYNC_PUT_DELAY_SECONDS=TIMEOUT_SECONDS, PROBE_INTERVAL_SECONDS=0.2
         ),
         patch.object(users, "IDENTITY_CACHE_SECONDS", 0),
+        driven_clock(scenario) as sleep,
     ):
         for _ in range(2):
             v3.put(etcd, PREFIX + SYNC_KEY.decode(), "")
@@ -89,7 +91,7 @@ def replay_through_gateway(scenario: Scenario, kind: Kind) -> list[Mismatch]:
             load(flags, {}), UpstreamConfig(options.endpoints, options.prefix, "root", "rp")
         )
         after = partial(_apply_v3_auth_calls, scenario, etcd, gateway)
-        replaying = partial(replay, scenario, gateway, created=False, after=after)
+        replaying = partial(replay, scenario, gateway, created=False, after=after, sleep=sleep)
         return asyncio.run(_run_while_serving(serving, gateway, replaying))
 
 

@@ -30,13 +30,6 @@ GOLDEN_FILE = Path(__file__).parent / "data" / "etcd-v2-golden.jsonl"
 WATCH_QUIET_SECONDS = 0.05
 """After its expected events, a watch is observed this long for unexpected ones."""
 
-REAL_TIME_ATTEMPTS = 3
-"""A scenario in which keys expire may be replayed this often, each time on a fresh server.
-
-Its record holds only for one timing. For example, a key with `ttl=0` is read before the leader's
-next tick removes it, and in etcd too that tick may come first.
-"""
-
 _CREATED = re.compile(r',"createdIndex":\d+')
 
 
@@ -98,9 +91,9 @@ class Scenario:
         return tuple(flag for flag in self.steps[0].flags if flag != "--enable-v2")
 
     @property
-    def attempts(self) -> int:
-        """Returns how many replays a server gets to match the record as a whole."""
-        return REAL_TIME_ATTEMPTS if any(step.delay_ms for step in self.steps) else 1
+    def is_timed(self) -> bool:
+        """Returns whether the responses depend on the time between the steps (see clock.py)."""
+        return any(step.delay_ms for step in self.steps)
 
 
 @dataclass(frozen=True)
@@ -136,13 +129,14 @@ def replay(
     *,
     created: bool = True,
     after: Callable[[Step], None] = lambda _: None,
+    sleep: Callable[[float], None] = time.sleep,
 ) -> list[Mismatch]:
     """Sends the steps to a fresh server, and returns those whose responses differ.
 
     If `created` is false, createdIndex is not compared. `after` is called after each step.
     """
     with server.connect() as connection:
-        return list(Replay(scenario, server, connection, created).run(after))
+        return list(Replay(scenario, server, connection, created).run(after, sleep))
 
 
 @dataclass
@@ -167,9 +161,12 @@ class Replay:
             {"<id>": own.member_id, "<client_url>": own.client_url, "<peer_url>": own.peer_url}
         )
 
-    def run(self, after: Callable[[Step], None]) -> Iterator[Mismatch]:
+    def run(
+        self, after: Callable[[Step], None], sleep: Callable[[float], None]
+    ) -> Iterator[Mismatch]:
         for step in self.scenario.steps:
-            time.sleep(step.delay_ms / 1000)
+            if step.delay_ms:
+                sleep(step.delay_ms / 1000)
             try:
                 problem = self._open(step) if step.is_async else self._exchange(step)
             except (ConnectionEnded, ReadTimeout, MalformedResponse) as error:

@@ -10,6 +10,7 @@ from pytest_aiohttp import AiohttpClient
 
 from tests.conformance import golden, test_today_golden, test_v3_golden, v3golden
 from tests.conformance.aiohttp_replay import BlockingClient, V2Replay, V3Replay, running_member
+from tests.conformance.clock import driven_clock
 from vard_http.httpapi import create_app
 
 V2_DIFFERENCES: Mapping[str, Mapping[int, str]] = {
@@ -45,13 +46,13 @@ def with_http(scenarios: Mapping[str, Sequence[v3golden.Step]]) -> list[str]:
 async def test_v2_responds_as_recorded(name: str, aiohttp_client: AiohttpClient) -> None:
     scenario = golden.load()[name]
     expected = set(V2_DIFFERENCES.get(name, ()))
-    for _ in range(scenario.attempts):
+    with driven_clock(scenario) as sleep:
         async with running_member(scenario.flags) as (member, server):
             client = BlockingClient(await aiohttp_client(create_app(member)))
-            mismatches = await asyncio.to_thread(V2Replay(scenario, server, client).mismatches)
-        differing = {mismatch.step.step for mismatch in mismatches}
-        if differing == expected:
-            break
+            mismatches = await asyncio.to_thread(
+                V2Replay(scenario, server, client).mismatches, sleep
+            )
+    differing = {mismatch.step.step for mismatch in mismatches}
     assert differing == expected, "\n".join(map(str, mismatches))
 
 

@@ -56,15 +56,12 @@ def test_a_gateway_responds_as_recorded(name: str) -> None:
     scenario = load()[name]
     changes = {step.step for step in scenario.steps if _changes_users(step.request)}
     expected = KNOWN_DIFFERENCES.get(name, set())
-    for _ in range(scenario.attempts):
-        mismatches = replay_through_gateway(scenario, UPSTREAM)
-        rejected = {
-            mismatch.step.step
-            for mismatch in mismatches
-            if re.search("got 403$|belong to the v3 API", mismatch.what)
-        }
-        assert rejected == changes
-        differing = {mismatch.step.step for mismatch in mismatches} - rejected
-        if differing == expected:
-            break
+    mismatches = replay_through_gateway(scenario, UPSTREAM)
+    rejected = {
+        mismatch.step.step
+        for mismatch in mismatches
+        if re.search("got 403$|belong to the v3 API", mismatch.what)
+    }
+    assert rejected == changes
+    differing = {mismatch.step.step for mismatch in mismatches} - rejected
     assert differing == expected, "\n".join(str(mismatch) for mismatch in mismatches)

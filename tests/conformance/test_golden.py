@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 
+from tests.conformance.aiohttp_replay import running_member
+from tests.conformance.clock import driven_clock
 from tests.conformance.golden import load, replay
 from tests.harness.processes import Kind, start_server
 
@@ -18,9 +22,18 @@ def test_the_golden_file_is_complete() -> None:
         assert [step.step for step in scenario.steps] == list(range(len(scenario.steps)))
 
 
-@pytest.mark.parametrize("name", list(load()))
+@pytest.mark.parametrize("name", [name for name, each in load().items() if not each.is_timed])
 def test_vard_responds_as_recorded(name: str) -> None:
     _assert_responds_as_recorded("vard", name)
+
+
+@pytest.mark.parametrize("name", [name for name, each in load().items() if each.is_timed])
+async def test_vard_responds_as_recorded_while_time_passes(name: str) -> None:
+    scenario = load()[name]
+    with driven_clock(scenario) as sleep:
+        async with running_member(scenario.flags) as (_, server):
+            mismatches = await asyncio.to_thread(replay, scenario, server, sleep=sleep)
+    assert not mismatches, "\n".join(str(mismatch) for mismatch in mismatches)
 
 
 @pytest.mark.etcd
@@ -32,9 +45,6 @@ def test_etcd_still_responds_as_recorded(name: str) -> None:
 
 def _assert_responds_as_recorded(kind: Kind, name: str) -> None:
     scenario = load()[name]
-    for _ in range(scenario.attempts):
-        with start_server(kind, scenario.flags) as server:
-            mismatches = replay(scenario, server)
-        if not mismatches:
-            break
+    with start_server(kind, scenario.flags) as server:
+        mismatches = replay(scenario, server)
     assert not mismatches, "\n".join(str(mismatch) for mismatch in mismatches)
