@@ -1,43 +1,28 @@
-"""Unpacks earlier releases, and writes and reads the data that an upgrade must keep."""
+"""Writes and reads the data that an upgrade must keep."""
 
 from __future__ import annotations
 
 import json
 import random
 import sqlite3
-import subprocess
 import time
 from collections.abc import Sequence
 from contextlib import closing
-from pathlib import Path
 from typing import Any
 
 import msgspec
-import pytest
 
 from tests.cluster.client import list_keys, write
-from tests.harness.fork_server import ROOT
 from tests.harness.processes import Server
 from tests.harness.rpc import Rpc
 from tests.harness.v3 import post_v3, put, to_base64
 from vard_http.pb.administration import HashKVRequest, HashKVResponse
-
-COMMITS = {"0.1.0": "2b8e0ce", "0.5.0": "c322cda", "0.7.0": "54ef4bf4"}
 
 KEYS = [f"/app/{number}" for number in range(12)]
 PREFIX = {"key": to_base64("/app/"), "range_end": to_base64("/app0")}
 VALUE_SIZES = (0, 10, 900, 1100, 5000, 70_000)
 
 MAX_PAST_REVISIONS = 200
-
-
-def unpack(version: str, directory: Path) -> Path:
-    """Extracts a release's package from the Git history into `directory`, and returns that."""
-    script = 'git -C "$1" archive "$2" vard_http | tar -x -C "$3"'
-    command = ["bash", "-o", "pipefail", "-c", script, "bash", ROOT, COMMITS[version], directory]
-    if subprocess.run(command, capture_output=True, check=False).returncode:
-        pytest.skip(f"version {version} is not in the Git history of this directory")
-    return directory
 
 
 def now_ms() -> int:

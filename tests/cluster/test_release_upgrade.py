@@ -1,4 +1,4 @@
-"""Tests that upgrade members from earlier releases, whose code comes from the Git history."""
+"""Tests that upgrade members from earlier releases, whose archived source they run."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ from tests.cluster.releases import (
     now_ms,
     observe,
     old_row_count,
-    unpack,
 )
 from tests.ctl import in_process
 from tests.harness import v3
 from tests.harness.cluster import Cluster
 from tests.harness.processes import Server
 from tests.harness.rpc import Rpc
+from tests.releases import VERSIONS, has_v3, unpack
 from vard_http.pb import administration as admin
 from vard_http.pb.messages import (
     Headed,
@@ -108,7 +108,7 @@ def outgrow_log(leader: Server) -> None:
             rpc.call("KV/Txn", TxnRequest(failure=[unused]), Headed)
 
 
-@pytest.mark.parametrize("version", ["0.5.0", "0.7.0"])
+@pytest.mark.parametrize("version", list(filter(has_v3, VERSIONS)))
 def test_a_rolling_upgrade_with_snapshots_in_both_directions(version, tmp_path) -> None:
     release = unpack(version, tmp_path)
     rng = random.Random(1)
