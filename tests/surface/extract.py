@@ -9,6 +9,7 @@ import argparse
 import contextlib
 import enum
 import importlib
+import importlib.util
 import inspect
 import io
 import re
@@ -17,13 +18,21 @@ from unittest import mock
 
 import click
 
-PACKAGES = ("vard_http", "vard_http.client", "vard_http.client.v3", "vard_http.raft")
+import vard_http
+
+PACKAGES = (
+    "vard_http",
+    "vard_http.client",
+    "vard_http.client.v3",
+    "vard_http.embed",
+    "vard_http.raft",
+)
 """All names that they export are public."""
 
 CALL_MODULES = ("keys", "cluster", "accounts", "history")
 """The functions of these client modules build the argument of `Client.call`."""
 
-RETURNED = (
+OTHER_NAMES = (
     "vard_http.client.requests.Call",
     "vard_http.client.requests.Request",
     "vard_http.client.living.Kept",
@@ -31,11 +40,15 @@ RETURNED = (
     "vard_http.client.living.AsyncKept",
     "vard_http.client.living.AsyncMirror",
     "vard_http.client.v3.clients.Txn",
+    "vard_http.httpapi.create_app",
+    "vard_http.pytest_plugin.etcd",
+    "vard_http.pytest_plugin.etcd_cluster",
+    "vard_http.pytest_plugin.etcd_server",
 )
-"""Programs use these classes although no package exports them."""
+"""Programs use these although none of PACKAGES exports them."""
 
-MADE_BY_CLIENT = re.compile(r".*\.(Async)?(Lock|Election|Watch|Kept|Mirror|Txn)")
-"""Only a client's methods construct these, so their constructors are not public."""
+MADE_BY_CLIENT = re.compile(r".*\.(Async)?(Lock|Election|Watch|Kept|Mirror|Txn|ClusterMember)")
+"""Only a client or a cluster constructs these, so their constructors are not public."""
 
 PROTOCOLS = {
     *("__enter__", "__exit__", "__aenter__", "__aexit__"),
@@ -46,6 +59,10 @@ PROTOCOLS = {
 def module_named(name: str):
     """Imports a module, or returns None if this release does not have it."""
     try:
+        # An editable installation would supply today's version of a missing subpackage.
+        spec = importlib.util.find_spec(".".join(name.split(".")[:2]))
+        if spec is None or not spec.origin.startswith(vard_http.__path__[0]):
+            return None
         return importlib.import_module(name)
     except ModuleNotFoundError:
         return None
@@ -64,10 +81,10 @@ def python_names() -> Iterator[str]:
             own = inspect.isfunction(value) and value.__module__ == module.__name__
             if own and name[0] != "_" and "Call[" in str(value.__annotations__.get("return")):
                 yield from described(f"{module.__name__}.{name}", value)
-    for path in RETURNED:
+    for path in OTHER_NAMES:
         module, _, name = path.rpartition(".")
-        if imported := module_named(module):
-            yield from described(path, getattr(imported, name))
+        if value := getattr(module_named(module), name, None):
+            yield from described(path, value)
 
 
 def described(path: str, value: object) -> Iterator[str]:
@@ -93,7 +110,7 @@ def attributes(kind: type) -> set[str]:
     names = PROTOCOLS & set(dir(kind))
     for base in kind.__mro__:
         if base.__module__.startswith("vard_http"):
-            own = {*vars(base), *vars(base).get("__annotations__", ())}
+            own = {*vars(base), *inspect.get_annotations(base)}
             with contextlib.suppress(KeyError, OSError, TypeError):  # none, or a generated one
                 source = inspect.getsource(vars(base)["__init__"])
                 own.update(re.findall(r"self\.(\w+)(?:: [^=\n]+)? = ", source))

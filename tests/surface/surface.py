@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.harness.cluster import running_cluster
+from tests.harness.fork_server import ROOT
 from tests.harness.tables import tables
 from tests.harness.v3 import put
+from tests.releases import unpack
+from tests.surface.import_paths import can_import, import_lines
 
 RECORD = Path(__file__).with_name("surface.txt")
 
@@ -21,9 +26,22 @@ def recorded() -> set[str]:
 
 
 def current() -> set[str]:
-    extract = [sys.executable, "-P", str(Path(__file__).with_name("extract.py"))]
-    printed = subprocess.run(extract, stdout=subprocess.PIPE, text=True, check=True).stdout
-    return {*printed.splitlines(), *routes_and_rpcs(), *metrics()}
+    """Of the import paths, it has those that are recorded and still work."""
+    imports = (line for line in recorded() if line.startswith("import ") and can_import(line))
+    return {*extracted(ROOT), *imports, *routes_and_rpcs(), *metrics()}
+
+
+def released(version: str) -> set[str]:
+    """Returns the Python names, import paths and commands of an archived release."""
+    with tempfile.TemporaryDirectory() as directory:
+        root = unpack(version, Path(directory))
+        return {*extracted(root), *import_lines(root, version)}
+
+
+def extracted(root: Path) -> list[str]:
+    command = [sys.executable, "-P", str(Path(__file__).with_name("extract.py"))]
+    environment = {**os.environ, "PYTHONPATH": str(root)}
+    return subprocess.check_output(command, env=environment, text=True).splitlines()
 
 
 def routes_and_rpcs() -> Iterator[str]:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.surface.surface import current, recorded
+from tests.releases import VERSIONS
+from tests.surface.surface import current, recorded, released
 
 
 @pytest.fixture(scope="module")
@@ -23,9 +24,16 @@ def labelled_family(line: str) -> str:
 def test_nothing_that_a_release_had_is_missing(today: set[str]) -> None:
     comparable = {"", *map(labelled_family, today)}
     missing = sorted(line for line in recorded() - today if labelled_family(line) in comparable)
-    assert not missing, "programs may use these; restore them:\n" + "\n".join(missing)
+    assert not missing, "restore these, a module in vard_http/moved.py:\n" + "\n".join(missing)
 
 
 def test_additions_are_recorded(today: set[str]) -> None:
     added = sorted(line for line in today - recorded() if not labelled_family(line))
     assert not added, "run `python -m tests.surface` to record:\n" + "\n".join(added)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("version", VERSIONS)
+def test_the_record_has_all_of_a_release(version: str) -> None:
+    missing = sorted(released(version) - recorded())
+    assert not missing, f"run `python -m tests.surface {version}`:\n" + "\n".join(missing)

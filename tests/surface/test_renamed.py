@@ -1,12 +1,5 @@
-"""Checks that the client's modules keep the names that earlier releases had.
+"""Uses the client's renamed classes, methods and keywords under their old names."""
 
-released_names.txt lists the public module-level names. Never remove a line from it.
-"""
-
-import importlib
-from pathlib import Path
-
-import pytest
 from vard_http.client.endpoints import Endpoints
 from vard_http.client.exchange import Reading
 from vard_http.client.queueing import patiently
@@ -15,19 +8,6 @@ from tests.client.steps import drive
 from vard_http.client import Client, faces, living
 from vard_http.client.requests import get_request
 from vard_http.client.v3.messages import Api, Refused
-
-pytestmark = pytest.mark.smoke
-
-RELEASED_NAMES = Path(__file__).with_name("released_names.txt").read_text().split()
-
-
-def test_every_released_name_can_be_imported():
-    missing = []
-    for line in RELEASED_NAMES:
-        module, name = line.split(":")
-        if not hasattr(importlib.import_module(module), name):
-            missing.append(line)
-    assert not missing
 
 
 def test_objects_are_instances_of_the_old_classes():

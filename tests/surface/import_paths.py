@@ -1,0 +1,41 @@
+"""The lines `import MODULE` and `import MODULE:NAME`, which only a release adds to the record."""
+
+import ast
+import pkgutil
+
+from tests.releases import version_key
+
+ALL_PATHS_KEPT_SINCE = (0, 7, 0)
+CLIENT_PATHS_KEPT_SINCE = (0, 5, 0)
+"""Of earlier releases, only the public names that extract.py finds are kept."""
+
+
+def modules_in(root, package="vard_http"):
+    """Maps the names of a package's modules to their files."""
+    return {
+        ".".join(file.relative_to(root).with_suffix("").parts).removesuffix(".__init__"): file
+        for file in (root / package).rglob("*.py")
+    }
+
+
+def import_lines(root, version):
+    """Yields a release's modules, and the functions and classes in those of its client."""
+    if version_key(version) < CLIENT_PATHS_KEPT_SINCE:
+        return
+    for module, file in modules_in(root).items():
+        is_client = module.split(".")[1:2] == ["client"]
+        if is_client or version_key(version) >= ALL_PATHS_KEPT_SINCE:
+            yield f"import {module}"
+        for node in ast.parse(file.read_bytes()).body if is_client else ():
+            is_definition = isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef)
+            if is_definition and not node.name.startswith("_"):
+                yield f"import {module}:{node.name}"
+
+
+def can_import(line):
+    module, _, name = line.removeprefix("import ").partition(":")
+    try:
+        pkgutil.resolve_name(f"{module}:{name}")
+    except (ImportError, AttributeError):
+        return False
+    return True

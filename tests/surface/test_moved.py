@@ -1,0 +1,44 @@
+"""Checks the table of moved modules."""
+
+import re
+from importlib import import_module
+
+from tests.harness.fork_server import ROOT
+from tests.surface.import_paths import modules_in
+from vard_http.moved import NEW_PATHS
+
+MOVED = {f"vard_http.{old}": f"vard_http.{new}" for old, new in NEW_PATHS.items()}
+
+FROM_IMPORT = re.compile(r"from (vard_http[\w.]*) import (\([^)]*\)|.*)")
+DOTTED_PATH = re.compile(r"vard_http(?:\.\w+)+")
+
+
+def test_an_old_path_yields_the_very_module_of_the_new_one():
+    for old, new in MOVED.items():
+        assert import_module(old) is import_module(new)
+        assert import_module(old).__spec__.name == new
+
+
+def test_no_module_is_hidden_by_an_old_path():
+    assert not MOVED.keys() & modules_in(ROOT).keys()
+
+
+def paths_in(source):
+    """Yields the paths in imports, strings and comments, and the packages above each."""
+    for module, names in FROM_IMPORT.findall(source):
+        yield from (f"{module}.{name}" for name in re.findall(r"(?<!as )\b\w+", names))
+    for path in DOTTED_PATH.findall(source):
+        while path:
+            yield path
+            path = path.rpartition(".")[0]
+
+
+def test_our_own_source_uses_no_old_path():
+    uses = {
+        (module, path)
+        for package in ("vard_http", "loadtest", "scripts", "tests")
+        for module, file in modules_in(ROOT, package).items()
+        for path in paths_in(file.read_text())
+        if path in MOVED and not module.startswith("tests.surface.")
+    }
+    assert not uses
