@@ -118,10 +118,8 @@ export class Tree {
       const wanted = listing.keys.length;
       this.opened.delete(directory);
       await this.load(directory);
-      for (
-        let now = this.opened.get(directory);
-        now?.more && now.keys.length < wanted && !now.problem;
-      )
+      const now = this.opened.get(directory);
+      while (now?.more && now.keys.length < wanted && !now.problem)
         await this.load(directory);
     }
   }
