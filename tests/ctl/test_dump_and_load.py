@@ -10,11 +10,11 @@ from pathlib import Path
 
 import pytest
 
+from tests.ctl.dumps import read_document
 from tests.ctl.in_process import run
 from tests.harness.processes import Server, start_server
 from vard_http.backup.tree import Tree, TreeEntry, move_subtree
 from vard_http.client import Client
-from vard_http.ctl.apis.dump_format import read_document
 from vard_http.ctl.apis.subtree import read_subtree
 
 pytestmark = pytest.mark.smoke

@@ -9,12 +9,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from tests.ctl.dumps import read_document
 from vard_http.backup.tree import Tree, TreeEntry
 from vard_http.ctl.apis.dump_format import (
     Document,
     DocumentError,
     FileFormat,
-    read_document,
     write_document,
 )
 

@@ -17,11 +17,11 @@ import click
 
 from vard_http.ctl.output.console import CommandError, echo
 from vard_http.gocompat.govalues import parse_bool, parse_duration, parse_signed, quote
+from vard_http.util.units import NANOSECONDS_PER_SECOND
 
 T = TypeVar("T")
 
 _NO_HELP_TOPIC_EXIT_CODE = 3  # urfave/cli's status for an unknown command
-_NANOSECONDS_PER_SECOND = 1e9
 
 
 class GoCommand(click.Command):
@@ -107,7 +107,7 @@ class GoValue(click.ParamType[T]):
 
 def parse_seconds(text: str) -> float:
     """Converts a Go duration, such as `1m30s` or `500ms`, to seconds. Raises ValueError."""
-    return parse_duration(text) / _NANOSECONDS_PER_SECOND
+    return parse_duration(text) / NANOSECONDS_PER_SECOND
 
 
 GO_INT = GoValue("integer", parse_signed)

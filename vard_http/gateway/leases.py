@@ -20,11 +20,11 @@ from vard_http.client.v3.messages import KeyValue, Refused, rpc_call
 from vard_http.gateway.changes import V3Client
 from vard_http.gateway.layout import lease_expiry, lease_id
 from vard_http.gateway.mirror import KeyChange
+from vard_http.util.units import NANOSECONDS_PER_SECOND
 
 MAX_CONCURRENT_REVOCATIONS: Final = 32
 MAX_QUEUED_REVOCATIONS: Final = 100_000
 
-_NANOSECONDS_PER_SECOND: Final = 1_000_000_000
 _MAX_LEASE_TTL_SECONDS: Final = 9_000_000_000
 _LEASE_IDS_PER_MILLISECOND: Final = 32
 
@@ -50,7 +50,7 @@ class FileLeases:
 
     async def grant(self, expires: int) -> int:
         """Grants a lease that ends at `expires` and returns its ID. etcd's minimum is 2 seconds."""
-        remaining = -((time.time_ns() - expires) // _NANOSECONDS_PER_SECOND)
+        remaining = -((time.time_ns() - expires) // NANOSECONDS_PER_SECOND)
         seconds = min(max(remaining, 1), _MAX_LEASE_TTL_SECONDS)
         number = next(self._numbers) % _LEASE_IDS_PER_MILLISECOND
         while True:

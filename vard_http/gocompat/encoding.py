@@ -10,6 +10,8 @@ from typing import Final
 
 import msgspec
 
+from vard_http.util.units import NANOSECONDS_PER_SECOND
+
 KEYS_PREFIX: Final = b"/1"
 """User keys are stored below this path of the v2 tree. Clients never see it."""
 
@@ -26,7 +28,6 @@ _ESCAPED_BY_GO_ONLY: Final = tuple(
 _NEEDS_ESCAPE: Final = re.compile('[\x00-\x1f"\\\\<>&\u2028\u2029\udc80-\udcff]')
 _SHORT_ESCAPES: Final = {'"': '\\"', "\\": "\\\\", "\n": "\\n", "\r": "\\r", "\t": "\\t"}
 
-_NANOSECONDS_PER_SECOND: Final = 1_000_000_000
 _EPOCH: Final = datetime(1970, 1, 1)
 
 
@@ -85,7 +86,7 @@ def _escape_character(match: re.Match[str]) -> str:
 
 def rfc3339(nanoseconds: int) -> bytes:
     """Formats nanoseconds since 1970 (negative before) in UTC, without trailing zeros."""
-    seconds, fraction = divmod(nanoseconds, _NANOSECONDS_PER_SECOND)
+    seconds, fraction = divmod(nanoseconds, NANOSECONDS_PER_SECOND)
     if not fraction:
         return b"%bZ" % _date_time(seconds)
     return b"%b%bZ" % (_date_time(seconds), (b".%09d" % fraction).rstrip(b"0"))

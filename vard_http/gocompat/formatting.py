@@ -5,7 +5,7 @@ from decimal import Decimal
 
 import orjson
 
-_NANOSECONDS_PER_SECOND = 1_000_000_000
+from vard_http.util.units import NANOSECONDS_PER_SECOND
 
 
 def format_float(value: float) -> orjson.Fragment:
@@ -19,10 +19,10 @@ def format_float(value: float) -> orjson.Fragment:
 
 def format_local_time(nanoseconds: int) -> str:
     """Formats nanoseconds since 1970 as RFC 3339 in the local zone, without trailing zeros."""
-    seconds, fraction = divmod(nanoseconds, _NANOSECONDS_PER_SECOND)
+    seconds, fraction = divmod(nanoseconds, NANOSECONDS_PER_SECOND)
     moment = datetime.fromtimestamp(seconds).astimezone().isoformat().replace("+00:00", "Z")
     zone_start = len("2006-01-02T15:04:05")
-    decimals = _decimal(fraction, _NANOSECONDS_PER_SECOND).removeprefix("0")
+    decimals = _decimal(fraction, NANOSECONDS_PER_SECOND).removeprefix("0")
     return moment[:zone_start] + decimals + moment[zone_start:]
 
 
@@ -33,8 +33,8 @@ def format_duration(nanoseconds: int) -> str:
     for unit, size in (("µs", 1000), ("ms", 1_000_000)):
         if nanoseconds < size * 1000:
             return _decimal(nanoseconds, size) + unit
-    minutes, rest = divmod(nanoseconds, 60 * _NANOSECONDS_PER_SECOND)
-    text = _decimal(rest, _NANOSECONDS_PER_SECOND) + "s"
+    minutes, rest = divmod(nanoseconds, 60 * NANOSECONDS_PER_SECOND)
+    text = _decimal(rest, NANOSECONDS_PER_SECOND) + "s"
     if minutes >= 60:
         return f"{minutes // 60}h{minutes % 60}m{text}"
     return f"{minutes}m{text}" if minutes else text

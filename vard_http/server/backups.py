@@ -27,6 +27,7 @@ from vard_http.replica import ReplicaError, ServerReplica
 from vard_http.replica.disk.quota import RESERVE_BYTES
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.util.logger import Logger
+from vard_http.util.units import NANOSECONDS_PER_SECOND
 from vard_http.web.scans import download_timeout_seconds, scan
 
 if TYPE_CHECKING:
@@ -50,7 +51,6 @@ WRITE_BATCH_BYTES: Final = 1 << 20
 CLEANUP_TIMEOUT_SECONDS: Final = 5.0
 """A member that stops waits this long for an unfinished backup to be deleted."""
 
-_NANOSECONDS_PER_SECOND: Final = 1_000_000_000
 _EXPECTED_ERRORS: Final = (OSError, TransferError, ReplicaError, StatusError)
 
 
@@ -62,7 +62,7 @@ class ScheduledBackups:
         self._directory = BackupDirectory(
             Path(config.backup_dir), config.name, replica.me, Path(replica.settings.data_dir)
         )
-        self._interval_seconds = config.backup_interval / _NANOSECONDS_PER_SECOND
+        self._interval_seconds = config.backup_interval / NANOSECONDS_PER_SECOND
         self._keep = config.backup_keep
         self._newest: BackupFile | None = None
         self._failures = 0
@@ -121,7 +121,7 @@ class ScheduledBackups:
         yield family("vard_backup_failing", failing, "reason")
 
     def _now(self) -> float:
-        return self._replica.clock.time_ns() / _NANOSECONDS_PER_SECOND
+        return self._replica.clock.time_ns() / NANOSECONDS_PER_SECOND
 
     def _age_seconds(self) -> float:
         return max(0.0, self._now() - self._newest.time) if self._newest else math.inf

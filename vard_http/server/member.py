@@ -46,10 +46,11 @@ from vard_http.server.v2_data import agree_on_v2_data
 from vard_http.storage import exists
 from vard_http.ui import WebUi
 from vard_http.util.logger import Logger
+from vard_http.util.units import NANOSECONDS_PER_SECOND
 from vard_http.v2.backend import MemberBackend
 from vard_http.v2.execution import ClientLimits
 from vard_http.v2.keys import MAX_FORM_BYTES
-from vard_http.v3.assembly import NANOSECONDS_PER_SECOND, V3Api
+from vard_http.v3.assembly import V3Api
 from vard_http.v3.backend.tokens import JwtTokens, SimpleTokens, make_tokens
 from vard_http.v3.integrity.hash_check import HashCheck, Triggers
 from vard_http.v3.integrity.peer_hashes import PATH as HASH_PATH
@@ -119,11 +120,6 @@ class Member:
     def client_urls(self) -> list[str]:
         """Returns the client URLs that are bound, with the actual port in place of a port 0."""
         return bound_urls(self.sockets["client"])
-
-    @property
-    def grpc_urls(self) -> list[str]:
-        """Returns the URLs that serve nothing but gRPC, or else `client_urls`."""
-        return bound_urls(self.sockets["grpc"] or self.sockets["client"])
 
     @property
     def peer_urls(self) -> list[str]:

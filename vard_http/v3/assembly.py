@@ -30,6 +30,7 @@ from vard_http.statemachine.mvcc.keys.retention import (
     Retention,
     RevisionRetention,
 )
+from vard_http.util.units import NANOSECONDS_PER_SECOND
 from vard_http.v3.backend.authorizer import Authorizer
 from vard_http.v3.backend.backend import V3Backend
 from vard_http.v3.backend.executor import RequestExecutor
@@ -66,8 +67,6 @@ from vard_http.web.request import JSON, Request, Response, not_found, plain_erro
 if TYPE_CHECKING:
     from prometheus_client import Metric
 
-NANOSECONDS_PER_SECOND: Final = 1e9
-"""The configuration stores most durations in nanoseconds, as Go does."""
 
 PREFIXES: Final = (b"/v3", b"/v3beta")
 

@@ -104,7 +104,7 @@ async def test_the_documented_differences_exist(kind, aiohttp_client):
 async def test_grpc_can_have_a_listener_of_its_own(http_server):
     settings = {"http_server": http_server, "listen_grpc_urls": "http://127.0.0.1:0"}
     async with Server(shared_loop=True, **settings) as server:
-        assert server.member.grpc_urls == [f"http://{server.address}"] != server.endpoints
+        assert [f"http://{server.address}"] != server.endpoints
         reader, writer = await asyncio.open_connection(*server.address.split(":"))
         writer.write(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
         assert (await reader.readexactly(4))[3] == 4  # The fourth byte is the type SETTINGS.

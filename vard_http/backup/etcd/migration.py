@@ -5,15 +5,14 @@ It has the format of a v2 snapshot, except that the keys are directly below the 
 
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 
 from vard_http.backup.errors import TransferError
 from vard_http.backup.etcd.snapshot import read_root
 from vard_http.statemachine.v2 import Directory, Node
-
-_NANOSECONDS_PER_SECOND: Final = 1_000_000_000
+from vard_http.util.units import NANOSECONDS_PER_SECOND
 
 
 class MigratedKey(NamedTuple):
@@ -64,6 +63,6 @@ def _keys(path: str, top: Node | Directory, now: int, *, hidden: bool) -> Iterat
                 if hidden or not name.startswith(b"_")
             )
         else:
-            seconds_rounded_up = -((now - node.expires) // _NANOSECONDS_PER_SECOND)
+            seconds_rounded_up = -((now - node.expires) // NANOSECONDS_PER_SECOND)
             ttl = seconds_rounded_up if node.expires else None
             yield MigratedKey(path, (node.value or b"").decode(), ttl)

@@ -26,13 +26,13 @@ from vard_http.statemachine.v2 import (
     StoreSnapshot,
     encode_store_snapshot,
 )
+from vard_http.util.units import NANOSECONDS_PER_SECOND
 
 _TIME: Final = re.compile(
     r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(\d{1,9}))?(Z|[+-]\d\d:\d\d)", re.ASCII
 )
 _NEVER: Final = "0001-01-01T00:00:00Z"
 """Go's zero time marks a node that does not expire."""
-_NANOSECONDS_PER_SECOND: Final = 1_000_000_000
 _REMOVALS: Final = frozenset({"delete", "expire", "compareAndDelete"})
 
 
@@ -140,7 +140,7 @@ def read_time(text: str) -> int:
         raise ValueError(f"{text!r} is not a time")
     seconds, fraction, zone = match.groups()
     whole = int(datetime.fromisoformat(seconds + zone).timestamp())
-    nanoseconds = whole * _NANOSECONDS_PER_SECOND + int((fraction or "0").ljust(9, "0"))
+    nanoseconds = whole * NANOSECONDS_PER_SECOND + int((fraction or "0").ljust(9, "0"))
     if not -(1 << 63) <= nanoseconds < 1 << 63:
         raise ValueError(f"{text!r} is outside the time range that etcd supports")
     return nanoseconds
@@ -199,7 +199,7 @@ def _as_node(event_node: _EventNode) -> Node:
 def _time_of(*nodes: _EventNode | None) -> int:
     """Returns the earliest time at which the nodes' expirations match the TTLs in the event."""
     times = [
-        _expires(node.expiration) - node.ttl * _NANOSECONDS_PER_SECOND
+        _expires(node.expiration) - node.ttl * NANOSECONDS_PER_SECOND
         for node in nodes
         if node is not None and node.expiration is not None
     ]

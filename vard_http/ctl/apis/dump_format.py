@@ -148,11 +148,6 @@ class DumpFile(_KeyFields):
     nodes: list[_Node] = msgspec.field(default_factory=list)
 
 
-def read_document(text: bytes, file_format: FileFormat | None = None) -> Document:
-    """Parses a v2 dump. Raises DocumentError."""
-    return document_of(parse_file(text, file_format))
-
-
 def parse_file(text: bytes, file_format: FileFormat | None = None) -> DumpFile:
     """Parses a dump. Without `file_format`, the first character decides between JSON and YAML.
 

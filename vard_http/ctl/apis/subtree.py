@@ -15,6 +15,7 @@ import msgspec
 from vard_http.backup.tree import Tree, TreeEntry, parents, read_listing, text_of
 from vard_http.client import ApiError, Client, InvalidAnswer, Response
 from vard_http.client.requests import Call, Request
+from vard_http.util.units import NANOSECONDS_PER_SECOND
 
 Source = Literal["auto", "backup", "listing"]
 
@@ -24,7 +25,6 @@ _BACKUP_TIMEOUT_SECONDS: Final = 600.0
 _MIN_CLOCK_SKEW_SECONDS: Final = 2
 """The Date header has whole seconds, so a smaller difference does not prove clock skew."""
 
-_NANOSECONDS_PER_SECOND: Final = 1_000_000_000
 _MAX_QUOTED_BODY_BYTES: Final = 200
 
 _NO_BACKUP_REASONS: Final[dict[int, str]] = {
@@ -89,7 +89,7 @@ def _read_backup(client: Client, key: bytes, response: Response) -> Subtree:
             continue  # the node or one of its parents is about to be deleted
         ttl = None
         if node.expires:
-            ttl = -((now - node.expires) // _NANOSECONDS_PER_SECOND)  # rounds up
+            ttl = -((now - node.expires) // NANOSECONDS_PER_SECOND)  # rounds up
         tree[path] = TreeEntry(node.value, ttl, node.modified)
     return Subtree(tree, header.etcd_index)
 
@@ -102,4 +102,4 @@ def _server_time_ns(response: Response) -> int:
     except ValueError:
         server_time = local_time
     is_skewed = abs(server_time - local_time) >= _MIN_CLOCK_SKEW_SECONDS
-    return int((server_time if is_skewed else local_time) * _NANOSECONDS_PER_SECOND)
+    return int((server_time if is_skewed else local_time) * NANOSECONDS_PER_SECOND)

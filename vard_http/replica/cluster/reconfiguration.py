@@ -19,6 +19,7 @@ from vard_http.statemachine import (
 )
 from vard_http.util.logger import Logger
 from vard_http.util.randomness import rng
+from vard_http.util.units import NANOSECONDS_PER_SECOND
 
 log = Logger("membership")
 
@@ -32,7 +33,6 @@ PROMOTE_TIMEOUT_SECONDS: Final = 3.0
 """A promotion fails after this long: a remote leader silently drops it while the learner lags."""
 
 _NOT_IN_SYNC: Final = "etcdserver: can only promote a learner member which is in sync with leader"
-_NANOSECONDS_PER_SECOND: Final = 1_000_000_000
 _REQUEST_ID_BITS: Final = 63
 
 
@@ -74,7 +74,7 @@ class Reconfiguration:
         It always joins as a learner, which no quorum counts, so that the existing members can
         commit the change. The leader then promotes it immediately, unless `learner` is true.
         """
-        seconds = self._clock.time_ns() // _NANOSECONDS_PER_SECOND
+        seconds = self._clock.time_ns() // NANOSECONDS_PER_SECOND
         added = Member(member_id(peer_urls, str(seconds)), peer_urls, learner=learner)
         if self._strict:
             check_add(self._machine.cluster, self._connected, learner=learner)

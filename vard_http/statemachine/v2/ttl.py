@@ -12,10 +12,11 @@ and the path, which are replicated, and never on the heap's layout, which is not
 from heapq import heapify, heappop, heappush
 from typing import Final
 
-_NANOSECONDS_PER_SECOND: Final = 1_000_000_000
+from vard_http.util.units import NANOSECONDS_PER_SECOND
+
 _INT64_MIN: Final = -(2**63)
 _INT64_MAX: Final = 2**63 - 1
-_YEAR_2000: Final = 946_684_800 * _NANOSECONDS_PER_SECOND
+_YEAR_2000: Final = 946_684_800 * NANOSECONDS_PER_SECOND
 _STALE_ENTRY_ALLOWANCE: Final = 64
 """The heap may exceed twice the live entries by this many, so a small one is rarely rebuilt."""
 
@@ -29,7 +30,7 @@ def expiration(now: int, ttl: int) -> int:
 
     The arithmetic wraps like Go's int64. The store treats a result of 0 as "no TTL".
     """
-    return _wrap_int64(now + _wrap_int64(_wrap_int64(ttl) * _NANOSECONDS_PER_SECOND))
+    return _wrap_int64(now + _wrap_int64(_wrap_int64(ttl) * NANOSECONDS_PER_SECOND))
 
 
 def normalize_expiry(expires: int) -> int:
@@ -45,7 +46,7 @@ def remaining_seconds(expires: int, now: int) -> int:
     distance = expires - now
     if not _INT64_MIN <= distance <= _INT64_MAX:
         distance = _INT64_MIN if distance < 0 else _INT64_MAX
-    return -(-distance // _NANOSECONDS_PER_SECOND)
+    return -(-distance // NANOSECONDS_PER_SECOND)
 
 
 class TTLIndex:

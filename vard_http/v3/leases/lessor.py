@@ -31,6 +31,7 @@ from vard_http.statemachine.mvcc.keys.retention import Retention
 from vard_http.statemachine.mvcc.lease.lease_expiry import Deadlines, LeaseClock
 from vard_http.statemachine.mvcc.lease.leases import Lease
 from vard_http.statemachine.mvcc.log import commands
+from vard_http.util.units import NANOSECONDS_PER_SECOND
 from vard_http.v3.leases.lease_checkpoints import LeaseCheckpointer
 from vard_http.v3.leases.unapplied_leases import UnappliedLeaseChanges
 
@@ -49,7 +50,6 @@ UNDECIDED: Final = -2
 DENIED: Final = -3
 """A query gets this result if the user may not renew the lease."""
 
-_NANOSECONDS_PER_SECOND: Final = 1e9
 
 ResultsCallback = Callable[[list[int] | None], None]
 
@@ -295,10 +295,10 @@ class Lessor:
     def _begin_term(self) -> _Term:
         replica = self._replica
         leases = replica.mvcc.leases
-        max_step_ns = int(MAX_CLOCK_STEP_SECONDS * _NANOSECONDS_PER_SECOND)
+        max_step_ns = int(MAX_CLOCK_STEP_SECONDS * NANOSECONDS_PER_SECOND)
         clock = LeaseClock(self._monotonic_ns(), max_step_ns)
         # As in etcd, clients get one extra election timeout to find the new leader.
-        extension_ns = int(replica.settings.election_timeout * _NANOSECONDS_PER_SECOND)
+        extension_ns = int(replica.settings.election_timeout * NANOSECONDS_PER_SECOND)
         deadlines = Deadlines(leases, 0, extension_ns)
         unapplied = UnappliedLeaseChanges(replica)
         checkpointer = LeaseCheckpointer(replica, deadlines, unapplied)
@@ -314,4 +314,4 @@ class Lessor:
         return _Term(replica.term, clock, deadlines, unapplied, checkpointer)
 
     def _monotonic_ns(self) -> int:
-        return int(self._replica.clock.monotonic() * _NANOSECONDS_PER_SECOND)
+        return int(self._replica.clock.monotonic() * NANOSECONDS_PER_SECOND)

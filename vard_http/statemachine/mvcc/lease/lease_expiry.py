@@ -10,13 +10,12 @@ from heapq import heapify, heappop, heappush
 from typing import Final
 
 from vard_http.statemachine.mvcc.lease.leases import Lease, Leases
+from vard_http.util.units import NANOSECONDS_PER_SECOND
 
 MAX_REVOKED_PER_CHECK: Final = 500
 
 MAX_EXAMINED_PER_CHECK: Final = 10_000
 """One check pops at most this many heap entries. Most belong to leases that were renewed since."""
-
-_NANOSECONDS_PER_SECOND: Final = 1_000_000_000
 
 
 class LeaseClock:
@@ -59,7 +58,7 @@ class Deadlines:
     def __init__(self, leases: Leases, now: int, extra: int) -> None:
         """Gives every lease its checkpoint's time or its full TTL, plus `extra` nanoseconds."""
         self._deadlines = {
-            lease.id: now + (lease.checkpoint or lease.ttl) * _NANOSECONDS_PER_SECOND + extra
+            lease.id: now + (lease.checkpoint or lease.ttl) * NANOSECONDS_PER_SECOND + extra
             for lease in leases
         }
         self._heap: list[tuple[int, int]] = []
@@ -72,7 +71,7 @@ class Deadlines:
     def renew(self, lease: Lease, now: int) -> None:
         """Gives a new or existing lease its full TTL from `now` on."""
         previous = self._deadlines.get(lease.id)
-        deadline = now + lease.ttl * _NANOSECONDS_PER_SECOND
+        deadline = now + lease.ttl * NANOSECONDS_PER_SECOND
         self._deadlines[lease.id] = deadline
         # The deadline moves earlier if the previous one included the `extra` of a new leader.
         if previous is None or deadline < previous:
@@ -84,11 +83,11 @@ class Deadlines:
 
     def remaining(self, lease: Lease, now: int) -> int:
         """Returns the lease's remaining time in seconds, rounded down."""
-        return max(0, (self._deadlines[lease.id] - now) // _NANOSECONDS_PER_SECOND)
+        return max(0, (self._deadlines[lease.id] - now) // NANOSECONDS_PER_SECOND)
 
     def remaining_rounded_up(self, lease: Lease, now: int) -> int:
         """Returns a number of seconds that is no less than the lease's remaining time."""
-        return max(0, -((now - self._deadlines[lease.id]) // _NANOSECONDS_PER_SECOND))
+        return max(0, -((now - self._deadlines[lease.id]) // NANOSECONDS_PER_SECOND))
 
     def is_expired(self, lease: Lease, now: int) -> bool:
         return self._deadlines[lease.id] <= now

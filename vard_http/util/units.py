@@ -1,0 +1,5 @@
+"""Conversions between units."""
+
+from typing import Final
+
+NANOSECONDS_PER_SECOND: Final = 1_000_000_000
