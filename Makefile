@@ -29,7 +29,7 @@ endef
 .PHONY: help run cluster dev-cluster lint unit test test-slow test-all test-pythons coverage etcd \
     system-deps dist docs screenshots patroni kubernetes simulate faults fuzz inputs bench-vard \
     bench-etcd bench-compare bench-locust bench-sizing upgrade clean test-simulation test-verification test-clusters \
-    test-conformance test-e2e
+    test-conformance test-e2e images check-release
 # The groups of tests must not overlap, even under `make -j`.
 .NOTPARALLEL:
 
@@ -41,7 +41,7 @@ help:
 	@echo "make test          lint, unit tests, golden records, short simulations, main paths"
 	@echo "make test-all      the same, then all other tests; PYTHONS='3.13 3.14' repeats it on those"
 	@echo "make test-pythons  run 'make test' on Python 3.13 and 3.14 (needs micromamba)"
-	@echo "make lint          check style, types and imports"
+	@echo "make lint          check style, types, imports and the JavaScript"
 	@echo "make unit          run only the unit tests"
 	@echo "make coverage      measure the line coverage of all tests"
 	@echo "make system-deps   install the Debian packages that 'make test-all' needs (root or sudo)"
@@ -61,6 +61,8 @@ help:
 	@echo "                   run vard's own benchmark; FLAGS='--threads 8 --requests 100'"
 	@echo
 	@echo "make dist          build the sdist and the wheel into dist/, and try the wheel"
+	@echo "make images        build both container images with Docker, and save them in dist/"
+	@echo "make check-release check the version and the changelog; TAG=v1.2.3; see RELEASING.md"
 	@echo "make docs          build the documentation site into site/"
 	@echo "make screenshots   regenerate docs/images"
 	@echo "make upgrade       write the newest versions of all dependencies to constraints.txt"
@@ -99,7 +101,7 @@ etcd: $(VENV)/.dev
 system-deps: $(VENV)/.dev
 	@$(call unpack,haproxy,haproxy) || test -z "$(CI)"
 	@$(call unpack,nginx,nginx) || test -z "$(CI)"
-	@missing=; for program in chromium-headless-shell curl openssl strace tmux; do \
+	@missing=; for program in chromium-headless-shell curl openssl strace tmux wrk; do \
 	    command -v $$program >/dev/null || missing="$$missing $$program"; done; \
 	command -v cc >/dev/null || missing="$$missing gcc libc6-dev"; \
 	$(BIN)/playwright --version >/dev/null 2>&1 || missing="$$missing libatomic1"; \
@@ -117,16 +119,21 @@ IN_PROCESS = $(BIN)/pytest $(FLAGS) -n $(CORES) --dist worksteal
 END_TO_END = $(BIN)/pytest $(FLAGS) -n $$((3 * $(CORES))) --dist loadfile --no-loadscope-reorder
 IF_ETCD = $$(command -v etcd >/dev/null || echo and not etcd)
 
+# `make test` runs on a bare Debian, so even with CI set it may skip a test that needs a program.
+# As a part of `make test-all` it may not.
+SKIPS := --allow-skips
+test-all: SKIPS :=
+
 test: lint etcd
-	@$(IN_PROCESS) -m "not slow and not e2e $(IF_ETCD)"
-	@$(END_TO_END) --dist worksteal -m "not slow and e2e $(IF_ETCD)"
+	@$(IN_PROCESS) $(SKIPS) -m "not slow and not e2e $(IF_ETCD)"
+	@$(END_TO_END) --dist worksteal $(SKIPS) -m "not slow and e2e $(IF_ETCD)"
 	@command -v etcd >/dev/null || echo "etcd is missing: the tests that compare with it did not run."
 
 test-slow: etcd system-deps
 	@$(IN_PROCESS) -m "slow and not e2e $(IF_ETCD)"
 	@$(END_TO_END) -m "slow and e2e $(IF_ETCD)"
 
-test-all: test test-slow
+test-all: system-deps test test-slow
 	@$(call on_pythons,$(PYTHONS),test-all)
 
 test-pythons:
@@ -181,11 +188,27 @@ lint: $(VENV)/.dev
 	$(BIN)/ruff format --check
 	$(BIN)/mypy
 	$(BIN)/lint-imports --no-logo
+	$(BIN)/python -m scripts.lint_javascript
 
 dist: $(VENV)/.dev
 	@rm -rf dist
 	@$(BIN)/python -m build
 	@$(BIN)/python -m tests.packaging
+
+VERSION = $(shell sed -n 's/^__version__ = "\(.*\)"/\1/p' vard_http/__init__.py)
+
+images:
+	docker build -t vard-http:$(VERSION) .
+	docker build -t vard-http/etcd:$(VERSION) --target etcd .
+	docker run --rm vard-http:$(VERSION) --version
+	docker run --rm vard-http/etcd:$(VERSION) etcd --version
+	@mkdir -p dist
+	docker save -o dist/images-$(VERSION).tar vard-http:$(VERSION) vard-http/etcd:$(VERSION)
+
+check-release:
+	@test "$$TAG" = v$(VERSION) || { echo "TAG is '$$TAG', but the version is v$(VERSION)" >&2; false; }
+	@grep -Eq '^## \[$(VERSION)\] - [0-9-]{10}$$' CHANGELOG.md \
+	    || { echo "CHANGELOG.md has no date for $(VERSION)" >&2; false; }
 
 docs: $(VENV)/.docs
 	@$(BIN)/python -m scripts.client_reference

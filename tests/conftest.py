@@ -15,6 +15,8 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
+pytest_plugins = ["tests.harness.skips"]
+
 TESTS = Path(__file__).parent
 
 IN_PROCESS_FOLDERS = {"fuzz", "simulation", "unit", "verification"}
