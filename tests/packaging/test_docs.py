@@ -103,7 +103,9 @@ def _is_defined(path: str, dotted_name: str) -> bool:
 
 
 @pytest.mark.smoke
-@pytest.mark.parametrize("page", ["README.md", "CHANGELOG.md", "CONTRIBUTING.md"])
+@pytest.mark.parametrize(
+    "page", ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "RELEASING.md", "SECURITY.md"]
+)
 def test_the_links_of_top_level_pages_lead_to_files_and_headings(page: str) -> None:
     links = re.findall(r"\]\((?!https?:)([^)#]+)#?([^)]*)", (ROOT / page).read_text())
     assert [path for path, _ in links if not (ROOT / path).exists()] == []

@@ -1,0 +1,52 @@
+name: CI
+
+on:
+  pull_request:
+  push:
+    branches: [main]
+    tags: ["v*"]
+
+permissions:
+  contents: read
+
+jobs:
+  test:
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        python: ["3.11", "3.14"]  # the oldest and the newest in pyproject.toml
+    container:
+      # The tests compare with Debian 12's etcd. They also mount file systems, create namespaces
+      # and listen on ::1, and fail where they cannot.
+      image: python:${{ matrix.python }}-bookworm
+      options: --init --privileged --shm-size 1g --sysctl net.ipv6.conf.all.disable_ipv6=0
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: .ci/install-packages
+      - run: make lint
+      - run: make test-all
+
+  release:
+    if: github.ref_type == 'tag'
+    needs: test
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - run: make check-release TAG="$GITHUB_REF_NAME"
+      - run: make dist
+      - run: make images
+      - uses: actions/upload-artifact@v5
+        with:
+          name: vard-http-${{ github.ref_name }}
+          path: dist/
+          if-no-files-found: error
