@@ -42,7 +42,8 @@ async def create_connection(
     async with asyncio.timeout(tcp_timeout):
         connection = await _connect_to_any(addresses)
     for option in options:
-        connection.setsockopt(*option)
+        with contextlib.suppress(OSError):  # The connection works without it.
+            connection.setsockopt(*option)
     return await asyncio.get_running_loop().create_connection(
         make_protocol,
         sock=connection,

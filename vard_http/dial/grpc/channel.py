@@ -21,7 +21,9 @@ from vard_http.pb.protobuf import DecodeError, Message, decode, encode
 
 M = TypeVar("M", bound=Message)
 
-_SOCKET_OPTIONS: Final = (*KEEPALIVE, (socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, 1 << 16))
+# conda-forge's Python lacks the name. 25 is Linux's number.
+_TCP_NOTSENT_LOWAT: Final = getattr(socket, "TCP_NOTSENT_LOWAT", 25)
+_SOCKET_OPTIONS: Final = (*KEEPALIVE, (socket.IPPROTO_TCP, _TCP_NOTSENT_LOWAT, 1 << 16))
 """The kernel would take megabytes at once, which hides progress and delays other calls."""
 
 _METADATA_NAME: Final = re.compile(r"(?!(?:te|host)$)[0-9a-z_.-]+")  # h2 rejects these two.
