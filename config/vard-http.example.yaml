@@ -69,6 +69,9 @@ snapshot-count: 100000
 # Clear the NOSPACE alarm automatically once there is enough space again.
 # auto-disarm-nospace: false
 
+# Rejoin the cluster under a new ID after a loss of data. Set it on all members.
+# auto-rejoin: false
+
 # The member writes a backup to this directory at this interval, and keeps this many.
 # backup-dir: /var/lib/vard-http/backups
 # backup-interval: 1h

@@ -33,16 +33,6 @@ spec:
     - {name: peer, port: 2380}
     - {name: metrics, port: 2381}
 ---
-# This setting changes when a member is replaced. In the pod template, it would restart all pods.
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: vard-http
-  labels:
-    app.kubernetes.io/name: vard-http
-data:
-  ETCD_INITIAL_CLUSTER_STATE: new
----
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -96,6 +86,7 @@ spec:
               vard-http-0=http://vard-http-0.$(DOMAIN):2380,\
               vard-http-1=http://vard-http-1.$(DOMAIN):2380,\
               vard-http-2=http://vard-http-2.$(DOMAIN):2380"
+            - --auto-rejoin  # A pod that has lost its volume repairs itself.
             - --auto-compaction-retention=1h
             - --watch-progress-notify-interval=5s
           env:
@@ -107,8 +98,6 @@ spec:
                 fieldRef: {fieldPath: metadata.namespace}
             - name: DOMAIN
               value: vard-http-members.$(POD_NAMESPACE).svc
-          envFrom:
-            - configMapRef: {name: vard-http}
           ports:
             - {name: client, containerPort: 2379}
             - {name: peer, containerPort: 2380}

@@ -55,7 +55,6 @@ class Pod(Process):
     """Runs the only container of a pod's manifest, and sends its probes.
 
     `host` is the pod's name or address in the manifests. Its volumes are under `root`.
-    `config_maps` maps the name of each ConfigMap to its data.
     """
 
     def __init__(
@@ -64,7 +63,6 @@ class Pod(Process):
         host: str,
         network: Network,
         root: Path,
-        config_maps: Mapping[str, Mapping[str, str]] | None = None,
     ) -> None:
         (self._container,) = manifest["spec"]["containers"]
         self._host = host
@@ -73,19 +71,15 @@ class Pod(Process):
         for mount in self._container["volumeMounts"]:
             Path(f"{root}{mount['mountPath']}").mkdir(parents=True, exist_ok=True)
 
-        variables = self._variables(manifest["metadata"], config_maps or {})
+        variables = self._variables(manifest["metadata"])
         program, *arguments = self._container["command"]
         assert program == "etcd"
         self.arguments = [self.relocate(_expand(argument, variables)) for argument in arguments]
         super().__init__("member", [*ETCD_COMMAND, *self.arguments], root)
         self.environment = image_variables() | variables
 
-    def _variables(
-        self, metadata: Manifest, config_maps: Mapping[str, Mapping[str, str]]
-    ) -> dict[str, str]:
+    def _variables(self, metadata: Manifest) -> dict[str, str]:
         variables: dict[str, str] = {}
-        for source in self._container.get("envFrom", ()):
-            variables |= config_maps[source["configMapRef"]["name"]]
         for entry in self._container.get("env", ()):
             if "value" in entry:
                 variables[entry["name"]] = _expand(entry["value"], variables)

@@ -17,7 +17,6 @@ from tests.kubernetes.process import Failure, step, wait
 NAMESPACE = "shop"
 OBJECTS = read_manifests(MANIFESTS / "statefulset.yaml")
 (STATEFUL_SET,) = (item for item in OBJECTS if item["kind"] == "StatefulSet")
-(CONFIG_MAP,) = (item for item in OBJECTS if item["kind"] == "ConfigMap")
 
 KEY = to_base64("key")
 VALUE = to_base64("value")
@@ -44,17 +43,16 @@ def run(directory: Path) -> None:
     with contextlib.ExitStack() as stack:
         network = stack.enter_context(contextlib.closing(Network()))
 
-        def create_pod(ordinal: int, settings: dict[str, str]) -> Pod:
+        def create_pod(ordinal: int) -> Pod:
             manifest = pod_manifest(ordinal)
             service = STATEFUL_SET["spec"]["serviceName"]
             host = f"{manifest['metadata']['name']}.{service}.{NAMESPACE}.svc"
-            config_maps = {CONFIG_MAP["metadata"]["name"]: settings}
-            pod = Pod(manifest, host, network, directory / str(ordinal), config_maps)
+            pod = Pod(manifest, host, network, directory / str(ordinal))
             stack.callback(pod.kill)
             return pod
 
         replicas = STATEFUL_SET["spec"]["replicas"]
-        pods = [create_pod(ordinal, CONFIG_MAP["data"]) for ordinal in range(replicas)]
+        pods = [create_pod(ordinal) for ordinal in range(replicas)]
         with step("start the StatefulSet's first pod, which is live without a quorum"):
             pods[0].start()
             pods[0].await_probes(["startupProbe", "livenessProbe"])
@@ -69,26 +67,18 @@ def run(directory: Path) -> None:
             for pod in pods:
                 pod.kill()
             start_all(pods)
-        with step("replace a member that has lost its volume"):
+        with step("delete a pod together with its volume"):
             pods[2].kill()
             shutil.rmtree(directory / "2")
-            _replace_member(pods[0], pods[2])
-            pods[2] = create_pod(2, {"ETCD_INITIAL_CLUSTER_STATE": "existing"})
+            pods[2] = create_pod(2)
             start_all([pods[2]])
         for pod in pods:
             if [kv["value"] for kv in _post(pod, "kv/range", key=KEY).get("kvs", ())] != [VALUE]:
                 raise Failure(f"{pod.flag('name')} has lost the key")
 
 
-def _replace_member(healthy: Pod, lost: Pod) -> None:
-    members = _post(healthy, "cluster/member/list")["members"]
-    (member,) = (member for member in members if member["name"] == lost.flag("name"))
-    _post(healthy, "cluster/member/remove", ID=member["ID"])
-    _post(healthy, "cluster/member/add", peerURLs=member["peerURLs"])
-
-
 def _post(pod: Pod, path: str, **message: Any) -> dict[str, Any]:
-    """Calls the JSON gateway until it succeeds. A cluster that has just started rejects changes."""
+    """Calls the JSON gateway until it succeeds."""
     url = f"{pod.flag('advertise-client-urls')}/v3/{path}"
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
     responses = []

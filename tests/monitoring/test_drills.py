@@ -6,6 +6,7 @@ import re
 import shutil
 import time
 import tomllib
+import urllib.request
 from contextlib import suppress
 from pathlib import Path
 from unittest import mock
@@ -472,6 +473,26 @@ def test_a_member_is_started_as_a_new_cluster(tmp_path):
             remove, add = drill.advised_commands("members")
         with replacement_for(lost, drill, remove, add):
             drill.finds("members.ok", "health.ok")
+
+
+def test_a_member_rejoins(tmp_path):
+    with Cluster(auto_rejoin=True) as cluster:
+        drill = Drill(cluster, tmp_path)
+        lost = cluster.followers[0]
+        query = json.dumps({"replace": json.loads(send(lost, "GET", "/ui/status")[1])["id"]})
+        (url,) = json.loads(send(cluster.leader, "GET", "/v2/members/leader")[1])["peerURLs"]
+        lost.stop()
+        shutil.rmtree(lost.data_dir)
+
+        def asks_for_a_successor():
+            with urllib.request.urlopen(f"{url}/vard/rejoin", query.encode()) as response:
+                return not json.load(response)["rejection"]
+
+        # This is the state in which the member has crashed right after its request.
+        eventually(asks_for_a_successor)
+        drill.finds("health.rejoining")
+        lost.start()
+        drill.finds("members.rejoined", "health.ok")
 
 
 def test_each_alert_and_each_finding_has_a_test():

@@ -48,6 +48,7 @@ EVENTS_BY_FAULT = {
     "power_cut_within": {"power cut", "survived without sync", "lost without sync"},
     "slow_disk": {"slow write", "write in a thread"},
     "kill": {"kill", "boot without a date"},
+    "lose_disk": {"member rejoined"},
     "small_buffer": {"buffer full"},
     "small_quota": {"write rejected by quota"},
     "stop": {"stop"},

@@ -41,6 +41,7 @@ class Config:
     snapshot_count: int = _setting("snapshot-count")
     quota_backend_bytes: int = _setting("quota-backend-bytes")
     auto_disarm_nospace: bool = _setting("auto-disarm-nospace")
+    auto_rejoin: bool = _setting("auto-rejoin")
     max_request_bytes: int = _setting("max-request-bytes")
     max_connections: int = _setting("max-connections")
     max_concurrent_streams: int = _setting("max-concurrent-streams")

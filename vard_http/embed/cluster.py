@@ -75,8 +75,8 @@ class ClusterMember(Server):
         """Returns the replica if the member is running. Another thread changes it meanwhile."""
         if self._in_thread is None or not self.is_running:
             return None
-        run = self._in_thread.run
-        return run.member.replica if run.loaded.done() else None
+        member = self._in_thread.run.member
+        return member.replica if member.is_loaded else None
 
     @property
     def _is_serving(self) -> bool:

@@ -22,7 +22,10 @@ class Run:
     def __init__(self, config: Config) -> None:
         self.member = Member(config)
         self.loaded = _uncancellable_future()
-        """Completes when the member has bound its ports and opened its data directory."""
+        """Completes when the member has bound its ports and opened its data directory.
+
+        With `auto_rejoin` a new member opens it only later, because that needs the other members.
+        """
         self.serving = _uncancellable_future()
         """Completes when the member serves clients."""
         self._ending = asyncio.Event()
@@ -72,13 +75,26 @@ class Run:
 
     async def _serve(self) -> None:
         """Starts the member, and returns if it is removed from the cluster."""
-        member = self.member
-        for warning in member.config.warnings:
+        for warning in self.member.config.warnings:
             log.warning(warning)
+        while True:
+            try:
+                return await self._serve_once(self.member)
+            except Exception as error:
+                # Once the member has served, the host program may hold references into it.
+                if self.serving.done() or (successor := self.member.successor(error)) is None:
+                    raise
+            await self.member.stop()
+            self.member = successor
+
+    async def _serve_once(self, member: Member) -> None:
         member.bind()
+        if member.is_new and member.config.auto_rejoin and not self.loaded.done():
+            self.loaded.set_result(None)
         await member.discover()
         member.load()
-        self.loaded.set_result(None)
+        if not self.loaded.done():
+            self.loaded.set_result(None)
         if not await member.serve():
             raise StartError("the member has been permanently removed from the cluster")
         self.serving.set_result(None)

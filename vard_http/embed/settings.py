@@ -16,6 +16,7 @@ class Settings(TypedDict, total=False):
     snapshot_count: int
     quota_backend_bytes: int
     auto_disarm_nospace: bool
+    auto_rejoin: bool
     max_request_bytes: int
     max_connections: int
     max_concurrent_streams: int

@@ -1,8 +1,25 @@
 """The errors of a replica's startup, requests and membership changes."""
 
+import shlex
+from collections.abc import Sequence
+
 
 class StartError(Exception):
     """The member cannot start with its configuration. The message gives the reason."""
+
+
+class DataLost(StartError):
+    """The member has lost votes or entries, so Raft would be unsafe if it took part again."""
+
+    def __init__(self, cause: str, member: str, name: str, peer_urls: Sequence[str]) -> None:
+        add = shlex.join(["vardctl", "member", "add", name, ",".join(peer_urls)])
+        super().__init__(
+            f"{cause}. It must not take part under this ID. To repair it, run `vardctl member"
+            f" remove {member}` and `{add}` against the other members, move its data directory"
+            " away, and start it with --initial-cluster-state=existing. With --auto-rejoin on all"
+            " members, it does this by itself"
+        )
+        self.cause = cause
 
 
 class ReplicaError(Exception):

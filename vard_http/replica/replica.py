@@ -10,7 +10,7 @@ import time
 from typing import Generic
 
 from vard_http.peer import Handshake, InboundConnection, Transport, check
-from vard_http.raft import Entry, Raft
+from vard_http.raft import CONFIGURATION, Entry, Raft, decode_data
 from vard_http.replica.clock import Clock
 from vard_http.replica.cluster.components import Membership
 from vard_http.replica.context import ReplicaContext
@@ -23,7 +23,7 @@ from vard_http.replica.metrics import Metrics, Traffic
 from vard_http.replica.requests.waiting import WaitingRequests
 from vard_http.replica.scheduler import CycleScheduler
 from vard_http.replica.settings import ReplicaSettings
-from vard_http.statemachine import Cluster, M
+from vard_http.statemachine import Cluster, M, decode_change_context
 from vard_http.storage import Storage
 from vard_http.util.logger import Logger
 
@@ -196,11 +196,23 @@ class Replica(Generic[M]):
 
     # The server uses these methods.
 
+    def known_peer_urls(self) -> list[tuple[str, ...]]:
+        """Returns the others' URLs by the whole log, of which a start has applied nothing yet."""
+        urls = {member.id: member.peer_urls for member in self.cluster.members.values()}
+        for entry in self.entries_after(max(self.applied, self.raft.state.log.offset)):
+            if entry.kind == CONFIGURATION and (change := decode_data(entry.data).change).context:
+                urls[change.node] = decode_change_context(change.context).peer_urls
+        return [each for member, each in urls.items() if each and member != self.me]
+
+    def hold(self) -> None:
+        """Queues the peers' messages until `start`, so that the member does not vote meanwhile."""
+        self._context.scheduler.scheduled = True
+
     def start(self) -> None:
         """Starts the member. `published` completes when it is ready to serve clients."""
         self.presence.update_peers()
         self.presence.publish()
-        self.schedule()
+        self._context.scheduler.wake()
 
     def halt(self) -> None:
         """Stops writing, applying and sending immediately, as a crash does."""

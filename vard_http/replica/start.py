@@ -20,7 +20,12 @@ from vard_http.dial.tls import SYSTEM_TLS
 from vard_http.peer import Transport
 from vard_http.raft.messages import NOOP
 from vard_http.replica.clock import Clock
-from vard_http.replica.cluster.join import SslContextFactory, is_bootstrapped, join
+from vard_http.replica.cluster.join import (
+    SslContextFactory,
+    already_bootstrapped,
+    is_bootstrapped,
+    join,
+)
 from vard_http.replica.errors import StartError
 from vard_http.replica.replica import Replica
 from vard_http.replica.settings import ReplicaSettings
@@ -87,15 +92,20 @@ class ServerReplica(Replica[ServerMachine]):
 
 
 def start_replica(
-    config: Config, make_context: SslContextFactory = SYSTEM_TLS.context
+    config: Config,
+    make_context: SslContextFactory = SYSTEM_TLS.context,
+    new_identity: Identity | None = None,
 ) -> ServerReplica:
     """Opens or creates the data directory, and returns a replica that has not been started yet.
 
+    `new_identity` is for an empty directory; by default the `initial-*` settings decide.
     Raises StartError or ConfigError, or StorageError if the directory must not be used.
     """
     data_dir = Path(config.data_dir)
     existed = exists(data_dir)
-    storage = open_storage(data_dir, None if existed else _identity(config, make_context))
+    storage = open_storage(
+        data_dir, None if existed else new_identity or _identity(config, make_context)
+    )
     recovered = storage.recover()
     # Term 0 means that the directory is new, or that its first start was interrupted.
     if recovered.hard_state.term == 0:
@@ -203,7 +213,7 @@ def _identity(config: Config, make_context: SslContextFactory) -> Identity:
     members = _members(config)
     me = member_id(cluster[config.name], config.initial_cluster_token)
     if is_bootstrapped(cluster, config.name, me, make_context):
-        raise StartError(f"member {format_id(me)} has already been bootstrapped")
+        raise already_bootstrapped(me, config.name, cluster)
     return Identity(cluster_id(members), me, config.name)
 
 
@@ -232,11 +242,13 @@ def _write_initial_state(config: Config, storage: Storage) -> None:
 
     Raises StartError if the data directory was created with other settings.
     """
-    if config.initial_cluster_state == "existing":
+    members = _members(config)
+    identity = storage.identity
+    is_founder = identity.node_id in members and identity.cluster_id == cluster_id(members)
+    if config.initial_cluster_state == "existing" or (config.auto_rejoin and not is_founder):
         storage.append((), raft.HardState(term=1, vote=0, commit=0))
         return
-    members = _members(config)
-    if storage.identity.cluster_id != cluster_id(members):
+    if identity.cluster_id != cluster_id(members):
         raise StartError(
             f"{config.data_dir} was created for {storage.identity}, whose first start was"
             " interrupted, but the --initial-cluster flags describe another cluster; correct them"

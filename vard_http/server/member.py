@@ -31,8 +31,13 @@ from vard_http.net.listeners import bound_urls
 from vard_http.net.tls import TlsContexts, TlsSettings, client_settings, peer_settings
 from vard_http.net.tls.server import max_handshakes
 from vard_http.peer import HandshakeGuard, PeerListener
+from vard_http.rejoin.detection import LossDetector
+from vard_http.rejoin.repair import Repair, wait_until_rejoined
+from vard_http.rejoin.report import PATH as REJOIN_PATH
+from vard_http.rejoin.supervisor import Supervisor
 from vard_http.replica import ServerReplica, StartError, start_replica
 from vard_http.replica.cluster.join import SslContextFactory
+from vard_http.replica.errors import DataLost
 from vard_http.replica.maintenance.free_space import keep_file_small
 from vard_http.replica.maintenance.history_erasure import HistoryEraser
 from vard_http.replica.maintenance.log_gap import close_log_gap
@@ -43,7 +48,8 @@ from vard_http.server.process import max_connections
 from vard_http.server.routes import member_routes
 from vard_http.server.stalls import StallMonitor
 from vard_http.server.v2_data import agree_on_v2_data
-from vard_http.storage import exists
+from vard_http.storage import Identity, exists
+from vard_http.storage.errors import is_damage
 from vard_http.ui import WebUi
 from vard_http.util.logger import Logger
 from vard_http.util.units import NANOSECONDS_PER_SECOND
@@ -106,6 +112,9 @@ class Member:
         self._cleanup = AsyncExitStack()
         self._peer_cleanup = ExitStack()
         self._is_loaded = False
+        self._former_peers: Sequence[Sequence[str]] | None = None
+        """Set if the data must not be used. These are the peer URLs that it had."""
+        self._identity: Identity | None = None
         self._jobs: list[BackgroundJob] = []
         self._tasks: list[asyncio.Task[object]] = []
 
@@ -173,14 +182,24 @@ class Member:
         self._bind("vard", config.listen_vard_urls)
 
     @property
+    def is_loaded(self) -> bool:
+        return self._is_loaded
+
+    @property
     def is_new(self) -> bool:
-        """Returns whether the member has no data yet."""
-        return not exists(Path(self.config.data_dir))
+        """Returns whether the member has no data yet, or none that it may use."""
+        return self._former_peers is not None or not exists(Path(self.config.data_dir))
 
     async def discover(self) -> None:
-        """Finds the cluster, if the member is new and uses discovery. Raises DiscoveryError."""
+        """Finds the cluster, if the member is new and uses discovery or --auto-rejoin.
+
+        Raises ConfigError, DiscoveryError or StorageError.
+        """
         if self.is_new:
             self.config = await discover_cluster(self.config)
+            if self.config.auto_rejoin:
+                repair = Repair(self.config, self.peer_tls, self._former_peers or ())
+                self._identity = await repair.run(self.sockets["peer"])
         elif self.config.discovery or self.config.discovery_token:
             log.warning("discovery token ignored: this member already has data")
 
@@ -191,7 +210,7 @@ class Member:
         """
         config = self.config
         self._connections, self._vard_connections = _divide_connections(max_connections(), config)
-        self.replica = start_replica(config, self.peer_tls.client_context)
+        self.replica = start_replica(config, self.peer_tls.client_context, self._identity)
         # The transfer of leadership needs the peers' connections, so they outlive the replica.
         self.on_stop(self._peer_cleanup.close)
         self._cleanup.push_async_callback(self.replica.stop)
@@ -199,6 +218,7 @@ class Member:
         self.peers = PeerHandler(self.replica)
         self._build_apis()
         self._add_maintenance()
+        self._add_rejoin()
         self._mount_routes()
 
     async def serve(self) -> bool:
@@ -207,7 +227,10 @@ class Member:
         Returns False if the member was removed before that. Raises StartError, or the exception of
         `finished`.
         """
+        self.replica.hold()
         await self._serve_peers()
+        if self.replica.term > 1:  # A new directory has been checked before it was created.
+            await self._loss_detector.check()
         self.replica.start()
         await self._serve_metrics()
         for job in self._jobs:
@@ -222,6 +245,21 @@ class Member:
         await self._serve_vard()
         _log_listeners(self.sockets)
         return True
+
+    def successor(self, error: Exception) -> "Member | None":
+        """Returns the member to start after this one has stopped, if that can repair `error`."""
+        config = self.config
+        if not (config.auto_rejoin and (isinstance(error, DataLost) or is_damage(error))):
+            return None
+        peers = self.replica.known_peer_urls() if self._is_loaded else []
+        has_others = bool(peers) if self._is_loaded else len(config.initial_cluster) > 1
+        if not (has_others or config.discovery_srv):
+            return None
+        cause = error.cause if isinstance(error, DataLost) else str(error)
+        log.error("this member's data cannot be used; it will rejoin the cluster", cause=cause)
+        successor = Member(config)
+        successor._former_peers = peers
+        return successor
 
     def halt(self) -> None:
         """Ends the member's part in Raft immediately, so that `stop` then looks like a crash."""
@@ -315,6 +353,17 @@ class Member:
             backups = ScheduledBackups(self.replica, self.config)
             self.service.metric_sources.append(backups.metrics)
             self._jobs.append(backups.run)
+
+    def _add_rejoin(self) -> None:
+        replica = self.replica
+        config = self.config
+        supervisor = Supervisor(replica, replica.raft, replaces_members=config.auto_rejoin)
+        self.peers.mount(REJOIN_PATH, supervisor.handle)
+        self.service.metric_sources.append(supervisor.metrics)
+        self._loss_detector = LossDetector(
+            replica, replica.raft, config.initial_advertise_peer_urls, self.peer_tls.client_context
+        )
+        self._jobs += (supervisor.run, self._loss_detector.run)
 
     def _mount_routes(self) -> None:
         """Builds the reports and the web UI, and mounts the whole HTTP API on the service."""
@@ -500,6 +549,7 @@ async def _prepare_v2_keys(
 ) -> None:
     """Waits until this member is published and v2's keys can be served. Raises StartError."""
     await asyncio.shield(replica.published)
+    await wait_until_rejoined(replica)
     await agree_on_v2_data(replica, config.v2_data)
     if v2_on_v3 is not None:
         await v2_on_v3.start()

@@ -32,8 +32,19 @@ async def run_member(config: Config) -> signal.Signals | None:
     raise_open_file_limit()
     tune_allocation()
     member = Member(config)
+    while True:
+        try:
+            return await _run_once(member)
+        except Exception as error:
+            if (successor := member.successor(error)) is None:
+                raise
+            member = successor
+
+
+async def _run_once(member: Member) -> signal.Signals | None:
     try:
         member.bind()
+        member.spawn(run_watchdog())
         # Only a new member waits here. For the others no signal handler is installed yet, so that
         # a signal ends the process even while it loads a large data directory.
         await (unless_stopped(member.discover()) if member.is_new else member.discover())
@@ -47,19 +58,18 @@ async def run_member(config: Config) -> signal.Signals | None:
 async def _serve(member: Member) -> signal.Signals | None:
     """Serves until a signal arrives, which it returns, or until the member has finished."""
     stop = stop_signal()
-    member.spawn(run_watchdog())
     member.spawn(freeze_growing_index(member.replica.v3))
     serving = member.spawn(member.serve())
-    try:
-        notify("STATUS=waiting for a quorum of the members")
-        await asyncio.wait((serving, stop), return_when=asyncio.FIRST_COMPLETED)
-        if serving.done() and serving.result():
-            notify("READY=1\nSTATUS=serving clients")
-            await asyncio.wait((member.finished, stop), return_when=asyncio.FIRST_COMPLETED)
-        if member.finished.done():
-            member.finished.result()
-            return None
-        log.info("stopping", signal=stop.result().name)
-        return stop.result()
-    finally:
-        notify("STOPPING=1\nSTATUS=stopping")
+    notify("STATUS=waiting for a quorum of the members")
+    await asyncio.wait((serving, stop), return_when=asyncio.FIRST_COMPLETED)
+    if serving.done() and serving.result():
+        notify("READY=1\nSTATUS=serving clients")
+        await asyncio.wait((member.finished, stop), return_when=asyncio.FIRST_COMPLETED)
+    if member.finished.done():
+        # After an error systemd is not told of a stop, because a successor may run in this process.
+        member.finished.result()
+    notify("STOPPING=1\nSTATUS=stopping")
+    if member.finished.done():
+        return None
+    log.info("stopping", signal=stop.result().name)
+    return stop.result()

@@ -16,6 +16,8 @@ _DISK_ADVICE = (
     " as it is"
 )
 
+_IS_DAMAGED = " is damaged: "
+
 _PRIMARY_CODE_MASK = 0xFF
 """The low byte of an extended SQLite result code is its primary code."""
 
@@ -53,12 +55,17 @@ def is_full(error: sqlite3.Error | OSError) -> bool:
 def damaged(path: Path, what: str) -> StorageError:
     """Returns the error for a file whose content cannot be trusted."""
     return StorageDamaged(
-        f"{path} is damaged: {what}; if the other members have a quorum, remove this member from"
+        f"{path}{_IS_DAMAGED}{what}; if the other members have a quorum, remove this member from"
         " the cluster and add it again with an empty data directory; otherwise create a new cluster"
         " with `vard-http restore`, from a backup or from the result of `vard-http salvage"
         f" --data-dir {shlex.quote(str(path.parent))} FILE`; never start a member from an old copy"
         " of its directory"
     )
+
+
+def is_damage(error: BaseException) -> bool:
+    """Also recognizes damage that a running member has reported as a StorageFailed."""
+    return isinstance(error, StorageError) and _IS_DAMAGED in str(error)
 
 
 def _space_advice(data_dir: Path) -> str:

@@ -22,6 +22,7 @@ from vard_http.net.memory import MemoryBudget
 from vard_http.peer import HandshakeRejected
 from vard_http.peer.outbound import GONE
 from vard_http.raft import AnyMessage, Configuration, Entry, HardState
+from vard_http.rejoin.supervisor import Supervisor
 from vard_http.replica import ServerReplica
 from vard_http.replica.settings import ReplicaSettings
 from vard_http.replica.start import bootstrap_entries, resume
@@ -61,6 +62,7 @@ class Host:
 
     def __init__(self, world: World, number: int, member: int, clock: LocalClock) -> None:
         self.world = world
+        self.number = number
         self.name = f"n{number}"
         self.urls = (f"http://{self.name}:2380",)
         self.identity = Identity(CLUSTER, member, self.name)
@@ -192,6 +194,9 @@ class Process:
             self.v3 = V3Backend(replica, 1 << 20, 1 << 30, MemoryBudget())
             self.lessor = Lessor(replica, None)
             self.relay = LeaseForwarder(replica, self.lessor, self._forward_lease_requests)
+        if world.profile.auto_rejoin:
+            self.supervisor = Supervisor(replica, replica.raft, replaces_members=True)
+            self._supervising = self.loop.create_task(self.supervisor.run())
         world.started(self, replica)
         replica.finished.add_done_callback(self._finished)
         replica.start()

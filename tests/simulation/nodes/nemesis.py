@@ -9,6 +9,7 @@ from tests.simulation.durability import require
 from tests.simulation.network import Conditions
 from tests.simulation.nodes.host import CRASH_POINTS, Host
 from tests.simulation.nodes.loop import SECOND
+from tests.simulation.nodes.rejoin import EmptyMachine
 from vard_http.replica import MembershipError
 
 if TYPE_CHECKING:
@@ -30,6 +31,7 @@ FAULT_EFFECTS: Final = {
     "power_cut_within": "a Ready cycle is interrupted, and unsynced writes may be lost",
     "power_cut_all": "only synced writes are certain to survive",
     "write_error": "the disk's content is unknown, so the member must send nothing more",
+    "lose_disk": "it has forgotten its votes and entries, and must come back under a new ID",
     "slow_disk": "other events overtake the member's writes",
     "stuck_disk": "a leader that cannot write must lose its leadership",
     "small_quota": "writes are rejected before they are proposed, and accepted again later",
@@ -135,6 +137,21 @@ class Nemesis:
             self._world.scheduler.after(
                 100 * MILLISECOND, setattr, host, "write_times", FAST_WRITE_TIMES
             )
+
+    def lose_disk(self) -> None:
+        """Spares a majority of intact voters, without which no repair is possible."""
+        world = self._world
+        host = self._random_host()
+        leader = world.leader()
+        if host is None or leader is None or not host.replica.published.done():
+            return
+        intact = [
+            member
+            for member in leader.cluster.voters
+            if member.id != host.member and not world.hosts[member.id].removed
+        ]
+        if 2 * len(intact) > len({each.urls for each in world.hosts.values()}):
+            EmptyMachine(world, host)
 
     def write_error(self) -> None:
         if (host := self._random_host()) is not None:

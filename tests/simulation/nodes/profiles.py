@@ -27,6 +27,7 @@ class Profile:
     """If this is true, the run also has v3 clients."""
     v3_pause: int = 60
     """The average time between v3 requests, in milliseconds."""
+    auto_rejoin: bool = False
     faults: dict[str, int] = field(default_factory=dict)
 
 
@@ -111,4 +112,18 @@ PROFILES["nodes-leases"] = Profile(
     pause=1000,
     v3=True,
     faults={"pause_leader": 6, "hang_leader_disk": 8, "isolate_leader": 1, "heal": 2},
+)
+PROFILES["nodes-rejoin"] = Profile(
+    sizes=(3, 5),
+    conditions=MILD,
+    pause=200,
+    auto_rejoin=True,
+    faults={
+        "lose_disk": 8,
+        "kill": 1,
+        "kill_leader": 1,
+        "power_cut_within": 2,
+        "split": 1,
+        "heal": 3,
+    },
 )

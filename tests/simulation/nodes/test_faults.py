@@ -13,6 +13,8 @@ import pytest
 from tests.simulation.run import SimulationFailed, play
 from tests.unit.storage.in_memory import discard_unwritten_rows_immediately
 from vard_http.raft import Entry, Ready
+from vard_http.rejoin.report import ListedMember
+from vard_http.rejoin.supervisor import Supervisor
 from vard_http.replica.cycle.loop import RaftLoop
 from vard_http.replica.cycle.ready_handler import ReplicaReadyHandler
 from vard_http.replica.disk.snapshotter import Snapshotter
@@ -142,6 +144,29 @@ def report_not_leader_for_undecided_requests(patch: pytest.MonkeyPatch) -> None:
 
 
 # Each row has a bug, the profile that exposes it, and the properties that it may violate first.
+def rejoin_under_the_old_id(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(ListedMember, "has_taken_part", False)
+
+
+def forget_replacements_of_other_leaders(patch: pytest.MonkeyPatch) -> None:
+    """Only the process that was asked for a replacement completes it."""
+    asked = set()
+    report = Supervisor.report
+    advance = Supervisor._advance
+
+    async def record(supervisor, query):
+        if query.replace and supervisor._replica.is_leader:
+            asked.add(supervisor)
+        return await report(supervisor, query)
+
+    async def advance_if_asked(supervisor, successor):
+        if supervisor in asked:
+            await advance(supervisor, successor)
+
+    patch.setattr(Supervisor, "report", record)
+    patch.setattr(Supervisor, "_advance", advance_if_asked)
+
+
 FAULTS: tuple[tuple[PlantBug, str, set[str]], ...] = (
     (respond_before_the_write, "nodes", {"durability_order"}),
     (continue_after_a_failed_write, "nodes-disk", {"liveness", "write_errors_are_final"}),
@@ -156,6 +181,8 @@ FAULTS: tuple[tuple[PlantBug, str, set[str]], ...] = (
     (discard_unwritten_rows_immediately, "nodes-compaction-v3", {"v3_crash_consistency"}),
     (expire_a_second_early, "nodes", {"nothing_expires_early"}),
     (expire_depending_on_member_id, "nodes", {"state_machine_safety"}),
+    (rejoin_under_the_old_id, "nodes-rejoin", {"terms_never_go_back"}),
+    (forget_replacements_of_other_leaders, "nodes-rejoin", {"liveness"}),
     (respond_twice, "nodes", {"responded_once"}),
     (never_time_out, "nodes-network", {"liveness"}),
     (number_requests_by_the_date, "nodes", {"state_machine_safety", "output_correct"}),

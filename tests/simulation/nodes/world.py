@@ -30,6 +30,7 @@ from tests.simulation.scheduler import Scheduler
 from vard_http.raft import AnyMessage, HardState, Settings
 from vard_http.raft.messages import RequestVoteReply
 from vard_http.replica import ServerReplica
+from vard_http.replica.cluster.succession import rejoining
 from vard_http.statemachine.mvcc.log.apply import V3Applier
 
 EPOCH: Final = 1_750_000_000 * 10**9  # Unix time in nanoseconds
@@ -84,6 +85,8 @@ class World:
         self.scheduler = Scheduler()
         self.violation: BaseException | None = None
         self.hosts: dict[int, Host] = {}
+        self.empty_machines: set[tuple[str, ...]] = set()
+        """The peer URLs of the machines that have lost their disk and have no new ID yet."""
         self.reference = Reference()
         self.checker = Checker(_Disks(self.hosts), self.reference)
         rng = self.stream("world")
@@ -126,14 +129,14 @@ class World:
     def _create_founders(self, size: int) -> None:
         """Creates the hosts of the initial cluster."""
         for number in range(1, size + 1):
-            self._add(number, number)
+            self.add_host(number, number)
         founders: dict[int, tuple[str, ...]] = {
             member: host.urls for member, host in self.hosts.items()
         }
         for host in self.hosts.values():
             host.founders = founders
 
-    def _add(self, number: int, member: int) -> Host:
+    def add_host(self, number: int, member: int) -> Host:
         rng = self.stream(f"machine {number}")
         rate = 1 + (rng.random() * 2 - 1) * self.profile.skew
         date = EPOCH + rng.randrange(-SECOND, SECOND) * 1000
@@ -149,7 +152,7 @@ class World:
     def _set_up_new_members(self, replica: ServerReplica) -> None:
         for member in replica.cluster.members:
             if member not in self.hosts:
-                host = self._add(len(self.hosts) + 1, member)
+                host = self.add_host(len(self.hosts) + 1, member)
                 self.scheduler.after(20 * MILLISECOND, host.start)
 
     def up(self) -> list[Host]:
@@ -191,7 +194,8 @@ class World:
         """Checks a member's applied state against the reference, and starts hosts for new
         members."""
         self._compare(member, replica)
-        self._set_up_new_members(replica)
+        if not self.profile.auto_rejoin:
+            self._set_up_new_members(replica)
 
     def _compare(self, member: int, replica: ServerReplica) -> None:
         self.checker.reached(member, replica.applied, digest_of_v2(replica.machine))
@@ -326,7 +330,7 @@ class World:
     def has_converged(self) -> bool:
         """Returns whether all members have applied the leader's whole log."""
         leader = self.leader()
-        if leader is None:
+        if leader is None or self.empty_machines or rejoining(leader.cluster):
             return False
         configuration = leader.raft.configuration
         last = leader.raft.state.log.last_index

@@ -91,10 +91,16 @@ def leader_id() -> Call[str | None]:
     return rpc_call("maintenance/status", {}).returning(read)
 
 
-def add_member(peer_urls: Sequence[str]) -> Call[Member]:
+def add_member(peer_urls: Sequence[str], *, learner: bool = False) -> Call[Member]:
     """Adds a member with these peer URLs, which can then be started."""
-    call = _membership_change("add", {"peerURLs": checked_list(peer_urls, least=1)})
+    message = {"peerURLs": checked_list(peer_urls, least=1), "isLearner": learner}
+    call = _membership_change("add", message)
     return call.returning(lambda response: _member(response["member"]))
+
+
+def promote_member(id: str) -> Call[None]:
+    """Gives a learner its vote. The cluster rejects that until it has caught up."""
+    return _membership_change("promote", {"ID": _decimal_id(id)}).returning(lambda _: None)
 
 
 def update_member(id: str, peer_urls: Sequence[str]) -> Call[None]:

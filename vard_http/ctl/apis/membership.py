@@ -50,6 +50,13 @@ class Membership:
             _DETAILED_STATUSES,
         )
 
+    def add_learner(self, peer_urls: Sequence[str]) -> Member:
+        """Uses v3 whatever was chosen, because v2 has no learners."""
+        return self._call(None, lambda: maintenance.add_member(peer_urls, learner=True))
+
+    def promote(self, id: str) -> None:
+        self._call(None, lambda: maintenance.promote_member(id))
+
     def update(self, id: str, peer_urls: Sequence[str]) -> None:
         """Changes a member's peer URLs."""
         self._call(
@@ -68,7 +75,7 @@ class Membership:
 
     def _call(
         self,
-        v2_call: Callable[[], Call[T]],
+        v2_call: Callable[[], Call[T]] | None,
         v3_call: Callable[[], Call[T]],
         detailed_statuses: Container[int] = (),
         error_prefix: str = "",
@@ -76,7 +83,7 @@ class Membership:
         """Builds and sends one of the calls. See `Session.admin_call` for the other arguments."""
         session = self._session
         try:
-            if not self._uses_v3:
+            if v2_call is not None and not self._uses_v3:
                 try:
                     return session.admin_call(v2_call(), detailed_statuses, error_prefix)
                 except CommandError as error:

@@ -166,6 +166,9 @@ class MemberMetrics(RaftStatus):
     connected: Mapping[str, bool]
     corrupt: tuple[str, ...] = ()
     """Lists the IDs of the members with a CORRUPT alarm. "0" means that the member is unknown."""
+    rejoining: tuple[str, ...] = ()
+    """The new IDs of the members that are repairing themselves."""
+    rejoins: int = 0
     equal_members: int = 0
     different_members: int = 0
     compared_revision: int = 0
@@ -206,6 +209,8 @@ def build_member_metrics(metrics: Exposition, raft: RaftStatus) -> MemberMetrics
         cluster_version=metrics.label("etcd_cluster_version", "cluster_version"),
         connected={id: bool(active) for id, active in peers.items()},
         corrupt=tuple(metrics.sums_by_label("vard_corrupt_alarm", "member")),
+        rejoining=tuple(metrics.sums_by_label("vard_member_rejoining", "member")),
+        rejoins=_count(metrics.value("vard_member_rejoins_total")),
         equal_members=_count(compared.get("equal")),
         different_members=_count(compared.get("different")),
         compared_revision=_count(metrics.value("vard_hash_check_revision")),

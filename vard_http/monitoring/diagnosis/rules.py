@@ -152,12 +152,15 @@ def check_health(observation: Observation) -> Iterator[Finding]:
     if snapshot.unreachable_message:
         yield make_finding("health", "no-members", reason=snapshot.unreachable_message)
         return
+    rejoining = {id for _, metrics in snapshot.named_metrics() for id in metrics.rejoining}
     problems = []
     for member in snapshot.members:
         name = snapshot.name(member.id)
         result = snapshot.results[member.id]
         health = observation.health.get(member.id)
-        if not member.client_urls:  # a member publishes its client URLs when it first starts
+        if member.id in rejoining:
+            problems.append(make_finding("health", "rejoining", name))
+        elif not member.client_urls:  # a member publishes its client URLs when it first starts
             problems.append(make_finding("health", "not-started", name))
         elif isinstance(result, PollFailure):
             problems.append(make_finding("health", "unreachable", name, reason=result.reason))
@@ -372,7 +375,10 @@ def check_urls(observation: Observation) -> Iterator[Finding]:
 
 
 def check_learners(observation: Observation) -> Iterator[Finding]:
-    """Reports members that are still learners."""
+    """Reports members that are still learners, and those that have repaired themselves."""
+    rejoins = max((metrics.rejoins for _, metrics in observation.after.named_metrics()), default=0)
+    if rejoins:
+        yield make_finding("members", "rejoined", count=rejoins)
     for name, metrics in observation.after.named_metrics():
         if metrics.role == "learner":
             yield make_finding("members", "learner", name)

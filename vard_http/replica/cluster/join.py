@@ -18,7 +18,7 @@ from vard_http.config.urls import resolve_urls
 from vard_http.dial.dialing import run_blocking
 from vard_http.dial.errors import describe_error
 from vard_http.dial.http import HttpClient, Request
-from vard_http.replica.errors import StartError
+from vard_http.replica.errors import DataLost, StartError
 from vard_http.util.logger import Logger
 
 log = Logger("start")
@@ -58,7 +58,7 @@ def join(
     """Returns the id of the running cluster, and the id that it has assigned to member `name`.
 
     The running cluster must have exactly the members of `cluster`, compared by their peer URLs.
-    Raises StartError otherwise.
+    Raises StartError otherwise, and DataLost if this member has started before.
     """
     remote = fetch_cluster(
         _other_peer_urls(cluster, name), JOIN_TIMEOUT_SECONDS, make_context, log.warning
@@ -68,7 +68,16 @@ def join(
             "cannot fetch cluster info from peer urls:"
             " could not retrieve cluster information from the given URLs"
         )
-    return remote.id, assign_ids(cluster, remote.members, resolve)[name]
+    me = assign_ids(cluster, remote.members, resolve)[name]
+    if any(member.id == me and member.name for member in remote.members):
+        raise already_bootstrapped(me, name, cluster)
+    return remote.id, me
+
+
+def already_bootstrapped(member: int, name: str, cluster: InitialCluster) -> DataLost:
+    """Start scripts look for etcd's wording, with which the message begins."""
+    cause = f"member {format_id(member)} has already been bootstrapped, but its directory is empty"
+    return DataLost(cause, format_id(member), name, cluster[name])
 
 
 def is_bootstrapped(

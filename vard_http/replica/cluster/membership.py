@@ -8,8 +8,9 @@ before it appends a change.
 from collections.abc import Callable, Iterable, Sequence
 
 from vard_http.raft import CONFIGURATION, Change, Proposal, decode_change
+from vard_http.replica.cluster.succession import predecessors, rejoining
 from vard_http.replica.errors import MemberConflict, MemberRemoved, MembershipError, MemberUnknown
-from vard_http.statemachine import Cluster, decode_change_context
+from vard_http.statemachine import Cluster, Member, decode_change_context
 
 _TOO_FEW_STARTED = "etcdserver: re-configuration failed due to not enough started members"
 
@@ -21,9 +22,8 @@ IsConnected = Callable[[int], bool]
 def check_add(cluster: Cluster, connected: IsConnected, *, learner: bool = False) -> None:
     """Checks that the cluster keeps its quorum if a member is added that has not started yet.
 
-    Raises MembershipError if too few members have started for the larger quorum, or if any voter is
-    not connected. The first condition does not apply to a `learner`, or when a single member adds a
-    second one.
+    Raises MembershipError unless the quorum after the change has started and is connected. The
+    exception is a single member that adds a second one.
     """
     members = cluster.voters
     # A member has a name only after its first start.
@@ -31,7 +31,8 @@ def check_add(cluster: Cluster, connected: IsConnected, *, learner: bool = False
     is_single_member = started == len(members) == 1
     if not learner and started < _quorum(len(members) + 1) and not is_single_member:
         raise MembershipError(_TOO_FEW_STARTED)
-    if not all(connected(member.id) for member in members):
+    quorum = _quorum(len(members) if learner or is_single_member else len(members) + 1)
+    if sum(connected(member.id) for member in members) < quorum:
         raise MembershipError("etcdserver: unhealthy cluster")
 
 
@@ -75,6 +76,12 @@ def validate(cluster: Cluster, change: Change, max_learners: int = 1) -> None:
         raise MemberUnknown("membership: ID not found")
     context = decode_change_context(change.context)
     new_urls = context.peer_urls
+    if change.operation == "learn" and (old := _predecessor(cluster, change.node)) is not None:
+        # A successor shares its predecessor's URLs, and has its own limit instead of the learners'.
+        for other in rejoining(cluster):
+            if other.id != old or next(predecessors(cluster, other)) in cluster.members:
+                raise MembershipError(f"member {other.id:x} rejoins first; remove it if it is lost")
+        return
     others = (other for other in cluster.members.values() if other.id != change.node)
     if any(url in new_urls for other in others for url in other.peer_urls):
         raise MemberConflict("membership: peerURL exists")
@@ -83,6 +90,14 @@ def validate(cluster: Cluster, change: Change, max_learners: int = 1) -> None:
         raise MembershipError("etcdserver: too many learner members in cluster")
     if change.operation == "add" and not cluster.members[change.node].learner:
         raise MembershipError("etcdserver: can only promote a learner member")
+
+
+def _predecessor(cluster: Cluster, member: int) -> int | None:
+    """Raises MemberRemoved if an operator has removed it in the meantime."""
+    old = next(predecessors(cluster, Member(member, ())), None)
+    if old in cluster.removed:
+        raise MemberRemoved("membership: ID removed")
+    return old
 
 
 def filter_admissible(

@@ -9,8 +9,9 @@ from vard_http.config.identity import format_id, member_id
 from vard_http.raft import Change, ChangeRejected, Operation
 from vard_http.replica.cluster.admission import Admission
 from vard_http.replica.cluster.membership import check_add, check_remove, validate
+from vard_http.replica.cluster.succession import rejoining, successor_id
 from vard_http.replica.context import ReplicaContext
-from vard_http.replica.errors import MembershipError, ReplicaError
+from vard_http.replica.errors import MembershipError, MemberUnknown, ReplicaError
 from vard_http.statemachine import (
     ChangeContext,
     Member,
@@ -86,6 +87,22 @@ class Reconfiguration:
         if self._strict:
             reachable = self._transport.active_since(member) is not None or member == self._me
             check_remove(self._machine.cluster, member, self._connected, reachable=reachable)
+        await self._change("remove", member, ())
+
+    async def add_successor(self, lost: int) -> None:
+        """Adds a learner at the URLs of a member that has lost its data."""
+        cluster = self._machine.cluster
+        old = cluster.members.get(lost)
+        if old is None:
+            raise MemberUnknown("membership: ID not found")
+        if lost == self._me or self._transport.active_since(lost) is not None:
+            raise MembershipError(f"member {format_id(lost)} is still connected to the leader")
+        will_vote = not old.learner or old in rejoining(cluster)
+        successor = successor_id(lost, will_vote=will_vote)
+        await self._change("learn", successor, old.peer_urls, learner=True)
+
+    async def remove_predecessor(self, member: int) -> None:
+        """Needs no strict check: a quorum without `member` has just added its successor."""
         await self._change("remove", member, ())
 
     async def update(self, member: int, peer_urls: tuple[str, ...]) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import nullcontext
 
 import pytest
 
@@ -53,9 +54,20 @@ def test_enough_members_must_have_started_to_add_one(
             check_add(members, lambda member: True)
 
 
-def test_all_members_must_be_connected_to_add_one() -> None:
-    with pytest.raises(MembershipError, match="unhealthy"):
-        check_add(cluster(3), lambda member: member != 3)
+@pytest.mark.parametrize(
+    ("voters", "connected", "learner", "allowed"),
+    [
+        (3, 2, False, False),
+        (3, 2, True, True),
+        (3, 1, True, False),
+        (5, 4, False, True),
+        (5, 3, False, False),
+        (5, 3, True, True),
+    ],
+)
+def test_the_quorum_after_an_addition_must_be_connected(voters, connected, learner, allowed):
+    with nullcontext() if allowed else pytest.raises(MembershipError, match="unhealthy"):
+        check_add(cluster(voters), lambda member: member <= connected, learner=learner)
 
 
 @pytest.mark.parametrize(

@@ -1,6 +1,8 @@
 """Implements etcdctl's `member` commands, which show and change the membership."""
 
+import time
 from collections.abc import Sequence
+from typing import Final
 
 import click
 
@@ -10,6 +12,16 @@ from vard_http.ctl.goflags import GoGroup
 from vard_http.ctl.options import exact_arguments, no_arguments, positional
 from vard_http.ctl.output.console import CommandError, ExitCode, echo, echo_error
 from vard_http.gocompat.govalues import quote
+
+_PROMOTE_INTERVAL_SECONDS: Final = 0.5
+
+_TEMPORARY_REJECTIONS: Final = (
+    "in sync with leader",
+    "for learner",
+    "leader changed",
+    "no leader",
+    "timed out",
+)
 
 _pass_membership = pass_backend(Membership, Membership)
 
@@ -25,7 +37,7 @@ _parse_id_and_urls = exact_arguments(
 @click.group(cls=GoGroup)
 @api_flags
 def member() -> None:
-    """List, add, remove and update members.
+    """List, add, promote, remove and update members.
 
     Unless an API is chosen, this uses v2, or v3 if the members have v2 disabled.
     """
@@ -51,12 +63,23 @@ def list_members(membership: Membership) -> None:
 
 
 @member.command("add")
+@click.option("--learner", is_flag=True, help="Add it without a vote, so that the quorum stays.")
+@click.option(
+    "--promote",
+    "--wait",
+    "promote",
+    is_flag=True,
+    help="Add it as a learner, wait until it has caught up, and give it its vote.",
+)
 @positional("NAME PEER_URL", _parse_name_and_url)
 @_pass_membership
-def add_member(membership: Membership, arguments: Sequence[str]) -> None:
+def add_member(
+    membership: Membership, arguments: Sequence[str], learner: bool, promote: bool
+) -> None:
     """Add a member and print the settings to start it with."""
-    name, url = arguments
-    added = membership.add([url.strip()])
+    name, urls = arguments
+    add = membership.add_learner if learner or promote else membership.add
+    added = add([url.strip() for url in urls.split(",")])
     echo(f"Added member named {name} with ID {added.id} to cluster")
     initial_cluster = ",".join(
         f"{name if listed.id == added.id else listed.name}={peer_url}"
@@ -66,6 +89,37 @@ def add_member(membership: Membership, arguments: Sequence[str]) -> None:
     echo(f"\nETCD_NAME={quote(name)}")
     echo(f"ETCD_INITIAL_CLUSTER={quote(initial_cluster)}")
     echo('ETCD_INITIAL_CLUSTER_STATE="existing"')
+    if promote:
+        echo_error(
+            f"Waiting until {name} has started and caught up. To continue later:\n"
+            f"\tvardctl member promote --wait {added.id}"
+        )
+        _promote(membership, added.id, wait=True)
+
+
+@member.command("promote")
+@click.option("--wait", is_flag=True, help="Wait until the learner has caught up.")
+@positional("MEMBER_ID", _parse_id, "member_id")
+@_pass_membership
+def promote_member(membership: Membership, member_id: str, wait: bool) -> None:
+    """Give a learner its vote."""
+    _promote(membership, member_id, wait=wait)
+
+
+def _promote(membership: Membership, member_id: str, *, wait: bool) -> None:
+    is_retry = False
+    while True:
+        try:
+            membership.promote(member_id)
+            break
+        except CommandError as error:
+            if is_retry and "only promote a learner" in str(error) and "sync" not in str(error):
+                break  # An attempt that timed out has taken effect.
+            if not (wait and any(text in str(error) for text in _TEMPORARY_REJECTIONS)):
+                raise
+        is_retry = True
+        time.sleep(_PROMOTE_INTERVAL_SECONDS)
+    echo(f"Promoted member {member_id} in cluster")
 
 
 @member.command("remove")

@@ -1,0 +1,127 @@
+"""Members whose data directory is empty, outdated or damaged, with and without --auto-rejoin."""
+
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+
+import pytest
+
+from tests.cluster.client import metric_samples, value_of, wait_converged, wait_until, write
+from tests.cluster.clusters import leader_first, stable_cluster
+from tests.cluster.membership import NO_RECONFIG_CHECK, id_of
+from tests.harness.timeouts import TIMEOUT_SECONDS
+
+REJOIN = "--auto-rejoin"
+EXISTING = "--initial-cluster-state=existing"
+
+
+def wipe(server, leader=None):
+    server.kill()
+    shutil.rmtree(server.directory / "data")
+
+
+def set_back(server, leader):
+    server.kill()
+    shutil.copytree(server.directory / "data", server.directory / "image")
+    server.start()
+    write(server, "acknowledged", "1")
+    write(server, "acknowledged", "2")
+    wipe(server)
+    (server.directory / "image").rename(server.directory / "data")
+
+
+def damage(server, leader):
+    server.terminate()
+    with (server.directory / "data" / "vard.db").open("r+b") as file:
+        file.truncate(5000)
+
+
+def vardctl(server, *arguments):
+    command = [sys.executable, "-m", "vard_http.ctl", "--endpoints", server.endpoint.client_url]
+    return subprocess.Popen([*command, "--no-sync", *arguments], stdout=subprocess.PIPE, text=True)
+
+
+def wait_for_log(server, text):
+    wait_until(lambda: text in server.log(), text)
+
+
+def test_a_member_repairs_each_kind_of_loss_without_an_election():
+    with stable_cluster(REJOIN) as cluster:
+        leader, _, victim = leader_first(cluster)
+        ids = [id_of(leader, victim.endpoint.name)]
+        for lose in (wipe, set_back, damage):
+            write(leader, "key", lose.__name__)
+            lose(victim, leader)
+            victim.start()
+            assert value_of(victim, "key") == lose.__name__
+            assert (victim.directory / "data/set-aside/vard.db").exists() == (lose is not wipe)
+            ids.append(id_of(leader, victim.endpoint.name))
+        wait_converged(cluster.servers)
+        assert len(set(ids)) == 4
+        assert cluster.leader() is leader
+        assert metric_samples(leader)["vard_member_rejoins_total", frozenset()] == 3
+        assert metric_samples(victim)["etcd_server_is_learner", frozenset()] == 0
+
+
+def test_two_of_five_rejoin_one_after_the_other():
+    with stable_cluster(REJOIN, size=5) as cluster:
+        leader, *victims, _, _ = leader_first(cluster)
+        for step in (wipe, lambda victim: victim.spawn(), lambda victim: victim.wait_ready()):
+            for victim in victims:
+                step(victim)
+        wait_converged(cluster.servers)
+        changes = re.findall(r"change=(\w+)", leader.log())
+        assert changes == ["learn", "remove", "add"] * 2
+
+
+def test_two_empty_members_wait_for_the_third_and_do_not_outvote_it():
+    with stable_cluster(REJOIN) as cluster:
+        intact, *victims = leader_first(cluster)
+        write(intact, "key", "kept")
+        intact.kill()
+        for victim in victims:
+            wipe(victim)
+        for victim in victims:
+            victim.spawn()
+            wait_for_log(victim, "a first start needs all members")
+        intact.spawn()
+        for victim in victims:
+            wait_for_log(victim, "the other members have no quorum")
+            assert not (victim.directory / "data/vard.db").exists()
+
+
+def test_a_first_member_whose_flags_list_only_itself_founds_no_second_cluster():
+    with stable_cluster(REJOIN) as cluster:
+        *_, victim = leader_first(cluster)
+        wipe(victim)
+        victim.extra_flags = [
+            *victim.extra_flags,
+            f"--initial-cluster={victim.endpoint.name}={victim.endpoint.peer_url}",
+        ]
+        victim.spawn()
+        wait_for_log(victim, "a member that is not in --initial-cluster has data")
+        assert not (victim.directory / "data/vard.db").exists()
+
+
+@pytest.mark.parametrize(("lose", "options"), [(wipe, []), (set_back, ["--learner", "--promote"])])
+def test_by_default_it_exits_and_prints_the_commands_that_repair_it(lose, options):
+    with stable_cluster(NO_RECONFIG_CHECK) as cluster:
+        leader, _, victim = leader_first(cluster)
+        write(leader, "key", "kept")
+        lose(victim, leader)
+        victim.extra_flags = [*victim.extra_flags, EXISTING]
+        victim.spawn()
+        assert victim.wait_end() == 1
+        remove, add = map(shlex.split, re.findall(r"`vardctl (.*?)`", victim.log()))
+        with vardctl(leader, *remove) as removing:
+            assert removing.wait(TIMEOUT_SECONDS) == 0
+        shutil.rmtree(victim.directory / "data", ignore_errors=True)
+        with vardctl(leader, *add, *options) as adding:
+            assert adding.stdout.readline().startswith("Added member")
+            victim.start()
+            assert adding.wait(TIMEOUT_SECONDS) == 0
+        wait_converged(cluster.servers)
+        assert value_of(victim, "key") == "kept"
+        assert metric_samples(victim)["etcd_server_is_learner", frozenset()] == 0

@@ -1,0 +1,67 @@
+"""Runs the real decisions of --auto-rejoin for a machine that has lost its disk.
+
+The member keeps nothing between two rounds, so a lost query stands for its crash at that step.
+"""
+
+from __future__ import annotations
+
+from tests.simulation.nodes.disk import Disk
+from tests.simulation.nodes.host import CLUSTER
+from vard_http.rejoin import decision
+from vard_http.rejoin.report import Query, Report
+
+ROUND_MICROSECONDS = 200_000
+LOST_QUERY_FRACTION = 0.2
+
+
+class EmptyMachine:
+    """The old host stays in the world with its disk, by which the checker judges past commits."""
+
+    def __init__(self, world, host):
+        self._world = world
+        self._host = host
+        self._rng = host.rng("rejoin")
+        host.removed = True
+        host.crash("and loses its disk")
+        world.empty_machines.add(host.urls)
+        self._survey(Query(confirm=True))
+
+    def _survey(self, query):
+        world = self._world
+        reports = {
+            host.name: "down" for host in world.hosts.values() if host.urls != self._host.urls
+        }
+
+        async def ask(host, process):
+            reports[host.name] = await process.supervisor.report(query)
+
+        for host in world.hosts.values():
+            is_cut = world.network.blocked_since(self._host.member, host.member) is not None
+            if host.name not in reports or is_cut or self._rng.random() < LOST_QUERY_FRACTION:
+                continue
+            if host.urls in world.empty_machines:
+                reports[host.name] = Report(f"{CLUSTER:x}", is_pristine=True)
+            elif host.replica is not None:
+                process = host.process
+                process.loop.run_now(lambda h=host, p=process: p.loop.create_task(ask(h, p)))
+        world.scheduler.after(ROUND_MICROSECONDS, self._decide, reports)
+
+    def _decide(self, reports):
+        match decision.decide(reports, self._host.urls.__eq__, f"{CLUSTER:x}"):
+            case decision.Bootstrap():
+                self._start(self._host.member)
+            case decision.Join(_, member):
+                self._start(int(member, 16))
+            case decision.Replace(member):
+                self._survey(Query(confirm=True, replace=member))
+            case decision.Wait():
+                self._survey(Query(confirm=True))
+
+    def _start(self, member):
+        world = self._world
+        world.empty_machines.remove(self._host.urls)
+        host = world.hosts.get(member) or world.add_host(self._host.number, member)
+        host.disk = Disk()
+        host.removed = False
+        world.schedule.count("member rejoined")
+        host.start()

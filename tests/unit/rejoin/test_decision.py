@@ -1,0 +1,59 @@
+"""Tries the decision of an empty member on every combination of the others' states."""
+
+from itertools import product
+
+import pytest
+from msgspec.structs import replace
+
+from vard_http.rejoin.decision import Bootstrap, Join, Replace, decide, find_loss
+from vard_http.rejoin.report import ListedMember, Report
+from vard_http.replica.cluster.succession import successor_id
+
+MINE = ("http://me:1",)
+OTHERS = (ListedMember("b", ("http://b:1",), True), ListedMember("c", ("http://c:1",), True))
+STARTED = (ListedMember("a", MINE, True, acknowledged=9), *OTHERS)
+UNSTARTED = (ListedMember("a", MINE, False), *OTHERS)
+LEADER = Report("1", False, STARTED, is_leader=True, is_confirmed=True, replaces_members=True)
+
+STATES = {
+    "silent": "timed out",
+    "empty": Report("1", True),
+    "founder": Report("1", True, UNSTARTED),
+    "other flags": Report("2", True),
+    "damaged": Report("1", False),
+    "lagging": Report("1", False, UNSTARTED),
+    "deposed": replace(LEADER, is_confirmed=False),
+    "leader": LEADER,
+}
+
+
+@pytest.mark.parametrize("new_cluster", ["1", None])
+@pytest.mark.parametrize("others", [2, 4])
+def test_a_member_that_has_taken_part_never_starts_again_beside_data(others, new_cluster):
+    for states in product(STATES, repeat=others):
+        reports = {f"url{n}": STATES[state] for n, state in enumerate(states)}
+        outcome = type(decide(reports, MINE.__eq__, new_cluster))
+        assert outcome is not Join, states
+        assert (outcome is Replace) == ("leader" in states), states
+        all_new = set(states) <= {"empty", "founder"} and new_cluster is not None
+        assert (outcome is Bootstrap) == all_new, states
+
+
+def test_a_removed_member_does_not_admit_itself():
+    assert "member add" in decide({"b": replace(LEADER, members=OTHERS)}, MINE.__eq__, "1").reason
+
+
+def test_the_second_member_joins_a_first_that_has_no_quorum_without_it():
+    assert decide({"b": Report("1", False, UNSTARTED[:2])}, MINE.__eq__, None) == Join("1", "a")
+
+
+def test_only_a_log_that_lacks_an_acknowledged_entry_is_outdated():
+    assert find_loss(LEADER, "a", 9, MINE.__eq__) is None
+    assert "entry 9" in find_loss(LEADER, "a", 8, MINE.__eq__)
+
+
+def test_the_ids_of_successors_are_a_format():
+    assert (successor_id(1), successor_id(1, will_vote=False)) == (
+        0x8C967D0B44E88000,
+        0x4888A60B1951319C,
+    )

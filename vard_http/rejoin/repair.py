@@ -1,0 +1,144 @@
+"""The member's side: gets from an empty, outdated or damaged directory to one that may start.
+
+Old files are set aside only once a leader with a quorum has responded, and before the old ID is
+given up. A crash at any step therefore leaves either the same fault or an empty directory, and the
+next start continues from there.
+"""
+
+import asyncio
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+from typing import Final
+
+from vard_http.config import Config, check_bootstrap
+from vard_http.config.identity import cluster_id, format_id, member_id
+from vard_http.config.urls import resolve_urls
+from vard_http.net import BoundSocket
+from vard_http.net.tls import TlsContexts
+from vard_http.rejoin.decision import Bootstrap, Decision, Join, Replace, Wait, decide, received
+from vard_http.rejoin.report import Query, Report, Reports
+from vard_http.rejoin.survey import survey
+from vard_http.rejoin.waiting_port import WaitingPort
+from vard_http.replica import ServerReplica
+from vard_http.replica.cluster.succession import rejoining
+from vard_http.replica.start import resolve_address
+from vard_http.storage import Identity, set_aside
+from vard_http.util.logger import Logger
+
+log = Logger("rejoin")
+
+RETRY_SECONDS: Final = 0.25
+TIMEOUT_SECONDS: Final = 10.0
+LOG_INTERVAL_SECONDS: Final = 10.0
+
+QUIET_SECONDS: Final = 2.5
+"""No member with data has tried to connect for this long before a new cluster is formed.
+
+It exceeds the longest pause between a peer's attempts.
+"""
+
+
+class Repair:
+    """One attempt, which lasts until it succeeds or is cancelled."""
+
+    def __init__(
+        self, config: Config, tls: TlsContexts, known_peers: Iterable[Sequence[str]]
+    ) -> None:
+        """`known_peers` are from the lost data. Raises ConfigError."""
+        check_bootstrap(config, resolve=resolve_address)
+        self._config = config
+        self._tls = tls
+        self._data_dir = Path(config.data_dir)
+        self._own_urls = config.initial_cluster[config.name]
+        self._peers = {*map(tuple, known_peers), *config.initial_cluster.values()} - {
+            self._own_urls
+        }
+        token = config.initial_cluster_token
+        founders = [member_id(urls, token) for urls in config.initial_cluster.values()]
+        self._as_founder = Identity(
+            cluster_id(founders), member_id(self._own_urls, token), config.name
+        )
+        self._logged = ("", 0.0)
+
+    async def run(self, sockets: Sequence[BoundSocket]) -> Identity:
+        """Returns the identity for the now empty directory. Raises StorageError."""
+        is_first = not set_aside.has_had_data(self._data_dir)
+        is_first = is_first and self._config.initial_cluster_state == "new"
+        new_cluster_id = format_id(self._as_founder.cluster_id)
+        port = WaitingPort(Report(new_cluster_id, is_pristine=is_first))
+        query = Query(confirm=True)
+        async with port.listening(sockets, self._tls):
+            while True:
+                reports = await survey(
+                    self._peers, query, TIMEOUT_SECONDS, self._tls.client_context
+                )
+                query = Query(confirm=True)
+                # Comparing URLs may need DNS.
+                match await asyncio.to_thread(
+                    self._decide, reports, new_cluster_id if is_first else None
+                ):
+                    case Bootstrap():
+                        if await self._is_unclaimed(port, reports):
+                            return self._as_founder
+                    case Join(cluster, member):
+                        await self._set_aside()
+                        log.info("joining the cluster", id=member)
+                        return Identity(int(cluster, 16), int(member, 16), self._config.name)
+                    case Replace(member):
+                        await self._set_aside()
+                        rejection = "".join(report.rejection for report in received(reports))
+                        self._explain(rejection or f"the leader has to replace member {member}")
+                        query = Query(confirm=True, replace=member)
+                    case Wait(reason):
+                        self._explain(reason)
+                await asyncio.sleep(RETRY_SECONDS)
+
+    def _decide(self, reports: Reports, new_cluster_id: str | None) -> Decision:
+        # The leader may have joined after --initial-cluster was written.
+        for report in received(reports):
+            listed = (member.peer_urls for member in report.members)
+            self._peers |= {urls for urls in listed if urls and not self._is_mine(urls)}
+        return decide(reports, self._is_mine, new_cluster_id)
+
+    def _is_mine(self, urls: Sequence[str]) -> bool:
+        own = self._own_urls
+        if sorted(urls) == sorted(own):
+            return True
+        if tuple(urls) in self._peers:
+            return False
+        return resolve_urls(urls, resolve_address) == resolve_urls(own, resolve_address)
+
+    async def _is_unclaimed(self, port: WaitingPort, reports: Reports) -> bool:
+        """Guards against members that were added after --initial-cluster was written."""
+        if any(report.members for report in received(reports)):
+            return True  # Another founder has passed this check, and is now connecting.
+        if port.raft_connections:
+            self._explain(
+                "a member that is not in --initial-cluster has data and knows this one; list all"
+                " present members there"
+            )
+        port.raft_connections = 0
+        await asyncio.sleep(QUIET_SECONDS)
+        return not port.raft_connections
+
+    async def _set_aside(self) -> None:
+        if place := await asyncio.to_thread(set_aside.move_database, self._data_dir):
+            log.warning("the old files are set aside, and may be deleted", directory=str(place))
+
+    def _explain(self, reason: str) -> None:
+        now = asyncio.get_running_loop().time()
+        last_reason, logged_at = self._logged
+        if reason != last_reason or now - logged_at > LOG_INTERVAL_SECONDS:
+            self._logged = (reason, now)
+            log.warning("this member has no usable data and is waiting", reason=reason)
+
+
+async def wait_until_rejoined(replica: ServerReplica) -> None:
+    """Clients still have this member's URL, and as a learner it would reject their requests."""
+    loop = asyncio.get_running_loop()
+    next_warning = loop.time() + LOG_INTERVAL_SECONDS
+    while any(member.id == replica.me for member in rejoining(replica.cluster)):
+        if loop.time() > next_warning:
+            next_warning += LOG_INTERVAL_SECONDS
+            log.warning("waiting for a leader with --auto-rejoin to promote this member")
+        await asyncio.sleep(RETRY_SECONDS)

@@ -1,0 +1,54 @@
+"""What members tell each other about their data. These messages are a format between versions."""
+
+from collections.abc import Mapping
+from typing import Annotated, Final
+
+import msgspec
+
+PATH: Final = b"/vard/rejoin"
+
+Id = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{1,16}$")]
+"""The ID of a member or a cluster, in hexadecimal."""
+
+
+class Query(msgspec.Struct, frozen=True):
+    """Asks for a Report."""
+
+    confirm: bool = False
+    """A leader confirms its leadership with a quorum before it responds."""
+    replace: Id | None = None
+    """The sender has lost the data of this member, and asks the leader for a successor."""
+
+
+class ListedMember(msgspec.Struct, frozen=True):
+    id: Id
+    peer_urls: tuple[str, ...]
+    has_published: bool
+    acknowledged: int = 0
+    """It had this committed entry on disk. Only a present or former leader knows one."""
+
+    @property
+    def has_taken_part(self) -> bool:
+        return self.has_published or self.acknowledged > 0
+
+
+class Report(msgspec.Struct, frozen=True):
+    """One member's view of its cluster."""
+
+    cluster_id: Id
+    """A member without data names the cluster that its flags describe."""
+    is_pristine: bool
+    """Its log has no entry of any leader, and it does not know that it ever had one."""
+    members: tuple[ListedMember, ...] = ()
+    removed: frozenset[Id] = frozenset()
+    is_leader: bool = False
+    is_confirmed: bool = False
+    """It led a quorum after the query had arrived, so `members` is up to date."""
+    replaces_members: bool = False
+    """It runs with --auto-rejoin."""
+    rejection: str = ""
+    """Why it has not done what `Query.replace` asked for."""
+
+
+Reports = Mapping[str, Report | str]
+"""By peer URL, for each other member: its report, or why there is none."""

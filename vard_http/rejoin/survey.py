@@ -1,0 +1,64 @@
+"""Collects the reports of the other members."""
+
+import asyncio
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import aclosing
+from http import HTTPStatus
+from ssl import SSLContext
+from typing import Final
+
+import msgspec
+
+from vard_http.dial.errors import describe_error
+from vard_http.dial.http import HttpClient, Request
+from vard_http.rejoin.report import PATH, Query, Report, Reports
+
+MAX_REPORT_BYTES: Final = 4 << 20
+
+
+async def survey(
+    members: Iterable[Sequence[str]],
+    query: Query,
+    timeout_seconds: float,
+    make_context: Callable[[], SSLContext],
+) -> Reports:
+    """Asks each member at all its peer URLs at once. A leader's report ends the wait."""
+    reports: dict[str, Report | str] = {}
+    async with aclosing(HttpClient(make_context)) as client:
+        names: dict[asyncio.Task[Report | str], str] = {}
+        for urls in members:
+            reports[urls[0]] = "timed out"
+            names |= {asyncio.create_task(_ask(client, url, query)): urls[0] for url in urls}
+        pending = set(names)
+        try:
+            async with asyncio.timeout(timeout_seconds):
+                while pending and not any(_is_final(each, query) for each in reports.values()):
+                    done, pending = await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
+                    for task in done:
+                        if isinstance(reports[names[task]], str):
+                            reports[names[task]] = task.result()
+        except TimeoutError:
+            pass
+        finally:
+            for task in pending:
+                task.cancel()
+            await asyncio.gather(*pending, return_exceptions=True)
+    return reports
+
+
+def _is_final(report: Report | str, query: Query) -> bool:
+    if isinstance(report, str):
+        return False
+    return report.is_confirmed if query.confirm else report.is_leader
+
+
+async def _ask(client: HttpClient, url: str, query: Query) -> Report | str:
+    try:
+        request = Request("POST", url, PATH.decode(), body=msgspec.json.encode(query))
+        response = await client.send(request)
+        body = await response.read(MAX_REPORT_BYTES)
+        if response.status != HTTPStatus.OK:
+            return f"status {response.status}; it may run a version before 0.8"
+        return msgspec.json.decode(body, type=Report)
+    except (OSError, ValueError, msgspec.MsgspecError, RecursionError) as error:
+        return describe_error(error)
