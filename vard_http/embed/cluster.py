@@ -82,8 +82,15 @@ class ClusterMember(Server):
     def _is_serving(self) -> bool:
         return self._in_thread is not None and self._in_thread.run.serving.done()
 
+    def _others_have_majority(self) -> bool:
+        return any(map(self._cluster._has_majority, self._cluster.members))
+
     def _wait_until_started(self, run: Run) -> None:
         run.loaded.result()
+        # A member that repairs itself loads only with the help of a leader.
+        self._cluster._poll(
+            lambda: run.member.is_loaded or run.serving.done() or not self._others_have_majority()
+        )
         if self._cluster._has_majority(self):
             self._cluster._poll(run.serving.done)
             run.serving.result()

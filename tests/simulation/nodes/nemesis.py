@@ -152,6 +152,9 @@ class Nemesis:
         ]
         if 2 * len(intact) > len({each.urls for each in world.hosts.values()}):
             EmptyMachine(world, host)
+            # A repair outlasts the faults of a short run, so it gets an election of its own.
+            if self._rng.random() < 0.5:
+                world.scheduler.after(self._rng.randrange(1500) * MILLISECOND, self.kill_leader)
 
     def write_error(self) -> None:
         if (host := self._random_host()) is not None:
