@@ -217,7 +217,6 @@ class TlsSettings:
 
 
 def client_tls_settings(config: Config) -> TlsSettings:
-    """Returns the TLS settings for the client listeners."""
     return TlsSettings(
         cert_file=config.cert_file,
         key_file=config.key_file,

@@ -51,7 +51,6 @@ class ClusterView:
         self.matrix = LinkMatrix(len(nodes))
 
     def nodes_in_state(self, process: Process) -> list[int]:
-        """Returns the nodes whose process is in this state."""
         return [number for number, node in self.nodes.items() if node.process is process]
 
     def partitioned(self) -> list[int]:

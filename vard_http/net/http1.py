@@ -64,7 +64,6 @@ class Hangup(BadRequest):
         super().__init__("")
 
     def to_bytes(self) -> bytes:
-        """Returns no bytes."""
         return b""
 
 

@@ -61,7 +61,6 @@ def header(kind: int, flags: int, stream: int, size: int) -> bytes:
 
 
 def frame(kind: int, flags: int, stream: int, payload: bytes | memoryview) -> bytes:
-    """Returns a frame of type `kind` as bytes."""
     return header(kind, flags, stream, len(payload)) + payload
 
 

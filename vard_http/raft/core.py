@@ -64,7 +64,6 @@ class Raft:
 
     @property
     def term(self) -> int:
-        """Returns the current term."""
         return self.state.current_term
 
     @property
@@ -74,7 +73,6 @@ class Raft:
 
     @property
     def is_leader(self) -> bool:
-        """Returns whether this server is the leader."""
         return self.state.is_leader
 
     @property

@@ -48,8 +48,10 @@ def handle_request_vote(state: State, candidate: int, m: RequestVote) -> None:
         # A pre-vote is about a future term, and granting it changes no state.
         granted = m.term > state.current_term
     if granted and not m.pre_vote:
+        # Only a granted vote restarts the timer, or a candidate that cannot win would block others.
         state.voted_for = candidate
         state.reset_election_deadline()
+    # A granted pre-vote names the future term, by which the candidate recognizes its campaign.
     term = m.term if granted else state.current_term
     state.send(candidate, RequestVoteReply(term, granted, m.pre_vote))
 

@@ -62,8 +62,7 @@ class Archive(Protocol):
     """
 
     @property
-    def first_index(self) -> int:
-        """Returns the index of the first entry."""
+    def first_index(self) -> int: ...
 
     def term_at(self, index: int) -> int | None:
         """Returns the term of the entry at `index`, or None if there is no such entry."""
@@ -101,7 +100,6 @@ class Log:
 
     @property
     def last_term(self) -> int:
-        """Returns the term of the last entry."""
         return self._entries[-1].term if self._entries else self.offset_term
 
     @property

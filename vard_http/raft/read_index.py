@@ -26,6 +26,7 @@ def handle_read_index(state: State, node: int, m: ReadIndex) -> None:
         state.reads.postpone(node, m.context)
         return
     if (progress := state.progress.get(node)) is not None:
+        # The follower cannot serve the read until it knows this commit index, so do not defer it.
         progress.awaited_index = max(progress.awaited_index, state.commit_index)
     if m.term == state.current_term and quorum_value(state.configuration, {state.me: 1, node: 1}):
         respond_to_read(state, PendingRead(state.reads.round, node, m.context, state.commit_index))

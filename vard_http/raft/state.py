@@ -131,7 +131,7 @@ class State:
 
     @property
     def configuration(self) -> Configuration:
-        """Returns the latest configuration in the log."""
+        """The latest one in the log, which is in effect before it is committed (thesis 4.1)."""
         return self.log.configuration
 
     @property
@@ -218,6 +218,7 @@ class State:
 
     def _set_role(self, role: Role) -> None:
         self.role = role
+        # A plain attribute, because every message and every cycle tests it.
         self.is_leader = role is Role.LEADER
 
     def become_follower(self, term: int, leader: int) -> None:
@@ -278,7 +279,7 @@ class State:
         self.flush_deadline = NEVER
 
     def append_own(self, kind: int, data: bytes) -> int:
-        """Appends a new entry as leader and returns its index."""
+        """Returns the new index. This server counts toward its quorum only once it is durable."""
         index = self.log.last_index + 1
         self.log.append((Entry(index, self.current_term, kind, data),))
         return index
@@ -288,6 +289,7 @@ class State:
         peers = self.peers()
         for node in peers:
             if node not in self.progress:
+                # It counts as contacted now, or the quorum check would depose a new leader.
                 self.progress[node] = Progress(self.log.last_index + 1, self.now)
         for node in self.progress.keys() - set(peers):
             del self.progress[node]

@@ -125,7 +125,6 @@ def purge_route(eraser: HistoryEraser) -> Route:
 def member_routes(
     service: Service, v3: V3Api, eraser: HistoryEraser, insight: Insight, ui: WebUi | None
 ) -> list[Route]:
-    """Returns all routes of a member."""
     return [
         *V2_ROUTES,
         # With --v2-data the service has mounted a read-only view of v3's users instead.

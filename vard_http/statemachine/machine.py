@@ -89,6 +89,7 @@ class ServerMachine:
                 each.register_support_check(self.supports)
 
     def _supports_authors(self) -> bool:
+        # Every v2 write asks. A Cluster is immutable, so the same object has the same members.
         if self._checked_cluster is not self.cluster:
             self._checked_cluster = self.cluster
             self._authors_supported = self.supports(key_history.KIND)

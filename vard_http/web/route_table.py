@@ -66,7 +66,6 @@ class Route:
         return () if self.methods == ANY_METHOD else tuple(self.methods.encode().split(b","))
 
     def allows(self, method: bytes) -> bool:
-        """Returns whether the route takes `method`."""
         return not self.method_names or method in self.method_names
 
     async def call(self, service: Any, request: Request) -> Response:

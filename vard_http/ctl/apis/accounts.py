@@ -31,16 +31,14 @@ class Accounts(ABC):
         self._session = session
 
     @abstractmethod
-    def is_enabled(self) -> bool:
-        """Returns whether authentication is enabled."""
+    def is_enabled(self) -> bool: ...
 
     @abstractmethod
     def enable(self) -> None:
         """Enables authentication, with full access for the user root."""
 
     @abstractmethod
-    def disable(self) -> None:
-        """Disables authentication."""
+    def disable(self) -> None: ...
 
     @abstractmethod
     def users(self) -> Sequence[str]:
@@ -51,24 +49,20 @@ class Accounts(ABC):
         """Returns the names of a user's roles."""
 
     @abstractmethod
-    def add_user(self, name: str, password: str) -> None:
-        """Creates a user."""
+    def add_user(self, name: str, password: str) -> None: ...
 
     @abstractmethod
-    def remove_user(self, name: str) -> None:
-        """Removes a user."""
+    def remove_user(self, name: str) -> None: ...
 
     @abstractmethod
     def change_password(self, name: str, password: str) -> None:
         """Sets a user's password."""
 
     @abstractmethod
-    def grant_roles(self, user: str, roles: Sequence[str]) -> None:
-        """Grants roles to a user."""
+    def grant_roles(self, user: str, roles: Sequence[str]) -> None: ...
 
     @abstractmethod
-    def revoke_roles(self, user: str, roles: Sequence[str]) -> None:
-        """Revokes roles from a user."""
+    def revoke_roles(self, user: str, roles: Sequence[str]) -> None: ...
 
     @abstractmethod
     def roles(self) -> Sequence[str]:
@@ -83,8 +77,7 @@ class Accounts(ABC):
         """Creates a role without permissions."""
 
     @abstractmethod
-    def remove_role(self, name: str) -> None:
-        """Removes a role."""
+    def remove_role(self, name: str) -> None: ...
 
     @abstractmethod
     def check_pattern(self, pattern: str) -> None:

@@ -43,7 +43,6 @@ class Membership:
         return self._call(v2_call, maintenance.leader_id, error_prefix="Failed to get leader:  ")
 
     def add(self, peer_urls: Sequence[str]) -> Member:
-        """Adds a member and returns it."""
         return self._call(
             lambda: cluster.add_member(peer_urls),
             lambda: maintenance.add_member(peer_urls),
@@ -66,7 +65,6 @@ class Membership:
         )
 
     def remove(self, id: str) -> None:
-        """Removes a member."""
         self._call(
             lambda: cluster.remove_member(id),
             lambda: maintenance.remove_member(id),

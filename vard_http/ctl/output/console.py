@@ -95,7 +95,6 @@ def echo_error(text: str) -> None:
 
 
 def echo_json(value: object, *, indent: int | None = None, ensure_ascii: bool = True) -> None:
-    """Prints `value` as JSON."""
     # orjson cannot produce this output byte for byte: it has no spaces after separators, no ASCII
     # escapes, and it rejects the surrogates that stand for bytes which are not UTF-8.
     echo(json.dumps(value, indent=indent, ensure_ascii=ensure_ascii))

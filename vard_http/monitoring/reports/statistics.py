@@ -113,7 +113,6 @@ class ApiStatistics:
         return _Reading(monotonic(), {"v2": self.v2(), "v3": self.v3()}, fsyncs)
 
     def metrics(self) -> Iterator[Metric]:
-        """Yields the metrics for /metrics."""
         now = self._read()
         apis = now.apis.items()
         requests = {(api,): sum(counts.received.values()) for api, counts in apis}

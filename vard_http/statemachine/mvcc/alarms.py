@@ -16,6 +16,7 @@ from vard_http.pb.messages import AlarmAction, AlarmMember, AlarmResponse, Alarm
 from vard_http.statemachine.mvcc.errors import TOO_MANY_REQUESTS
 
 MAX_ALARMS: Final = 1000
+"""It decides whether an entry takes effect, so it is part of the log format."""
 
 _ALARM_PREFIX: Final = "alarm/"
 

@@ -62,7 +62,6 @@ class Store(Keyspace):
         return self._hub.count
 
     def list_watchers(self) -> list[Watcher]:
-        """Returns all registered watchers."""
         return self._hub.list_watchers()
 
     def stats_json(self) -> bytes:

@@ -54,11 +54,9 @@ class WatcherHub:
         self.on_error: Callable[[Exception], None] = lambda _: None
 
     def list_watchers(self) -> list[Watcher]:
-        """Returns all registered watchers."""
         return [watcher for at_path in self._watchers.values() for watcher in at_path]
 
     def add(self, watcher: Watcher) -> None:
-        """Registers a watcher."""
         watcher.hub = self
         if watcher.path not in self._watchers:
             self._watchers[watcher.path] = {}

@@ -1,8 +1,8 @@
 """Turns v3 write requests into commands and proposes them to the Raft log.
 
 Clients' writes of keys and leases that arrive between two Ready cycles share a batch
-(`mvcc.batches`), which spreads the cost of an entry over all of them. A request gets an entry of
-its own (`mvcc.commands`, or `mvcc.sliced_txn` for a Txn) in these cases:
+(`mvcc.log.batches`), which spreads the cost of an entry over all of them. A request gets an entry
+of its own (`mvcc.log.commands`, or `mvcc.log.sliced_txn` for a Txn) in these cases:
 
 - It is administrative: a compaction, an alarm, or a change of users and roles.
 - It has no client, because the cluster itself makes it.

@@ -33,8 +33,7 @@ class Sink(Protocol):
     def resume(self) -> None:
         """Is called when the queue has become empty."""
 
-    def end(self, error: StatusError | None = None) -> None:
-        """Ends the call."""
+    def end(self, error: StatusError | None = None) -> None: ...
 
 
 class ResponseQueue:

@@ -43,7 +43,6 @@ _UNESCAPED: Final = "".join(map(chr, range(ord(" "), ord("~") + 1))).replace("%"
 
 
 def error_trailers(error: StatusError) -> tuple[Field, Field]:
-    """Returns the trailers that report `error`."""
     text = quote(error.text, safe=_UNESCAPED).encode()
     return (b"grpc-status", b"%d" % error.code), (b"grpc-message", text)
 

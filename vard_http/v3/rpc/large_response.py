@@ -1,8 +1,8 @@
 """Encodes a large response while it is being sent, as protobuf or as JSON.
 
 It first builds a layout: the encoded message, with a gap for each field whose values are still in
-the store (`mvcc.deferred`). The sizes of the gaps are known, so gRPC can send the message length
-first. Only one batch of values is in memory at a time.
+the store (`mvcc.reads.deferred`). The sizes of the gaps are known, so gRPC can send the message
+length first. Only one batch of values is in memory at a time.
 """
 
 from collections.abc import Callable, Generator, Iterable, Iterator

@@ -1,4 +1,4 @@
-"""Sends a response whose values are still in the store (`mvcc.pending`).
+"""Sends a response whose values are still in the store (`mvcc.reads.pending`).
 
 It first selects the keys, in slices. A small result is then read and sent as an ordinary message,
 and a large one is streamed as a `LargeResponse`.

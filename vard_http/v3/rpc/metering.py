@@ -37,7 +37,6 @@ _ANY_KEY: Final = (None, b"")
 
 
 def client_of(call: Call) -> Client:
-    """Returns the client that has made a call."""
     trace = call.trace
     names = call.certificate_names or trace.certificate_names
     return Client.of(

@@ -94,7 +94,6 @@ class CallCounters:
     sent_bytes: int = 0
 
     def record_start(self, metadata: Mapping[bytes, bytes]) -> None:
-        """Records a new call."""
         self.started[api_version_of(metadata)] += 1
 
     def record_end(self, call: Call, code: int) -> None:

@@ -1,7 +1,7 @@
 """The Auth service: logins, users and roles (v3 contract 6).
 
 Passwords are hashed and verified in threads before anything is proposed, so the log never contains
-a plaintext password. The changes themselves are applied by `mvcc.auth_store`.
+a plaintext password. The changes themselves are applied by `AuthStore`.
 """
 
 from base64 import b64decode

@@ -143,6 +143,7 @@ class AuthStore:
     # Writes.
 
     def _bump_revision(self) -> None:
+        """Outdates every JWT for access to keys, since each names the revision of its login."""
         self.revision += 1
         self._set_metadata(_STATE_NAME, self._encode_state())
 

@@ -124,8 +124,7 @@ class KeyHistory(Protocol):
     def latest(self) -> int:
         """Returns the time of the last change on disk, or 0 if there is none."""
 
-    def add(self, change: Change) -> None:
-        """Records a change."""
+    def add(self, change: Change) -> None: ...
 
     def add_all(self, changes: Iterator[Change]) -> None:
         """Records many changes. The iterator is consumed lazily, possibly in another thread."""
