@@ -29,7 +29,10 @@ _older_of: Final = attrgetter("older")
 _created_of: Final = attrgetter("created")
 
 _Sums = list[int]
-"""The keys, live bytes, old revisions, old bytes and history bytes, as in UsageNode."""
+"""The keys, live bytes, old revisions, old bytes and history bytes, as in UsageNode.
+
+A list, so that `map` can add two of them: a report does that for every prefix in the store.
+"""
 
 
 class _Slice:
@@ -172,7 +175,7 @@ def _heavier(weights: list[int], floor: int, limit: int) -> list[int]:
     """Returns the positions of the `limit` largest weights above `floor`."""
     if max(weights, default=floor) <= floor:
         return []
-    above = compress(count(), map(floor.__lt__, weights))
+    above = [position for position, weight in enumerate(weights) if weight > floor]
     return nlargest(limit, above, key=weights.__getitem__)
 
 
