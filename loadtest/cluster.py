@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ctypes
 import itertools
+import json
 import os
 import random
 import shutil
@@ -18,7 +19,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Self
 
-from loadtest.client import RequestFailed, request
+from loadtest.client import RequestFailed, request, request_ok
 from loadtest.servers import Server
 
 V2_FLAGS = ("--enable-v2",)
@@ -131,7 +132,7 @@ class Cluster:
         scheme = "https" if certificates else "http"
         self.members = [Member(f"m{n}", self._directory, scheme) for n in range(size)]
         self._flags = [
-            "--initial-cluster=" + ",".join(f"{m.name}={m.peer_url}" for m in self.members),
+            _initial_cluster(self.members),
             f"--initial-cluster-token={self._directory.name}",
             *(_tls_flags(certificates) if certificates else ()),
             *flags,
@@ -158,6 +159,16 @@ class Cluster:
         self._kill()
         self._start(timeout_seconds)
         return self.start_seconds
+
+    def add_learner(self) -> Member:
+        """Adds and starts an empty member without waiting for it. The cluster must not use TLS."""
+        learner = Member(f"m{len(self.members)}", self._directory, "http")
+        body = json.dumps({"peerURLs": [learner.peer_url], "isLearner": True})
+        request_ok(self.members[0].port, "POST", "/v3/cluster/member/add", body)
+        self.members.append(learner)
+        flags = [_initial_cluster(self.members), "--initial-cluster-state=existing"]
+        learner.start(self._server, [*self._flags, *flags])
+        return learner
 
     def leader(self) -> Member:
         """Returns the leader, which needs the v2 API. Raises NoLeader if there is none for 10 s."""
@@ -196,6 +207,10 @@ def clean_environment() -> dict[str, str]:
         for name, value in os.environ.items()
         if not name.startswith("ETCD") and not name.lower().endswith("_proxy")
     }
+
+
+def _initial_cluster(members: Sequence[Member]) -> str:
+    return "--initial-cluster=" + ",".join(f"{each.name}={each.peer_url}" for each in members)
 
 
 def _tls_flags(certificates: Path) -> list[str]:

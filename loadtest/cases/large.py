@@ -1,0 +1,64 @@
+"""This group measures how long a member with a large store takes to restart and to be copied."""
+
+import json
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+
+from loadtest.case import Bench, Group, Row
+from loadtest.client import RequestFailed, request_ok
+from loadtest.cluster import Cluster
+from loadtest.results import Measurement
+from loadtest.workloads import WorkloadFailed, workloads
+
+KEYS = 400_000
+
+# With so many entries and snapshots, neither server keeps a log that a new member could replay.
+_LOAD_FLAGS = ("-value-bytes=2000", "-keys-per-txn=50")
+_FLAGS = (f"--quota-backend-bytes={8 << 30}", "--snapshot-count=1000")
+
+_TIMEOUT_SECONDS = 300.0
+_POLL_SECONDS = 0.1
+
+_COUNT_ALL = json.dumps(
+    {"key": "AA==", "range_end": "AA==", "count_only": True, "serializable": True}
+)
+"""The range from a zero byte to a zero byte, here in base64, means all keys."""
+
+
+def _run(bench: Bench, rows: Sequence[str]) -> Iterator[Measurement]:
+    with bench.cluster(size=1, flags=_FLAGS) as cluster:
+        flags = [f"-new-keys={KEYS}", *_LOAD_FLAGS]
+        result = workloads().run("sizing-fill", cluster, bench.seconds, flags)
+        if result.errors:
+            raise WorkloadFailed(result.first_error)
+        if "large-restart" in rows:
+            yield bench.measurement("large-restart", cluster.restart(_TIMEOUT_SECONDS))
+        if "large-join" in rows:
+            yield bench.measurement("large-join", _join(cluster))
+
+
+def _join(cluster: Cluster) -> float:
+    """Returns the seconds from the start of an empty member until it serves all keys."""
+    learner = cluster.add_learner()
+    began = time.monotonic()
+    while learner.alive and time.monotonic() - began < _TIMEOUT_SECONDS:
+        with suppress(RequestFailed):
+            response = request_ok(learner.port, "POST", "/v3/kv/range", _COUNT_ALL)
+            if int(response.json().get("count", 0)) == KEYS:
+                return time.monotonic() - began
+        time.sleep(_POLL_SECONDS)
+    raise learner.start_failure("has not caught up")
+
+
+GROUPS = (
+    Group(
+        "large",
+        "v3",
+        (
+            Row("large-restart", "Restart with 400,000 keys of 2 KB", "s"),
+            Row("large-join", "A new member catches up with them", "s"),
+        ),
+        _run,
+    ),
+)
