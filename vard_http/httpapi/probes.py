@@ -20,6 +20,8 @@ from vard_http.web.request import TEXT, Request, Response, plain_error
 Check = Callable[[ServerReplica], Awaitable[str | None]]
 """A Check returns why the member fails it, or None."""
 
+_STARTING: Final = "the member is loading its data, waiting for a quorum or catching up"
+
 _SMALLEST_KEY: Final = b"\0"
 """As in etcd, the read checks look up this key. It does not have to exist."""
 
@@ -109,3 +111,15 @@ async def health(service: Service, request: Request) -> Response:
     if reason:
         return plain_error(503, orjson.dumps(body))
     return Response(200, (), orjson.dumps(body), sniffed_type=TEXT)
+
+
+def answer_while_starting(target: bytes) -> tuple[int, bytes] | None:
+    """Serves the probes for net/gate.py. A member that loads or catches up is live, not ready."""
+    path, _, query = target.partition(b"?")
+    if path == b"/health":
+        if b"serializable=true" in query.split(b"&"):
+            return 200, orjson.dumps({"health": "true"})
+        return 503, orjson.dumps({"health": "false", "reason": _STARTING}) + b"\n"
+    if path not in PATHS:
+        return None
+    return (200, b"ok\n") if path.startswith(b"/livez") else (503, f"{_STARTING}\n".encode())

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple, Protocol
 
 from vard_http.config.urls import UNIX_SCHEMES, address_of, scheme_of, split_host_port
+from vard_http.net.gate import Gate
 from vard_http.net.tls import TlsContexts, TlsServer
 
 BACKLOG: Final = 4096
@@ -29,6 +30,8 @@ class BoundSocket(NamedTuple):
     secure: bool
     urls: tuple[str, ...] = ()
     """The socket was bound for these URLs. They have the actual port in place of a port 0."""
+    early: "tuple[Gate, Listener] | None" = None
+    """If the socket accepts connections already, `serve` opens this gate and uses this listener."""
 
 
 class _Endpoint(NamedTuple):
@@ -199,6 +202,10 @@ async def serve(
 async def _start_listener(
     bound: BoundSocket, make_protocol: Callable[[], asyncio.Protocol], security: TlsContexts
 ) -> Listener:
+    if bound.early is not None:
+        gate, early_listener = bound.early
+        gate.open(make_protocol)
+        return early_listener
     path = bound.socket.getsockname() if bound.socket.family == socket.AF_UNIX else None
     listener: Listener
     if bound.secure:
