@@ -107,13 +107,12 @@ spec:
             httpGet: {port: metrics, path: /livez}
             periodSeconds: 2
             timeoutSeconds: 5
-            failureThreshold: 300
+            failureThreshold: 30
           livenessProbe:
             httpGet: {port: metrics, path: /livez}
             periodSeconds: 10
             timeoutSeconds: 10
-            # A member does not respond while it loads a large snapshot from the leader.
-            failureThreshold: 30
+            failureThreshold: 8
           readinessProbe:
             httpGet: {port: metrics, path: /readyz}
             periodSeconds: 2

@@ -6,12 +6,13 @@ import json
 
 import pytest
 
-from tests.cluster.client import get, metric_samples, wait_until
+from tests.cluster.client import CONNECTION_ERRORS, get, metric_samples, wait_until
+from tests.cluster.clusters import stable_cluster
 from tests.cluster.membership import NO_RECONFIG_CHECK, dynamic_cluster, joining_server
 from tests.harness.ports import lease_port
 from tests.harness.processes import Endpoint
 from tests.harness.v3 import post_v3
-from tests.harness.wire import Connection
+from tests.harness.wire import Connection, request_bytes
 
 FLAGS = [NO_RECONFIG_CHECK, "--claim-version=3.6.5", "--max-learners=2"]
 
@@ -74,3 +75,26 @@ def test_a_learner_and_a_member_without_a_quorum_are_live_but_not_ready() -> Non
         )
     for owner in (metrics_port, *learners[1:]):
         owner.release()
+
+
+@pytest.mark.parametrize("http_server", ["builtin", "aiohttp"])
+def test_the_client_port_answers_probes_while_its_requests_wait(http_server) -> None:
+    with stable_cluster(f"--http-server={http_server}") as cluster:
+        first, second, _ = cluster.servers
+        for server in cluster.servers:
+            server.kill()
+        first.spawn()
+
+        def status_of(path):
+            try:
+                with Connection(first.port) as connection:
+                    return connection.request("GET", path).status
+            except CONNECTION_ERRORS:
+                return None
+
+        wait_until(lambda: status_of("/livez") == 200, "the member is live")
+        with Connection(first.port) as waiting:
+            waiting.send(request_bytes("PUT", "/v2/keys/early", {}, b""))
+            assert status_of("/readyz") == 503
+            second.spawn()
+            assert waiting.read("PUT").status == 201

@@ -14,7 +14,7 @@ from tests.harness.fork_server import ROOT
     ("phases", "options"),
     [
         ("checkpoint,shutdown", "--stride=5"),
-        ("start,recovery,writes,shrinking", "--stride=17"),
+        ("start,recovery,writes,shrinking,indexing", "--stride=17"),
         ("conversion,rewrite,installation,backup", "--stride=29 --sync-stride=2"),
         ("restore-volume", "--stride=41 --faults=EIO"),
         ("first-start,salvage,restore,import,server", "--stride=83 --sync-stride=11"),

@@ -7,6 +7,7 @@ has its own module, and `loop` decides when they run.
 
 import asyncio
 import time
+from functools import partial
 from typing import Generic
 
 from vard_http.peer import Handshake, InboundConnection, Transport, check
@@ -17,6 +18,7 @@ from vard_http.replica.context import ReplicaContext
 from vard_http.replica.cycle.loop import RaftLoop
 from vard_http.replica.cycle.ready_handler import ReplicaReadyHandler
 from vard_http.replica.disk.disk import Disk
+from vard_http.replica.disk.snapshot_receiver import SnapshotReceiver
 from vard_http.replica.disk.writer import StorageWriter
 from vard_http.replica.leadership import Leadership
 from vard_http.replica.metrics import Metrics, Traffic
@@ -65,7 +67,7 @@ class Replica(Generic[M]):
         self.metrics = Metrics()
         self.traffic = Traffic(transport.active_since)
 
-        writer = StorageWriter(storage, self.metrics)
+        writer = StorageWriter(storage, self.metrics, SnapshotReceiver(storage, machine, clock))
         scheduler = CycleScheduler(writer)
         self.leadership = Leadership(
             clock=clock,
@@ -120,6 +122,7 @@ class Replica(Generic[M]):
         self.read_rows = disk.read_rows
         self.submit_storage_job = disk.submit_job
         self.run_storage_job = disk.run_job
+        self.snapshot_transfers = partial(disk.snapshotter.sender.progress, raft)
         self.request_snapshot = disk.request_snapshot
         self.receive = self._raft_loop.receive
         self.raft_time_ms = self._raft_loop.raft_time_ms

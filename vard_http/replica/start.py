@@ -9,8 +9,8 @@ import random
 import shutil
 import socket
 import time
-from collections.abc import Iterable, Mapping
-from functools import cached_property
+from collections.abc import Callable, Iterable, Mapping
+from functools import cached_property, partial
 from pathlib import Path
 
 from vard_http import raft
@@ -101,10 +101,17 @@ def start_replica(
     `new_identity` is for an empty directory; by default the `initial-*` settings decide.
     Raises StartError or ConfigError, or StorageError if the directory must not be used.
     """
+    return load_replica(config, make_context, new_identity)()
+
+
+def load_replica(
+    config: Config, make_context: SslContextFactory, new_identity: Identity | None
+) -> Callable[[], ServerReplica]:
+    """Does the slow part of `start_replica`, in any thread. Call the result in the event loop."""
     data_dir = Path(config.data_dir)
     existed = exists(data_dir)
     storage = open_storage(
-        data_dir, None if existed else new_identity or _identity(config, make_context)
+        data_dir, None if existed else new_identity or _identity(config, make_context), quick=True
     )
     recovered = storage.recover()
     # Term 0 means that the directory is new, or that its first start was interrupted.
@@ -120,7 +127,7 @@ def start_replica(
     )
     storage.history.set_excluded(map(os.fsencode, config.history_exclude))
     identity = storage.identity
-    return resume(
+    return _load_state(
         ReplicaSettings(
             name=config.name,
             client_urls=config.advertise_client_urls,
@@ -163,6 +170,18 @@ def resume(
 
     Raises StorageError if the snapshot cannot be read.
     """
+    return _load_state(settings, raft_settings, storage, recovered, transport, rng, clock)()
+
+
+def _load_state(
+    settings: ReplicaSettings,
+    raft_settings: raft.Settings,
+    storage: Storage,
+    recovered: Durable,
+    transport: Transport,
+    rng: raft.RandomSource,
+    clock: Clock,
+) -> Callable[[], ServerReplica]:
     v3 = V3Applier(storage.revisions, storage.history)
     machine = ServerMachine((v3, HistoryApplier(storage.history)))
     snapshot = recovered.snapshot or EMPTY_SNAPSHOT
@@ -181,7 +200,9 @@ def resume(
         commit=core.commit_index,
         snapshot=snapshot.index,
     )
-    return ServerReplica(settings, core, storage, machine, transport, snapshot.index, clock)
+    return partial(
+        ServerReplica, settings, core, storage, machine, transport, snapshot.index, clock
+    )
 
 
 def resolve_address(address: str) -> str:

@@ -57,10 +57,11 @@ def frozen_afterwards() -> Iterator[None]:
 
 async def freeze_growing_index(applier: V3Applier) -> None:
     """Freezes the heap whenever the key index has grown enough, until cancelled."""
-    frozen_chunks = applier.store.revisions.chunks
+    frozen_chunks = applier.index_chunks
     while True:
         await asyncio.sleep(CHECK_INTERVAL_SECONDS)
-        chunks = applier.store.revisions.chunks
+        chunks = applier.index_chunks
+        frozen_chunks = min(frozen_chunks, chunks)
         if chunks >= frozen_chunks + NEW_CHUNKS_PER_FREEZE:
             frozen_chunks = chunks
             gc.collect()  # Garbage that is frozen would never be freed.

@@ -35,18 +35,21 @@ from vard_http.rejoin.detection import LossDetector
 from vard_http.rejoin.repair import Repair, wait_until_rejoined
 from vard_http.rejoin.report import PATH as REJOIN_PATH
 from vard_http.rejoin.supervisor import Supervisor
-from vard_http.replica import ServerReplica, StartError, start_replica
+from vard_http.replica import ServerReplica, StartError
 from vard_http.replica.cluster.join import SslContextFactory
 from vard_http.replica.errors import DataLost
 from vard_http.replica.maintenance.free_space import keep_file_small
 from vard_http.replica.maintenance.history_erasure import HistoryEraser
+from vard_http.replica.maintenance.indexing import keep_index_stored
 from vard_http.replica.maintenance.log_gap import close_log_gap
 from vard_http.replica.maintenance.scrub import scrub
+from vard_http.replica.start import load_replica
 from vard_http.server.backups import ScheduledBackups
 from vard_http.server.discovery import discover_cluster
 from vard_http.server.process import max_connections
 from vard_http.server.routes import member_routes
 from vard_http.server.stalls import StallMonitor
+from vard_http.server.starting import add_gates, run_in_daemon_thread
 from vard_http.server.v2_data import agree_on_v2_data
 from vard_http.storage import Identity, exists
 from vard_http.storage.errors import is_damage
@@ -208,9 +211,23 @@ class Member:
 
         Raises ConfigError, StartError or StorageError.
         """
+        self._assemble(self._read_data())
+
+    async def load_in_thread(self) -> None:
+        """Works like `load` without blocking. If it is cancelled, the process has to exit."""
+        self._assemble(await run_in_daemon_thread(self._read_data))
+
+    async def answer_probes(self) -> None:
+        """Answers probes on the bound ports from now on, until `serve` takes them over."""
+        await add_gates(self.config, self.sockets, self.client_tls, self.on_stop)
+
+    def _read_data(self) -> Callable[[], ServerReplica]:
         config = self.config
         self._connections, self._vard_connections = _divide_connections(max_connections(), config)
-        self.replica = start_replica(config, self.peer_tls.client_context, self._identity)
+        return load_replica(config, self.peer_tls.client_context, self._identity)
+
+    def _assemble(self, make_replica: Callable[[], ServerReplica]) -> None:
+        self.replica = make_replica()
         # The transfer of leadership needs the peers' connections, so they outlive the replica.
         self.on_stop(self._peer_cleanup.close)
         self._cleanup.push_async_callback(self.replica.stop)
@@ -347,6 +364,7 @@ class Member:
 
         self._jobs.append(partial(close_log_gap, self.replica))
         self._jobs.append(partial(keep_file_small, self.replica))
+        self._jobs.append(partial(keep_index_stored, self.replica))
         self._jobs.append(partial(scrub, self.replica))
 
         if self.config.backup_dir:

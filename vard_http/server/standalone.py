@@ -45,11 +45,12 @@ async def _run_once(member: Member) -> signal.Signals | None:
     try:
         member.bind()
         member.spawn(run_watchdog())
+        await member.answer_probes()
         # Only a new member waits here. For the others no signal handler is installed yet, so that
         # a signal ends the process even while it loads a large data directory.
         await (unless_stopped(member.discover()) if member.is_new else member.discover())
         with frozen_afterwards():
-            member.load()
+            await member.load_in_thread()
         return await _serve(member)
     finally:
         await member.stop()

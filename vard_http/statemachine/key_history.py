@@ -38,7 +38,7 @@ class AuthoredCommand(
 
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(AuthoredCommand).decode
-_decode_changes: Final = msgspec.msgpack.Decoder(list[Change]).decode
+decode_changes: Final = msgspec.msgpack.Decoder(list[Change]).decode
 
 
 def encode(command: AuthoredCommand) -> bytes:
@@ -116,10 +116,13 @@ class HistoryApplier:
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Replaces the history with the one in `chunks`, unless the local one is as recent."""
-        batches = map(_decode_changes, chunks)
-        if any(change.at > self.changes.latest for change in next(batches, ())):
+        batches = map(decode_changes, chunks)
+        if self.is_older_than(next(batches, ())):
             self.changes.replace(batches)
         self._last_index = None
+
+    def is_older_than(self, first_chunk: Sequence[Change]) -> bool:
+        return any(change.at > self.changes.latest for change in first_chunk)
 
     def check(self, kind: str, body: bytes) -> None:
         """Does nothing, because the machine checks an AuthoredCommand as a v2 command."""

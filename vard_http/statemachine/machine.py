@@ -26,8 +26,17 @@ from vard_http.statemachine.appliers import Applier, ApplierCommand
 from vard_http.statemachine.key_history import AuthoredCommand, HistoryApplier
 from vard_http.statemachine.members import SYSTEM_PREFIX, read_cluster
 from vard_http.statemachine.mvcc.log.apply import V3Applier
-from vard_http.statemachine.protocol import MORE_DUE, UNFINISHED, Cluster, UnsupportedByCluster
+from vard_http.statemachine.mvcc.snapshot import ROW_FRAMING_BYTES
+from vard_http.statemachine.protocol import (
+    MORE_DUE,
+    UNFINISHED,
+    Cluster,
+    Restoration,
+    Staging,
+    UnsupportedByCluster,
+)
 from vard_http.statemachine.purges import PurgeApplier
+from vard_http.statemachine.restoration import ServerRestoration
 from vard_http.statemachine.v2 import Command as StoreCommand
 from vard_http.statemachine.v2 import (
     Set,
@@ -41,6 +50,7 @@ from vard_http.statemachine.v2 import (
 )
 from vard_http.statemachine.v2.command import CommandError, require_absolute_path
 from vard_http.statemachine.v2.snapshot import (
+    DecodedStoreSnapshot,
     StoreSnapshot,
     decode_store_snapshot,
     encode_store_snapshot,
@@ -218,6 +228,12 @@ class ServerMachine:
         )
 
     @property
+    def transfer_bytes(self) -> int:
+        stores = (each.store for each in self.appliers if isinstance(each, V3Applier))
+        rows = sum(store.revisions.readable_rows for store in stores)
+        return self.snapshot_bytes + rows * ROW_FRAMING_BYTES
+
+    @property
     def own_snapshot_bytes(self) -> int:
         applier_bytes = sum(applier.size for applier in self.appliers if not applier.is_persistent)
         return self.store.snapshot_size + self.clients.size + applier_bytes
@@ -256,9 +272,7 @@ class ServerMachine:
         unrestored = list(self.appliers)
         for kind, group in groupby(chunks, appliers.chunk_kind):
             if not kind:
-                content = decode_store_snapshot(group)
-                self.clients = ClientCache.restored(content.clients)
-                self.store.adopt(content)
+                self._adopt_v2(decode_store_snapshot(group))
             elif kind in self._by_kind:
                 applier = self._by_kind[kind]
                 applier.restore(map(appliers.decode_chunk, group))
@@ -267,6 +281,13 @@ class ServerMachine:
                 raise appliers.unknown_kind_error(kind)
         for applier in unrestored:
             applier.restore(())
+
+    def begin_restore(self, staging: Staging) -> Restoration:
+        return ServerRestoration(self.appliers, staging, self._adopt_v2)
+
+    def _adopt_v2(self, content: DecodedStoreSnapshot) -> None:
+        self.clients = ClientCache.restored(content.clients)
+        self.store.adopt(content)
         self.cluster = read_cluster(self.store)
 
     def digest(self) -> str:

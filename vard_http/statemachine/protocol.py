@@ -11,6 +11,8 @@ from typing import Any, Final, Protocol, TypeVar
 import msgspec
 
 from vard_http.raft import CONFIGURATION, NORMAL, Change, Entry, decode_data
+from vard_http.statemachine.mvcc.keys.key_history import Change as KeyChange
+from vard_http.statemachine.mvcc.keys.rows import Rows
 
 REQUEST_NUMBER_BYTES = 8
 """A log entry starts with a request number of this size, by which its proposer recognizes it."""
@@ -81,6 +83,35 @@ class UnsupportedByCluster(ValueError):
     """Some member does not support this kind of command yet, so it must not enter the log."""
 
 
+class Staging(Protocol):
+    """Holds new persistent state beside the current one, which stays wherever it gets none."""
+
+    def replace_rows(self) -> Rows:
+        """Returns empty rows that are to replace the v3 store's."""
+
+    def add_history(self, changes: Sequence[KeyChange]) -> None:
+        """Appends to the changes that are to replace v2's key history."""
+
+
+class Restoration(Protocol):
+    """Builds a state from a snapshot's chunks, while the machine keeps serving its current one.
+
+    No step takes longer for a larger snapshot. All but `adopt` may run in the storage thread.
+    """
+
+    def add(self, chunk: bytes) -> None:
+        """Takes the next chunk. It raises like `Machine.restore`."""
+
+    def finish(self) -> None:
+        """Checks that the snapshot is complete, and passes the rest of it to the staging."""
+
+    def adopt(self) -> None:
+        """Switches the machine to the new state, after the staging has been committed."""
+
+    def abandon(self) -> None:
+        """Lets the machine free what has been built."""
+
+
 class Machine(Protocol):
     """A deterministic state: the same entries in the same order give the same result.
 
@@ -98,6 +129,10 @@ class Machine(Protocol):
     @property
     def snapshot_bytes(self) -> int:
         """Returns the approximate size of the chunks of `freeze` and `freeze_persistent`."""
+
+    @property
+    def transfer_bytes(self) -> int:
+        """Works like `snapshot_bytes`, but is closer and takes longer to compute."""
 
     @property
     def own_snapshot_bytes(self) -> int:
@@ -153,6 +188,9 @@ class Machine(Protocol):
 
         The persistent state is preserved if it is newer, or if the chunks do not include any.
         """
+
+    def begin_restore(self, staging: Staging) -> Restoration:
+        """Works like `restore` for a running member, whose chunks arrive one by one."""
 
     def sweep(self) -> bool:
         """Does a little deferred work, such as freeing memory, and returns whether more remains."""

@@ -54,6 +54,12 @@ Otherwise every commit of large values would pay for the five fsyncs of a checkp
 WAL_LIMIT_BYTES = 16 << 20
 """A WAL that a large transaction has grown is truncated to this size when it restarts."""
 
+FULL_CHECK_BYTES = 256 << 20
+"""A member's start checks every page of a file up to this size."""
+
+_BULK_TABLES = ("value", "row_batch", "index_segment")
+"""In a larger file it skips these tables, which are checked as they are read and by the scrub."""
+
 _MAX_MERGE_ATTEMPTS = 1000
 """A checkpoint is repeated if a read has blocked it, which one read can do only once."""
 
@@ -126,7 +132,7 @@ class Database:
     permanent; see StorageFailed.
     """
 
-    def __init__(self, path: Path, migrations: "Migrations | None") -> None:
+    def __init__(self, path: Path, migrations: "Migrations | None", *, quick: bool = False) -> None:
         """Opens the file. Raises StorageError if it is damaged, foreign, newer, or already open."""
         self.path = path
         self._failure: str | None = None
@@ -138,14 +144,19 @@ class Database:
         self._checkpoint_pages = rng.choice(CHECKPOINT_PAGES)
         self._readers = ReadPool(partial(connect_for_reading, path))
         files.check_files(path)
-        files.prefetch(path)
+        skips_bulk = quick and _file_size(path) > FULL_CHECK_BYTES
+        if not skips_bulk:
+            files.prefetch(path)
         try:
             self._connect()
         except sqlite3.Error as error:
             raise StorageError(explain(error, path)) from error
         try:
             self._configure()
-            self._check(migrations)
+            self._check_pages(skips_bulk)
+            with suppress(StorageFull):
+                self._prepare_write()
+            _update_tables(self._connection, path, migrations)
             self._wait_for_locks()
             # A crash during `rewrite` leaves a draft behind.
             remove_draft(path)
@@ -157,8 +168,8 @@ class Database:
         except sqlite3.Error as error:
             self._disconnect()
             raise StorageError(explain(error, path)) from error
-        except (LookupError, UnicodeError) as error:
-            # sqlite3 and sqlite-utils raise these for corrupt table and column names.
+        except (LookupError, TypeError, UnicodeError) as error:
+            # sqlite3 and sqlite-utils raise these for corrupt names and definitions of tables.
             self._disconnect()
             raise damaged(path, f"its schema is unreadable ({error})") from error
         except BaseException:
@@ -198,15 +209,19 @@ class Database:
         with suppress(StorageFull):
             self._prepare_write()
 
-    def _check(self, migrations: "Migrations | None") -> None:
-        """Checks the file's integrity and schema, and applies pending migrations."""
-        # This is the only check of the list of free pages.
-        report = self.query("PRAGMA quick_check(1)")
-        if report != [("ok",)]:
-            raise damaged(self.path, " ".join(str(report[0][0]).split()))
-        with suppress(StorageFull):
-            self._prepare_write()
-        _update_tables(self._connection, self.path, migrations)
+    def _check_pages(self, skips_bulk: bool) -> None:
+        # The argument is a limit on errors, or a table. The whole file and sqlite_master each
+        # include the list of free pages, which nothing else checks.
+        arguments = ["1"]
+        if skips_bulk:
+            sql = "SELECT name, quote(name) FROM sqlite_master WHERE type = 'table'"
+            tables = (quoted for name, quoted in self.query(sql) if name not in _BULK_TABLES)
+            arguments = ["sqlite_master", *tables]
+        for argument in arguments:
+            report = self.query(f"PRAGMA quick_check({argument})")
+            if report != [("ok",)]:
+                first_error = str(report[0][0]).splitlines()[:2]
+                raise damaged(self.path, " ".join(first_error))
 
     def _enable_auto_vacuum(self) -> None:
         """Converts a file of version 0.6 or older, so that `vacuum` can shrink it.

@@ -93,7 +93,7 @@ class _StoredSpan(msgspec.Struct, gc=False):
     at: int
 
 
-class _Batch(msgspec.Struct, gc=False):
+class Batch(msgspec.Struct, gc=False):
     """Accumulates encoded changes as one MessagePack array. `at` is the time of the last one."""
 
     data: bytearray = msgspec.field(default_factory=lambda: bytearray(_ARRAY_HEADER))
@@ -109,13 +109,13 @@ class _Batch(msgspec.Struct, gc=False):
         return self.count >= _BATCH_CHANGES or len(self.data) >= _BATCH_BYTES
 
 
-def _encode_batches(changes: Iterable[Change]) -> Iterator[_Batch]:
+def _encode_batches(changes: Iterable[Change]) -> Iterator[Batch]:
     """Yields `changes` in batches. The last batch may be empty."""
-    batch = _Batch()
+    batch = Batch()
     for change in changes:
         if batch.add(change):
             yield batch
-            batch = _Batch()
+            batch = Batch()
     yield batch
 
 
@@ -130,9 +130,9 @@ class SqliteKeyHistory:
         self.excluded: tuple[bytes, ...] = DEFAULT_EXCLUDED_PREFIXES
         """Changes of keys with these prefixes are not recorded."""
         self.purges: Sequence[Purge] = ()
-        self._pending: deque[Iterator[_Batch]] = deque()
+        self._pending: deque[Iterator[Batch]] = deque()
         """These batches are waiting to be written. The iterators encode large inputs lazily."""
-        self._open_batch = _Batch()
+        self._open_batch = Batch()
         """Holds the latest changes, which follow those in `_pending`."""
         self._has_leftover = False
         """True if the last `write` could not write all pending batches."""
@@ -255,7 +255,7 @@ class SqliteKeyHistory:
 
     def _close_batch(self) -> None:
         self._pending.append(iter((self._open_batch,)))
-        self._open_batch = _Batch()
+        self._open_batch = Batch()
 
     def resume(self, index: int) -> int:
         # Find the newest span that has a v2 change.
@@ -362,12 +362,8 @@ class SqliteKeyHistory:
 
     def replace(self, changes: Iterable[Sequence[Change]]) -> None:
         with self._database.transaction() as connection:
-            connection.execute("DELETE FROM history")
-            connection.execute("DELETE FROM history_packed")
-        self._pending.clear()
-        self._open_batch = _Batch()
-        self._has_leftover = False
-        self._load_spans()
+            self.overwrite(connection, ())
+        self.overwritten()
         if not self.is_enabled:
             return
         for chunk in changes:
@@ -379,6 +375,28 @@ class SqliteKeyHistory:
                 while self._pending:
                     with self._database.transaction() as connection:
                         self.write(connection)
+
+    def stage(self, batches: deque[Batch], changes: Sequence[Change]) -> None:
+        """Encodes `changes` for `overwrite`, and drops the oldest batches beyond the limit."""
+        batches.extend(batch for batch in _encode_batches(self._visible(changes)) if batch.count)
+        size = sum([len(batch.data) for batch in batches])
+        while size > self._max_bytes:
+            size -= len(batches.popleft().data)
+
+    def overwrite(self, connection: sqlite3.Connection, batches: Iterable[Batch]) -> None:
+        """Replaces the history in the caller's transaction. `overwritten` must follow it."""
+        connection.execute("DELETE FROM history")
+        connection.execute("DELETE FROM history_packed")
+        last = 0
+        for batch in batches:
+            last += batch.count
+            self._insert_packed(connection, batch, last)
+
+    def overwritten(self) -> None:
+        self._pending.clear()
+        self._open_batch = Batch()
+        self._has_leftover = False
+        self._load_spans()
 
     # Writing.
 
@@ -427,15 +445,12 @@ class SqliteKeyHistory:
             self._expire(connection, self._now)
             self._expiry_due = self._is_expired(self._now)
 
-    def _insert(self, connection: sqlite3.Connection, batch: _Batch) -> None:
+    def _insert(self, connection: sqlite3.Connection, batch: Batch) -> None:
         if not batch.count:
             return
         last = self._next + batch.count - 1
         data = batch.data
-        data[_ARRAY_LENGTH] = batch.count.to_bytes(4)
-        row = (last, batch.at, data, _batch_checksum(last, data))
-        connection.execute("INSERT INTO history_packed VALUES (?, ?, ?, ?)", row)
-        self._database.count_written(len(data))
+        self._insert_packed(connection, batch, last)
         self._restore_counters_on_rollback()
         self._next = last + 1
         self._last_write_time = monotonic()
@@ -444,6 +459,13 @@ class SqliteKeyHistory:
         self._spans.append(_StoredSpan(last, len(data), batch.at))
         self._database.on_rollback(self._spans.pop)
         self._expire(connection, batch.at)
+
+    def _insert_packed(self, connection: sqlite3.Connection, batch: Batch, last: int) -> None:
+        data = batch.data
+        data[_ARRAY_LENGTH] = batch.count.to_bytes(4)
+        row = (last, batch.at, data, _batch_checksum(last, data))
+        connection.execute("INSERT INTO history_packed VALUES (?, ?, ?, ?)", row)
+        self._database.count_written(len(data))
 
     def _expire(self, connection: sqlite3.Connection, now: int) -> None:
         """Deletes some of the spans that are beyond the limits at the time `now`."""

@@ -51,7 +51,7 @@ class LogTable:
         The pending rows of `revisions` are written in the transactions of the log's appends.
         """
         self._database = database
-        self._revisions = revisions
+        self.revisions = revisions
         self._values = large_values
         last: int | None = database.query("SELECT max(last) FROM log")[0][0]
         self.last_index = max(base, last or 0)
@@ -84,7 +84,7 @@ class LogTable:
             raise ValueError(f"commit index {hard_state.commit} is beyond the log's end, {last}")
         append = Append(entries, self._values, BATCH_BYTES)
         size = sum([len(batch.entries) for batch in append.batches])
-        revisions_due = self._revisions.due
+        revisions_due = self.revisions.due
         is_plain = len(append.batches) == 1 and first > self.last_index and hard_state is None
         if is_plain and not (append.values or revisions_due):
             # This is the fast path: a single INSERT needs no explicit transaction.
@@ -97,9 +97,9 @@ class LogTable:
                 if hard_state is not None:
                     connection.execute(INSERT_HARD_STATE, hard_state_row(hard_state))
                 if revisions_due:
-                    self._revisions.write(connection)
+                    self.revisions.write(connection)
             if revisions_due:
-                self._revisions.written()
+                self.revisions.written()
             append.offer_values()
             size += sum([batch.value_bytes for batch in append.batches])
         self.last_index = last

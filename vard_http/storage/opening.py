@@ -36,13 +36,18 @@ def require_database(data_dir: Path) -> None:
 
 
 def open_storage(
-    data_dir: Path, identity: Identity | None, *, migrations: "Migrations | None" = None
+    data_dir: Path,
+    identity: Identity | None,
+    *,
+    migrations: "Migrations | None" = None,
+    quick: bool = False,
 ) -> Storage:
     """Opens the database in `data_dir`. If it is missing and `identity` is given, creates it.
 
     Raises StorageError, without replacing or deleting anything, if the directory is in use or
     belongs to etcd, or if the database is another member's, another program's, damaged, or of a
-    newer schema. Tests pass `migrations` to act as another version.
+    newer schema. Tests pass `migrations` to act as another version. With `quick`, the bulk of a
+    large file is not checked, so the caller has to run `Storage.verify_slice` later.
     """
     _reject_etcd_directory(data_dir)
     try:
@@ -53,7 +58,7 @@ def open_storage(
             fsync_directory(data_dir.parent)
         lock = DirectoryLock(data_dir)
         try:
-            return _open_locked(data_dir / DATABASE, lock, identity, migrations)
+            return _open_locked(data_dir / DATABASE, lock, identity, migrations, quick)
         except BaseException:
             lock.release()
             raise
@@ -72,11 +77,15 @@ def _reject_etcd_directory(data_dir: Path) -> None:
 
 
 def _open_locked(
-    path: Path, lock: DirectoryLock, identity: Identity | None, migrations: "Migrations | None"
+    path: Path,
+    lock: DirectoryLock,
+    identity: Identity | None,
+    migrations: "Migrations | None",
+    quick: bool,
 ) -> Storage:
     if identity is not None and not path.exists():
         _create(path, identity, migrations)
-    opened = Database(path, migrations)
+    opened = Database(path, migrations, quick=quick)
     try:
         stored = read_identity(opened)
         if identity is not None and stored != identity:

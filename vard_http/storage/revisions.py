@@ -22,7 +22,7 @@ import sqlite3
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from itertools import islice
+from itertools import chain, islice
 from operator import attrgetter
 from time import monotonic
 from typing import Final
@@ -30,13 +30,15 @@ from zlib import crc32
 
 from msgspec.structs import astuple
 
-from vard_http.statemachine.mvcc.keys.rows import MetadataValue, Row
+from vard_http.statemachine.mvcc.keys.rows import MetadataValue, Row, Segment
 from vard_http.statemachine.mvcc.keys.stamps import count_fitting
 from vard_http.storage.database import Database
 from vard_http.storage.errors import StorageFull, damaged
+from vard_http.storage.generations import ROW_NUMBERS, Generation, Generations
 from vard_http.storage.key_history import SqliteKeyHistory
 from vard_http.storage.row_table import RowTable, StoredRow
 from vard_http.storage.sql import delete_rows, insert_rows
+from vard_http.storage.stored_index import segments_of
 from vard_http.storage.value_cache import ValueCache
 from vard_http.storage.values import LargeValues
 
@@ -69,7 +71,7 @@ _PAGE_BYTES_PER_BATCH: Final = 16 << 10
 _PENDING_ROWS_PER_BATCH: Final = 4
 """In the page size of a scan, this many pending rows count as one batch."""
 
-_NO_END: Final = (1 << 63) - 1
+_NO_END: Final = ROW_NUMBERS
 """This is above every row number."""
 
 _number_of: Final = attrgetter("number")
@@ -84,14 +86,40 @@ class SqliteRevisions:
         cache_bytes: int,
         values: LargeValues | None = None,
         history: SqliteKeyHistory | None = None,
+        generations: Generations | None = None,
+        generation: Generation | None = None,
     ) -> None:
-        """Opens the tables. The log shares `values`, and `history` is written with the rows."""
+        """Opens a generation, by default the current one.
+
+        The log shares `values`, and `history` is written with the rows.
+        """
         self._database = database
-        self._table = RowTable(database, values or LargeValues(database))
+        self._values = values or LargeValues(database)
+        self.generations = generations or Generations(database)
+        self.generation = generation or self.generations.current
+        self._table = RowTable(database, self._values, self.generation)
+        self._written_end = 0
+        """The rows on disk end about here. It is only used to schedule the stored index."""
         self._history = history or SqliteKeyHistory(database)
         self._cache_bytes = cache_bytes
         self._truncating_from = _NO_END
         """While a full disk delays `truncate`, the rows on disk from this number on don't count."""
+        self._reset()
+
+    def create_sibling(self) -> "SqliteRevisions":
+        """Returns the empty rows of a new generation."""
+        generations = self.generations
+        return SqliteRevisions(
+            self._database,
+            self._cache_bytes,
+            self._values,
+            self._history,
+            generations,
+            generations.create(),
+        )
+
+    def discard(self) -> None:
+        self.generations.discard(self.generation)
         self._reset()
 
     def _reset(self) -> None:
@@ -167,6 +195,16 @@ class SqliteRevisions:
             number = page[-1].number + 1
             batch_count = min(_PAGE_BATCHES, batch_count * 2)
 
+    def segments(self) -> Iterator[Segment]:
+        self._written_end = min(self._truncating_from, self._table.end())
+        stored = self._table.index.read(self._truncating_from)
+        for segment in chain(stored, segments_of(self._pending)):
+            yield segment.without(self._dropped)
+
+    def verify(self) -> Iterator[bool]:
+        """Reads the rows that the stored index has saved the start from reading, in slices."""
+        return (True for _ in self._table.checked_pages(0, self._table.index.end))
+
     def _end(self) -> int:
         """Returns a number above all existing rows, and not above those that are added later."""
         pending = self._pending
@@ -214,10 +252,13 @@ class SqliteRevisions:
     def metadata(self) -> dict[str, bytes]:
         """Returns the metadata on disk, with the pending updates applied."""
         metadata: dict[str, bytes] = {}
+        prefix = self.generation.prefix
+        names_end = self.generation.names_end
         for name, value, crc in self._database.query("SELECT * FROM fact"):
             if crc != metadata_checksum(name, value):
                 raise damaged(self._database.path, f"the metadata {name!r} fails its checksum")
-            metadata[name] = value
+            if prefix <= name < names_end:
+                metadata[name.removeprefix(prefix)] = value
         for name, pending in self._pending_metadata.items():
             metadata.pop(name, None)
             value = _resolve(pending)
@@ -245,7 +286,8 @@ class SqliteRevisions:
     def clear(self) -> None:
         # Without metadata no row counts, so a crash during the truncation leaves an empty store.
         with self._database.transaction() as connection:
-            connection.execute("DELETE FROM fact")
+            names = (self.generation.prefix, self.generation.names_end)
+            connection.execute("DELETE FROM fact WHERE name >= ? AND name < ?", names)
         self._reset()
         self.truncate(0)
 
@@ -254,9 +296,13 @@ class SqliteRevisions:
     def flush_excess(self) -> None:
         # On a full disk the rest stays in memory, because a half-restored store could not be read.
         with suppress(StorageFull):
-            while self.due:
-                self.write_slice()
-                self._checkpoint_if_due()
+            self.flush_due()
+
+    def flush_due(self) -> None:
+        """Writes until a single `write` can take all that is still pending."""
+        while self.due or self._exceeds_slice or self._is_truncating:
+            self.write_slice()
+            self._checkpoint_if_due()
 
     def _checkpoint_if_due(self) -> None:
         if self._database.checkpoint_due:
@@ -317,7 +363,9 @@ class SqliteRevisions:
             return False
         deleted = []
         replaced = []
-        for name, pending in self._pending_metadata.items():
+        prefix = self.generation.prefix
+        for own_name, pending in self._pending_metadata.items():
+            name = prefix + own_name
             deleted.append(name)
             value = _resolve(pending)
             if value is not None:
@@ -343,6 +391,8 @@ class SqliteRevisions:
         self._slice = []
         self._cache.add([(row.number, row.kv) for row in written])
         self._table.committed()
+        if written:
+            self._written_end = written[-1].number + 1
         self._pending = self._pending[len(written) :]
         self._pending_bytes -= sum([len(row.kv) for row in written])
         # The metadata was written only if this was the last slice.
@@ -354,10 +404,13 @@ class SqliteRevisions:
     @property
     def has_cleanup(self) -> bool:
         """Returns whether `clean_up` has anything to do."""
-        return bool(self._dropped) or self._table.has_old_rows
+        return bool(self._dropped or self.generations.garbage) or self._table.has_old_rows
 
     def clean_up(self) -> None:
-        """Migrates a slice of an earlier version's rows, or else deletes one of dropped rows."""
+        """Deletes a slice of discarded stores or dropped rows, or migrates one of old rows."""
+        if self.generations.garbage:
+            self.delete_garbage()
+            return
         self._finish_truncating()
         if self._table.has_old_rows:
             self._table.migrate()
@@ -368,6 +421,32 @@ class SqliteRevisions:
         self.written()
         for number in deleted:
             self.dropped_bytes -= self._dropped.pop(number)
+
+    def delete_garbage(self) -> None:
+        """Deletes a slice of the discarded generations, if there are any."""
+        if not self.generations.garbage:
+            return
+        database = self._database
+        generation = self.generations.garbage[0]
+        sql = "SELECT name FROM fact WHERE name >= ? AND name < ? LIMIT ?"
+        if names := database.query(sql, (generation.prefix, generation.names_end, SLICE_ROWS)):
+            with database.transaction() as connection:
+                delete_rows(connection, "fact", "name", [name for (name,) in names])
+        elif not RowTable(database, self._values, generation).delete_slice():
+            self.generations.remove(generation)
+
+    @property
+    def index_due(self) -> bool:
+        if self._is_truncating or self._table.has_old_rows:
+            return False
+        return self._table.index.is_due(self._written_end)
+
+    def build_index_slice(self) -> None:
+        if self.index_due:
+            self._table.index.build_slice(self._written_end)
+
+    def erase_deleted_keys(self, number: int) -> int | None:
+        return self._table.index.erase_deleted(number)
 
     def _delete(self, connection: sqlite3.Connection) -> list[int]:
         """Deletes a slice of the dropped rows, and returns their numbers."""

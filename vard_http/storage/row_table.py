@@ -5,6 +5,8 @@ batch is a MessagePack array of StoredRow. A row is in the first batch whose ID 
 row's number. A large value is not part of its batch (values.py), so batches can be scanned and
 rewritten without touching it.
 
+In the table, each ID is raised by the base of its generation (generations.py).
+
 Rows that an earlier version wrote are in the table `change` (old_rows.py). `migrate` moves them
 here, highest numbers first, so the old table always holds the lowest ones. A reader looks there
 first: a row that it does not find has been moved already.
@@ -16,6 +18,7 @@ import sqlite3
 import struct
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
+from itertools import pairwise
 from operator import attrgetter
 from typing import Any, Final
 
@@ -25,13 +28,16 @@ from msgspec.structs import astuple
 
 from vard_http.statemachine.mvcc.keys.keyvalue import locate_value, with_value
 from vard_http.statemachine.mvcc.keys.rows import Row
+from vard_http.statemachine.mvcc.keys.stamps import count_fitting
 from vard_http.storage import codec, values
 from vard_http.storage.blobs import BlobTable, id_list
 from vard_http.storage.database import Database
 from vard_http.storage.drafts import PAGE_SIZE
 from vard_http.storage.errors import damaged
+from vard_http.storage.generations import Generation
 from vard_http.storage.legacy import old_rows
 from vard_http.storage.sql import Query
+from vard_http.storage.stored_index import StoredIndex
 from vard_http.storage.value_cache import ValueCache
 from vard_http.storage.values import LargeValues, NewValue
 
@@ -57,12 +63,19 @@ REFERENCE_CACHE_BYTES = 32 << 20
 _REFERENCE: Final = struct.Struct("<QI")
 """A cached reference is a StoredRow's `value_id` and `value_offset`, followed by its `kv`."""
 
+_SCAN_BATCHES: Final = 128
+
+_DISCARD_BYTES: Final = 4 << 20
+"""One step of `delete_slice` frees about this much, in at most twice STEP_BATCHES."""
+
+# In these conditions, ?1 and ?2 are the base and the end of the generation.
 _BATCHES_OF_ROWS: Final = (
-    "id IN (SELECT (SELECT min(id) FROM row_batch WHERE id >= wanted.value)"
-    " FROM json_each(?) AS wanted)"
+    "id IN (SELECT (SELECT min(id) FROM row_batch WHERE id >= wanted.value + ?1 AND id < ?2)"
+    " FROM json_each(?3) AS wanted)"
 )
-_FIRST_BATCHES: Final = "id IN (SELECT id FROM row_batch WHERE id >= ? ORDER BY id LIMIT ?)"
-_LAST_BATCHES: Final = "id IN (SELECT id FROM row_batch WHERE id >= ? ORDER BY id DESC LIMIT ?)"
+_IDS_FROM: Final = "SELECT id FROM row_batch WHERE id >= ?1 + ?3 AND id < ?2 ORDER BY id"
+_FIRST_BATCHES: Final = f"id IN ({_IDS_FROM} LIMIT ?4)"
+_LAST_BATCHES: Final = f"id IN ({_IDS_FROM} DESC LIMIT ?4)"
 
 
 class StoredRow(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
@@ -98,22 +111,59 @@ _number_of: Final = attrgetter("number")
 class RowTable:
     """Reads and writes the rows on disk. Reads see what is committed, and work in any thread."""
 
-    def __init__(self, database: Database, large_values: LargeValues) -> None:
+    def __init__(
+        self, database: Database, large_values: LargeValues, generation: Generation
+    ) -> None:
+        self._base = generation.base
+        self._bounds = (generation.base, generation.end)
         self._database = database
         self._values = large_values
         self._batches = BlobTable("row_batch", database.path)
         self._references = ValueCache(REFERENCE_CACHE_BYTES)
         self._inserted: list[tuple[int, bytes]] = []
         """The references that the last `insert` has written."""
-        self.has_old_rows = old_rows.exist(database.query)
+        self.has_old_rows = not generation.id and old_rows.exist(database.query)
         """True until `migrate` has nothing left to do."""
+        self.index = StoredIndex(database, generation, self.scan)
 
     # Reading. Each method raises StorageError for damaged or missing data.
 
     def page(self, number: int, batch_count: int) -> list[StoredRow]:
         """Returns rows from `number` on, from about `batch_count` batches, or none at the end."""
-        read = self._database.read
         cache = self._references
+        rows = self._page(number, batch_count)
+        cache.add(_references_of(rows))
+        return rows
+
+    def scan(self, number: int, end: int) -> Iterator[StoredRow]:
+        """Yields the rows from `number` to before `end`, without caching anything."""
+        for rows in self.checked_pages(number, end):
+            yield from rows
+
+    def checked_pages(self, number: int, end: int) -> Iterator[list[StoredRow]]:
+        """Works like `scan` in slices, between which writes may happen."""
+        while number < end:
+            self._check_order(number)
+            rows = self._page(number, _SCAN_BATCHES)
+            if not rows:
+                return
+            number = rows[-1].number + 1
+            yield rows[: bisect_left(rows, end, key=_number_of)]
+
+    def _check_order(self, number: int) -> None:
+        """Detects a page that another has overwritten, whose rows a search would silently miss.
+
+        It looks further than `checked_pages` advances, so that it sees both ends of such a page.
+        """
+        start = self._base + number
+        ids = "SELECT id FROM row_batch WHERE id >= ? ORDER BY id LIMIT ?"
+        sql = f"SELECT json_group_array(id) FROM ({ids})"
+        ((listed,),) = self._database.read(sql, (start, 2 * _SCAN_BATCHES))
+        if any(low >= high for low, high in pairwise([start - 1, *msgspec.json.decode(listed)])):
+            raise damaged(self._database.path, f"the v3 rows after {number} are out of order")
+
+    def _page(self, number: int, batch_count: int) -> list[StoredRow]:
+        read = self._database.read
         if self.has_old_rows:
             old = old_rows.read(read, self._database.path, number, batch_count, _STEP_BYTES)
             if old:
@@ -122,7 +172,6 @@ class RowTable:
         while batches := self._select(read, _FIRST_BATCHES, (number, batch_count)):
             rows = [row for _, batch in batches for row in batch if row.number >= number]
             if rows:
-                cache.add(_references_of(rows))
                 return rows
             last_id, _ = batches[-1]
             number = last_id + 1
@@ -131,10 +180,10 @@ class RowTable:
     def end(self) -> int:
         """Returns a number above all stored rows, and not above any that will be stored."""
         sql = (
-            "SELECT max(ifnull((SELECT max(id) FROM row_batch), 0),"
-            " ifnull((SELECT max(number) FROM change), 0))"
+            "SELECT max(ifnull((SELECT max(id) FROM row_batch WHERE id < ?2) - ?1, 0),"
+            " ifnull((SELECT max(number) FROM change WHERE ?1 = 0), 0))"
         )
-        highest: int = self._database.read(sql)[0][0]
+        highest: int = self._database.read(sql, self._bounds)[0][0]
         return highest + 1
 
     def get(self, numbers: Sequence[int]) -> list[StoredRow]:
@@ -202,16 +251,16 @@ class RowTable:
         return whole
 
     def verify_batch(self, id: int) -> None:
-        """Raises StorageError if the batch is damaged."""
-        self._select(self._database.query, "id = ?", (id,))
+        """Raises StorageError if the table row with this ID is damaged."""
+        self._select(self._database.query, "id = ?3", (id,))
 
     def _select(
         self, query: Query, where: str, parameters: Sequence[object]
     ) -> list[tuple[int, list[StoredRow]]]:
         """Returns the IDs and the rows of the matching batches, in order."""
-        blobs = self._batches.select(query, where, parameters)
+        blobs = self._batches.select(query, where, (*self._bounds, *parameters))
         try:
-            return [(id, _decode(blobs[id])) for id in sorted(blobs)]
+            return [(id - self._base, _decode(blobs[id])) for id in sorted(blobs)]
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
             # A misdirected page of the table `value` has the same columns and valid checksums.
             raise damaged(self._database.path, f"v3 rows are unreadable ({error})") from error
@@ -277,8 +326,15 @@ class RowTable:
     def _insert_batches(
         self, connection: sqlite3.Connection, batches: Sequence[tuple[int, int, bytes]]
     ) -> None:
-        self._batches.insert(connection, batches)
+        base = self._base
+        self._batches.insert(connection, [(base + id, crc, data) for id, crc, data in batches])
         self._database.count_rows_written([len(data) for _, _, data in batches])
+
+    def _delete_batches(
+        self, connection: sqlite3.Connection, batches: Sequence[tuple[int, list[StoredRow]]]
+    ) -> None:
+        self._batches.delete(connection, [self._base + id for id, _ in batches])
+        self._database.count_pages(len(batches))
 
     def delete(self, connection: sqlite3.Connection, numbers: Sequence[int]) -> None:
         """Deletes rows. There must be no old rows left."""
@@ -288,16 +344,18 @@ class RowTable:
             id: [row for row in batch if row.number not in unwanted] for id, batch in batches
         }
         deleted = [row for _, batch in batches for row in batch if row.number in unwanted]
-        self._batches.delete(connection, list(survivors))
+        self._delete_batches(connection, batches)
+        self.index.record_deleted(connection, numbers)
         self._insert_batches(
             connection, [_blob_of(id, batch) for id, batch in survivors.items() if batch]
         )
-        self._database.count_pages(len(batches))
         self._values.release(connection, _value_ids(deleted))
 
     def truncate(self, number: int) -> Iterator[None]:
         """Deletes the rows from `number` on, highest first. It yields after each transaction."""
         database = self._database
+        while self.index.truncate_slice(number):
+            yield
         if self.has_old_rows and not number:
             with database.transaction() as connection:
                 connection.execute("DELETE FROM change")
@@ -310,13 +368,35 @@ class RowTable:
             # The lowest batch may also hold earlier rows, which stay.
             cut = bisect_left(rows, number, key=_number_of)
             with database.transaction() as connection:
-                self._batches.delete(connection, [id for id, _ in batches])
+                self._delete_batches(connection, batches)
                 if cut:
                     self._insert_batches(connection, [_blob_of(rows[cut - 1].number, rows[:cut])])
-                database.count_pages(len(batches))
                 self._values.release(connection, _value_ids(rows[cut:]))
             self._references = ValueCache(REFERENCE_CACHE_BYTES)
             yield
+
+    def delete_slice(self) -> bool:
+        """Deletes a slice of a discarded generation, and returns whether it found anything."""
+        database = self._database
+        if self.index.truncate_slice(0):
+            return True
+        if self.has_old_rows:
+            oldest = "SELECT number FROM change ORDER BY number LIMIT ?"
+            with database.transaction(STEP_BATCHES * PAGE_SIZE) as connection:
+                connection.execute(
+                    f"DELETE FROM change WHERE number IN ({oldest})", (STEP_BATCHES,)
+                )
+            self.has_old_rows = old_rows.exist(database.query)
+            return True
+        batches = self._select(database.query, _FIRST_BATCHES, (0, 2 * STEP_BATCHES))
+        sizes = [sum([row.size for row in batch]) for _, batch in batches]
+        del batches[count_fitting(sizes, _DISCARD_BYTES) :]
+        if batches:
+            rows = [row for _, batch in batches for row in batch]
+            with database.transaction() as connection:
+                self._delete_batches(connection, batches)
+                self._values.release(connection, _value_ids(rows))
+        return bool(batches)
 
     def migrate(self) -> None:
         """Moves the last few old rows to the current tables, in one transaction."""

@@ -89,6 +89,14 @@ def separate_large_values(db: Database) -> None:
     db.execute("DELETE FROM fact WHERE name = 'history'")
 
 
+@MIGRATIONS()
+def add_generations_and_index(db: Database) -> None:
+    """Creates the tables of generations.py and stored_index.py. It rewrites no data."""
+    _create(db, "generation", {"id": int, "is_current": int, "crc": int}, "id")
+    _create(db, "index_head", {"id": int, "crc": int, "data": bytes}, "id")
+    _create(db, "index_segment", {"id": int, "crc": int, "data": bytes}, "id")
+
+
 def wrap(connection: sqlite3.Connection) -> Database:
     """Wraps `connection` for sqlite-utils without changing its settings."""
     return Database(connection, recursive_triggers=False, execute_plugins=False)

@@ -1,4 +1,4 @@
--- Generated from schema.py, whose CRC-32 was 889bee19.
+-- Generated from schema.py, whose CRC-32 was 3bfa00e0.
 BEGIN;
 CREATE TABLE "_sqlite_migrations" (
    "id" INTEGER PRIMARY KEY,
@@ -76,11 +76,27 @@ CREATE TABLE "row_batch" (
    "crc" INTEGER NOT NULL,
    "data" BLOB NOT NULL
 ) STRICT;
+CREATE TABLE "generation" (
+   "id" INTEGER PRIMARY KEY,
+   "is_current" INTEGER NOT NULL,
+   "crc" INTEGER NOT NULL
+) STRICT;
+CREATE TABLE "index_head" (
+   "id" INTEGER PRIMARY KEY,
+   "crc" INTEGER NOT NULL,
+   "data" BLOB NOT NULL
+) STRICT;
+CREATE TABLE "index_segment" (
+   "id" INTEGER PRIMARY KEY,
+   "crc" INTEGER NOT NULL,
+   "data" BLOB NOT NULL
+) STRICT;
 INSERT INTO _sqlite_migrations (migration_set, name, applied_at) VALUES
    ('vard_http', 'create_tables', datetime() || '+00:00'),
    ('vard_http', 'create_tables_of_v3', datetime() || '+00:00'),
    ('vard_http', 'create_history', datetime() || '+00:00'),
    ('vard_http', 'create_history_packed', datetime() || '+00:00'),
    ('vard_http', 'pack_changes', datetime() || '+00:00'),
-   ('vard_http', 'separate_large_values', datetime() || '+00:00');
+   ('vard_http', 'separate_large_values', datetime() || '+00:00'),
+   ('vard_http', 'add_generations_and_index', datetime() || '+00:00');
 COMMIT;

@@ -9,6 +9,7 @@ A row is the stored form of one change of one v3 key (statemachine/mvcc/keys/row
 """
 
 from collections.abc import Callable, Collection, Iterator, Sequence
+from itertools import chain
 from queue import Empty, SimpleQueue
 from time import perf_counter
 from typing import TypeVar
@@ -23,6 +24,7 @@ from vard_http.storage.lock import DirectoryLock
 from vard_http.storage.log import LogTable
 from vard_http.storage.revisions import SqliteRevisions
 from vard_http.storage.snapshots import CHUNKS_PER_RELEASE, Snapshot, Snapshots
+from vard_http.storage.staging import StagedState
 from vard_http.storage.values import LargeValues
 from vard_http.storage.worker import Worker
 
@@ -127,7 +129,7 @@ class Storage:
         """
         self._snapshots.check()
         hard_state = read_hard_state(self._database)
-        self._verification = self._values.verify()
+        self._verification = chain(self._values.verify(), self._revisions.verify())
         for _ in range(STARTUP_VERIFY_SLICES):
             if not self.verify_slice():
                 break
@@ -219,8 +221,13 @@ class Storage:
             self._snapshots.discard(self._received)
             self._received = None
 
-    def install_snapshot(self, meta: SnapshotMeta, hard_state: HardState | None) -> None:
+    def install_snapshot(
+        self, meta: SnapshotMeta, hard_state: HardState | None, staged: StagedState | None = None
+    ) -> None:
         """Makes the received snapshot current and deletes the log it replaces, in one transaction.
+
+        If the snapshot's persistent state is `staged` rather than among its chunks, that becomes
+        current too, and `switch_readers` must follow.
 
         Later entries stay only if the log contains the snapshot's last entry (Raft thesis, section
         5.3). Raises ValueError if `meta` was not received, or is not newer than the current one.
@@ -228,9 +235,15 @@ class Storage:
         received = self._received
         if received is None or received.meta != meta:
             raise ValueError(f"no chunk of {meta} was received")
+        if staged is not None:
+            staged.prepare()
         with self._database.transaction() as connection:
             self._snapshots.mark_complete(connection, received)
             last_index = self._log.replace_by(connection, meta, hard_state)
+            if staged is not None:
+                staged.write(connection)
+        if staged is not None:
+            self._revisions = self._log.revisions = staged.written()
         self._snapshots.make_current(received)
         self._received = None
         self._log.last_index = last_index
@@ -258,6 +271,31 @@ class Storage:
 
     # The v3 rows and the key history.
 
+    def stage_state(self) -> StagedState:
+        """Makes room for a second store beside the current one."""
+        return StagedState(self._revisions, self.history)
+
+    def switch_readers(self) -> None:
+        """Points `revisions` to the installed rows, when the state machine adopts their store."""
+        self.revisions = self._revisions
+
+    @property
+    def has_other_stores(self) -> bool:
+        """Returns whether the file has rows of a staged or a replaced store."""
+        return bool(self._revisions.generations.others)
+
+    @property
+    def index_due(self) -> bool:
+        """Returns whether `build_index_slice` has anything to do."""
+        return self._revisions.index_due
+
+    def build_index_slice(self) -> None:
+        self._revisions.build_index_slice()
+
+    def erase_deleted_keys(self, number: int) -> int | None:
+        """See StoredIndex.erase_deleted."""
+        return self._revisions.erase_deleted_keys(number)
+
     @property
     def has_backlog(self) -> bool:
         """Returns whether `write_slice` has work that should not wait for a log append."""
@@ -277,7 +315,7 @@ class Storage:
         self._reclaim(self._revisions.clean_up)
 
     def verify_slice(self) -> bool:
-        """Checks a slice of the large values, and returns whether more may remain.
+        """Checks a slice of the values and rows, and returns whether more may remain.
 
         Raises StorageError if one is damaged.
         """

@@ -27,7 +27,9 @@ from vard_http.backup.archive import read_backup
 from vard_http.backup.command import COMMANDS, run_command
 from vard_http.backup.stopped_member import read_member
 from vard_http.raft import HardState
-from vard_http.storage import StorageFull, files, schema
+from vard_http.raft.messages import Chunk
+from vard_http.replica.disk.snapshot_receiver import SnapshotReceiver
+from vard_http.storage import StorageFull, files, revisions, schema, stored_index
 
 
 class Workspace:
@@ -194,12 +196,29 @@ def install_snapshot(space):
     meta, chunks = pickle.loads((space.root / "snapshot").read_bytes())
     with SteppedMember(space.data) as member:
         space.start_faults()
-        for number, chunk in enumerate(chunks):
-            member.storage.receive_chunk(meta, number, chunk)
-        member.storage.install_snapshot(meta, HardState(TERM, 0, meta.index))
+        revisions.FLUSH_THRESHOLD_ROWS = 1  # This process ends with the phase.
+        receiver = SnapshotReceiver(member.storage, member.machine, time)
+        # The first transfer is abandoned.
+        for number, data in (*enumerate(chunks[:-1]), *enumerate(chunks)):
+            chunk = Chunk(meta, number, data, last=number == len(chunks) - 1)
+            try:
+                receiver.persist(chunk, HardState(TERM, 0, meta.index))
+            except StorageFull:
+                receiver.persist(chunk, HardState(TERM, 0, meta.index))
         space.acknowledge(b"large-sent")
-        member.machine.restore(member.storage.read_snapshot(meta))
-        member.storage.write_slice()
+        receiver.adopt()
+        member.replica.v3.sweep()
+        while member.storage.has_other_stores:
+            member.storage.clean_up()
+
+
+def store_index(space, member):
+    stored_index.SEGMENT_ROWS = 2  # This process ends with the phase.
+    stored_index.RECENT_ROWS = 0
+    member.storage.write_slice()
+    assert member.storage.index_due
+    while member.storage.index_due:
+        member.storage.build_index_slice()
 
 
 def shut_down(space):
@@ -302,6 +321,7 @@ PHASES = {
     "shrinking": Phase(with_free_pages, while_running(shrink)),
     "rewrite": Phase(stopped, while_running(rewrite)),
     "installation": Phase(behind_a_leader, install_snapshot),
+    "indexing": Phase(stopped, while_running(store_index)),
     "shutdown": Phase(stopped, shut_down),
     "backup": Phase(killed, offline(back_up), check_backup),
     "salvage": Phase(killed, offline(salvage), check_salvage),

@@ -22,6 +22,7 @@ from vard_http.net.memory import MemoryBudget
 from vard_http.peer import HandshakeRejected
 from vard_http.peer.outbound import GONE
 from vard_http.raft import AnyMessage, Configuration, Entry, HardState
+from vard_http.raft.messages import Chunk
 from vard_http.rejoin.supervisor import Supervisor
 from vard_http.replica import ServerReplica
 from vard_http.replica.settings import ReplicaSettings
@@ -186,6 +187,7 @@ class Process:
             host.rng("raft"),
             self.loop,
         )
+        self._count_received_chunks(replica)
         self.configuration = replica.raft.configuration
         self._applied = replica.applied
         self.replica = replica
@@ -200,6 +202,17 @@ class Process:
         world.started(self, replica)
         replica.finished.add_done_callback(self._finished)
         replica.start()
+
+    def _count_received_chunks(self, replica: ServerReplica) -> None:
+        """The storage cannot count them, because it gets rows in place of most chunks."""
+        receiver = replica._writer.receiver
+        persist = receiver.persist
+
+        def counting(chunk: Chunk, hard_state: HardState | None) -> None:
+            persist(chunk, hard_state)
+            self.host.disk.image.received_chunks = 0 if chunk.last else chunk.number + 1
+
+        receiver.persist = counting  # type: ignore[method-assign]
 
     def stop(self) -> None:
         """Stops the replica gracefully, as on SIGTERM."""

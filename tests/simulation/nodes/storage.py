@@ -20,6 +20,7 @@ from vard_http.statemachine.mvcc.keys.key_history import HistoryRules, Span
 from vard_http.storage import Durable, FreeSpace, Identity, SnapshotWriter, Storage, StorageFailed
 from vard_http.storage.key_history import SqliteKeyHistory
 from vard_http.storage.revisions import SqliteRevisions
+from vard_http.storage.staging import StagedState
 from vard_http.storage.worker import Job, JobCallback, Worker
 
 CHECKPOINT_WRITES = 40
@@ -324,9 +325,10 @@ class SimulatedStorage(Storage):
             raise ValueError("a chunk out of order")
         assert self._receiving is not None
         self.add_chunk(self._receiving, data)
-        self._image.received_chunks = number + 1
 
-    def install_snapshot(self, meta: SnapshotMeta, hard_state: HardState | None) -> None:
+    def install_snapshot(
+        self, meta: SnapshotMeta, hard_state: HardState | None, staged: StagedState | None = None
+    ) -> None:
         image = self._image
         received = self._receiving
         if received is None or image.snapshots[received].meta != meta:
@@ -338,7 +340,17 @@ class SimulatedStorage(Storage):
         commit = image.hard_state.commit if hard_state is None else hard_state.commit
         if commit > end:
             raise ValueError("a commit index beyond the log")
-        self._transact(lambda image: image.install(received, hard_state))
+
+        def install(image: Image) -> None:
+            image.install(received, hard_state)
+
+        if staged is None:
+            self._transact(install)
+        else:
+            staged.prepare()
+            with self._rows_database.transaction_with(install) as connection:
+                staged.write(connection)
+            self._revisions = staged.written()
         self._made_current(received)
         self._hardware.count_event("snapshot installed")
         self._receiving = None
@@ -347,6 +359,12 @@ class SimulatedStorage(Storage):
     has_backlog = Storage.has_backlog
     has_cleanup = Storage.has_cleanup
     clean_up = Storage.clean_up
+    stage_state = Storage.stage_state
+    switch_readers = Storage.switch_readers
+    has_other_stores = Storage.has_other_stores
+    index_due = Storage.index_due
+    build_index_slice = Storage.build_index_slice
+    erase_deleted_keys = Storage.erase_deleted_keys
 
     def write_slice(self) -> None:
         self._revisions.write_slice()
@@ -375,6 +393,7 @@ class SimulatedStorage(Storage):
 
     def checkpoint(self, *, truncate: bool = False) -> None:
         self._transact(lambda image: None)
+        self.build_index_slice()  # A real member has a task for this.
         self._writes = 0
 
     @property

@@ -304,14 +304,16 @@ async def test_the_log_is_retained_on_disk_during_a_snapshot_transfer(tmp_path, 
         await propose(leader, put(b"v" * 10_000))
     assert state.log.offset > sent + 20, "the log in memory stays short"
     assert (leader.storage.first_index <= sent) == bool(chunks)
+    assert list(leader.snapshot_transfers()) == [isolated.me] * bool(chunks)
     installed = []
     install = isolated.storage.install_snapshot
-    isolated.storage.install_snapshot = lambda meta, hard_state: (
+    isolated.storage.install_snapshot = lambda meta, *others: (
         installed.append(meta.index),
-        install(meta, hard_state),
+        install(meta, *others),
     )
     network.chunks = 1000
     await until(lambda: have_converged(replicas))
+    await until(lambda: not leader.snapshot_transfers())
     assert (installed == [sent]) == bool(chunks)
     await until(lambda: leader.storage.first_index > sent + 20)
     for replica in replicas:

@@ -9,7 +9,7 @@ from vard_http.statemachine import UNFINISHED, Cluster, Member
 class Words:
     """A minimal `statemachine.Machine`. A word's outcome is its position in the list."""
 
-    stored_bytes = snapshot_bytes = own_snapshot_bytes = 0
+    stored_bytes = snapshot_bytes = transfer_bytes = own_snapshot_bytes = 0
 
     def __init__(self) -> None:
         self.words: list[str] = []

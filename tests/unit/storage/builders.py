@@ -88,7 +88,9 @@ def build_migrations(count: int, *, fail: bool = False) -> Migrations:
         migrations(name="pack_changes")(schema.pack_changes)
     if count >= 6:
         migrations(name="separate_large_values")(schema.separate_large_values)
-    for number in range(7, count + 1):
+    if count >= 7:
+        migrations(name="add_generations_and_index")(schema.add_generations_and_index)
+    for number in range(8, count + 1):
 
         def migrate(db, number: int = number) -> None:
             db.table(f"version_{number}").create({"id": int}, pk="id", strict=True)

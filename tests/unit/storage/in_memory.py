@@ -10,9 +10,10 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from vard_http.statemachine.mvcc import store
+from vard_http.statemachine.mvcc.keys import index_loading
 from vard_http.statemachine.mvcc.log import apply
 from vard_http.statemachine.mvcc.watch import watch_hub
-from vard_http.storage import revisions, row_table, schema, values
+from vard_http.storage import revisions, row_table, schema, stored_index, values
 
 
 @functools.cache
@@ -76,6 +77,10 @@ def use_tiny_slices(monkeypatch, rng):
     monkeypatch.setattr(apply, "SWEEP_SLICE_ROWS", rng.choice((1, 3, 50)))
     monkeypatch.setattr(watch_hub, "MAX_BUFFERED_ROWS", rng.choice((1, 3, 1000)))
     monkeypatch.setattr(store, "DELETE_SLICE_KEYS", rng.choice((1, 2, 50)))
+    monkeypatch.setattr(stored_index, "SEGMENT_ROWS", 5)
+    monkeypatch.setattr(stored_index, "RECENT_ROWS", 0)
+    monkeypatch.setattr(index_loading, "ROWS_PER_SAMPLE", 3)
+    monkeypatch.setattr(index_loading, "SAMPLES_PER_PART", 2)
 
 
 def discard_unwritten_rows_immediately(monkeypatch):

@@ -86,7 +86,7 @@ class FullDiskHandler:
         handler = self._handler
         if handler.unapplied:
             handler.apply_pending()
-        if handler.unapplied and not handler.pending_snapshot:
+        if handler.unapplied:
             self._wake()  # A long command has more slices.
         self._admission.changes.clear()
         self._requests.fail_proposals(math.inf, lambda _: DiskFull())
@@ -122,8 +122,6 @@ class FullDiskHandler:
         if not self.active:
             return
         try:
-            if error is None:
-                error = self._handler.resume_install()
             if isinstance(error, StorageFull):
                 self._wait_for_space(error)
                 return

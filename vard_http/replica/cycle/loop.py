@@ -220,10 +220,7 @@ class RaftLoop:
             scheduler.schedule()
         if self._machine.sweep():
             scheduler.schedule()
-        if self._handler.pending_snapshot is not None:
-            # The disk was too full to restore a received snapshot.
-            self._full_disk.recover(None, self._on_disk_recovered)
-        elif self._handler.unapplied:
+        if self._handler.unapplied:
             # A snapshot must not be taken in the middle of a long command.
             scheduler.schedule()
         elif self._snapshotter.due:

@@ -29,6 +29,7 @@ class PeriodicWork:
         self.next_housekeeping = now + HOUSEKEEPING_INTERVAL_SECONDS
         self._context.metrics.record_round_trips(self._context.transport.peers)
         self._disk.quota.refresh()
+        self._disk.receiver.tick(self._context.raft, now)
         self._disk.snapshotter.tick(now)
 
     def run_leader_tick(self, now: float) -> None:

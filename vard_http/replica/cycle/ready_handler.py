@@ -18,10 +18,6 @@ from vard_http.replica.disk.disk import Disk
 from vard_http.replica.disk.writer import WrittenCallback
 from vard_http.replica.requests.waiting import WaitingRequests
 from vard_http.statemachine import REQUEST_NUMBER_BYTES, UNFINISHED
-from vard_http.storage import StorageFull
-from vard_http.util.logger import Logger
-
-log = Logger("node")
 
 SNAPSHOT_BYTES_PER_LOG_BYTE: Final = 2
 """A snapshot is sent this much faster than the log grows, if its receiver keeps up.
@@ -45,15 +41,10 @@ class ReplicaReadyHandler:
         """The index of the last entry that the state machine has applied."""
         self.unapplied: deque[Entry] = deque()
         """Committed entries wait here while a long command is applied in slices."""
-        self.pending_snapshot: SnapshotMeta | None = None
-        """A received snapshot waits here if the disk is too full to restore it.
-
-        No entry is applied until it has been restored.
-        """
         self._clock = context.clock
         self._raft = context.raft
         self._machine = context.machine
-        self._storage = disk.storage
+        self._receiver = disk.receiver
         self._writer = disk.writer
         self._snapshotter = disk.snapshotter
         self._transport = context.transport
@@ -122,27 +113,10 @@ class ReplicaReadyHandler:
     def install(self, meta: SnapshotMeta) -> None:
         self.unapplied.clear()  # The snapshot covers these entries.
         self._snapshotter.abandon()
-        self.pending_snapshot = meta
-        self.resume_install()
-
-    def resume_install(self) -> StorageFull | None:
-        """Restores the state machine from `pending_snapshot`, if there is one.
-
-        Returns the error if the disk is full. The snapshot then stays pending.
-        """
-        meta = self.pending_snapshot
-        if meta is None:
-            return None
-        try:
-            self._machine.restore(self._storage.read_snapshot(meta))
-        except StorageFull as error:
-            return error
+        self._receiver.adopt()
         self.applied = meta.index
-        self.pending_snapshot = None
         self._presence.update_peers()
         self._reconfiguration.on_snapshot_installed()
-        log.info("snapshot installed", index=meta.index)
-        return None
 
     def apply(self, entries: Sequence[Entry]) -> None:
         self.unapplied.extend(entries)
@@ -153,8 +127,6 @@ class ReplicaReadyHandler:
 
         A long command is applied one slice per call, and the next cycle continues it.
         """
-        if self.pending_snapshot is not None:
-            return
         machine = self._machine
         committed = self.unapplied
         pending = self._proposals.pending

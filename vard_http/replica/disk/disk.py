@@ -31,6 +31,7 @@ class Disk:
         free_disk_bytes = partial(free_bytes, settings.data_dir)
         self.storage = storage
         self.writer = writer
+        self.receiver = writer.receiver
         self.quota = Quota(
             context.machine, settings.quota_bytes, free_disk_bytes, storage.space, bytes_in_flight
         )
@@ -41,8 +42,9 @@ class Disk:
     def read_rows(self, numbers: Sequence[int], done: Callable[[list[bytes] | None], None]) -> None:
         """Reads the KeyValues of v3 rows in the reader thread. `done` gets None after an error."""
         kvs: list[bytes] = []
+        rows = self.storage.revisions  # A snapshot may replace them before the thread runs.
         self.storage.reader.run(
-            lambda: kvs.extend(self.storage.revisions.kvs(numbers)),
+            lambda: kvs.extend(rows.kvs(numbers)),
             lambda error: self._call_in_loop(done, kvs if error is None else None),
         )
 

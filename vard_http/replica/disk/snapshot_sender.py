@@ -25,7 +25,7 @@ A row is the stored form of one change of one v3 key (statemachine/mvcc/keys/row
 from collections import deque
 from collections.abc import Iterator
 from itertools import count
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -42,12 +42,20 @@ RESEND_BUFFER_BYTES: Final = 16 << 20
 """This many sent bytes stay in memory. It must exceed `raft.Settings.max_inflight_bytes`."""
 
 
+class TransferProgress(NamedTuple):
+    """`expected_bytes` is an estimate, but never less than `sent_bytes`."""
+
+    sent_bytes: int
+    expected_bytes: int
+
+
 class _Transfer(msgspec.Struct):
     """Tracks the sending of the snapshot at `index` to one follower."""
 
     number: int
     index: int
     progressed_at: float
+    expected_bytes: int
     end: int = 0
     """The number of the first chunk that has never been sent."""
     remaining: Iterator[bytes] = iter(())
@@ -89,7 +97,8 @@ class SnapshotSender:
         """
         # Chunk 0 starts a new transfer.
         if not number:
-            self._transfers[to] = _Transfer(next(self._numbers), meta.index, now)
+            expected = self._machine.transfer_bytes
+            self._transfers[to] = _Transfer(next(self._numbers), meta.index, now, expected)
         transfer = self._transfers.get(to)
         stored_count = self._storage.snapshot_chunk_count(meta.index)
         if transfer is None or transfer.index != meta.index or stored_count is None:
@@ -122,6 +131,14 @@ class SnapshotSender:
     def transfer_number(self, to: int) -> int:
         """Returns the number of the transfer from which `chunk` has just served follower `to`."""
         return self._transfers[to].number
+
+    def progress(self, raft: Raft) -> dict[int, TransferProgress]:
+        """Returns the unfinished transfers by follower, once that has acknowledged a chunk."""
+        return {
+            to: TransferProgress(each.total_bytes, max(each.total_bytes, each.expected_bytes))
+            for to, each in self._transfers.items()
+            if (follower := raft.state.progress.get(to)) and follower.snapshot and follower.chunk
+        }
 
     def _ends_snapshot(self, last: bytes) -> bool:
         """Returns whether no persistent state has to follow the `last` stored chunk."""

@@ -87,8 +87,8 @@ class Snapshotter:
         """The limit that applied to the log before the last snapshot."""
         self._holds_extra_log = False
         """True while the disk has more of the log than the memory, for a follower."""
-        self._is_from_leader = self._has_persistent_chunks()
-        """A leader's snapshot duplicates the v3 rows, so a smaller local one replaces it."""
+        self._duplicates_rows = self._has_persistent_chunks()
+        """A smaller snapshot replaces one that has the v3 rows too, as a restored one does."""
         self._disk_checked_at_bytes = 0
         self._paced_bytes = storage.appended_bytes
         """The value that `Storage.appended_bytes` had at the last `run_slice`."""
@@ -105,7 +105,7 @@ class Snapshotter:
         self._warned = False
 
     def _has_persistent_chunks(self) -> bool:
-        """Returns whether the stored snapshot contains persistent state, as a leader's does."""
+        """Returns whether the stored snapshot contains persistent state."""
         index = self._raft.state.snapshot.index
         chunks = self._storage.snapshot_chunk_count(index)
         last = self._storage.snapshot_chunk(index, chunks - 1) if chunks else None
@@ -148,7 +148,7 @@ class Snapshotter:
         new_entries = state.last_applied - state.snapshot.index
         if new_entries <= 0:
             return False
-        if new_entries >= self._snapshot_count or self._is_from_leader:
+        if new_entries >= self._snapshot_count or self._duplicates_rows:
             return True
         if state.snapshot.index < self.requested_index <= state.last_applied:
             return True
@@ -229,7 +229,7 @@ class Snapshotter:
 
     def abandon(self) -> None:
         """Cancels the snapshot in progress, because a newer one has arrived from the leader."""
-        self._is_from_leader = True
+        self._duplicates_rows = False
         self._covered_bytes = self._storage.appended_bytes
         self._cancel_work()
 
@@ -276,7 +276,7 @@ class Snapshotter:
             yield  # `_advance` writes some of them in each slice.
         self._writer.commit()
         self._writer = None
-        self._is_from_leader = False
+        self._duplicates_rows = False
         extra_drop_slices = (appended - self._covered_bytes) // _LOG_BYTES_PER_DROP_SLICE
         self._covered_bytes = appended
         is_low = self._quota.low_on_space

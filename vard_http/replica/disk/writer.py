@@ -9,8 +9,8 @@ from collections.abc import Callable
 from time import monotonic
 
 from vard_http.raft import Ready
-from vard_http.raft.messages import Chunk
 from vard_http.replica.callbacks import run_callback
+from vard_http.replica.disk.snapshot_receiver import SnapshotReceiver
 from vard_http.replica.metrics import Metrics
 from vard_http.storage import Storage, StorageFull
 
@@ -29,14 +29,12 @@ class StorageWriter:
     itself registers with `when_free`. It runs before the next write, so writes cannot starve it.
     """
 
-    def __init__(self, storage: Storage, metrics: Metrics) -> None:
+    def __init__(self, storage: Storage, metrics: Metrics, receiver: SnapshotReceiver) -> None:
         self._loop = asyncio.get_running_loop()
         self._storage = storage
         self._metrics = metrics
         self._waiting_readers: list[Callable[[None], None]] = []
-        # These record how far `persist` got, so that a retry after a full disk repeats no step.
-        self._stored_chunk: Chunk | None = None
-        self._installed_chunk: Chunk | None = None
+        self.receiver = receiver
         self.busy = False
 
     def write(self, ready: Ready, written: WrittenCallback) -> bool:
@@ -94,14 +92,8 @@ class StorageWriter:
         After StorageFull, it may be called again with the same Ready.
         """
         storage = self._storage
-        chunk = ready.chunk
-        if chunk is not None:
-            if chunk is not self._stored_chunk:
-                storage.receive_chunk(chunk.meta, chunk.number, chunk.data)
-                self._stored_chunk = chunk
-            if chunk.last and chunk is not self._installed_chunk:
-                storage.install_snapshot(chunk.meta, ready.hard_state)
-                self._installed_chunk = chunk
+        if ready.chunk is not None:
+            self.receiver.persist(ready.chunk, ready.hard_state)
         if ready.entries or ready.hard_state is not None:
             storage.append(ready.entries, ready.hard_state)
             self._metrics.wal_fsync.observe(storage.commit_seconds)

@@ -7,6 +7,7 @@ A purge (statemachine/purges.py) only hides old values. Their bytes can remain i
 | compacted v3 rows | by the background sweep, which this module waits for |
 | the stored snapshot, with v2's recent events | by taking a new one and releasing older ones |
 | the Raft log | by compacting it past the purge and the entries that share a row with it |
+| replaced v3 stores, and deleted keys in the stored index | by deleting them |
 | the key history tables | by `scrub`, one span at a time |
 | free pages, unused parts of pages, the write-ahead log | by copying the database file |
 
@@ -96,7 +97,9 @@ class HistoryEraser:
         last_index = await self._snapshot()
         while await replica.run_storage_job(partial(storage.compact, last_index)):
             pass
-        await replica.run_storage_job(partial(storage.discard_received, last_index))
+        number: int | None = 0
+        while number is not None:
+            number = await replica.run_storage_job(partial(storage.erase_deleted_keys, number))
         # A follower that is receiving an older snapshot restarts with the new one.
         while await replica.run_storage_job(storage.release_snapshots):
             pass
@@ -104,11 +107,11 @@ class HistoryEraser:
             await replica.run_storage_job(partial(storage.history.scrub, span))
 
     async def _wait_for_sweep(self) -> None:
-        """Waits until the compacted rows that the purge covers are deleted."""
+        """Waits until the compacted rows that the purge covers are deleted, in all stores."""
         applier = self._replica.v3
         compacted = applier.store.revisions.compacted
         while True:
-            if applier.has_swept(compacted):
+            if applier.has_swept(compacted) and not self._replica.storage.has_other_stores:
                 return
             await asyncio.sleep(POLL_SECONDS)
 

@@ -12,11 +12,15 @@ from typing import Final
 
 import msgspec
 
+from vard_http.statemachine.mvcc.builder import StoreBuilder
 from vard_http.statemachine.mvcc.keys.rows import Row, Rows
 from vard_http.statemachine.mvcc.store import compacted_at, empty_metadata, stored_revision
 
 METADATA_CHUNK_BYTES: Final = 2 << 20
 """Holds about 60,000 leases. Earlier versions can read a section that has no more."""
+
+ROW_FRAMING_BYTES: Final = 75
+"""In a chunk, a row takes about this much in addition to its KeyValue."""
 
 
 class _SnapshotHeader(msgspec.Struct, array_like=True):
@@ -70,6 +74,21 @@ def load_section(first_chunk: bytes, other_chunks: Iterable[bytes], rows: Rows) 
             rows.flush_excess()
     for name, value in metadata.items():
         rows.set_metadata(name, value)
+
+
+def begin_section(first_chunk: bytes, rows: Rows) -> StoreBuilder:
+    """Works like `load_section` for empty `rows`, with `continue_section` for each other chunk."""
+    builder = StoreBuilder(rows)
+    builder.add_metadata(_decode_header(first_chunk).metadata)
+    return builder
+
+
+def continue_section(chunk: bytes, builder: StoreBuilder) -> None:
+    content = _decode_chunk(chunk)
+    if isinstance(content, dict):
+        builder.add_metadata(content)
+    else:
+        builder.add_rows(content)
 
 
 def snapshot_applied_index(first_chunk: bytes) -> int:

@@ -90,8 +90,10 @@ class StoreCounters(msgspec.Struct):
 class MvccStore:
     """Holds one member's copy of the keys, leases, users and alarms."""
 
-    def __init__(self, rows: Rows, counters: StoreCounters | None = None) -> None:
-        """Loads the state that `rows` has stored."""
+    def __init__(
+        self, rows: Rows, counters: StoreCounters | None = None, *, load: bool = True
+    ) -> None:
+        """Loads the state that `rows` has stored, unless a StoreBuilder is going to supply it."""
         self.counters = counters or StoreCounters()
         self.revisions = Revisions(rows)
         self.leases = Leases()
@@ -105,22 +107,42 @@ class MvccStore:
         """A heap of the keys that the revocation in progress has yet to delete."""
         self.applied = 0
         """The index of the last applied log entry."""
-        self._load(rows.metadata())
+        if load:
+            self._load(rows.metadata())
 
     def _load(self, metadata: Mapping[str, bytes]) -> None:
         if _STATE_NAME not in metadata:
             # Any rows are from an interrupted first write or restore, and will be created again.
             self.revisions.rows.truncate(0)
             return
+        self.load_state(self.load_leases(metadata))
+        self.revisions.load(self.load_attachment)
+
+    def load_leases(self, metadata: Mapping[str, bytes]) -> dict[str, bytes]:
+        """Loads the leases and checkpoints in a part of the metadata, and returns the rest."""
+        rest = {}
+        checkpoints = {}
+        for name, value in metadata.items():
+            if name.startswith(_LEASE_PREFIX):
+                self.leases.grant(int(name.removeprefix(_LEASE_PREFIX)), int.from_bytes(value))
+            elif name.startswith(_CHECKPOINT_PREFIX):
+                checkpoints[int(name.removeprefix(_CHECKPOINT_PREFIX))] = int.from_bytes(value)
+            else:
+                rest[name] = value
+        for lease_id, seconds in checkpoints.items():
+            if (lease := self.leases.get(lease_id)) is not None:
+                lease.checkpoint = seconds
+        return rest
+
+    def load_state(self, metadata: Mapping[str, bytes]) -> None:
+        """Loads all of the metadata that `load_leases` has left."""
         self.applied, revision, compacted, next_number = _STATE_FORMAT.unpack(metadata[_STATE_NAME])
+        self.revisions.revision = revision
+        self.revisions.compacted = compacted
+        self.revisions.next_number = next_number
         self.auth.load(metadata)
         self.alarms.load(metadata)
         self.revisions.bumped_to = int(metadata.get(_BUMP_NAME, 0))
-        for name, value in metadata.items():
-            if name.startswith(_LEASE_PREFIX):
-                lease_id = int(name.removeprefix(_LEASE_PREFIX))
-                lease = self.leases.grant(lease_id, int.from_bytes(value, "big"))
-                lease.checkpoint = int.from_bytes(metadata.get(_checkpoint_name(lease), b""), "big")
         obsolete = self.revisions.obsolete
         if _HISTORY_NAME in metadata:
             history = _HISTORY_FORMAT.unpack(metadata[_HISTORY_NAME])
@@ -129,10 +151,10 @@ class MvccStore:
             # An earlier version, or etcd, has dropped all compacted rows.
             obsolete.history_start = compacted
             self.persist_history()
-        for item in self.revisions.load(revision, compacted, next_number):
-            # Versions 0.4 and 0.5 could bring back a key whose lease was revoked.
-            if self.leases.get(item.lease) is not None:
-                self.leases.move(item.key, 0, item.lease)
+
+    def load_attachment(self, key: bytes, old: int, new: int) -> None:
+        """Works like `Leases.move` for a stored row, whose lease may have ended."""
+        self.leases.move(key, old, 0 if self.leases.get(new) is None else new)
 
     def metadata(self) -> Iterator[tuple[str, bytes]]:
         """Returns the whole state as of this call except the rows, as metadata entries.

@@ -9,7 +9,7 @@ first, each directory before its children, and the children in insertion order.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import chain, count
+from itertools import count
 from typing import Any, Final, TypeAlias, TypeVar
 from zlib import crc32
 
@@ -18,7 +18,7 @@ import msgspec
 from vard_http.statemachine.v2.event import Event
 from vard_http.statemachine.v2.event_history import MAX_HISTORY_EVENTS
 from vard_http.statemachine.v2.stats import Stats
-from vard_http.statemachine.v2.tree import Directory, Node
+from vard_http.statemachine.v2.tree import Directory, Node, node_size
 from vard_http.statemachine.v2.ttl import TTLIndex
 
 _FORMAT_VERSION: Final = 1
@@ -48,9 +48,10 @@ class StoreSnapshot(msgspec.Struct):
 
 
 class DecodedStoreSnapshot(StoreSnapshot, kw_only=True):
-    """A DecodedStoreSnapshot also has the TTL index that was rebuilt from its tree."""
+    """A DecodedStoreSnapshot also has the TTL index and the size of its tree."""
 
     ttl: TTLIndex
+    tree_bytes: int | None = None
 
 
 _NodeFields = tuple[bytes | None, int, int, int]
@@ -119,35 +120,90 @@ def encode_store_snapshot(snapshot: StoreSnapshot) -> Iterator[bytes]:
 
 def decode_store_snapshot(chunks: Iterable[bytes]) -> DecodedStoreSnapshot:
     """Decodes and validates the chunks of a snapshot. Raises StoreSnapshotError."""
-    bodies = _decode_chunks(chunks)
-    head = next(bodies, None)
-    if not isinstance(head, _Head) or head.version != _FORMAT_VERSION:
+    decoder = StoreSnapshotDecoder()
+    for chunk in chunks:
+        decoder.add(chunk)
+    return decoder.finish()
+
+
+class StoreSnapshotDecoder:
+    """Decodes a snapshot one chunk at a time. Its methods raise StoreSnapshotError."""
+
+    def __init__(self) -> None:
+        self._numbers = count()
+        self._head: _Head | None = None
+        self._history: list[Event] = []
+        self._clients: list[Any] = []
+        self._other_types: list[type] = []
+        self._ttl = TTLIndex()
+        self._tree_bytes = 0
+        self._ancestors: list[Directory] = []
+        self._names: list[bytes] = []
+
+    def add(self, chunk: bytes) -> None:
+        body = _decode_chunk(chunk, next(self._numbers))
+        if self._head is None:
+            self._head = _require_head(body)
+            return
+        match body:
+            case _Events():
+                self._history.extend(map(_decode_event, body.entries))
+            case _Clients():
+                self._clients.extend(body.entries)
+            case _Nodes():
+                self._add_nodes(body.entries)
+            case _:
+                self._other_types.append(type(body))
+
+    def finish(self) -> DecodedStoreSnapshot:
+        head = _require_head(self._head)
+        if not self._ancestors or self._other_types != [_End]:
+            raise StoreSnapshotError("the dump is not complete, or has trailing data")
+        indexes = [event.index for event in self._history]
+        first = head.index - len(indexes) + 1
+        if len(indexes) > MAX_HISTORY_EVENTS or indexes != list(range(first, head.index + 1)):
+            raise StoreSnapshotError(f"the history does not lead up to index {head.index}")
+        return DecodedStoreSnapshot(
+            head.index,
+            head.stats,
+            self._history,
+            self._ancestors[0],
+            self._clients,
+            ttl=self._ttl,
+            tree_bytes=self._tree_bytes,
+        )
+
+    def _add_nodes(self, entries: Iterable[_TreeEntry]) -> None:
+        ancestors = self._ancestors
+        names = self._names
+        for depth, name, value, modified, created, expires in entries:
+            # Sharing one int object between both indexes saves 32 bytes per node.
+            node = Node(value, modified, modified if created == modified else created, expires)
+            self._tree_bytes += node_size(name, node)
+            entry = node if value is not None else Directory(node, {}, 0)
+            if depth == 0 and not ancestors and isinstance(entry, Directory):
+                ancestors.append(entry)
+                names.append(name)
+                continue
+            if not 0 < depth <= len(ancestors):
+                raise StoreSnapshotError(f"node {name!r} is at depth {depth}, without a parent")
+            if depth < len(ancestors):
+                del ancestors[depth:], names[depth:]
+            siblings = ancestors[-1].children
+            if name in siblings:
+                raise StoreSnapshotError(f"node {name!r} is a duplicate")
+            siblings[name] = entry
+            if isinstance(entry, Directory):
+                ancestors.append(entry)
+                names.append(name)
+            if expires:
+                self._ttl.set(b"/".join([*names[:depth], name]), expires)
+
+
+def _require_head(body: _Body | None) -> _Head:
+    if not isinstance(body, _Head) or body.version != _FORMAT_VERSION:
         raise StoreSnapshotError("the first chunk is not a header of this version")
-    history: list[Event] = []
-    clients: list[Any] = []
-    other_bodies: list[_Body] = []
-
-    def tree_batches() -> Iterator[list[_TreeEntry]]:
-        """Yields the batches of tree entries, and collects the other chunks on the way."""
-        for body in bodies:
-            match body:
-                case _Events():
-                    history.extend(map(_decode_event, body.entries))
-                case _Clients():
-                    clients.extend(body.entries)
-                case _Nodes():
-                    yield body.entries
-                case _:
-                    other_bodies.append(body)
-
-    root, ttl = _build_tree(chain.from_iterable(tree_batches()))
-    if root is None or [type(body) for body in other_bodies] != [_End]:
-        raise StoreSnapshotError("the dump is not complete, or has trailing data")
-    indexes = [event.index for event in history]
-    first = head.index - len(indexes) + 1
-    if len(indexes) > MAX_HISTORY_EVENTS or indexes != list(range(first, head.index + 1)):
-        raise StoreSnapshotError(f"the history does not lead up to index {head.index}")
-    return DecodedStoreSnapshot(head.index, head.stats, history, root, clients, ttl=ttl)
+    return body
 
 
 def decode_loose_chunk(chunk: bytes) -> tuple[int, int, list[_TreeEntry]]:
@@ -157,53 +213,23 @@ def decode_loose_chunk(chunk: bytes) -> tuple[int, int, list[_TreeEntry]]:
     return body.number, index, body.entries if isinstance(body, _Nodes) else []
 
 
-def _decode_chunks(chunks: Iterable[bytes]) -> Iterator[_Chunk]:
-    """Yields the body of each chunk after verifying its checksum and number."""
-    for number, chunk in enumerate(chunks):
-        encoded = memoryview(chunk)[_CHECKSUM_BYTES:]
-        if int.from_bytes(chunk[:_CHECKSUM_BYTES], "big") != crc32(encoded):
-            raise StoreSnapshotError(f"chunk {number} is damaged: its checksum does not match")
-        try:
-            body = _decoder.decode(encoded)
-        except (msgspec.DecodeError, UnicodeDecodeError) as error:
-            raise StoreSnapshotError(f"chunk {number} is not part of a dump: {error}") from error
-        except RecursionError:
-            # msgspec skips unknown counters recursively, so deep nesting can overflow the stack.
-            raise StoreSnapshotError(
-                f"chunk {number} is not part of a dump: nested too deeply"
-            ) from None
-        if body.number != number:
-            raise StoreSnapshotError(f"chunk {body.number} where chunk {number} was expected")
-        yield body
-
-
-def _build_tree(entries: Iterable[_TreeEntry]) -> tuple[Directory | None, TTLIndex]:
-    """Returns the root, which is None if there are no entries, and the TTL index."""
-    ttl = TTLIndex()
-    ancestors: list[Directory] = []
-    names: list[bytes] = []
-    for depth, name, value, modified, created, expires in entries:
-        # Sharing one int object between both indexes saves 32 bytes per node.
-        node = Node(value, modified, modified if created == modified else created, expires)
-        entry = node if value is not None else Directory(node, {}, 0)
-        if depth == 0 and not ancestors and isinstance(entry, Directory):
-            ancestors.append(entry)
-            names.append(name)
-            continue
-        if not 0 < depth <= len(ancestors):
-            raise StoreSnapshotError(f"node {name!r} is at depth {depth}, without a parent")
-        if depth < len(ancestors):
-            del ancestors[depth:], names[depth:]
-        siblings = ancestors[-1].children
-        if name in siblings:
-            raise StoreSnapshotError(f"node {name!r} is a duplicate")
-        siblings[name] = entry
-        if isinstance(entry, Directory):
-            ancestors.append(entry)
-            names.append(name)
-        if expires:
-            ttl.set(b"/".join([*names[:depth], name]), expires)
-    return ancestors[0] if ancestors else None, ttl
+def _decode_chunk(chunk: bytes, number: int) -> _Chunk:
+    """Returns the body of a chunk after verifying its checksum and number."""
+    encoded = memoryview(chunk)[_CHECKSUM_BYTES:]
+    if int.from_bytes(chunk[:_CHECKSUM_BYTES], "big") != crc32(encoded):
+        raise StoreSnapshotError(f"chunk {number} is damaged: its checksum does not match")
+    try:
+        body = _decoder.decode(encoded)
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise StoreSnapshotError(f"chunk {number} is not part of a dump: {error}") from error
+    except RecursionError:
+        # msgspec skips unknown counters recursively, so deep nesting can overflow the stack.
+        raise StoreSnapshotError(
+            f"chunk {number} is not part of a dump: nested too deeply"
+        ) from None
+    if body.number != number:
+        raise StoreSnapshotError(f"chunk {body.number} where chunk {number} was expected")
+    return body
 
 
 def _batches(entries: Iterable[tuple[int, _Entry]]) -> Iterator[list[_Entry]]:

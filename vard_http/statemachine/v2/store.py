@@ -164,7 +164,7 @@ class Store(Keyspace):
         """
         old_index = self.index
         self.index = content.index
-        self._tree = Tree(content.root)
+        self._tree = Tree(content.root, content.tree_bytes)
         self._ttl = content.ttl
         self._sweeper = DirectorySweeper(self._tree, self._ttl)
         self.stats = content.stats

@@ -121,9 +121,9 @@ class Tree:
     that modifies the result of `writable_directory` must update it.
     """
 
-    def __init__(self, root: Directory) -> None:
+    def __init__(self, root: Directory, size: int | None = None) -> None:
         self.epoch = root.epoch
-        self.size = size_of(root)
+        self.size = size_of(root) if size is None else size
         self.root = root
 
     def freeze(self) -> Directory:

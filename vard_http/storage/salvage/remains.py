@@ -7,10 +7,11 @@ from typing import NamedTuple
 
 from vard_http.raft.messages import Entry, HardState
 from vard_http.statemachine.mvcc.keys.keyvalue import key_of
-from vard_http.storage import snapshots
+from vard_http.storage import generations, snapshots
 from vard_http.storage.database import Database
 from vard_http.storage.durable import INSERT_HARD_STATE, hard_state_row, read_hard_state
 from vard_http.storage.errors import StorageDamaged
+from vard_http.storage.generations import Generation, Generations
 from vard_http.storage.key_history import SqliteKeyHistory
 from vard_http.storage.legacy import old_rows
 from vard_http.storage.lock import locked_for_reading
@@ -58,8 +59,12 @@ class Remains:
         self._database = database
         self._gaps = gaps
         self._values = LargeValues(database)
-        self._rows = RowTable(database, self._values)
         self.notes = notes
+        with database.transaction() as connection:
+            # The index would list rows that are lost.
+            connection.execute("DELETE FROM index_head")
+        self._generation = self._current_generation()
+        self._rows = RowTable(database, self._values, self._generation)
         self.cluster_id = 0
         with suppress(StorageDamaged):
             self.cluster_id = read_identity(database).cluster_id
@@ -76,6 +81,24 @@ class Remains:
         self.has_log_end = not ends_with_gap and read_hard_state(database).commit <= end
         """Nothing suggests that later entries existed."""
 
+    def _current_generation(self) -> Generation:
+        """If its record is damaged, takes the complete store that has applied the most."""
+        database = self._database
+        with suppress(StorageDamaged):
+            return Generations(database).current
+        states = []
+        for name, value, crc in database.query("SELECT * FROM fact WHERE name LIKE '%state'"):
+            if crc == metadata_checksum(name, value):
+                generation = Generation.of_name(name)
+                if name == generation.prefix + "state":
+                    states.append((value, generation))  # It starts with the big-endian index.
+        ((last_id,),) = database.query("SELECT ifnull(max(id), 0) FROM row_batch")
+        current = max(states)[1] if states else Generation(last_id // generations.ROW_NUMBERS)
+        with database.transaction() as connection:
+            connection.execute("DELETE FROM generation")
+            generations.record(connection, current, is_current=True)
+        return current
+
     def _drop_unreadable(self, table: str, read: Callable[[int], object]) -> list[int]:
         """Deletes the records for which `read` fails, and returns all gaps of the table."""
         unreadable = []
@@ -91,7 +114,9 @@ class Remains:
     def _drop_damaged_rows(self) -> list[int]:
         query = self._database.query
         path = self._database.path
-        gaps = self._drop_unreadable("row_batch", self._rows.verify_batch)
+        ids = self._drop_unreadable("row_batch", self._rows.verify_batch)
+        # A gap in an earlier generation may extend into this one.
+        gaps = [max(0, id - self._generation.base) for id in ids]
         gaps += self._drop_unreadable("change", lambda id: old_rows.read(query, path, id, 1, 0))
         return sorted(gaps)
 

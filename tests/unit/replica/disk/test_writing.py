@@ -20,7 +20,7 @@ def test_a_read_that_waits_for_the_storage_comes_before_the_next_write() -> None
 
 async def _write_twice() -> None:
     worker = Worker()
-    writer = StorageWriter(cast(Storage, SimpleNamespace(worker=worker)), Metrics())
+    writer = StorageWriter(cast(Storage, SimpleNamespace(worker=worker)), Metrics(), None)
     order: list[str] = []
     first = threading.Event()
     second = threading.Event()

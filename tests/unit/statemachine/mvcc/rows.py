@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from vard_http.statemachine.mvcc.keys.rows import MetadataValue, Row
+from vard_http.statemachine.mvcc.keys.rows import MetadataValue, Row, Segment
 
 
 class MemoryRows:
@@ -50,6 +50,9 @@ class MemoryRows:
     def summaries(self, number: int) -> Iterator[Row]:
         return (row for row in list(self._rows.values()) if row.number >= number)
 
+    def segments(self) -> Iterator[Segment]:
+        yield Segment.of(self._rows.values())
+
     def drop(self, numbers: Iterable[int]) -> None:
         for number in numbers:
             del self._rows[number]
@@ -69,6 +72,8 @@ class MemoryRows:
     def clear(self) -> None:
         self._rows.clear()
         self._metadata.clear()
+
+    discard = clear
 
     def flush_excess(self) -> None:
         """Does nothing, because there is no disk to flush to."""

@@ -124,17 +124,24 @@ def _count_live(items: Sequence[Item]) -> int:
 class KeyIndex:
     """Maps keys to their items and iterates over key ranges in order."""
 
-    def __init__(self, items: Sequence[Item] = (), revision: int = 0) -> None:
-        """Builds the index from `items`, which must be sorted by key and as of `revision`."""
+    def __init__(self) -> None:
         self._chunks: list[_Chunk] = []
+        self._firsts: list[bytes] = []
+        """Holds the first key of each chunk. Chunks are never empty."""
+
+    def extend(self, items: Sequence[Item], revision: int) -> None:
+        """Appends `items`, which must be sorted, above all other keys, and as of `revision`."""
         # Chunks start half full, so that the first insertions do not split them.
         size = MAX_CHUNK_KEYS // 2
         for start in range(0, len(items), size):
             chunk_items = list(items[start : start + size])
             keys = list(map(_key_of, chunk_items))
             self._chunks.append(_Chunk(keys, chunk_items, _count_live(chunk_items), revision))
-        self._firsts = [chunk.keys[0] for chunk in self._chunks]
-        """Holds the first key of each chunk. Chunks are never empty."""
+            self._firsts.append(keys[0])
+
+    def pieces(self) -> list[object]:
+        """Returns objects of bounded size that together keep the index's memory alive."""
+        return list(self._chunks)
 
     def __len__(self) -> int:
         """Returns the number of chunks, not of keys."""

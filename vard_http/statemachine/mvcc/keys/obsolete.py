@@ -67,6 +67,22 @@ class ObsoleteRows:
         count = len(self._unchecked) + len(self._checked)
         return self._retained_bytes + count * ROW_OVERHEAD_BYTES
 
+    @property
+    def readable_count(self) -> int:
+        return len(self._readable)
+
+    def load(self, rows: Sequence[ObsoleteRow]) -> None:
+        """Appends the rows of completed writes, which must be in order."""
+        self._readable += rows
+
+    def forget(self, limit: int) -> bool:
+        """Frees up to `limit` rows of a discarded store, and returns whether it found any."""
+        queue = self._readable or self._unchecked or self._checked
+        count = min(limit, len(queue))
+        for _ in range(count):
+            queue.pop()
+        return count > 0
+
     def supersede(self, item: Item, revision: int) -> None:
         """Records that a row of `revision` is about to follow the last row of a live key."""
         if item.last >> REVISION_SHIFT == revision:

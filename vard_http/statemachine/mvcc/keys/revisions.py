@@ -19,6 +19,7 @@ from operator import attrgetter
 from typing import Final
 
 from vard_http.statemachine.mvcc.errors import COMPACTED, FUTURE_REVISION
+from vard_http.statemachine.mvcc.keys.index_loading import IndexLoader
 from vard_http.statemachine.mvcc.keys.key_history import HistoryRules
 from vard_http.statemachine.mvcc.keys.key_index import Item, KeyIndex, KeyRange, bounds
 from vard_http.statemachine.mvcc.keys.keyvalue import (
@@ -63,6 +64,9 @@ PRELOAD_ROWS: Final = 256
 """Callers of `preload` look this far ahead."""
 
 _MAX_PRELOADED_BYTES: Final = 2 << 10
+
+LeaseMove = Callable[[bytes, int, int], None]
+"""Receives a key, the lease that it had, and the one that it has."""
 
 
 class WriteInProgress(Exception):
@@ -110,6 +114,7 @@ class Revisions:
         """Every row that a compaction at this revision frees is dropped or part of the history."""
         self._expiry = (0, 0)
         """A time, and the revision that was too old for the history then."""
+        self._copied_revision = 0
 
     @property
     def is_writing(self) -> bool:
@@ -134,54 +139,69 @@ class Revisions:
         return stamp_of(self.revision, self.next_number)
 
     def state(self) -> tuple[int, int, int]:
-        """Returns the arguments for `load`, as of the last committed write."""
+        """Returns `revision`, `compacted` and `next_number` as of the last committed write."""
         return self.revision, self.compacted, self.next_number - len(self._uncommitted)
 
-    def load(self, revision: int, compacted: int, next_number: int) -> list[Item]:
-        """Rebuilds the index from the stored rows. Returns the keys that have a lease."""
-        self.revision = revision
-        self.compacted = compacted
-        self.next_number = next_number
-        self.rows.truncate(next_number)
+    def load(self, move_lease: LeaseMove) -> None:
+        """Builds the index of the stored rows. The attributes that `state` returns must be set."""
+        self.rows.truncate(self.next_number)
+        loader = IndexLoader(self.rows.segments())
+        for items in loader.parts():
+            self._index.extend(items, self.revision)
+            for item in filter(attrgetter("lease"), items):
+                move_lease(item.key, 0, item.lease)
+        for rows in loader.obsolete_rows():
+            self.obsolete.load(rows)
+        self.size = loader.total_bytes
+        self.release_compacted(self.next_number)
+
+    def add_copies(self, rows: Sequence[Row], move_lease: LeaseMove) -> None:
+        """Stores and indexes the next rows of another store. `end_copies` must follow the last.
+
+        It is slower than `load`, but leaves no work for the end.
+        """
+        index = self._index
         obsolete = self.obsolete
-        items: dict[bytes, Item] = {}
-        leased: dict[bytes, Item] = {}
-        created = 0
-        row_revision = 0
-        total_size = 0
-        for row in self.rows.summaries(0):
-            if row.revision != row_revision:
-                row_revision = row.revision
+        revision = self._copied_revision
+        for row in rows:
+            if row.revision != revision:
+                revision = row.revision
                 obsolete.end_write()
-            key, row_created, version, lease = parse_index_fields(row.kv, row_revision)
-            # To save memory, the keys that one transaction created share one int object.
-            if row_created != created:
-                created = row_created
-            size = row.size
-            total_size += size
-            stamp = stamp_of(row_revision, row.number, size, row.deleted)
-            new = Item(key, stamp, (), created, version, lease)
-            item = items.setdefault(key, new)
-            if item is not new:
-                if item.created:
-                    obsolete.supersede(item, row_revision)
-                item.add_stamp(stamp)
-                item.created = created
-                item.version = version
-                item.lease = lease
+            key, created, version, lease = parse_index_fields(row.kv, revision)
+            item = index.get_for_put(key, revision)
+            if item.created:
+                obsolete.supersede(item, revision)
+            if item.lease != lease:
+                move_lease(item.key, item.lease, lease)
+            size = len(row.kv)
+            self.size += size
+            item.add_stamp(stamp_of(revision, row.number, size, row.deleted))
+            item.created = created
+            item.version = version
+            item.lease = lease
             if row.deleted:
-                obsolete.add_deletion(item, row_revision + 1)
-            elif lease:
-                leased[key] = item
-        obsolete.end_write()
-        self.size = total_size - obsolete.retain(compacted, next_number)
-        self._index = KeyIndex(sorted(items.values(), key=attrgetter("key")), revision)
-        return [item for item in leased.values() if item.lease]
+                index.mark_deleted((item,), revision)
+                obsolete.add_deletion(item, revision + 1)
+        self._copied_revision = revision
+        self.rows.add(rows)
+        self.release_compacted(self.next_number)
+
+    def end_copies(self) -> None:
+        self.obsolete.end_write()
+        self.release_compacted(self.next_number)
+
+    def index_pieces(self) -> list[object]:
+        return self._index.pieces()
 
     @property
     def chunks(self) -> int:
         """Returns the number of chunks in the index, each of which has a few hundred keys."""
         return len(self._index)
+
+    @property
+    def readable_rows(self) -> int:
+        """Counts the rows that make up `size`."""
+        return self._index.count_live(b"", None) + self.obsolete.readable_count
 
     # Reading.
 

@@ -3,12 +3,14 @@
 storage/revisions.py implements the protocol on SQLite. Tests also implement it in memory.
 """
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Protocol
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
+from itertools import compress
+from operator import itemgetter
+from typing import Protocol, Self
 
 import msgspec
 
-from vard_http.statemachine.mvcc.keys.keyvalue import key_of
+from vard_http.statemachine.mvcc.keys.keyvalue import key_of, parse_index_fields
 from vard_http.statemachine.mvcc.keys.stamps import stamp_of
 
 
@@ -61,6 +63,37 @@ class RowSummary(Protocol):
     def size(self) -> int: ...
 
 
+class Segment(msgspec.Struct, array_like=True, gc=False):
+    """What the key index needs of consecutive rows, in columns sorted by key and then by number.
+
+    It is a stored format. `created` is 0 for a deletion.
+    """
+
+    keys: Sequence[bytes] = ()
+    created: Sequence[int] = ()
+    versions: Sequence[int] = ()
+    leases: Sequence[int] = ()
+    revisions: Sequence[int] = ()
+    numbers: Sequence[int] = ()
+    sizes: Sequence[int] = ()
+
+    @classmethod
+    def of(cls, rows: Iterable[RowSummary]) -> Self:
+        entries = [
+            (*parse_index_fields(row.kv, row.revision), row.revision, row.number, row.size)
+            for row in rows
+        ]
+        entries.sort(key=itemgetter(0))
+        return cls(*zip(*entries, strict=True))
+
+    def without(self, numbers: Container[int]) -> Self:
+        if not numbers:
+            return self
+        is_kept = [number not in numbers for number in self.numbers]
+        columns = msgspec.structs.astuple(self)
+        return type(self)(*(list(compress(column, is_kept)) for column in columns))
+
+
 MetadataValue = bytes | Callable[[], bytes] | None
 """A value, a function that computes it when it is written, or None to delete it."""
 
@@ -107,6 +140,9 @@ class Rows(Protocol):
     def summaries(self, number: int) -> Iterator[RowSummary]:
         """Works like `read`, but does not read large values."""
 
+    def segments(self) -> Iterator[Segment]:
+        """Describes all rows, lowest numbers first. The store calls this when it is loaded."""
+
     def drop(self, sizes: dict[int, int]) -> None:
         """Drops rows. `sizes` maps the number of each to the size of its KeyValue.
 
@@ -125,6 +161,9 @@ class Rows(Protocol):
 
     def clear(self) -> None:
         """Deletes all metadata and rows. If the disk is full, it deletes either all or nothing."""
+
+    def discard(self) -> None:
+        """Lets the storage delete the rows of a store that was replaced, or never completed."""
 
     def flush_excess(self) -> None:
         """Writes buffered rows to disk after a bulk load, to limit the memory they take."""

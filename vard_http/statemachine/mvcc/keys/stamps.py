@@ -36,6 +36,18 @@ def stamp_of(revision: int, number: int, size: int = 0, deleted: bool = False) -
     return revision << REVISION_SHIFT | number << NUMBER_SHIFT | size << _SIZE_SHIFT | deleted
 
 
+def stamps_of(
+    revisions: Iterable[int], numbers: Iterable[int], sizes: Iterable[int], deleted: Iterable[bool]
+) -> list[int]:
+    """Applies `stamp_of` to many rows, without a call for each."""
+    return [
+        revision << REVISION_SHIFT | (number << NUMBER_SHIFT | (size << _SIZE_SHIFT | is_deleted))
+        for revision, number, size, is_deleted in zip(
+            revisions, numbers, sizes, deleted, strict=True
+        )
+    ]
+
+
 def start_of(revision: int) -> int:
     """Returns a bound above all stamps of earlier revisions and below those of this one."""
     return revision << REVISION_SHIFT

@@ -11,12 +11,14 @@ A row is the stored form of one change of one v3 key (rows.py).
 """
 
 import contextlib
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from itertools import chain, takewhile
 from typing import Final
 
 from vard_http.pb.messages import CompactionResponse
 from vard_http.statemachine.mvcc.auth.auth_store import LoginListener
+from vard_http.statemachine.mvcc.builder import free_in_slices
 from vard_http.statemachine.mvcc.errors import TIMED_OUT
 from vard_http.statemachine.mvcc.keys.key_history import HistoryRules, KeyHistory
 from vard_http.statemachine.mvcc.keys.revisions import NO_HISTORY, WriteInProgress
@@ -87,6 +89,11 @@ class V3Applier:
         self._supports: Callable[[str], bool] = lambda _: True
         self._sweep_holds = 0
         """Counts the snapshots and hashes in progress, during which no row may be dropped."""
+        self.staged: MvccStore | None = None
+        """The store that is being built to replace `store`, if any."""
+        self._replaced: list[MvccStore] = []
+        """A snapshot or a hash in progress may still read these."""
+        self._freeing: deque[Iterator[bool]] = deque()
 
     def register_support_check(self, supports: Callable[[str], bool]) -> None:
         """Is called by the machine that owns this applier, which knows the members' versions."""
@@ -107,6 +114,11 @@ class V3Applier:
     @property
     def size(self) -> int:
         return self.store.size + self.store.revisions.obsolete.retained_bytes
+
+    @property
+    def index_chunks(self) -> int:
+        """Returns the size of the key index, including that of a staged store."""
+        return sum(store.revisions.chunks for store in (self.store, self.staged) if store)
 
     @property
     def history_rules(self) -> HistoryRules:
@@ -179,6 +191,8 @@ class V3Applier:
         It changes what the storage will write, so it must not run during a write. The key history
         ages by `now`, in nanoseconds since 1970.
         """
+        if self._free_slice():
+            return True
         revisions = self.store.revisions
         is_ahead = revisions.rows.pending_drops >= MAX_PENDING_DROPS
         if self._sweep_holds or revisions.is_writing or is_ahead:
@@ -189,6 +203,18 @@ class V3Applier:
         if self._history is not None and not more:
             self._history.share_limits(revisions.obsolete.retained_bytes, now)
         return more
+
+    def _free_slice(self) -> bool:
+        """Frees a slice of the stores that are out of use, and returns whether there are any."""
+        if self._replaced and not self._sweep_holds:
+            store = self._replaced.pop()
+            store.revisions.rows.discard()
+            self._freeing.append(free_in_slices(store))
+        elif not self._freeing:
+            return False
+        elif not next(self._freeing[0], False):
+            self._freeing.popleft()
+        return True
 
     def has_swept(self, compacted: int) -> bool:
         """Returns whether all rows that a compaction, or a purge since, has freed are deleted."""
@@ -256,11 +282,27 @@ class V3Applier:
         if first is None or snapshot_applied_index(first) <= self.store.applied:
             return
         rows = self.store.revisions.rows
+        load_section(first, chunks, rows)
+        self._switch_to(MvccStore(rows))
+
+    def adopt(self) -> None:
+        """Puts the `staged` store into service, after the storage has committed its rows."""
+        assert self.staged is not None
+        self._replaced.append(self.store)
+        self._switch_to(self.staged)
+        self.staged = None
+
+    def abandon_staged(self) -> None:
+        if self.staged is not None:
+            self._freeing.append(free_in_slices(self.staged))
+            self.staged = None
+
+    def _switch_to(self, store: MvccStore) -> None:
         readers = self.store.revisions.readers
         readers.close_before(self.store.revisions.current + 1)
-        load_section(first, chunks, rows)
+        store.counters = self.store.counters
         self._txn = None
-        self.store = MvccStore(rows, self.store.counters)
+        self.store = store
         self.store.revisions.readers.max_memory_bytes = readers.max_memory_bytes
         if self._on_login is not None:
             self.store.auth.set_login_listener(self._on_login)

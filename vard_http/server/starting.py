@@ -1,0 +1,53 @@
+"""Keeps a member's probes answered while it loads its data and catches up."""
+
+import asyncio
+from collections.abc import Callable, Mapping
+from concurrent.futures import Future
+from threading import Thread
+from typing import TypeVar
+
+from vard_http.config import Config
+from vard_http.httpapi.probes import answer_while_starting
+from vard_http.net.gate import Gate
+from vard_http.net.listeners import BACKLOG, BoundSocket, serve
+from vard_http.net.tls import TlsContexts
+from vard_http.server.process import max_connections
+
+T = TypeVar("T")
+
+
+async def add_gates(
+    config: Config,
+    sockets: Mapping[str, list[BoundSocket]],
+    client_tls: TlsContexts,
+    on_stop: Callable[[Callable[[], object]], None],
+) -> None:
+    """Puts a gate on each bound socket that is going to serve HTTP. `Member.serve` opens them."""
+    http = sockets["client-http"] or sockets["client"]
+    http_tls = client_tls
+    if config.http_server == "aiohttp":
+        http_tls = TlsContexts(http_tls.settings, http2=False)
+    # The other half of the descriptors is left for TLS handshakes.
+    share = max_connections() // 2 // max(1, len(http) + len(sockets["metrics"]))
+    for listening, tls in ((http, http_tls), (sockets["metrics"], client_tls)):
+        for position, bound in enumerate(listening):
+            gate = Gate(answer_while_starting, min(BACKLOG, share + 1))
+            (listener,) = await serve((bound,), gate.make_protocol, tls)
+            on_stop(gate.close)
+            on_stop(listener.close)
+            listening[position] = bound._replace(early=(gate, listener))
+
+
+async def run_in_daemon_thread(job: Callable[[], T]) -> T:
+    """Unlike `asyncio.to_thread`, this does not delay the exit after Ctrl-C."""
+    result: Future[T] = Future()
+    result.set_running_or_notify_cancel()
+
+    def run() -> None:
+        try:
+            result.set_result(job())
+        except BaseException as error:
+            result.set_exception(error)
+
+    Thread(target=run, name="load", daemon=True).start()
+    return await asyncio.wrap_future(result)
