@@ -16,6 +16,7 @@ from tests.ctl.in_process import run, run_with_environment
 from tests.harness.cluster import Cluster, running_cluster
 from tests.unit.monitoring.diagnosis.snapshots import healthy_metrics, snapshot
 from vard_http.ctl.commands.monitoring.status import format_table, is_healthy
+from vard_http.monitoring.diagnosis.metrics import SnapshotTransfer
 
 
 def test_columns_fit_their_contents() -> None:
@@ -30,6 +31,12 @@ def test_columns_fit_their_contents() -> None:
         "n2      2a  follower     5     100    -                -   http://n2:2379",
         "n3      3a  unreachable  -     -      -                -   http://n3:2379  (dead)",
     ]
+
+
+def test_the_leader_reports_the_progress_of_a_member_that_does_not_serve_yet() -> None:
+    leader = healthy_metrics(1, transfers={"3a": SnapshotTransfer(1 << 29, 2 << 30)})
+    output = format_table(snapshot(leader, healthy_metrics(2), "timeout"))
+    assert output.plain.splitlines()[-1] == "n3 is receiving a snapshot: 25% of 2G"
 
 
 @pytest.mark.parametrize(

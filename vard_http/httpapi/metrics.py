@@ -244,6 +244,11 @@ def vard_metrics(replica: ServerReplica) -> Iterator[Metric]:
     v3 = replica.mvcc.size
     yield family("vard_quota_used_bytes", max(v2, v3) if replica.quota.limit else v3)
     yield family("vard_raft_term", replica.term)
+    transfers = {(format_id(id),): each for id, each in replica.snapshot_transfers().items()}
+    expected = {to: each.expected_bytes for to, each in transfers.items()}
+    sent = {to: each.sent_bytes for to, each in transfers.items()}
+    yield family("vard_snapshot_expected_bytes", expected, "To")
+    yield family("vard_snapshot_sent_bytes", sent, "To")
     yield family("vard_store_size_bytes", v2 + v3)
 
 

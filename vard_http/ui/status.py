@@ -97,6 +97,10 @@ def status(service: Service, statistics: ApiStatistics) -> dict[str, object]:
             format_id(id): {"match": progress.match_index, "contact": now - progress.last_contact}
             for id, progress in state.progress.items()
         },
+        "snapshots": {
+            format_id(id): {"sent": sent, "expected": expected}
+            for id, (sent, expected) in replica.snapshot_transfers().items()
+        },
         "members": [
             {
                 "id": format_id(id),

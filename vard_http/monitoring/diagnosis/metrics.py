@@ -14,6 +14,7 @@ import orjson
 from prometheus_client.parser import text_string_to_metric_families
 
 from vard_http.monitoring.diagnosis.quantiles import MIN_FSYNC_SAMPLES, p99
+from vard_http.monitoring.diagnosis.units import format_size
 
 APIS: Final = ("v2", "v3")
 
@@ -128,6 +129,16 @@ class BackupStatus:
 
 
 @dataclass(frozen=True)
+class SnapshotTransfer:
+    sent_bytes: int
+    expected_bytes: int
+
+    def __str__(self) -> str:
+        percent = min(99, 100 * self.sent_bytes // max(1, self.expected_bytes))
+        return f"receiving a snapshot: {percent}% of {format_size(self.expected_bytes)}"
+
+
+@dataclass(frozen=True)
 class ApiMetrics:
     """Holds the load and size of one API. The rate and the latency cover the last 30 seconds.
 
@@ -181,6 +192,8 @@ class MemberMetrics(RaftStatus):
     """etcd and versions before 0.7.0 report none of these three fields, nor `fsync_seconds`."""
     fsync_buckets: Buckets = field(default_factory=dict)
     """Only those servers have this, which counts their fsyncs since the start."""
+    transfers: Mapping[str, SnapshotTransfer] = field(default_factory=dict)
+    """A leader has these, by the ID of the receiving member."""
 
 
 def build_member_metrics(metrics: Exposition, raft: RaftStatus) -> MemberMetrics:
@@ -215,11 +228,18 @@ def build_member_metrics(metrics: Exposition, raft: RaftStatus) -> MemberMetrics
         different_members=_count(compared.get("different")),
         compared_revision=_count(metrics.value("vard_hash_check_revision")),
         backup=_backup_status(metrics),
+        transfers=_transfers(metrics),
         apis=_api_metrics(metrics),
         no_space_causes=tuple(cause for cause, is_active in causes.items() if is_active),
         recent_leader_changes=metrics.value("vard_recent_leader_changes"),
         fsync_buckets=all_fsyncs if recent_fsync is None else {},
     )
+
+
+def _transfers(metrics: Exposition) -> dict[str, SnapshotTransfer]:
+    sent = metrics.sums_by_label("vard_snapshot_sent_bytes", "To")
+    expected = metrics.sums_by_label("vard_snapshot_expected_bytes", "To")
+    return {id: SnapshotTransfer(_count(sent[id]), _count(expected.get(id))) for id in sent}
 
 
 def _api_metrics(metrics: Exposition) -> dict[str, ApiMetrics]:

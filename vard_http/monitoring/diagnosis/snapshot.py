@@ -6,7 +6,13 @@ from dataclasses import dataclass, field
 
 from vard_http.client import Health, Member
 from vard_http.monitoring.diagnosis.clock import ClockOffset
-from vard_http.monitoring.diagnosis.metrics import APIS, NO_LEADER, ApiMetrics, MemberMetrics
+from vard_http.monitoring.diagnosis.metrics import (
+    APIS,
+    NO_LEADER,
+    ApiMetrics,
+    MemberMetrics,
+    SnapshotTransfer,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,6 +116,11 @@ class ClusterSnapshot:
                     sum(part.watchers for part in parts),
                 )
         return totals
+
+    def transfer_to(self, id: str) -> SnapshotTransfer | None:
+        """Returns the progress of the snapshot that the leader is sending to a member."""
+        leader = self.samples().get(self.leader)
+        return None if leader is None else leader.metrics.transfers.get(id)
 
     def lag(self, member: MemberMetrics) -> int:
         """Returns how many committed entries a member lacks, or 0 if the leader did not respond.

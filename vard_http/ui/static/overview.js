@@ -296,8 +296,10 @@ export class Overview {
     const progress = leader?.status?.progress[member.id];
     setText(row.name, member.label);
     setText(row.where, member.url ?? member.clientURLs?.[0] ?? "not started yet");
-    setText(row.state, stateText(member));
-    row.state.className = `state ${alive ? status.role.toLowerCase() : "silent"}`;
+    const snapshot = leader?.status?.snapshots?.[member.id];
+    setText(row.state, snapshot ? snapshotText(snapshot) : stateText(member));
+    const role = alive ? status.role.toLowerCase() : "silent";
+    row.state.className = `state ${snapshot ? "candidate" : role}`;
     setText(row.term, alive ? integer(status.term) : "–");
     // For a member that does not respond, show what the leader knows about it.
     let heard = null;
@@ -420,4 +422,9 @@ function contactText(ms) {
 function lagClass(entries) {
   if (entries > 1000) return "bad";
   return entries > 100 ? "warn" : "";
+}
+
+// The expected size is an estimate, so the text stays below 100%.
+function snapshotText({ sent, expected }) {
+  return `receiving a snapshot: ${Math.min(99, Math.floor((100 * sent) / expected))}%`;
 }

@@ -79,11 +79,12 @@ def member_rows(snapshot: ClusterSnapshot) -> Iterator[dict[str, Any]]:
     """Yields the JSON object for each member, sorted by name.
 
     `index` is the applied Raft index, `database` is in bytes, and `reason` says why the member did
-    not respond.
+    not respond. `snapshot` is the progress of a snapshot that it receives, and is absent otherwise.
     """
     for member in snapshot.members:
         result = snapshot.results[member.id]
         sample = result if isinstance(result, Sample) else None
+        transfer = snapshot.transfer_to(member.id)
         yield {
             "name": member.name,
             "id": member.id,
@@ -95,6 +96,7 @@ def member_rows(snapshot: ClusterSnapshot) -> Iterator[dict[str, Any]]:
             "database": sample.metrics.database if sample else None,
             "reason": f"({result.reason})" if isinstance(result, PollFailure) else "",
             "apis": _apis_json(sample.metrics.apis if sample else {}),
+            **({"snapshot": asdict(transfer)} if transfer else {}),
         }
 
 
@@ -143,6 +145,11 @@ def format_table(snapshot: ClusterSnapshot) -> Text:
         role = row[_ROLE_COLUMN]
         line.stylize(_ROLE_STYLES.get(role, ""), role_start, role_start + len(role))
         lines.append(line)
+    lines += (
+        Text(f"{snapshot.name(member.id)} is {transfer}", style="yellow")
+        for member in snapshot.members
+        if (transfer := snapshot.transfer_to(member.id))
+    )
     return Text("\n").join(lines)
 
 
