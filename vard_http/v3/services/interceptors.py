@@ -1,8 +1,8 @@
 """Wraps every method with the checks for learners and for `hasleader`.
 
-A learner serves only serializable reads and its own status (v3 contract 8.1). A call with the
-metadata `hasleader: true` is rejected while the member knows no leader, and such a stream ends if
-the leader stays missing (v3 contract 1.3).
+A learner serves only serializable reads, snapshots and its own status (v3 contract 8.1). A call
+with the metadata `hasleader: true` is rejected while the member knows no leader, and such a stream
+ends if the leader stays missing (v3 contract 1.3).
 """
 
 import asyncio

@@ -212,6 +212,7 @@ class MaintenanceService(RpcService):
         "maintenance/snapshot",
         Allow.ROOT_LOCALLY,
         shape=Shape.SERVER_STREAM,
+        on_learner=OnLearner.SERVE,
     )
     async def snapshot(self, stream: ServerStream, request: pb.SnapshotRequest) -> None:
         """Streams this member's v3 state as an etcd database file, followed by its SHA-256.
