@@ -7,6 +7,7 @@
 | `vard_sessions` | `vard` | inside the v2 chunks |
 | `key_history` | `by`: a v2 command with its author | its own chunks |
 | `purges` | `history purge` | one chunk, after the first purge |
+| `backup_progress` | `backup progress` | one chunk, once a continuous backup has run |
 | v3 store (`statemachine/mvcc/`) | several kinds; see `appliers` | its own chunks; see `appliers` |
 
 `sync` carries the leader's time. It is the only command that makes v2 keys expire.
@@ -23,6 +24,7 @@ import msgspec
 from vard_http.raft import Change
 from vard_http.statemachine import appliers, key_history, members, vard_sessions
 from vard_http.statemachine.appliers import Applier, ApplierCommand
+from vard_http.statemachine.backup_progress import BackupProgressApplier
 from vard_http.statemachine.key_history import AuthoredCommand, HistoryApplier
 from vard_http.statemachine.members import SYSTEM_PREFIX, read_cluster
 from vard_http.statemachine.mvcc.log.apply import V3Applier
@@ -85,9 +87,12 @@ class ServerMachine:
         self.store = Store()
         self.clients = ClientCache()
         histories = [applier for applier in appliers if isinstance(applier, HistoryApplier)]
+        has_v3 = any(isinstance(applier, V3Applier) for applier in appliers)
+        self.backup = BackupProgressApplier()
         self.appliers = (
             *appliers,
             *(PurgeApplier(self.store, applier.changes) for applier in histories),
+            *([self.backup] if has_v3 else []),
         )
         self._by_kind = {kind: applier for applier in self.appliers for kind in applier.kinds}
         self.cluster: Cluster = read_cluster(self.store)

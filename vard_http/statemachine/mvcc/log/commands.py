@@ -129,6 +129,14 @@ def request_size(body: bytes) -> int:
     return len(body) - _HEADER.size - address_length
 
 
+def proposal_time(body: bytes, kind: str) -> int:
+    """Returns when a command was proposed, in nanoseconds since 1970."""
+    if kind != KIND_V3:
+        _, body = split_user_command(body)
+    _, proposed_at, _ = _HEADER.unpack_from(body)
+    return int(proposed_at)
+
+
 def lease_or_alarm_request(body: bytes, kind: str) -> Message | None:
     """Returns the request of a command that changes leases or alarms, without decoding others."""
     if kind == KIND_ACCESS:
