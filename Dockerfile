@@ -17,7 +17,7 @@ WORKDIR /src
 COPY pyproject.toml constraints.txt README.md LICENSE ./
 COPY vard_http vard_http
 RUN python -m venv /opt/vard-http \
-    && /opt/vard-http/bin/pip install --no-cache-dir --constraint constraints.txt .
+    && /opt/vard-http/bin/pip install --no-cache-dir --constraint constraints.txt '.[s3]'
 COPY config/etcd.sh ./
 RUN install -m 755 etcd.sh /opt/vard-http/bin/etcd
 

@@ -96,9 +96,17 @@ etcd: $(VENV)/.dev
 	@$(call unpack,etcd,etcd-server) || test -z "$(CI)"
 	@$(call unpack,etcdctl,etcd-client) || test -z "$(CI)"
 
+# Backups are tested against this S3 server, which Debian lacks.
+.PHONY: seaweedfs
+seaweedfs:
+	@command -v weed >/dev/null || test -x build/seaweedfs/bin/weed \
+	    || micromamba create -qy -p "$$PWD/build/seaweedfs" -c conda-forge seaweedfs \
+	    || test -z "$(CI)"
+
 # None of these packages runs a service. Tests that need a missing one are skipped.
 # HAProxy and nginx are only unpacked, so their shared libraries are installed if they do not start.
-system-deps: $(VENV)/.dev
+system-deps: $(VENV)/.dev seaweedfs
+	@$(call unpack,age,age) || test -z "$(CI)"
 	@$(call unpack,haproxy,haproxy) || test -z "$(CI)"
 	@$(call unpack,nginx,nginx) || test -z "$(CI)"
 	@missing=; for program in chromium-headless-shell curl openssl strace tmux wrk; do \
@@ -219,7 +227,7 @@ patroni: $(VENV)/.dev
 	@ls /usr/lib/postgresql/*/bin/initdb >/dev/null 2>&1 || $(call debian,postgresql)
 	@$(BIN)/python -m tests.compat.patroni_failover $(FLAGS)
 
-kubernetes: etcd
+kubernetes: etcd seaweedfs
 	@$(BIN)/python -m tests.kubernetes $(FLAGS)
 
 simulate: $(VENV)/.dev
@@ -249,7 +257,7 @@ GO_CLIENT = test -d /usr/share/gocode/src/go.etcd.io/etcd && command -v go >/dev
     || $(call debian,golang-go golang-etcd-server-dev)
 
 # FLAGS=--resume continues an interrupted run, and FLAGS='--rows big' repeats a group.
-bench-compare: $(VENV)/.loadtest
+bench-compare: $(VENV)/.loadtest seaweedfs
 	@command -v wrk >/dev/null || $(call debian,wrk)
 	@$(call unpack,etcd,etcd-server)
 	@$(GO_CLIENT)

@@ -54,6 +54,7 @@ nav:
       - The v2 gateway: gateway.md
   - Operate:
       - Operations: operations.md
+      - Backups: backups.md
       - Upgrade and rollback: upgrade.md
       - Monitoring: monitoring.md
       - Command-line tools: tools.md

@@ -77,6 +77,11 @@ snapshot-count: 100000
 # backup-interval: 1h
 # backup-keep: 24
 
+# backup-dir may also be s3://BUCKET/PREFIX. These encrypt the backups to public keys of age, and add
+# all changes between them.
+# backup-recipient: []
+# backup-continuous: false
+
 # These settings of the v3 API control the operations per transaction, gRPC keepalive pings, the
 # JSON gateway under /v3/, and the interval of progress notifications for idle watches.
 # max-txn-ops: 128

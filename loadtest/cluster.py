@@ -82,7 +82,7 @@ class Member:
                 cwd=self.data.parent,
                 env={**clean_environment(), **server.environment},
                 start_new_session=True,
-                preexec_fn=_die_with(os.getpid()),
+                preexec_fn=die_with(os.getpid()),
             )
 
     def kill(self) -> None:
@@ -261,7 +261,7 @@ def free_port() -> int:
     raise RuntimeError(f"no free port among 200 of {_PORTS}")
 
 
-def _die_with(parent: int) -> Callable[[], None]:
+def die_with(parent: int) -> Callable[[], None]:
     """Returns a preexec function that makes the kernel kill the child when `parent` exits."""
 
     def in_child() -> None:

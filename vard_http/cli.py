@@ -45,6 +45,7 @@ _FATAL_ERRORS: Final = (
 
 _SNAPSHOT_USAGE: Final = (
     "Usage: vard-http snapshot restore [OPTIONS] FILE\n"
+    "       vard-http snapshot status [OPTIONS] FILE\n"
     "`vard-http backup` and `etcdctl snapshot save` write such a file."
 )
 
@@ -53,7 +54,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     """Runs the subcommand that the first argument names, or a server. Returns the exit status."""
     argv = sys.argv[1:] if argv is None else argv
     match _without_etcdutl_spelling(argv):
-        case ["backup" | "salvage" | "restore" | "import" as name, *arguments]:
+        case ["backup" | "salvage" | "restore" | "inspect" | "import" as name, *arguments]:
             from vard_http.backup.command import COMMANDS, run_command
 
             return run_command(COMMANDS[name], arguments)
@@ -80,10 +81,12 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 
 def _without_etcdutl_spelling(argv: Sequence[str]) -> Sequence[str]:
-    """Turns `snapshot restore` into `restore`. As with etcdutl, flags may precede those words."""
+    """Translates `snapshot restore` and `snapshot status`. As with etcdutl, flags may precede."""
     for at in range(len(argv)):
         if tuple(argv[at : at + 2]) == ("snapshot", "restore"):
             return ["restore", *argv[:at], *argv[at + 2 :]]
+        if tuple(argv[at : at + 2]) == ("snapshot", "status"):
+            return ["inspect", *argv[:at], *argv[at + 2 :]]
     return argv
 
 

@@ -27,6 +27,10 @@ jobs:
         with:
           persist-credentials: false
       - run: .ci/install-packages
+      # `make` installs SeaweedFS with it.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - run: make lint
       - run: make test-all
 

@@ -160,6 +160,15 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has no good backup from the last two backup intervals."
 
+      - alert: VardBackupBehind
+        expr: >
+          vard_backup_age_seconds{job="vard-http"} > 10
+            and vard_backup_continuous{job="vard-http"} == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The continuous backup of {{ $labels.instance }} is {{ $value | humanizeDuration }} behind."
+
       - alert: VardBackupFailing
         expr: max without (reason) (vard_backup_failing{job="vard-http"}) == 1
         for: 5m

@@ -271,11 +271,23 @@ def test_backups_fail(tmp_path, monkeypatch):
         obstacle.unlink()
         drill.finds("backup.ok")
         drill.expect(silent=alerts[:1])
-        with mock.patch.object(
-            BackupDirectory, "create_draft", side_effect=OSError(errno.ENOSPC, "full")
-        ):
+        with mock.patch.object(BackupDirectory, "write", side_effect=OSError(errno.ENOSPC, "full")):
             drill.finds("backup.failing")
         drill.finds("backup.ok")
+    drill.check_alerts()
+
+
+def test_a_continuous_backup_falls_behind(tmp_path):
+    with Server(backup_dir=tmp_path / "backups", backup_continuous=True) as server:
+        drill = Drill([server], tmp_path)
+        drill.finds("backup.current")
+        drill.rewrite = metric("vard_backup_age_seconds", 60)
+        drill.finds("backup.behind")
+        drill.expect(firing=["VardBackupBehind"])
+
+        drill.rewrite = {}
+        drill.finds("backup.current")
+        drill.expect(silent=["VardBackupBehind"])
     drill.check_alerts()
 
 

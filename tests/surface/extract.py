@@ -186,7 +186,7 @@ def commands() -> Iterator[str]:
     yield from (
         f"vard-http $ETCD_{setting.variable_suffix}" for setting in VARIABLE_SETTINGS.values()
     )
-    for name in ("backup", "salvage", "restore", "import", "move", "gateway", "dev"):
+    for name in ("backup", "salvage", "restore", "inspect", "import", "move", "gateway", "dev"):
         yield from subcommand(name)
     yield from click_command("vardctl", vardctl)
 

@@ -22,6 +22,7 @@ sys.exit(main())
 
 UNNEEDED = {
     "aiohttp",
+    "botocore",
     "click",
     "cryptography",
     "dns",
@@ -30,6 +31,7 @@ UNNEEDED = {
     "numpy",
     "pandas",
     "prometheus_client",
+    "pyrage",
     "rich",
     "sqlite_utils",
     "vard_http.client.operations",

@@ -8,20 +8,23 @@ memory, and truncation at any point is detected.
 """
 
 import io
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from hashlib import sha256
 from itertools import chain
 from pathlib import Path
-from typing import BinaryIO, Final
+from typing import BinaryIO, Final, Protocol, TypeVar
 
 import msgspec
 
-from vard_http.backup.errors import TransferError
+from vard_http.backup.errors import DamagedFile, TransferError
+from vard_http.backup.recovery.spool import Spool
 from vard_http.gocompat.encoding import KEYS_PREFIX
-from vard_http.statemachine import ServerMachine
+from vard_http.statemachine import ServerMachine, UnknownCommand
 from vard_http.statemachine.appliers import chunk_kind, decode_chunk
+from vard_http.statemachine.mvcc.keys.revisions import FIRST_REVISION
 from vard_http.statemachine.mvcc.log.apply import V3Applier
-from vard_http.statemachine.mvcc.snapshot import snapshot_applied_index
+from vard_http.statemachine.mvcc.snapshot import snapshot_applied_index, snapshot_revision
 from vard_http.statemachine.v2 import (
     Directory,
     Node,
@@ -32,6 +35,9 @@ from vard_http.statemachine.v2 import (
 from vard_http.util.files import atomic_write
 from vard_http.util.sizes import MAX_MESSAGE_BYTES
 
+T = TypeVar("T")
+
+SUFFIX: Final = ".backup"
 MAGIC: Final = b"vard-http backup\n"
 VERSIONS: Final = (1, 2)
 """Version 2 also holds the state of the appliers, such as the v3 store (statemachine/appliers.py).
@@ -40,10 +46,15 @@ VERSIONS: Final = (1, 2)
 _LENGTH_BYTES: Final = 4
 
 
-class Header(msgspec.Struct, frozen=True):
+class _Versioned(msgspec.Struct):
+    version: int
+
+
+class Header(msgspec.Struct, frozen=True, omit_defaults=True):
     """Identifies the cluster, and the Raft and etcd indexes at which a backup was taken.
 
-    `version` is the version of the file format.
+    `version` is the version of the file format. The fields with a default are 0 if unknown.
+    Releases before 0.8.0 do not write them, and ignore them.
     """
 
     version: int
@@ -51,12 +62,22 @@ class Header(msgspec.Struct, frozen=True):
     raft_index: int
     raft_term: int
     etcd_index: int
+    revision: int = 0
+    time_ns: int = 0
+    timeline: int = 0
+    estimated_bytes: int = 0
 
 
-def write_archive(header: Header, chunks: Iterable[bytes]) -> Iterator[bytes]:
+def write_archive(header: Header, chunks: Iterable[bytes]) -> Generator[bytes, None, None]:
     """Yields the bytes of a backup file in parts."""
+    return write_frames(MAGIC, header, chunks)
+
+
+def write_frames(
+    magic: bytes, header: msgspec.Struct, chunks: Iterable[bytes]
+) -> Generator[bytes, None, None]:
     checksum = sha256()
-    beginning = MAGIC + _frame(msgspec.msgpack.encode(header))
+    beginning = magic + _frame(msgspec.msgpack.encode(header))
     terminator = _frame(b"")
     for part in chain([beginning], map(_frame, chunks), [terminator]):
         checksum.update(part)
@@ -64,29 +85,47 @@ def write_archive(header: Header, chunks: Iterable[bytes]) -> Iterator[bytes]:
     yield checksum.digest()
 
 
-class ArchiveReader:
-    """Reads a backup file once, from start to end.
+class FrameReader:
+    """Reads what `write_frames` wrote once, from start to end.
 
     After the last chunk, `checksum` holds the SHA-256 of the content in hex.
     """
 
     def __init__(self, file: BinaryIO, name: str) -> None:
-        """Reads the header. Raises TransferError unless the file is a backup of a known version."""
         self._file = file
         self._name = name
         self._sha256 = sha256()
         self.checksum = ""
-        if self._read_exactly(len(MAGIC)) != MAGIC:
-            raise TransferError(f"{name} is not a backup made by `vard-http backup`")
-        try:
-            self.header = msgspec.msgpack.decode(self._read_frame(), type=Header)
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-            raise self._damaged(f"its header is unreadable ({error})") from error
-        if self.header.version not in VERSIONS:
-            raise TransferError(
-                f"{name} has format version {self.header.version}, but this release supports up to"
-                f" {VERSIONS[-1]}; restore it with the release that created it"
+
+    def read_header(self, magic: bytes, what: str, header_type: type[T], max_version: int) -> T:
+        """Raises TransferError unless the file is `what`, in a known version."""
+        if self._read_exactly(len(magic)) != magic:
+            raise DamagedFile(f"{self._name} is not {what}")
+        frame = self._read_frame()
+        version = self.decode(frame, _Versioned).version
+        if not 1 <= version <= max_version:
+            raise DamagedFile(
+                f"{self._name} has format version {version}, but this release supports up to"
+                f" {max_version}; restore it with the release that created it"
             )
+        return self.decode(frame, header_type)
+
+    def decode(self, frame: bytes, frame_type: type[T]) -> T:
+        try:
+            return msgspec.msgpack.decode(frame, type=frame_type)
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+            raise self.damaged(f"a part of it is unreadable ({error})") from error
+
+    @contextmanager
+    def decoding(self) -> Iterator[None]:
+        """Reports invalid chunks as damage: they are used before the checksum has been read."""
+        try:
+            yield
+        except (StoreSnapshotError, ValueError) as error:
+            raise self.damaged(str(error)) from error
+        except UnknownCommand as error:
+            self.check()
+            raise TransferError(f"{self._name}: {error}") from error
 
     def chunks(self) -> Iterator[bytes]:
         """Yields the chunks. Raises TransferError for a damaged file, at the latest at its end."""
@@ -94,9 +133,9 @@ class ArchiveReader:
             yield part
         expected = self._sha256.digest()
         if self._read_exactly(len(expected)) != expected:
-            raise self._damaged("its checksum does not match")
+            raise self.damaged("its checksum does not match")
         if self._file.read(1):
-            raise self._damaged("it has trailing data")
+            raise self.damaged("it has trailing data")
         self.checksum = expected.hex()
 
     def check(self) -> None:
@@ -107,22 +146,48 @@ class ArchiveReader:
     def _read_frame(self) -> bytes:
         length = int.from_bytes(self._read_exactly(_LENGTH_BYTES), "big")
         if length > MAX_MESSAGE_BYTES:
-            raise self._damaged(f"it declares a part of {length} bytes")
+            raise self.damaged(f"it declares a part of {length} bytes")
         return self._read_exactly(length)
 
     def _read_exactly(self, length: int) -> bytes:
         data = self._file.read(length)
         if len(data) < length:
-            raise self._damaged("it is truncated")
+            raise self.damaged("it is truncated")
         self._sha256.update(data)
         return data
 
-    def _damaged(self, what: str) -> TransferError:
-        return TransferError(f"{self._name} is damaged: {what}; use another backup")
+    def damaged(self, what: str) -> DamagedFile:
+        return DamagedFile(f"{self._name} is damaged: {what}; use another backup")
+
+
+class ArchiveReader(FrameReader):
+    def __init__(self, file: BinaryIO, name: str) -> None:
+        """Reads the header. Raises TransferError unless the file is a backup of a known version."""
+        super().__init__(file, name)
+        what = "a backup made by `vard-http backup`"
+        self.header = self.read_header(MAGIC, what, Header, VERSIONS[-1])
 
 
 def _frame(data: bytes) -> bytes:
     return len(data).to_bytes(_LENGTH_BYTES, "big") + data
+
+
+class Chunks(Protocol):
+    """Snapshot chunks that can be read repeatedly, from memory or from a file."""
+
+    def __len__(self) -> int: ...
+    def __iter__(self) -> Iterator[bytes]: ...
+
+
+def first_v3_chunk(chunks: Iterable[bytes]) -> bytes | None:
+    """Returns the decoded header of the v3 section, if there is one."""
+    section = (chunk for chunk in chunks if chunk_kind(chunk) == V3Applier.kinds[0])
+    return next(map(decode_chunk, section), None)
+
+
+def revision_in(chunks: Iterable[bytes]) -> int:
+    first = first_v3_chunk(chunks)
+    return snapshot_revision(first) if first else FIRST_REVISION
 
 
 class Content(msgspec.Struct, frozen=True):
@@ -138,7 +203,7 @@ class Content(msgspec.Struct, frozen=True):
     index: int
     term: int
     seed: str
-    applier_chunks: Sequence[bytes] = ()
+    applier_chunks: Chunks = ()
     notes: Sequence[str] = ()
 
     @property
@@ -152,10 +217,12 @@ class Content(msgspec.Struct, frozen=True):
 
         It exceeds `index` if the member stopped while it was installing a snapshot.
         """
-        for chunk in self.applier_chunks:
-            if chunk_kind(chunk) == V3Applier.kinds[0]:
-                return snapshot_applied_index(decode_chunk(chunk))
-        return 0
+        first = first_v3_chunk(self.applier_chunks)
+        return snapshot_applied_index(first) if first else 0
+
+    @property
+    def revision(self) -> int:
+        return revision_in(self.applier_chunks)
 
     def chunks(self) -> Iterator[bytes]:
         """Yields the whole state as snapshot chunks."""
@@ -164,19 +231,21 @@ class Content(msgspec.Struct, frozen=True):
     @property
     def header(self) -> Header:
         version = VERSIONS[1] if self.applier_chunks else VERSIONS[0]
-        return Header(version, self.cluster_id, self.index, self.term, self.store.index)
+        return Header(
+            version, self.cluster_id, self.index, self.term, self.store.index, self.revision
+        )
 
 
 def read_backup(path: Path) -> Content:
     """Reads and verifies a whole backup file. Raises TransferError and OSError."""
     with path.open("rb") as file:
-        return _read(file, str(path))
+        return read_content(file, str(path), [])
 
 
-def _read(file: BinaryIO, name: str) -> Content:
+def read_content(file: BinaryIO, name: str, applier_chunks: list[bytes] | Spool) -> Content:
+    """Reads and verifies a backup. All but v2's data is appended to `applier_chunks`."""
     reader = ArchiveReader(file, name)
     machine = ServerMachine()
-    applier_chunks: list[bytes] = []
 
     def v2_chunks(chunks: Iterable[bytes]) -> Iterator[bytes]:
         """Yields the chunks of the v2 store, and sets the others aside."""
@@ -186,10 +255,8 @@ def _read(file: BinaryIO, name: str) -> Content:
             else:
                 yield chunk
 
-    try:
+    with reader.decoding():
         machine.restore(v2_chunks(reader.chunks()))
-    except StoreSnapshotError as error:
-        raise TransferError(f"{name} is damaged: {error}; use another backup") from error
     header = reader.header
     if machine.store.index != header.etcd_index:
         raise TransferError(f"{name} is damaged: its header belongs to another snapshot")
@@ -206,7 +273,7 @@ def read_nodes(backup: bytes, name: str, top: bytes) -> tuple[Header, list[tuple
     empty if `top` does not exist. Raises TransferError, which calls the backup `name`, if it is
     damaged.
     """
-    content = _read(io.BytesIO(backup), name)
+    content = read_content(io.BytesIO(backup), name, [])
     top = top.rstrip(b"/")
     stack = [(top, content.store.peek(KEYS_PREFIX + top))]
     nodes = []

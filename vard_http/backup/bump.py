@@ -5,13 +5,14 @@ not notice. If the revision is instead higher than any that they have seen, and 
 is compacted, their watches fail and they read their keys again.
 """
 
+from collections.abc import Iterator
 from typing import Final
 
 import msgspec
 
-from vard_http.backup.archive import Content
+from vard_http.backup.archive import Chunks, Content, first_v3_chunk
 from vard_http.backup.errors import TransferError
-from vard_http.statemachine.appliers import chunk_kind, decode_chunk, encode_chunk
+from vard_http.statemachine.appliers import chunk_kind, encode_chunk
 from vard_http.statemachine.mvcc.log.apply import V3Applier
 from vard_http.statemachine.mvcc.snapshot import empty_snapshot, snapshot_revision, with_revision
 
@@ -19,27 +20,42 @@ MAX_REVISION: Final = (1 << 63) - (1 << 48)
 """A revision is a signed 64-bit number, and later writes need some of that range too."""
 
 
+class _WithV3Header:
+    """Replaces or adds the first chunk of the v3 section, without holding the others in memory."""
+
+    def __init__(self, chunks: Chunks, header: bytes) -> None:
+        self._chunks = chunks
+        self._header = header
+
+    def __len__(self) -> int:
+        return len(self._chunks) + (first_v3_chunk(self._chunks) is None)
+
+    def __iter__(self) -> Iterator[bytes]:
+        kind = V3Applier.kinds[0]
+        chunks = iter(self._chunks)
+        for chunk in chunks:
+            if chunk_kind(chunk) == kind:
+                break
+            yield chunk
+        yield encode_chunk(kind, self._header)
+        yield from chunks
+
+
 def bump_revision(content: Content, amount: int) -> Content:
     """Returns the content with a revision that is higher by `amount`, and compacted there.
 
     Keys keep their revisions. Raises TransferError if the revision would be too high.
     """
-    kind = V3Applier.kinds[0]
-    chunks = list(content.applier_chunks)
-    if not content.v3_index:
-        chunks.append(encode_chunk(kind, empty_snapshot()))
-    position = [chunk_kind(chunk) for chunk in chunks].index(kind)
-    header = decode_chunk(chunks[position])
+    header = first_v3_chunk(content.applier_chunks) or empty_snapshot()
     old = snapshot_revision(header)
     new = old + amount
     if new > MAX_REVISION:
         raise TransferError(
             f"--bump-revision is too large: the revision is {old}, and its limit is {MAX_REVISION}"
         )
-    chunks[position] = encode_chunk(kind, with_revision(header, new))
     return msgspec.structs.replace(
         content,
-        applier_chunks=chunks,
+        applier_chunks=_WithV3Header(content.applier_chunks, with_revision(header, new)),
         # Members with different bumps have different data, so they must not form one cluster.
         seed=f"{content.seed}+{amount}",
         notes=[*content.notes, f"raised the v3 revision from {old} to {new}, and compacted there"],

@@ -1,28 +1,46 @@
-"""The commands `vard-http backup`, `salvage`, `restore` and `import`."""
+"""The commands `vard-http backup`, `salvage`, `restore`, `inspect` and `import`."""
 
 import getpass
+import json
+import time
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 import click
+import msgspec
 
 from vard_http.backup import archive, options
 from vard_http.backup.bump import bump_revision
-from vard_http.backup.download import back_up_member
+from vard_http.backup.download import download_backup
 from vard_http.backup.errors import TransferError
-from vard_http.backup.etcd import read_data_directory, read_snapshot_file
+from vard_http.backup.etcd import read_data_directory
 from vard_http.backup.etcd.apply_rules import Release, parse_release
-from vard_http.backup.new_cluster import ClusterPlan, make_data_directory, plan_cluster
+from vard_http.backup.new_cluster import (
+    ClusterPlan,
+    describe_position,
+    make_data_directory,
+    plan_cluster,
+)
 from vard_http.backup.online import import_online
 from vard_http.backup.options import ConnectionOptions
+from vard_http.backup.places.address import locate
+from vard_http.backup.places.encryption import Identities, Recipients
+from vard_http.backup.places.saving import file_address, save_backup
+from vard_http.backup.places.times import format_time, parse_time
+from vard_http.backup.places.transfer import Source
+from vard_http.backup.recovery.inspection import inspect_file, inspect_place
+from vard_http.backup.recovery.report_text import render_report
+from vard_http.backup.recovery.restore import read_file, read_place
+from vard_http.backup.recovery.target import Target
 from vard_http.backup.salvage import salvage_member
 from vard_http.backup.status import print_status
 from vard_http.backup.stopped_member import read_member
 from vard_http.backup.target_directory import prepare_target
 from vard_http.client import Client, ClientError
-from vard_http.config.identity import format_id
 from vard_http.gocompat.govalues import parse_duration, parse_unsigned
+from vard_http.statemachine import UnknownCommand
 from vard_http.statemachine.v2 import CommandError, StoreSnapshotError
 from vard_http.storage import StorageError
 
@@ -34,6 +52,7 @@ _EXPECTED_ERRORS: Final = (
     StorageError,
     StoreSnapshotError,
     CommandError,
+    UnknownCommand,
     OSError,
 )
 """These errors are reported in one line, without a traceback."""
@@ -49,7 +68,7 @@ def run_command(command: click.Command, arguments: Sequence[str]) -> int:
         # Command.main would turn Ctrl-C into click.Abort and print an extra line.
         with command.make_context(name, list(arguments)) as context:
             command.invoke(context)
-    except click.exceptions.Exit as finished:  # --help was printed
+    except click.exceptions.Exit as finished:
         return finished.exit_code
     except click.ClickException as error:
         error.show()
@@ -64,7 +83,7 @@ def run_command(command: click.Command, arguments: Sequence[str]) -> int:
 
 
 @click.command("backup", context_settings=options.HELP_LAYOUT)
-@click.argument("file", type=Path)
+@click.argument("file")
 @click.option(
     "--endpoint", metavar="URL", help=f"Client URL of the member (default: {_DEFAULT_ENDPOINT})."
 )
@@ -76,18 +95,32 @@ def run_command(command: click.Command, arguments: Sequence[str]) -> int:
     is_flag=True,
     help="Prompt for a new root password and store it in the backup. Needs --data-dir.",
 )
+@click.option(
+    "--recipient",
+    "--backup-recipient",
+    "recipient_keys",
+    multiple=True,
+    metavar="age1...",
+    help="Encrypt to this public key. May be repeated.",
+)
 @options.connection_options("connection")
 @options.help_option
 def backup(
-    file: Path,
+    file: str,
+    recipient_keys: Sequence[str],
     endpoint: str | None,
     data_dir: Path | None,
     reset_root: bool,
     connection: ConnectionOptions,
 ) -> None:
-    """Write a consistent backup of all of a member's data to FILE."""
+    """Write a consistent backup of all of a member's data to FILE.
+
+    FILE may be s3://BUCKET/KEY. In a directory, or below s3://BUCKET/PREFIX/, it gets a new name.
+    """
     if endpoint and data_dir:
         raise click.UsageError("--endpoint is not allowed with --data-dir")
+    recipients = Recipients(recipient_keys)
+    save = partial(save_backup, file_address(file, recipients), recipients)
     password = ""
     if reset_root:
         if data_dir is None:
@@ -98,12 +131,12 @@ def backup(
     if data_dir is not None:
         content = read_member(data_dir, password.encode())
         parts = archive.write_archive(content.header, content.chunks())
-        header = archive.save_verified(file, parts, _show_progress)
+        saved = save(parts)
     else:
         url = endpoint or _DEFAULT_ENDPOINT
         client = connection.make_client(Client, url, connection.read_login())
-        header = back_up_member(client, file, _show_progress)
-    _report_backup(file, header)
+        saved = download_backup(client, save)
+    print_status(str(saved))
 
 
 @click.command("salvage", context_settings=options.HELP_LAYOUT)
@@ -131,22 +164,25 @@ def salvage(file: Path, data_dir: Path, allow_gaps: bool) -> None:
     for note in content.notes:
         print_status(note)
     parts = archive.write_archive(content.header, content.chunks())
-    _report_backup(file, archive.save_verified(file, parts, _show_progress))
-
-
-def _show_progress(size: int) -> None:
-    print_status(f"{size >> 20} MiB", transient=True)
-
-
-def _report_backup(file: Path, header: archive.Header) -> None:
-    print_status(
-        f"{file}: cluster {format_id(header.cluster_id)} at index {header.etcd_index}"
-        f" (Raft index {header.raft_index}, term {header.raft_term}), {file.stat().st_size} bytes"
-    )
+    print_status(str(save_backup(str(file), Recipients(), parts)))
 
 
 @click.command("restore", cls=options.GoFlagsCommand, context_settings=options.HELP_LAYOUT)
-@click.argument("file", type=Path)
+@click.argument("file")
+@click.option(
+    "--to-revision",
+    type=click.IntRange(min=1),
+    metavar="N",
+    help="Restore the last state with v3 revision N.",
+)
+@click.option(
+    "--to-time",
+    type=parse_time,
+    metavar="TIME",
+    help="Restore the state at TIME, such as 2026-03-01T14:30:00Z. Without a zone, it is local.",
+)
+@options.identity_option
+@options.cluster_option
 @click.option(
     "--data-dir",
     type=Path,
@@ -186,7 +222,11 @@ def _report_backup(file: Path, header: archive.Header) -> None:
 @options.help_option
 def restore(
     *,
-    file: Path,
+    file: str,
+    to_revision: int | None,
+    to_time: int | None,
+    identity_files: Sequence[Path],
+    cluster: str,
     data_dir: Path | None,
     name: str,
     initial_cluster: str,
@@ -199,25 +239,80 @@ def restore(
 ) -> None:
     """Create the data directory for one member of a new cluster from the backup in FILE.
 
-    FILE is a backup of vard-http, or was written by `etcdctl snapshot save`. The options are those
-    of `etcdutl snapshot restore`, and `vard-http snapshot restore` is the same command.
+    FILE is a backup of vard-http, or was written by `etcdctl snapshot save`. It may also be a place
+    with backups, a directory or s3://BUCKET/PREFIX, whose newest state is the default.
+
+    It takes the options of `etcdutl snapshot restore`, and is also `vard-http snapshot restore`.
     """
     if bool(bump) != mark_compacted:
         raise click.UsageError("--bump-revision needs --mark-compacted, and the other way round")
+    if to_revision is not None and to_time is not None:
+        raise click.UsageError("--to-revision is not allowed with --to-time")
+    if to_time is not None and to_time > time.time_ns():
+        raise TransferError(
+            f"--to-time is in the future, at {format_time(to_time)}; check its zone"
+        )
     if wal_dir:
         print_status("--wal-dir has no effect: the log is in the data directory")
     data_dir = data_dir or Path(f"{name}.vard")
     prepare_target(data_dir)
-    with file.open("rb") as opened:
-        is_archive = opened.read(len(archive.MAGIC)) == archive.MAGIC
-    if is_archive:
-        content = archive.read_backup(file)
+    identities = Identities(identity_files)
+    place, stored = locate(file)
+    source = Source(place, identities)
+    if stored is None:
+        content = read_place(source, Target(to_revision, to_time), cluster, data_dir)
+    elif to_time is not None or cluster:
+        raise TransferError(f"--to-time and --cluster need a place, but {file} is a single file")
     else:
-        content = read_snapshot_file(file, data_dir, skip_hash_check=skip_hash_check)
+        content = read_file(source, stored, data_dir, skip_hash_check=skip_hash_check)
+        if to_revision not in (None, content.revision):
+            raise TransferError(
+                f"{file} holds only revision {content.revision}; other revisions need the place of"
+                " a continuous backup"
+            )
     if bump:
         content = bump_revision(content, bump)
     plan = plan_cluster(name, initial_cluster, initial_cluster_token, content, peer_urls)
     _create_member(data_dir, plan, content)
+
+
+@click.command("inspect", context_settings=options.HELP_LAYOUT)
+@click.argument("address", metavar="FILE|PLACE")
+@options.identity_option
+@options.cluster_option
+@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+@click.option(
+    "-w",
+    "--write-out",
+    "-o",
+    "--output",
+    type=click.Choice(["simple", "table", "fields", "json"]),
+    help="json is the same as --json, and the others are the default format.",
+)
+@options.help_option
+def inspect(
+    address: str, identity_files: Sequence[Path], cluster: str, as_json: bool, write_out: str | None
+) -> None:
+    """Verify and describe a backup, a snapshot of etcd, or all backups in a place.
+
+    A place is a directory or s3://BUCKET/PREFIX. The exit status is 1 if anything is damaged or
+    missing. The newest state is rebuilt in $TMPDIR. `vard-http snapshot status` does the same.
+    """
+    identities = Identities(identity_files)
+    place, stored = locate(address)
+    source = Source(place, identities)
+    reports = [inspect_file(source, stored)] if stored else inspect_place(source, cluster)
+    problems = [problem for report in reports for problem in report.problems]
+    if as_json or write_out == "json":
+        document = msgspec.to_builtins(reports[0] if stored else {"backups": reports})
+        # orjson rejects file names that are not UTF-8.
+        print(json.dumps(document, indent=2))
+    else:
+        print("\n\n".join(map(render_report, reports)), flush=True)
+    for problem in problems:
+        print_status(f"vard-http inspect: {problem}")
+    if problems:
+        raise click.exceptions.Exit(1)
 
 
 @click.command("import", context_settings=options.HELP_LAYOUT)
@@ -290,8 +385,14 @@ def _create_member(data_dir: Path, plan: ClusterPlan, content: archive.Content) 
         print_status(note)
     make_data_directory(data_dir, plan, content)
     print_status(
-        f"{data_dir}: {plan.identity}, one of {len(plan.members)}, at index {content.store.index}"
+        f"{data_dir}: {plan.identity}, one of {len(plan.members)}, {describe_position(content)}"
     )
 
 
-COMMANDS: Final = {"backup": backup, "salvage": salvage, "restore": restore, "import": import_}
+COMMANDS: Final = {
+    "backup": backup,
+    "salvage": salvage,
+    "restore": restore,
+    "inspect": inspect,
+    "import": import_,
+}

@@ -1,21 +1,30 @@
 """Downloads a backup from a running member. archive.py defines its format."""
 
+from collections.abc import Callable, Iterable
 from http import HTTPStatus
 from pathlib import Path
+from typing import TypeVar
 
 from vard_http.backup.archive import Header, Progress, save_verified
 from vard_http.backup.errors import TransferError
 from vard_http.client import ApiError, Client, ClientError
 from vard_http.client.requests import get_request
 
+T = TypeVar("T")
+
 
 def back_up_member(client: Client, path: Path, progress: Progress) -> Header:
+    """Downloads a backup to a local file. Raises TransferError and OSError."""
+    return download_backup(client, lambda parts: save_verified(path, parts, progress))
+
+
+def download_backup(client: Client, save: Callable[[Iterable[bytes]], T]) -> T:
     """Downloads a backup from the first working endpoint. Raises TransferError, OSError."""
     reasons = []
     for endpoint in client.endpoints:
         try:
             parts = client.stream(get_request("/vard/backup"), endpoint)
-            return save_verified(path, parts, progress)
+            return save(parts)
         except ApiError as error:
             reasons.append(f"{endpoint} responded {error.status}: {error.message}{_advice(error)}")
         except ClientError as error:

@@ -1,9 +1,10 @@
 """Serves GET /vard/backup, which streams this member's whole state as a backup file."""
 
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from itertools import chain
 
 from vard_http.backup.archive import VERSIONS, Header, write_archive
+from vard_http.backup.places.times import truncate_time
 from vard_http.httpapi.service import Service
 from vard_http.replica import ReplicaError, ServerReplica
 from vard_http.v2.admin_access import require_administrator
@@ -33,12 +34,22 @@ async def backup(service: Service, _: Request) -> Response:
     return Response(200, (content_type, service.cluster_id), parts=parts, cors=False)
 
 
-async def backup_parts(replica: ServerReplica) -> Iterator[bytes]:
+async def backup_parts(replica: ServerReplica) -> Generator[bytes, None, None]:
     """Returns the parts of a backup file of the current state. Each step needs the storage idle."""
     await flush_history(replica)
     machine = replica.machine
     version = VERSIONS[machine.has_applier_state]
-    header = Header(version, replica.cluster_id, replica.applied, replica.term, machine.store.index)
+    header = Header(
+        version,
+        replica.cluster_id,
+        replica.applied,
+        replica.term,
+        machine.store.index,
+        revision=replica.mvcc.revisions.revision,
+        time_ns=truncate_time(replica.clock.time_ns()),
+        timeline=machine.backup.progress.timeline,
+        estimated_bytes=machine.snapshot_bytes,
+    )
     chunks = unless_replaced(replica, chain(machine.freeze(), machine.freeze_persistent()))
     deadline = replica.clock.monotonic() + download_timeout_seconds(replica, machine.snapshot_bytes)
     return write_archive(header, _with_deadline(deadline, replica, chunks))

@@ -6,3 +6,11 @@ class TransferError(Exception):
 
     The message says what failed, why, and what the operator can do.
     """
+
+
+class DamagedFile(TransferError):
+    """A file's content is wrong, so reading it again would not help, but another file may."""
+
+
+class KeyNeeded(TransferError):
+    """A file is encrypted, and none of the given identities opens it."""

@@ -17,6 +17,7 @@ import msgspec
 from vard_http.backup.archive import Content
 from vard_http.backup.errors import TransferError
 from vard_http.backup.etcd import read_data_directory
+from vard_http.backup.status import progress_bar
 from vard_http.backup.stopped_member import read_member
 from vard_http.backup.target_directory import staged_directory
 from vard_http.config import Config, ConfigError, check_bootstrap, load
@@ -56,10 +57,12 @@ def plan_cluster(
     are this member's, and must agree with `initial_cluster` if both are given. Raises TransferError
     if the settings are invalid, or would reproduce the old cluster's ID.
     """
+    # With the same token, members that hold different data must still reject each other.
+    salt = [member_id((), content.seed)] if token else []
     token = token or f"restored-{format_id(content.cluster_id)}-{content.seed}"
     config = _config(name, initial_cluster, token, peer_urls)
     members = {member_id(urls, token): urls for urls in config.initial_cluster.values()}
-    cluster = cluster_id(members)
+    cluster = cluster_id([*members, *salt])
     if cluster == content.cluster_id:
         raise TransferError(
             f"with --initial-cluster-token {token} the new cluster would have the id of the old"
@@ -122,12 +125,23 @@ def _fill(data_dir: Path, plan: ClusterPlan, content: Content) -> None:
     meta = SnapshotMeta(index, content.term, configuration)
     with closing(open_storage(data_dir, plan.identity)) as storage:
         image = with_new_members(content.machine.image(), plan.members)
-        for number, chunk in enumerate(chain(encode_store_snapshot(image), content.applier_chunks)):
-            storage.receive_chunk(meta, number, chunk)
+        all_chunks = chain(encode_store_snapshot(image), content.applier_chunks)
+        with progress_bar(
+            "writing", len(content.applier_chunks) or None, in_bytes=False
+        ) as advance:
+            for number, chunk in enumerate(all_chunks):
+                storage.receive_chunk(meta, number, chunk)
+                if storage.checkpoint_due:
+                    storage.checkpoint()
+                advance(bool(chunk_kind(chunk)))
         storage.install_snapshot(meta, HardState(content.term, 0, index))
         # Read the snapshot back, so that an unusable one fails now and not at the first start.
         chunks = storage.read_snapshot(meta)
         Store().restore(chunk for chunk in chunks if not chunk_kind(chunk))
+
+
+def describe_position(content: Content) -> str:
+    return f"at revision {content.revision}, v2 index {content.store.index}"
 
 
 def copy_directory(source: Path, wal_dir: Path | None, target: Path) -> Sequence[str]:
@@ -143,4 +157,4 @@ def copy_directory(source: Path, wal_dir: Path | None, target: Path) -> Sequence
         make_data_directory(target, plan, content)
     except (StorageError, StoreSnapshotError, CommandError) as error:
         raise TransferError(str(error)) from error
-    return [*content.notes, f"{target}: {plan.identity}, at index {content.store.index}"]
+    return [*content.notes, f"{target}: {plan.identity}, {describe_position(content)}"]

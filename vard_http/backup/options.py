@@ -46,6 +46,20 @@ initial_cluster_token_option: Final = click.option(
     help="Determines the new cluster's IDs; must be the same for all members (default: derived"
     " from the data).",
 )
+identity_option: Final = click.option(
+    "--identity",
+    "identity_files",
+    type=Path,
+    multiple=True,
+    metavar="FILE",
+    help="Decrypt with the age keys in FILE. May be repeated.",
+)
+cluster_option: Final = click.option(
+    "--cluster",
+    default="",
+    metavar="ID",
+    help="Use only this cluster or timeline, if the place has several.",
+)
 
 
 def ignored_option(*names: str, **settings: Any) -> Callable[[CommandFunction], CommandFunction]:

@@ -36,16 +36,15 @@ def prepare_target(data_dir: Path) -> None:
             shutil.rmtree(leftover)
 
 
-def scratch_directory(data_dir: Path | None) -> tempfile.TemporaryDirectory[str]:
-    """Returns a temporary directory in `data_dir`, or else in its nearest existing parent.
+def scratch_parent(data_dir: Path | None) -> Path | None:
+    """Returns `data_dir` or its nearest existing parent, which may be the only writable place."""
+    if data_dir is None:
+        return None
+    return next(path for path in (data_dir, *data_dir.absolute().parents) if path.is_dir())
 
-    That may be the only writable place.
-    """
-    parent = None
-    if data_dir is not None:
-        candidates = (data_dir, *data_dir.absolute().parents)
-        parent = next(path for path in candidates if path.is_dir())
-    return tempfile.TemporaryDirectory(_SCRATCH_SUFFIX, _SCRATCH_PREFIX, parent)
+
+def scratch_directory(data_dir: Path | None) -> tempfile.TemporaryDirectory[str]:
+    return tempfile.TemporaryDirectory(_SCRATCH_SUFFIX, _SCRATCH_PREFIX, scratch_parent(data_dir))
 
 
 @contextmanager

@@ -109,6 +109,8 @@ class Config:
     backup_dir: str = _setting("backup-dir")
     backup_interval: int = _setting("backup-interval")
     backup_keep: int = _setting("backup-keep")
+    backup_recipient: tuple[str, ...] = _setting("backup-recipient")
+    backup_continuous: bool = _setting("backup-continuous")
     cert_file: str = _setting("cert-file")
     key_file: str = _setting("key-file")
     client_cert_file: str = _setting("client-cert-file")

@@ -195,6 +195,10 @@ def _feature_violations(config: Config) -> Iterator[Violation]:
     ):
         if limit <= 0:
             yield f"--{name} must be >0", name
+    if config.backup_continuous and not config.backup_dir:
+        yield "--backup-continuous needs --backup-dir", "backup-continuous"
+    if config.backup_recipient and not config.backup_dir:
+        yield "--backup-recipient needs --backup-dir", "backup-dir"
     if config.backup_keep == 0:
         yield "--backup-keep must be >0", "backup-keep"
     if config.bcrypt_cost and config.bcrypt_cost not in _BCRYPT_COSTS:

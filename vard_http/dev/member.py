@@ -58,7 +58,7 @@ class MemberProcess(NodeView):
             limit=_MAX_LINE_BYTES,
             env=environment(os.environ),
             start_new_session=True,  # otherwise Ctrl-C would reach the child directly
-            preexec_fn=partial(_die_with, os.getpid()),
+            preexec_fn=partial(die_with, os.getpid()),
         )
         self.pid = child.pid
         self.stop_requested = False
@@ -110,7 +110,7 @@ class MemberProcess(NodeView):
         self.set_process(Process.DOWN)
 
 
-def _die_with(parent: int) -> None:
+def die_with(parent: int) -> None:
     """Makes the kernel kill this process when `parent` dies, even while it is paused."""
     _LIBC.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
     if os.getppid() != parent:

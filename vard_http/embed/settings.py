@@ -84,6 +84,8 @@ class Settings(TypedDict, total=False):
     backup_dir: str | PathLike[str]
     backup_interval: str | timedelta
     backup_keep: int
+    backup_recipient: str | Sequence[str]
+    backup_continuous: bool
     cert_file: str | PathLike[str]
     key_file: str | PathLike[str]
     client_cert_file: str | PathLike[str]

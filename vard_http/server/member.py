@@ -44,7 +44,7 @@ from vard_http.replica.maintenance.indexing import keep_index_stored
 from vard_http.replica.maintenance.log_gap import close_log_gap
 from vard_http.replica.maintenance.scrub import scrub
 from vard_http.replica.start import load_replica
-from vard_http.server.backups import ScheduledBackups
+from vard_http.server.backups import check_backup_settings, check_restored_members, make_backups
 from vard_http.server.discovery import discover_cluster
 from vard_http.server.process import max_connections
 from vard_http.server.routes import member_routes
@@ -168,6 +168,7 @@ class Member:
         Raises OSError, ConfigError or TlsError.
         """
         config = self.config
+        check_backup_settings(config)
         self.peer_tls = TlsContexts(peer_settings(config))
         # Without a TLS listener the certificate files are ignored, even if they are missing.
         self.client_tls = TlsContexts(
@@ -232,6 +233,7 @@ class Member:
         self.on_stop(self._peer_cleanup.close)
         self._cleanup.push_async_callback(self.replica.stop)
         self._is_loaded = True
+        check_restored_members(self.replica, self.config)
         self.peers = PeerHandler(self.replica)
         self._build_apis()
         self._add_maintenance()
@@ -368,7 +370,7 @@ class Member:
         self._jobs.append(partial(scrub, self.replica))
 
         if self.config.backup_dir:
-            backups = ScheduledBackups(self.replica, self.config)
+            backups = make_backups(self.replica, self.config)
             self.service.metric_sources.append(backups.metrics)
             self._jobs.append(backups.run)
 

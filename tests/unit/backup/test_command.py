@@ -101,9 +101,9 @@ def test_a_backup_is_restored_and_backed_up_again(
 ) -> None:
     data_dir = tmp_path / "data"
     assert main(["restore", str(backup), "--data-dir", str(data_dir)]) == 0
-    assert "one of 1, at index 26" in capsys.readouterr().err
+    assert "one of 1, at revision 1, v2 index 26" in capsys.readouterr().err
     assert main(["backup", "--data-dir", str(data_dir), str(tmp_path / "again")]) == 0
-    assert "at index 26 (Raft index 70, term 5)" in capsys.readouterr().err
+    assert "bytes (Raft index 70, term 5)" in capsys.readouterr().err
 
 
 def test_a_damaged_backup_makes_no_directory(backup: Path, tmp_path: Path) -> None:

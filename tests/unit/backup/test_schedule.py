@@ -10,8 +10,11 @@ import time
 import pytest
 
 from tests.unit.httpapi.support import running_replica
-from vard_http.backup import directory
 from vard_http.backup.archive import read_backup
+from vard_http.backup.directory import BackupDirectory
+from vard_http.backup.places import local
+from vard_http.backup.places.encryption import Recipients
+from vard_http.backup.places.transfer import Destination
 from vard_http.config import load
 from vard_http.server.backups import ScheduledBackups
 
@@ -49,7 +52,7 @@ def start(replica, tmp_path):
 @pytest.fixture(params=["unnamed", "named"])
 def either_kind_of_draft(request, monkeypatch):
     if request.param == "named":
-        monkeypatch.setattr(directory, "_open_unnamed", lambda _: None)
+        monkeypatch.setattr(local, "_open_unnamed", lambda _: None)
 
 
 def metric(backups, name):
@@ -127,7 +130,7 @@ async def test_a_full_disk_leaves_the_old_backups_only(start, replica, tmp_path,
     await backups.back_up_if_due()
     before = files(tmp_path)
     with monkeypatch.context() as patch:
-        patch.setattr(directory.Draft, "_sync", fail)
+        patch.setattr(local.Draft, "_sync", fail)
         await back_up_at(1, backups, replica)
     assert files(tmp_path) == before
     assert metric(backups, "failing")[1:3] == ({"reason": "No space left on device"}, 1)
@@ -137,10 +140,7 @@ async def test_a_full_disk_leaves_the_old_backups_only(start, replica, tmp_path,
 
 
 async def test_a_backup_that_reads_back_differently_is_dropped(start, tmp_path, monkeypatch):
-    write = directory.Draft.write
-    monkeypatch.setattr(
-        directory.Draft, "write", lambda draft, parts: write(draft, [*parts[:-1], bytes(32)])
-    )
+    monkeypatch.setattr(local.Draft, "_sync", lambda draft: draft._file.truncate(10))
     backups = start()
     await backups.back_up_if_due()
     assert not files(tmp_path)
@@ -158,10 +158,10 @@ async def test_a_backup_leaves_the_space_that_the_member_needs(start, tmp_path, 
 
 
 def test_the_next_draft_replaces_what_a_kill_has_left(tmp_path, monkeypatch):
-    monkeypatch.setattr(directory, "_open_unnamed", lambda _: None)
-    own = directory.BackupDirectory(tmp_path, "../n1", 1, tmp_path)
-    abandoned = own.create_draft()
+    monkeypatch.setattr(local, "_open_unnamed", lambda _: None)
+    place = local.LocalDirectory(tmp_path)
+    abandoned = place.create(".._n1-1-killed.backup")
     assert len(files(tmp_path)) == 1
-    own.create_draft().discard()
-    assert not files(tmp_path)
-    abandoned.discard()
+    written = BackupDirectory(Destination(place, Recipients()), "../n1", 1).write(0, [b"x"])
+    assert files(tmp_path) == [tmp_path / written.name]
+    abandoned.close()

@@ -21,6 +21,7 @@ from vard_http.backup.etcd.messages import Position
 from vard_http.backup.etcd.requests import replay_log
 from vard_http.backup.etcd.snapshot import restore_snapshot
 from vard_http.backup.etcd.wal import entries_after, read_wal, wal_files
+from vard_http.backup.recovery.spool import Spool
 from vard_http.backup.target_directory import scratch_directory
 from vard_http.config.identity import format_id
 from vard_http.gocompat.encoding import KEYS_PREFIX
@@ -88,7 +89,7 @@ def read_snapshot_file(
         notes += read_database(path, applier) + alarm_notes(applier.store)
         # etcd's file may lack a consistent_index, but a store at index 0 would count as empty.
         applier.store.applied = max(1, applier.store.applied)
-        chunks = list(ServerMachine((applier,)).freeze_appliers())
+        chunks = Spool(target, ServerMachine((applier,)).freeze_appliers())
     index = applier.store.applied
     return Content(ServerMachine(), 0, index, 1, digest.hexdigest()[:8], chunks, notes)
 

@@ -58,6 +58,9 @@ def configure(config: Config) -> None:
         cache_logger_on_first_use=True,
     )
     logging.basicConfig(handlers=[_StdlibHandler()], level=logging.WARNING, force=True)
+    # Their warnings can quote credentials, and a backup reports its own failure.
+    for library in ("botocore", "urllib3"):
+        logging.getLogger(library).setLevel(logging.CRITICAL)
 
 
 @contextlib.contextmanager

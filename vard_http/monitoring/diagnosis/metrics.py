@@ -126,6 +126,7 @@ class BackupStatus:
     age_seconds: float | None
     interval_seconds: float
     failure: str = ""
+    is_continuous: bool = False
 
 
 @dataclass(frozen=True)
@@ -265,7 +266,8 @@ def _backup_status(metrics: Exposition) -> BackupStatus | None:
     if age is None or interval is None or not math.isfinite(interval):
         return None
     failure = metrics.label("vard_backup_failing", "reason")
-    return BackupStatus(age if math.isfinite(age) else None, interval, failure)
+    is_continuous = bool(metrics.value("vard_backup_continuous"))
+    return BackupStatus(age if math.isfinite(age) else None, interval, failure, is_continuous)
 
 
 def _server_version(metrics: Exposition) -> str:

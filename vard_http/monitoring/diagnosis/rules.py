@@ -89,6 +89,9 @@ BACKUP_OVERDUE_INTERVALS: Final = 2
 BACKUP_OVERDUE_MARGIN_SECONDS: Final = 10
 """A scheduled backup is overdue after this many intervals, plus the margin for very short ones."""
 
+BACKUP_BEHIND_SECONDS: Final = 10
+"""A continuous backup promises to lose no more than this."""
+
 _UNKNOWN_MEMBER: Final = "0"
 """A CORRUPT alarm has this member ID if no majority shows which member is wrong."""
 
@@ -546,11 +549,13 @@ def _backup_finding(status: BackupStatus, name: str) -> Finding:
         outcome = "never" if status.failure else "none-yet"
         return make_finding("backup", outcome, name, reason=status.failure)
     limit = BACKUP_OVERDUE_INTERVALS * status.interval_seconds + BACKUP_OVERDUE_MARGIN_SECONDS
-    is_overdue = status.age_seconds > limit
+    is_overdue = status.age_seconds > (BACKUP_BEHIND_SECONDS if status.is_continuous else limit)
     values = {"age": format_age(status.age_seconds), "reason": status.failure}
     if status.failure:
         level = Level.FAIL if is_overdue else Level.WARN
         return make_finding("backup", "failing", name, level, **values)
+    if status.is_continuous:
+        return make_finding("backup", "behind" if is_overdue else "current", name, None, **values)
     return make_finding("backup", "overdue" if is_overdue else "ok", name, None, **values)
 
 

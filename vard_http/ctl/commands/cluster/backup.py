@@ -1,6 +1,7 @@
 """`vardctl backup`, for a running member or a stopped data directory."""
 
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 
 import click
@@ -21,6 +22,14 @@ from vard_http.ctl.session import Session, pass_session
 @click.option(
     "--with-v3", is_flag=True, expose_value=False, help="No effect: v3 data is always included."
 )
+@click.option(
+    "--recipient",
+    "--backup-recipient",
+    "recipient_keys",
+    multiple=True,
+    metavar="age1...",
+    help="Encrypt FILE to this public key. May be repeated.",
+)
 @positional("[FILE]")
 @pass_session
 def backup(
@@ -29,32 +38,44 @@ def backup(
     wal_dir: str,
     backup_dir: str,
     backup_wal_dir: str,
+    recipient_keys: Sequence[str],
     arguments: Sequence[str],
 ) -> None:
     """Back up a cluster to FILE, or copy a data directory.
 
     With FILE, a running member sends all data of both APIs: keys, leases, users, roles and the key
-    history. `vard-http restore` creates a new cluster from FILE.
+    history. `vard-http restore` creates a new cluster from FILE. FILE may be s3://BUCKET/KEY. In a
+    directory, or below s3://BUCKET/PREFIX/, it gets a new name.
 
     With --data-dir and --backup-dir, the copy is made offline, as with etcdctl. It starts a new
     one-member cluster. The data of both APIs is in one file, and there is no separate WAL.
     """
     # These import the server's code, which would slow down `vardctl --help`.
     from vard_http.backup import TransferError
-    from vard_http.backup.download import back_up_member
+    from vard_http.backup.download import download_backup
     from vard_http.backup.new_cluster import copy_directory
+    from vard_http.backup.places.address import is_url
+    from vard_http.backup.places.encryption import Recipients
+    from vard_http.backup.places.saving import file_address, save_backup
 
     if backup_wal_dir:
         reason = "--backup-wal-dir is not supported: vard_http has no separate WAL directory"
         raise CommandError(ExitCode.BAD_ARGUMENTS, reason)
     if arguments and not data_dir and not backup_dir:
-        file = Path(arguments[0])
         try:
-            header = back_up_member(session.client, file, lambda size: None)
+            recipients = Recipients(recipient_keys)
+            save = partial(save_backup, file_address(arguments[0], recipients), recipients)
+            saved = download_backup(session.client, save)
         except (TransferError, OSError) as error:
             raise command_error(ExitCode.SERVER_ERROR, error) from error
-        echo_error(f"{file}: index {header.etcd_index}, {file.stat().st_size} bytes")
+        echo_error(str(saved))
     elif data_dir and backup_dir and not arguments:
+        if recipient_keys or is_url(backup_dir):
+            raise CommandError(
+                ExitCode.BAD_ARGUMENTS,
+                "A data directory cannot be encrypted or in a bucket: use"
+                " `vard-http backup --data-dir DIR FILE`",
+            )
         wal = Path(wal_dir) if wal_dir else None
         try:
             for note in copy_directory(Path(data_dir), wal, Path(backup_dir)):

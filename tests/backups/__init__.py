@@ -1,0 +1,1 @@
+"""Continuous backups, buckets and encryption, on running members."""

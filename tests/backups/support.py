@@ -1,0 +1,77 @@
+"""Reads what a backup holds, and waits for one."""
+
+import contextlib
+import io
+import json
+import re
+import tempfile
+import time
+import urllib.request
+from pathlib import Path
+
+import pyrage
+
+from tests.cluster.transfers import run
+from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.unit.statemachine.mvcc.rows import MemoryRows
+from vard_http.backup.stopped_member import read_member
+from vard_http.pb.messages import KeyValue
+from vard_http.pb.protobuf import decode
+from vard_http.statemachine.appliers import chunk_kind, decode_chunk
+from vard_http.statemachine.mvcc.log.apply import V3Applier
+
+
+def new_key(path):
+    """Writes an identity file, and returns its recipient."""
+    identity = pyrage.x25519.Identity.generate()
+    path.write_text(f"# a comment\n{identity}\n")
+    return str(identity.to_public())
+
+
+def wait_until(condition):
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.05)
+
+
+def fetch(url, body=None):
+    with urllib.request.urlopen(url, body, timeout=TIMEOUT_SECONDS) as response:
+        return response.read().decode()
+
+
+def metric(url, name):
+    return float(re.search(rf"^vard_backup_{name}\b.* (\S+)$", fetch(f"{url}/metrics"), re.M)[1])
+
+
+def wait_until_shipped(url):
+    """Waits until the backup has all that the member at `url` has applied."""
+    wait_until(lambda: metric(url, "age_seconds") == 0)
+
+
+def inspect(*arguments, status=0):
+    with contextlib.redirect_stdout(io.StringIO()) as output:
+        run("inspect", "--json", *arguments, status=status)
+    return json.loads(output.getvalue())
+
+
+def restored(*arguments):
+    """Runs `vard-http restore`, and returns what the new data directory holds."""
+    with tempfile.TemporaryDirectory() as directory:
+        run("restore", *arguments, "--data-dir", directory)
+        content = read_member(Path(directory))
+    v3 = V3Applier(MemoryRows())
+    v3.restore(decode_chunk(each) for each in content.chunks() if chunk_kind(each) == v3.kinds[0])
+    revisions = v3.store.revisions
+    live = [
+        decode(KeyValue, revisions.newest(item))
+        for item in revisions.first_live(b"\0", b"\0", 10**6)
+    ]
+    v2_nodes = content.store.peek(b"/1").children
+    return {
+        "revision": revisions.revision,
+        "keys": {kv.key.decode(): (kv.value.decode(), kv.mod_revision, kv.lease) for kv in live},
+        "leases": {lease.id for lease in v3.store.leases},
+        "users": set(v3.store.auth.users),
+        "v2": {name.decode(): node.value.decode() for name, node in v2_nodes.items()},
+    }

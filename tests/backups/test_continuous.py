@@ -1,0 +1,181 @@
+"""What a continuous backup does when idle, after outages, and beside other histories."""
+
+import errno
+import json
+import shutil
+import threading
+from unittest import mock
+
+import pytest
+
+from tests.backups.support import fetch, inspect, metric, restored, wait_until, wait_until_shipped
+from tests.cluster.transfers import run
+from vard_http.backup.continuous import backlog, shipper
+from vard_http.backup.places.local import Draft, LocalDirectory
+from vard_http.client import Client, v3
+from vard_http.embed import Server
+
+
+@pytest.fixture
+def place(tmp_path):
+    return tmp_path / "place"
+
+
+@pytest.fixture
+def member(place, tmp_path):
+    def member(name="data", **settings):
+        return Server(
+            data_dir=tmp_path / name, backup_dir=place, backup_continuous=True, **settings
+        )
+
+    return member
+
+
+def put(server, key, value="value"):
+    with v3.Client([server.endpoint]) as client:
+        client.put(key, value)
+
+
+def ship(server, keys):
+    """Puts each key into a segment of its own."""
+    wait_until_shipped(server.endpoint)
+    for key in keys:
+        put(server, key)
+        wait_until_shipped(server.endpoint)
+
+
+def raft_index(server):
+    return int(json.loads(fetch(f"{server.endpoint}/v3/maintenance/status", b"{}"))["raftIndex"])
+
+
+def last_index(place, kind):
+    return int(max(place.glob(f"*-{kind}-*")).name.split("-")[3])
+
+
+def keys(*arguments):
+    return "".join(restored(*arguments)["keys"])
+
+
+def test_an_idle_cluster_uploads_nothing_although_its_log_grows(member, place):
+    with member(backup_interval="100ms") as server, Client([server.endpoint]) as client:
+        ship(server, "")
+        client.set("mortal", "x", ttl=3600)
+        ship(server, "a")
+        wait_until(lambda: any(place.glob("*-full-*-r2-*")))
+        wait_until(lambda: last_index(place, "log") >= last_index(place, "full"))
+        files = set(place.iterdir())
+        index = raft_index(server)
+        wait_until(lambda: raft_index(server) > index + 4)
+        assert set(place.iterdir()) == files
+        assert metric(server.endpoint, "age_seconds") == 0
+
+
+def test_a_long_outage_ends_with_a_full_backup(member, place, tmp_path, monkeypatch):
+    monkeypatch.setattr(backlog, "MAX_BACKLOG_BYTES", 50_000)
+    with member() as server:
+        ship(server, "a")
+        with mock.patch.object(LocalDirectory, "create", side_effect=OSError(errno.EIO, "down")):
+            for key in "bcd":
+                put(server, key, "x" * 40_000)
+            wait_until(lambda: metric(server.endpoint, "failing"))
+            assert metric(server.endpoint, "age_seconds") > 0
+        ship(server, "e")
+        wait_until(lambda: not metric(server.endpoint, "failing"))
+    (report,) = inspect(place)["backups"]
+    assert [span["to_revision"] for span in report["restorable"]] == [2, 6]
+    assert keys(place) == "abcde"
+    error = run("restore", place, "--to-revision=3", "--data-dir", tmp_path / "new", status=1)
+    assert "was interrupted" in error
+    assert "give --to-revision 2" in error
+
+
+def test_a_store_that_hangs_delays_neither_writes_nor_the_stop(member, monkeypatch):
+    entered = threading.Event()
+    released = threading.Event()
+    with member() as server:
+        ship(server, "a")
+        monkeypatch.setattr(Draft, "publish", lambda _: entered.set() or released.wait())
+        put(server, "b")
+        wait_until(entered.is_set)
+        put(server, "c")
+        assert metric(server.endpoint, "age_seconds") > 0
+    released.set()
+
+
+@pytest.mark.parametrize("pattern", ["*", "*-log-*-r2-*", "*-full-*"])
+def test_deleted_files_are_replaced_by_a_full_backup(pattern, member, place, monkeypatch):
+    monkeypatch.setattr(shipper, "SURVEY_INTERVAL_SECONDS", 0)
+    with member() as server:
+        ship(server, "ab")
+        for file in list(place.glob(pattern)):
+            file.unlink()
+        wait_until(lambda: any(place.glob("*-full-*-r3-*")))
+    assert keys(place) == "ab"
+
+
+def test_a_cluster_that_starts_empty_leaves_the_old_backups_alone(member, place, tmp_path):
+    with member(backup_interval="100ms", backup_keep=2) as server:
+        ship(server, "ab")
+        server.stop()
+        old_files = set(place.iterdir())
+        shutil.rmtree(tmp_path / "data")
+        server.start()
+        for revision, key in enumerate("wxyz", 2):
+            ship(server, key)
+            wait_until(lambda r=revision: set(place.glob(f"*-full-*-r{r}-*")) - old_files)
+        wait_until(lambda: set(place.glob("*-r[123]-*")) <= old_files)
+    assert old_files < set(place.iterdir())
+    old, new = inspect(place)["backups"]
+    assert old["cluster"] == new["cluster"]
+    assert "--cluster" in run("restore", place, "--data-dir", tmp_path / "new", status=1)
+    assert keys(place, "--cluster", old["timeline"]) == "ab"
+    assert keys(place, "--cluster", new["timeline"], "--to-revision=4") == "wxy"
+
+
+@pytest.mark.parametrize("way", ["restore", "image"])
+def test_going_back_starts_a_new_timeline(way, member, place, tmp_path):
+    with member() as server:
+        ship(server, "ab")
+        server.stop()
+        shutil.copytree(tmp_path / "data", tmp_path / "image")
+        server.start()
+        ship(server, "cde")
+    run("restore", place, "--to-revision=3", "--data-dir", tmp_path / "restore")
+    with member(way) as server:
+        wait_until(lambda: len(list(place.glob("*-full-*"))) == 2)
+        ship(server, "x")
+    old, _ = inspect(place)["backups"]
+    assert keys(place) == "abx"
+    assert keys(place, "--to-revision=2") == "a"
+    assert keys(place, "--cluster", old["timeline"]) == "abcde"
+
+
+def test_an_older_full_backup_stands_in_for_a_damaged_one(member, place):
+    with member(backup_interval="100ms") as server:
+        ship(server, "ab")
+        wait_until(lambda: any(place.glob("*-full-*-r3-*")))
+        ship(server, "c")
+    for file in sorted(place.glob("*-full-*"))[1:]:
+        file.write_bytes(file.read_bytes()[:-1])
+    assert keys(place) == "abc"
+    assert inspect(place, status=1)["backups"][0]["revision"] == 4
+
+
+def test_a_place_of_single_backups_restores_only_their_states(place, tmp_path):
+    place.mkdir()
+    with Server() as server:
+        for pair in ("ab", "cd"):
+            for key in pair:
+                put(server, key)
+            run("backup", "--endpoint", server.endpoint, place)
+    first, _ = inspect(place)["backups"][0]["restorable"]
+    assert keys(place) == "abcd"
+    assert keys(place, "--to-revision=3") == keys(place, "--to-time", first["to_time"]) == "ab"
+    restore = ("restore", place, "--data-dir", tmp_path / "new")
+    assert "before it is revision 3" in run(*restore, "--to-revision=4", status=1)
+    newest = max(place.iterdir())
+    for length in (-1, 5):
+        newest.write_bytes(newest.read_bytes()[:length])
+        error = run(*restore, status=1)
+        assert newest.name in error
+        assert "can be reached is revision 3" in error

@@ -1,0 +1,1 @@
+"""What scheduled and continuous backups share inside a member."""

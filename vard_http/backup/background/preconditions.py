@@ -1,0 +1,26 @@
+"""Keeps a backup from harming its member, or from replacing good backups with bad ones."""
+
+import errno
+import shutil
+from pathlib import Path
+
+from vard_http.backup.errors import TransferError
+from vard_http.pb.messages import AlarmType
+from vard_http.replica import ServerReplica
+from vard_http.replica.disk.quota import RESERVE_BYTES
+
+
+def require_space(replica: ServerReplica, directory: Path, size: int) -> None:
+    """Raises OSError if `size` more bytes would bring the member close to rejecting writes."""
+    reserve = 2 * RESERVE_BYTES + replica.machine.snapshot_bytes
+    is_shared = directory.stat().st_dev == Path(replica.settings.data_dir).stat().st_dev
+    if is_shared and shutil.disk_usage(directory).free - size < reserve:
+        raise OSError(errno.ENOSPC, "the member needs the space that is left on the disk")
+
+
+async def require_current_data(replica: ServerReplica) -> None:
+    """Waits for every write acknowledged so far. Raises ReplicaError and TransferError."""
+    await replica.read_barrier()
+    if (AlarmType.CORRUPT, replica.me) in replica.mvcc.alarms.raised:
+        # Backups of wrong data would replace the good ones.
+        raise TransferError("this member has the CORRUPT alarm")

@@ -1,0 +1,82 @@
+"""Keeps all access to a place off the event loop."""
+
+import asyncio
+import concurrent.futures
+import contextvars
+import queue
+import threading
+from collections.abc import Callable, Iterator
+from typing import Final, ParamSpec, TypeVar
+
+from vard_http.backup.errors import TransferError
+from vard_http.backup.places.streams import BLOCK_BYTES
+from vard_http.replica import ServerReplica
+from vard_http.web.scans import download_timeout_seconds, scan
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+CLEANUP_TIMEOUT_SECONDS: Final = 5.0
+"""A member that stops waits this long for an unfinished backup to be deleted."""
+
+_QUEUED_BLOCKS: Final = 2
+
+
+async def stream_to_thread(
+    replica: ServerReplica, parts: Iterator[bytes], store: Callable[[Iterator[bytes]], T]
+) -> T:
+    """Reads `parts` of the member's state in slices, as fast as `store` takes them in a thread."""
+    loop = asyncio.get_running_loop()
+    blocks: queue.SimpleQueue[bytes | None] = queue.SimpleQueue()
+    room = asyncio.Semaphore(_QUEUED_BLOCKS)
+
+    def receive() -> Iterator[bytes]:
+        while block := blocks.get():
+            loop.call_soon_threadsafe(room.release)
+            yield block
+        if block is None:
+            raise TransferError("the backup was abandoned")
+
+    stored = in_thread(store, receive())
+    stored.add_done_callback(lambda _: room.release())
+    try:
+        # Compacted rows cannot be deleted meanwhile, so a store that hangs must end the backup.
+        async with asyncio.timeout(
+            download_timeout_seconds(replica, replica.machine.snapshot_bytes)
+        ):
+            block = bytearray()
+            async for part in scan(replica, parts):
+                if len(block) >= BLOCK_BYTES:
+                    await room.acquire()
+                    if stored.done():
+                        return stored.result()
+                    blocks.put(bytes(block))
+                    block.clear()
+                block += part
+        blocks.put(bytes(block))
+        blocks.put(b"")
+        return await asyncio.shield(stored)
+    finally:
+        blocks.put(None)
+        await asyncio.wait([stored], timeout=CLEANUP_TIMEOUT_SECONDS)
+        stored.cancel()  # This also keeps asyncio from logging an error that nobody has read.
+
+
+def in_thread(function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> asyncio.Future[T]:
+    """Calls `function` in a daemon thread.
+
+    The process would wait for the threads of `asyncio.to_thread` at its exit, so a network file
+    system that hangs would keep the member from stopping.
+    """
+    outcome: concurrent.futures.Future[T] = concurrent.futures.Future()
+
+    def call() -> None:
+        if outcome.set_running_or_notify_cancel():
+            try:
+                outcome.set_result(function(*args, **kwargs))
+            except Exception as error:
+                outcome.set_exception(error)
+
+    context = contextvars.copy_context()  # It selects the log of an embedded member.
+    threading.Thread(target=context.run, args=(call,), name="backup", daemon=True).start()
+    return asyncio.wrap_future(outcome)

@@ -1,0 +1,44 @@
+"""What directories and buckets have in common. Every method can raise OSError."""
+
+from collections.abc import Iterable, Iterator
+from typing import BinaryIO, NamedTuple, Protocol
+
+
+class StoredFile(NamedTuple):
+    name: str
+    size: int
+    modified_ns: int
+
+
+class Upload(Protocol):
+    """A file that is being written. No reader sees any of it before `publish`."""
+
+    def write(self, data: bytes) -> None: ...
+
+    def publish(self) -> None:
+        """Makes the file durable and visible, if the place has exactly what was written."""
+
+    def close(self) -> None:
+        """Discards the file unless it has been published. It never raises."""
+
+
+class Place(Protocol):
+    def path(self, name: str = "") -> str:
+        """Returns the path or URL of a file, or of the place itself, as a user would type it."""
+
+    def files(self, prefix: str = "", after: str = "") -> Iterator[StoredFile]:
+        """Yields the files whose names begin with `prefix` and sort after `after`, in order."""
+
+    def stat(self, name: str) -> StoredFile | None:
+        """Returns None if there is no such file."""
+
+    def open(self, name: str) -> BinaryIO:
+        """The result may not be seekable."""
+
+    def create(self, name: str) -> Upload: ...
+
+    def delete(self, names: Iterable[str]) -> None:
+        """Deletes the files in order, and skips those that are missing."""
+
+    def discard_unfinished(self, prefix: str) -> None:
+        """Deletes what killed processes have left of uploads whose names begin with `prefix`."""

@@ -1,0 +1,180 @@
+"""A prefix in an S3 bucket as a place for backups. botocore finds the endpoint and credentials."""
+
+import base64
+import contextlib
+import errno
+import hashlib
+import os
+import re
+from collections.abc import Iterable, Iterator
+from functools import cached_property
+from typing import Any, BinaryIO, Final
+
+import botocore.config
+import botocore.session
+from botocore import exceptions
+
+from vard_http.backup.places.place import StoredFile
+from vard_http.backup.places.streams import as_file, blocks
+from vard_http.util.units import NANOSECONDS_PER_SECOND
+
+PART_BYTES: Final = 8 << 20
+_PARTS_PER_SIZE: Final = 1000
+"""Parts grow by PART_BYTES after this many, so that S3's 10,000 parts can hold over 400 GiB."""
+
+_CLIENT_CONFIG: Final = botocore.config.Config(
+    # Both limit the seconds without progress, not those of a transfer.
+    connect_timeout=10,
+    read_timeout=20,
+    retries={"mode": "standard", "total_max_attempts": 3},
+    # Many stores lack AWS's newer checksums, whereas all verify Content-MD5.
+    request_checksum_calculation="when_required",
+    response_checksum_validation="when_required",
+)
+
+_REASONS: Final = (
+    (
+        (exceptions.NoCredentialsError, exceptions.PartialCredentialsError),
+        "there are no credentials for S3: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
+    ),
+    (exceptions.SSLError, "TLS with the S3 endpoint failed: check AWS_CA_BUNDLE"),
+    (exceptions.ConnectionError, "cannot connect to the S3 endpoint"),
+    (exceptions.ReadTimeoutError, "the S3 endpoint does not respond"),
+    (exceptions.ConnectionClosedError, "the S3 endpoint closed the connection"),
+    (ValueError, "AWS_ENDPOINT_URL or another AWS_* variable is invalid"),
+)
+
+
+@contextlib.contextmanager
+def _as_os_error(url: str) -> Iterator[None]:
+    """Replaces the errors of library and server, whose texts can quote keys, tokens and URLs."""
+    try:
+        yield
+    except exceptions.ClientError as error:
+        code = str(error.response.get("Error", {}).get("Code"))
+        number = errno.ENOENT if code in ("404", "NoSuchKey") else errno.EIO
+        shown = code if re.fullmatch(r"[A-Za-z0-9.]{1,64}", code) else "an error"
+        raise OSError(number, f"S3 responded with {shown}", url) from None
+    except Exception as error:
+        reasons = (reason for kinds, reason in _REASONS if isinstance(error, kinds))
+        reason = next(reasons, f"the S3 request failed with {type(error).__name__}")
+        raise OSError(errno.EIO, reason, url) from None
+
+
+class Bucket:
+    """Implements `Place`."""
+
+    def __init__(self, bucket: str, prefix: str) -> None:
+        self._bucket = bucket
+        self._prefix = "".join(f"{folder}/" for folder in prefix.split("/") if folder)
+
+    @cached_property
+    def _client(self) -> Any:
+        session = botocore.session.Session()
+        if session.get_credentials() is None:
+            # A client would never look again, although a metadata service may only be late.
+            raise exceptions.NoCredentialsError
+        region = os.environ.get("AWS_REGION") or None  # botocore reads only AWS_DEFAULT_REGION.
+        return session.create_client("s3", region, config=_CLIENT_CONFIG)
+
+    def call(self, operation: str, name: str, **arguments: object) -> Any:
+        """Sends a request about one file. Raises OSError."""
+        with _as_os_error(self.path(name)):
+            send = getattr(self._client, operation)
+            return send(Bucket=self._bucket, Key=self._prefix + name, **arguments)
+
+    def path(self, name: str = "") -> str:
+        return f"s3://{self._bucket}/{self._prefix}{name}"
+
+    def files(self, prefix: str = "", after: str = "") -> Iterator[StoredFile]:
+        start = {"StartAfter": self._prefix + after} if after else {}
+        with _as_os_error(self.path()):
+            for page in self._client.get_paginator("list_objects_v2").paginate(
+                Bucket=self._bucket, Prefix=self._prefix + prefix, Delimiter="/", **start
+            ):
+                for item in page.get("Contents", ()):
+                    if name := item["Key"].removeprefix(self._prefix):
+                        yield StoredFile(name, item["Size"], _modified_ns(item))
+
+    def stat(self, name: str) -> StoredFile | None:
+        # A response to HEAD would not say why it failed, and some stores answer it for a prefix.
+        first = next(self.files(name), None)
+        return first if first and first.name == name else None
+
+    def open(self, name: str) -> BinaryIO:
+        return as_file(self._download(name))
+
+    def _download(self, name: str) -> Iterator[bytes]:
+        body = self.call("get_object", name)["Body"]
+        with _as_os_error(self.path(name)), contextlib.closing(body):
+            yield from blocks(body)
+
+    def create(self, name: str) -> "ObjectUpload":
+        return ObjectUpload(self, name)
+
+    def delete(self, names: Iterable[str]) -> None:
+        for name in names:
+            with contextlib.suppress(FileNotFoundError):
+                self.call("delete_object", name)
+
+    def discard_unfinished(self, prefix: str) -> None:
+        # A policy that forbids this must not prevent backups.
+        with contextlib.suppress(OSError), _as_os_error(self.path()):
+            listing = self._client.list_multipart_uploads(
+                Bucket=self._bucket, Prefix=self._prefix + prefix
+            )
+            for upload in listing.get("Uploads", ()):
+                name = upload["Key"].removeprefix(self._prefix)
+                self.call("abort_multipart_upload", name, UploadId=upload["UploadId"])
+
+
+class ObjectUpload:
+    """Implements `Upload` with one part in memory. A small file takes a single request."""
+
+    def __init__(self, bucket: Bucket, name: str) -> None:
+        self._bucket = bucket
+        self._name = name
+        self._buffer = bytearray()
+        self._upload_id = ""
+        self._parts: list[dict[str, object]] = []
+
+    def write(self, data: bytes) -> None:
+        self._buffer += data
+        # Some stores require parts of equal size.
+        while len(self._buffer) > (size := PART_BYTES * (1 + len(self._parts) // _PARTS_PER_SIZE)):
+            self._send_part(size)
+
+    def publish(self) -> None:
+        if not self._upload_id:
+            self._bucket.call("put_object", self._name, **self._take(len(self._buffer)))
+            return
+        self._send_part(len(self._buffer))
+        self._call("complete_multipart_upload", MultipartUpload={"Parts": self._parts})
+        self._upload_id = ""
+
+    def close(self) -> None:
+        self._buffer.clear()
+        if self._upload_id:
+            with contextlib.suppress(OSError):  # `discard_unfinished` aborts it then.
+                self._call("abort_multipart_upload")
+
+    def _send_part(self, size: int) -> None:
+        if not self._upload_id:
+            self._upload_id = self._bucket.call("create_multipart_upload", self._name)["UploadId"]
+        number = len(self._parts) + 1
+        response = self._call("upload_part", PartNumber=number, **self._take(size))
+        self._parts.append({"PartNumber": number, "ETag": response["ETag"]})
+
+    def _take(self, size: int) -> dict[str, object]:
+        """Removes `size` bytes from the buffer, and returns them as arguments of a request."""
+        body = bytes(memoryview(self._buffer)[:size])
+        del self._buffer[:size]
+        digest = hashlib.md5(body, usedforsecurity=False).digest()
+        return {"Body": body, "ContentMD5": base64.b64encode(digest).decode()}
+
+    def _call(self, operation: str, **arguments: object) -> Any:
+        return self._bucket.call(operation, self._name, UploadId=self._upload_id, **arguments)
+
+
+def _modified_ns(item: Any) -> int:
+    return int(item["LastModified"].timestamp()) * NANOSECONDS_PER_SECOND

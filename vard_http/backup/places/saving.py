@@ -1,0 +1,78 @@
+"""Saves a backup where a command was told to: in a file, a directory or a bucket."""
+
+import time
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+from vard_http.backup.archive import SUFFIX, ArchiveReader, Header, save_verified
+from vard_http.backup.places.address import is_url, open_place, split_address
+from vard_http.backup.places.encryption import Recipients
+from vard_http.backup.places.streams import as_file
+from vard_http.backup.places.times import format_stamp
+from vard_http.backup.places.transfer import Destination
+from vard_http.backup.status import progress_bar
+from vard_http.config.identity import format_id
+from vard_http.util.files import atomic_write
+
+
+class Saved(NamedTuple):
+    address: str
+    header: Header
+    size: int
+
+    def __str__(self) -> str:
+        header = self.header
+        revision = f"revision {header.revision}, " if header.revision else ""
+        return (
+            f"{self.address}: cluster {format_id(header.cluster_id)} at {revision}v2 index"
+            f" {header.etcd_index}, {self.size} bytes (Raft index {header.raft_index}, term"
+            f" {header.raft_term})"
+        )
+
+
+def file_address(address: str, recipients: Recipients) -> str:
+    """Returns `address`, or a new name in it if it is a place. Raises TransferError."""
+    place = open_place(address)
+    if is_url(address):
+        _, name = split_address(address)
+        is_place = not name
+        with suppress(OSError):  # The credentials may only allow writing.
+            is_place = is_place or any(place.files())
+    else:
+        is_place = Path(address).is_dir()
+    if not is_place:
+        return address
+    return place.path(f"manual-{format_stamp(time.time_ns())}{SUFFIX}{recipients.suffix}")
+
+
+def save_backup(address: str, recipients: Recipients, parts: Iterable[bytes]) -> Saved:
+    """Stores the file only if `parts` are a complete backup. Raises TransferError and OSError."""
+    received: list[bytes] = []
+
+    def receive() -> Iterator[bytes]:
+        for part in parts:
+            received.append(part)
+            yield part
+
+    def verified() -> Iterator[bytes]:
+        for chunk in reader.chunks():
+            advance(len(chunk))
+            yield from received
+            received.clear()
+        yield from received
+
+    reader = ArchiveReader(as_file(receive()), "the received backup")
+    with progress_bar("saving", reader.header.estimated_bytes or None) as advance:
+        if is_url(address):
+            place, name = split_address(address)
+            size = Destination(place, recipients).store(name, verified())
+            return Saved(address, reader.header, size)
+        path = Path(address)
+        if recipients.suffix:
+            with atomic_write(path) as file:
+                recipients.encrypt(verified(), file.write)
+        else:
+            save_verified(path, verified(), lambda size: None)
+    return Saved(address, reader.header, path.stat().st_size)

@@ -1,0 +1,1 @@
+"""Finds and rebuilds a state in backups, for `vard-http restore` and `vard-http inspect`."""
