@@ -6,9 +6,16 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from loadtest.case import Group, Row, Suite
-from loadtest.cases import large, mix, startup, v2, v3
+from loadtest.cases import backup, large, mix, startup, v2, v3
 
-GROUPS: tuple[Group, ...] = (*v3.GROUPS, *large.GROUPS, *v2.GROUPS, *mix.GROUPS, *startup.GROUPS)
+GROUPS: tuple[Group, ...] = (
+    *v3.GROUPS,
+    *backup.GROUPS,
+    *large.GROUPS,
+    *v2.GROUPS,
+    *mix.GROUPS,
+    *startup.GROUPS,
+)
 
 
 class UnknownRow(ValueError):

@@ -15,7 +15,7 @@ from loadtest.cluster import Cluster, StartFailed
 from loadtest.results import Failure, Measurement
 from loadtest.workloads import CellResult, WorkloadFailed, workloads
 
-_FLAGS = (f"--quota-backend-bytes={8 << 30}",)
+FLAGS = (f"--quota-backend-bytes={8 << 30}",)
 _SETTLE_SECONDS = 1.0
 
 _CELLS = {
@@ -34,7 +34,7 @@ def run_group(group: str, bench: Bench, rows: Sequence[str]) -> Iterator[Measure
     """Starts the members, prepares what the rows need, and measures each row."""
     certificates = workloads().certificates if group == "tls" else None
     flags = ["-login"] if group == "auth" else []
-    with bench.cluster(flags=_FLAGS, certificates=certificates) as cluster:
+    with bench.cluster(flags=FLAGS, certificates=certificates) as cluster:
         if "start" in rows:
             yield bench.measurement("start", cluster.start_seconds)
         if "idle" in rows:

@@ -11,13 +11,13 @@ from pathlib import Path
 
 from tests.compat.kubernetes import StoreError
 from tests.harness.processes import StartFailed
-from tests.kubernetes import faults, kubeadm, noisy_clients, soak, stateful_set
+from tests.kubernetes import faults, kubeadm, noisy_clients, restore, soak, stateful_set
 from tests.kubernetes.control_plane import ControlPlane
 from tests.kubernetes.loopback import isolate
 from tests.kubernetes.process import Failure
 from tests.kubernetes.programs import Programs, ProgramsMissing, find_programs
 
-SCENARIOS = ("kubeadm", "replace", "statefulset", "faults")
+SCENARIOS = ("kubeadm", "replace", "statefulset", "faults", "restore")
 
 NEED_NAMESPACES = ("kubeadm", "replace")
 """kubeadm needs a user namespace to change its root, and its sockets cannot be checked."""
@@ -75,6 +75,8 @@ def run_scenario(
         case "faults":
             with contextlib.closing(ControlPlane(arguments.store, programs, directory)) as plane:
                 faults.Scenario(plane, arguments).run()
+        case "restore":
+            restore.run(programs, directory)
         case "soak":
             clients: dict[str, soak.Client] = {}
             if arguments.flood:

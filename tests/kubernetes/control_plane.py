@@ -23,13 +23,18 @@ class ControlPlane:
     """
 
     def __init__(
-        self, kind: Kind, programs: Programs, directory: Path, compaction_interval: str = "30s"
+        self,
+        kind: Kind,
+        programs: Programs,
+        directory: Path,
+        compaction_interval: str = "30s",
+        member_flags: Sequence[str] = (),
     ) -> None:
         self._directory = directory
         self._authority = Authority(directory)
         self._ports = [lease_port() for _ in range(3)]
         self._member_urls = [f"https://{HOST}:{lease.port}" for lease in self._ports]
-        self.members = self._members(kind, self._member_urls)
+        self.members = self._members(kind, self._member_urls, member_flags)
         self.stopped: set[Server] = set(self.members)
         """These members are down on purpose."""
         store = self.store_access("apiserver")
@@ -43,13 +48,17 @@ class ControlPlane:
         ca_file = self._authority.ca_file
         return StoreAccess(self._member_urls, ca_file, pair.cert_file, pair.key_file)
 
-    def _members(self, kind: Kind, client_urls: Sequence[str]) -> list[Server]:
+    def _members(
+        self, kind: Kind, client_urls: Sequence[str], more_flags: Sequence[str]
+    ) -> list[Server]:
         authority = self._authority
         endpoints = [Endpoint(f"n{number}") for number in (1, 2, 3)]
         peer_urls = {
             endpoint.name: endpoint.peer_url.replace("http:", "https:") for endpoint in endpoints
         }
-        cluster = ",".join(f"{name}={url}" for name, url in peer_urls.items())
+        self.initial_cluster = cluster = ",".join(
+            f"{name}={url}" for name, url in peer_urls.items()
+        )
         members = []
         for endpoint, client_url in zip(endpoints, client_urls, strict=True):
             pair = authority.issue(endpoint.name)
@@ -65,6 +74,7 @@ class ControlPlane:
                 *authority.peer_flags(pair),
                 "--experimental-watch-progress-notify-interval=5s",
                 *(["--claim-version=3.5.24"] if kind == "vard" else []),
+                *more_flags,
             ]
             members.append(
                 Server(kind, endpoint, initial_cluster=cluster, members=3, extra_flags=flags)
