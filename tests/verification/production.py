@@ -15,6 +15,7 @@ from vard_http.raft.messages import (
     RequestVote,
     RequestVoteReply,
 )
+from vard_http.raft.snapshots import FIRST_MARKER_INDEX
 
 
 def running(
@@ -86,7 +87,7 @@ def packet(source: int, target: int, m: raft.AnyMessage) -> view.Packet | None:
             )
         case AppendEntriesReply():
             content = view.AppendEntriesReply(m.term, m.success, m.index)
-        case InstallSnapshot():
+        case InstallSnapshot() if m.meta.index < FIRST_MARKER_INDEX:
             content = view.InstallSnapshot(m.term, source, m.meta.index, m.meta.term)
         case _:
             return None

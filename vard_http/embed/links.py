@@ -11,12 +11,14 @@ that opened the connection, but not to delay or loss.
 
 Loss affects whole frames: TCP would retransmit packets, but Raft must tolerate messages that never
 arrive. The proxy never duplicates or reorders data within a connection. TCP guarantees that, and
-forwarded proposals rely on it.
+forwarded proposals rely on it. It keeps members from resuming a stream (peer/stream.py), which
+would undo a loss.
 """
 
 import asyncio
 import contextlib
 import random
+import re
 import socket
 from collections.abc import Coroutine, Iterable
 from enum import Enum, auto
@@ -35,6 +37,8 @@ _FRAME_HEADER_BYTES: Final = 4
 """A frame of the peer protocol starts with its length as a big-endian integer of this size."""
 _MAX_QUEUED_FRAMES: Final = 1000
 _END_OF_HTTP_HEAD: Final = b"\r\n\r\n"
+_STREAM_HEADER: Final = re.compile(rb"X-Vard-Stream: \w+\r\n")
+_NEW_STREAM_HEADER: Final = b"X-Vard-Stream: new\r\n"
 _NOT_A_PEER: Final = ""
 """The source of any other connection, such as a request for /members or /version."""
 _CONNECTION_ERRORS: Final = (OSError, EOFError, asyncio.LimitOverrunError)
@@ -167,7 +171,9 @@ class LinkProxy:
         writers = self._writers.setdefault(link, set())
         writers |= {writer, target_writer}
         try:
-            target_writer.write(head)
+            # Flow control could not count dropped frames, and stops within a frame.
+            stream_header = b"" if self._parse_frames else _NEW_STREAM_HEADER
+            target_writer.write(_STREAM_HEADER.sub(stream_header, head))
             if self._parse_frames and source != _NOT_A_PEER:
                 forward = self._copy_frames(link, reader, target_writer)
             else:

@@ -2,7 +2,8 @@
 
 A connection starts with an HTTP upgrade (`handshake`) and then carries msgpack frames (`codec`).
 `transport` routes outgoing messages over the connections of `outbound`, and `inbound` accepts the
-connections of other members.
+connections of other members. `stream` adapts large transfers to the link, and `reverse` reaches
+members behind NAT.
 """
 
 from vard_http.peer.handshake import Handshake as Handshake

@@ -1,9 +1,10 @@
 """Encodes and decodes the frames that peers exchange after the handshake.
 
-A frame is a 4-byte big-endian length, followed by a msgpack array of Raft messages.
+A frame is a 4-byte big-endian length, followed by a msgpack array of Raft messages. The receiver of
+a stream (stream.py) also sends frames that hold an integer: the offset that it acknowledges.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 import msgspec
 
@@ -17,6 +18,7 @@ _LENGTH_BYTES = 4
 
 _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(list[AnyMessage])
+_reply_decoder = msgspec.msgpack.Decoder(list[AnyMessage] | int)
 
 
 class FrameError(Exception):
@@ -32,11 +34,22 @@ def encode_frame(messages: Sequence[AnyMessage]) -> bytearray:
     return frame
 
 
+def encode_acknowledgement(offset: int) -> bytes:
+    body = _encoder.encode(offset)
+    return len(body).to_bytes(_LENGTH_BYTES, "big") + body
+
+
 class FrameDecoder:
     """Converts a byte stream into messages, and buffers incomplete frames."""
 
-    def __init__(self) -> None:
+    def __init__(self, on_acknowledged: Callable[[int], None] | None = None) -> None:
+        """Without `on_acknowledged`, an acknowledgement is an invalid frame."""
         self._buffer = bytearray()
+        self._on_acknowledged = on_acknowledged
+
+    @property
+    def is_within_frame(self) -> bool:
+        return bool(self._buffer)
 
     def feed(self, data: bytes) -> Iterator[AnyMessage]:
         """Yields the messages of all frames that `data` completes. Raises FrameError."""
@@ -45,7 +58,7 @@ class FrameDecoder:
             size = len(data) - _LENGTH_BYTES
             if 0 < size <= MAX_FRAME_BYTES and size == int.from_bytes(data[:_LENGTH_BYTES], "big"):
                 # Most reads hold exactly one frame, which needs no buffering.
-                yield from _decode_frame(memoryview(data)[_LENGTH_BYTES:])
+                yield from self._decode(memoryview(data)[_LENGTH_BYTES:])
                 return
         buffer += data
         start = 0
@@ -58,24 +71,29 @@ class FrameDecoder:
             if len(buffer) < end:
                 break
             with memoryview(buffer)[body_start:end] as frame:
-                messages = _decode_frame(frame)
+                messages = self._decode(frame)
             yield from messages
             start = end
         del buffer[:start]
 
-
-def _decode_frame(frame: memoryview) -> list[AnyMessage]:
-    """Decodes and validates the body of one frame. Raises FrameError."""
-    try:
-        messages = _decoder.decode(frame)
-        for message in messages:
-            _check(message)
-        return messages
-    except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-        raise FrameError(str(error)) from error
-    except RecursionError:
-        # msgspec skips unknown fields recursively, however deeply they are nested.
-        raise FrameError("a message is nested too deeply") from None
+    def _decode(self, frame: memoryview) -> list[AnyMessage]:
+        """Decodes and validates the body of one frame. Raises FrameError."""
+        try:
+            if self._on_acknowledged is None:
+                messages = _decoder.decode(frame)
+            elif isinstance(content := _reply_decoder.decode(frame), int):
+                self._on_acknowledged(content)
+                return []
+            else:
+                messages = content
+            for message in messages:
+                _check(message)
+            return messages
+        except (msgspec.MsgspecError, UnicodeDecodeError) as error:
+            raise FrameError(str(error)) from error
+        except RecursionError:
+            # msgspec skips unknown fields recursively, however deeply they are nested.
+            raise FrameError("a message is nested too deeply") from None
 
 
 def _check(message: AnyMessage) -> None:

@@ -3,6 +3,13 @@
 The request names the cluster, the sender and the receiver, in the headers that etcd's peer streams
 use. Because it is HTTP, the same port can serve `/members` and `/version`, and a client that
 connects by mistake gets a readable error.
+
+Versions before 0.8.0 ignore these two headers, and do not send them:
+
+| header | in a request | in the response |
+| --- | --- | --- |
+| X-Vard-Stream | the stream to continue, or `new` | the stream, and the offset to continue at |
+| X-Vard-Reverse | this is an offer (reverse.py) | offers are accepted from this sender |
 """
 
 import re
@@ -25,11 +32,15 @@ HEAD_END = b"\r\n\r\n"
 
 _ID = re.compile(r"[0-9a-fA-F]{1,16}")
 _STATUS = re.compile(r"[0-9]{3}")
+_STREAM_POSITION = re.compile(r"([0-9a-f]{1,64}) ([0-9]{1,19})")
 
-ACCEPTED = (
-    b"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: "
-    + PROTOCOL.encode()
-    + b"\r\n\r\n"
+NEW_STREAM = "new"
+
+_REVERSE_HEADER = "X-Vard-Reverse: 1\r\n"
+_UPGRADE_MISSING = (
+    f"this path speaks {PROTOCOL} only: a proxy between peers must use HTTP/1.1 and pass on the"
+    " Upgrade and Connection headers (nginx: proxy_http_version 1.1;"
+    " proxy_set_header Upgrade $http_upgrade; proxy_set_header Connection upgrade;)"
 )
 
 
@@ -44,6 +55,16 @@ class Handshake(msgspec.Struct, frozen=True):
     source: int
     target: int
     urls: tuple[str, ...] = ()
+    stream: str = ""
+    is_offer: bool = False
+
+
+class Acceptance(msgspec.Struct, frozen=True):
+    """The response to a handshake. Without a `stream`, the receiver acknowledges no bytes."""
+
+    stream: str = ""
+    offset: int = 0
+    accepts_offers: bool = False
 
 
 class HandshakeRejected(Exception):
@@ -56,6 +77,8 @@ class HandshakeRejected(Exception):
 
 def encode_request(handshake: Handshake, host: str) -> bytes:
     """Returns the upgrade request that opens a connection."""
+    stream = f"X-Vard-Stream: {handshake.stream}\r\n" if handshake.stream else ""
+    reverse = _REVERSE_HEADER if handshake.is_offer else ""
     return (
         f"GET {PATH} HTTP/1.1\r\n"
         f"Host: {host}\r\n"
@@ -65,7 +88,7 @@ def encode_request(handshake: Handshake, host: str) -> bytes:
         f"X-Raft-To: {handshake.target:x}\r\n"
         f"X-Server-From: {handshake.source:x}\r\n"
         f"X-PeerURLs: {','.join(handshake.urls)}\r\n"
-        f"\r\n"
+        f"{stream}{reverse}\r\n"
     ).encode()
 
 
@@ -73,13 +96,15 @@ def parse_request(head: bytes) -> Handshake:
     """Parses an upgrade request. Raises HandshakeRejected if `head` is not a valid one."""
     line, headers = _parse_head(head)
     if line != f"GET {PATH} HTTP/1.1" or headers.get("upgrade") != PROTOCOL:
-        raise HandshakeRejected(400, f"this path speaks {PROTOCOL} only")
+        raise HandshakeRejected(400, _UPGRADE_MISSING)
     try:
         return Handshake(
             cluster_id=_parse_id(headers["x-etcd-cluster-id"]),
             source=_parse_id(headers["x-server-from"]),
             target=_parse_id(headers["x-raft-to"]),
             urls=tuple(url for url in headers.get("x-peerurls", "").split(",") if url),
+            stream=headers.get("x-vard-stream", ""),
+            is_offer="x-vard-reverse" in headers,
         )
     except (KeyError, ValueError) as error:
         raise HandshakeRejected(400, "the handshake names no cluster or server") from error
@@ -97,6 +122,15 @@ def check(handshake: Handshake, *, cluster_id: int, me: int, removed: frozenset[
         raise HandshakeRejected(412, f"server {handshake.source:x} is not a valid peer")
 
 
+def encode_acceptance(acceptance: Acceptance) -> bytes:
+    head = f"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: {PROTOCOL}\r\n"
+    if acceptance.stream:
+        head += f"X-Vard-Stream: {acceptance.stream} {acceptance.offset}\r\n"
+    if acceptance.accepts_offers:
+        head += _REVERSE_HEADER
+    return f"{head}\r\n".encode()
+
+
 def encode_rejection(error: HandshakeRejected) -> bytes:
     """Returns the HTTP response for a rejected handshake."""
     phrases = {400: "Bad Request", 410: "Gone", 412: "Precondition Failed"}
@@ -109,13 +143,15 @@ def encode_rejection(error: HandshakeRejected) -> bytes:
     ).encode() + body
 
 
-def parse_response(response: bytes) -> None:
+def parse_response(response: bytes) -> Acceptance:
     """Raises HandshakeRejected unless `response` accepts the upgrade."""
     head, _, body = response.partition(HEAD_END)
     line, headers = _parse_head(head)
     status = line.split(" ")[1] if line.count(" ") else ""
     if status == "101" and headers.get("upgrade") == PROTOCOL:
-        return
+        position = _STREAM_POSITION.fullmatch(headers.get("x-vard-stream", ""))
+        stream, offset = position.groups() if position else ("", "0")
+        return Acceptance(stream, int(offset), "x-vard-reverse" in headers)
     code = int(status) if _STATUS.fullmatch(status) else 400
     raise HandshakeRejected(code, f"the response was {line!r}: {body.decode('latin-1').strip()}")
 

@@ -8,6 +8,9 @@ from typing import Final, cast
 
 from vard_http.peer import handshake as hs
 from vard_http.peer.codec import FrameDecoder, FrameError
+from vard_http.peer.connection import switch_protocol
+from vard_http.peer.incoming_streams import IncomingStream, IncomingStreams
+from vard_http.peer.reverse import ReverseConnections
 from vard_http.raft.messages import AnyMessage
 from vard_http.util.logger import Logger
 
@@ -37,6 +40,7 @@ class HandshakeGuard:
         """An ordered set of the connections without a handshake, oldest first."""
         self.accepted: set[PeerListener] = set()
         """The open connections that have completed a handshake."""
+        self.streams = IncomingStreams()
 
     def add_pending(self, connection: "PeerListener") -> None:
         """Tracks a new connection. If too many are pending, it aborts the oldest one."""
@@ -73,7 +77,7 @@ class PeerListener(asyncio.Protocol):
     `accept` receives the handshake and the connection, and raises HandshakeRejected to reject them.
     `receive` gets the sender's id and each message, and `count` its id and the size of each read.
     Any other HTTP request is passed to a protocol that `fallback` creates. All listeners share
-    `guard`.
+    `guard`. `reverse` is None for a connection that this member has offered itself.
     """
 
     receive: Receive
@@ -81,6 +85,8 @@ class PeerListener(asyncio.Protocol):
     fallback: Callable[[], asyncio.Protocol]
     guard: HandshakeGuard
     count: Count
+    reverse: ReverseConnections | None = None
+    _stream: IncomingStream | None = None
     _head: bytearray = field(default_factory=bytearray)
     _frames: FrameDecoder | None = None
     _handshake: hs.Handshake | None = None
@@ -100,11 +106,15 @@ class PeerListener(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         self._end_handshake()
         self.guard.accepted.discard(self)
+        if self._stream is not None:
+            self.guard.streams.detach(self._stream, self._transport)
+        if self._handshake is not None and self.reverse is not None:
+            self.reverse.remove_direct(self._handshake.source)
         if self._frames is not None:
             log.info("peer disconnected", peer=self._peer, error=str(exc) if exc else None)
 
     def data_received(self, data: bytes) -> None:
-        if self._frames is None:
+        if self._handshake is None:
             self._head += data
             self._parse_handshake()
         else:
@@ -131,20 +141,45 @@ class PeerListener(asyncio.Protocol):
         try:
             handshake = hs.parse_request(head)
             self.accept(handshake, self._transport)
+            if handshake.is_offer and not self._accepts_offers:
+                raise hs.HandshakeRejected(412, "a reverse connection needs a peer certificate")
         except hs.HandshakeRejected as error:
             self._reject(error)
             return
         self._end_handshake()
-        self.guard.accepted.add(self)
-        self._handshake = handshake
-        self._frames = FrameDecoder()
-        self._transport.write(hs.ACCEPTED)
-        log.info("peer connected", peer=self._peer)
+        if handshake.is_offer and self.reverse is not None:
+            self._transport.write(hs.encode_acceptance(hs.Acceptance(accepts_offers=True)))
+            self.reverse.add_offer(handshake.source, self._transport)
+            return
+        self._start_receiving(handshake)
         if rest:
             self._feed(rest)
 
+    @property
+    def _accepts_offers(self) -> bool:
+        # Only a verified certificate is reported.
+        return self.reverse is not None and bool(self._transport.get_extra_info("peercert"))
+
+    def _start_receiving(self, handshake: hs.Handshake) -> None:
+        self.guard.accepted.add(self)
+        self._handshake = handshake
+        if self.reverse is not None:
+            self.reverse.add_direct(handshake.source, self._transport)
+        if handshake.stream:
+            stream = self._stream = self.guard.streams.attach(handshake.stream, self._transport)
+            self._frames = stream.frames
+            acceptance = hs.Acceptance(stream.id, stream.offset, self._accepts_offers)
+        else:
+            self._frames = FrameDecoder()
+            acceptance = hs.Acceptance(accepts_offers=self._accepts_offers)
+        self._transport.write(hs.encode_acceptance(acceptance))
+        log.info("peer connected", peer=self._peer)
+
     def _feed(self, data: bytes) -> None:
-        assert self._frames is not None
+        stream = self._stream
+        # TLS can still deliver bytes after the connection was dropped or replaced.
+        if self._frames is None or (stream and stream.connection is not self._transport):
+            return
         assert self._handshake is not None
         self.count(self._handshake.source, len(data))
         try:
@@ -153,6 +188,8 @@ class PeerListener(asyncio.Protocol):
             self.accept(self._handshake, self._transport)
             for message in self._frames.feed(data):
                 self.receive(self._handshake.source, message)
+            if stream is not None:
+                stream.record_received(len(data))
         except hs.HandshakeRejected as error:
             self._drop("peer is no longer accepted", error)
         except FrameError as error:
@@ -161,6 +198,8 @@ class PeerListener(asyncio.Protocol):
     def _drop(self, event: str, error: Exception) -> None:
         log.warning(event, peer=self._peer, error=str(error))
         self._frames = None
+        if self._stream is not None:
+            self.guard.streams.forget(self._stream.id)
         self._transport.abort()
 
     @property
@@ -179,10 +218,8 @@ class PeerListener(asyncio.Protocol):
     def _switch_to_http(self) -> None:
         """Passes the connection, with the bytes received so far, to the HTTP server."""
         self._end_handshake()
-        transport = self._transport
         protocol = self.fallback()
-        transport.set_protocol(protocol)
-        protocol.connection_made(transport)
+        switch_protocol(self._transport, protocol)
         protocol.data_received(bytes(self._head))
 
     def _end_handshake(self) -> None:

@@ -7,8 +7,11 @@ from typing import Final, Protocol
 
 from vard_http.dial.tls import SYSTEM_TLS
 from vard_http.peer.codec import encode_frame
+from vard_http.peer.dialer import Dialer
 from vard_http.peer.handshake import Handshake
-from vard_http.peer.outbound import Peer
+from vard_http.peer.incoming_streams import MAX_UNREAD_BYTES
+from vard_http.peer.outbound import MAX_BUFFER_BYTES, Peer
+from vard_http.peer.reverse import ReverseConnections
 from vard_http.raft.messages import (
     AnyMessage,
     AppendEntriesReply,
@@ -16,9 +19,6 @@ from vard_http.raft.messages import (
     ReadIndexReply,
     RequestVoteReply,
 )
-
-MAX_UNREAD_REPLY_BYTES: Final = 1 << 20
-"""An inbound connection gets no more replies while this many bytes wait in its write buffer."""
 
 _REPLY_TYPES: Final = (RequestVoteReply, AppendEntriesReply, InstallSnapshotReply, ReadIndexReply)
 
@@ -40,7 +40,7 @@ class Transport:
     without TLS any client can send a handshake. However, a member that has just joined or was down
     may not have the leader's current address in its log yet. So a peer whose address the log does
     not confirm gets replies to its own messages on its inbound connection. It gets nothing else: no
-    entries and no proposals.
+    entries and no proposals. Only a peer certificate lifts this restriction; see reverse.py.
     """
 
     def __init__(
@@ -54,7 +54,10 @@ class Transport:
         self._on_reply: Callable[[int, AnyMessage], None] = lambda source, message: None
         self._cluster_id = cluster_id
         self._me = me
-        self._make_context = make_context
+        self.reverse = ReverseConnections()
+        self._dialer = Dialer(self._handshake_for, make_context, self.reverse)
+        self._introduced: dict[int, tuple[str, ...]] = {}
+        """The members that another member has listed, and that the log does not have yet."""
         self._members: dict[int, tuple[str, ...]] = {}
         self._unverified: dict[int, InboundConnection] = {}
         """Maps ids to the inbound connections whose peer URLs the log does not confirm."""
@@ -81,12 +84,22 @@ class Transport:
         Call it from within the event loop. A working connection stays open even if its member's
         URLs change.
         """
-        self._members = {member: tuple(peer_urls) for member, peer_urls in urls.items()}
         for member in removed:
             self._unverified.pop(member, None)
+        for member in (*urls, *removed):
+            self._introduced.pop(member, None)
+        self._members = {member: tuple(peer_urls) for member, peer_urls in urls.items()}
+        self._update_peers()
+
+    def introduce(self, urls: Mapping[int, tuple[str, ...]]) -> None:
+        """Also connects to these members, until the log names them or their removal."""
+        self._introduced = {member: urls[member] for member in urls.keys() - self._members.keys()}
+        self._update_peers()
+
+    def _update_peers(self) -> None:
         wanted = {
             member: peer_urls
-            for member, peer_urls in self._members.items()
+            for member, peer_urls in (self._introduced | self._members).items()
             if peer_urls and member != self._me
         }
         for member in self.peers.keys() - wanted.keys():
@@ -105,7 +118,7 @@ class Transport:
         """Records a connection from the peer `source`, which claims the peer URLs `urls`."""
         peer = self.peers.get(source)
         if peer is not None and peer.active_since is None:
-            peer.end_backoff()
+            peer.record_alive()
         if self._members.get(source) == urls:
             self._unverified.pop(source, None)
         elif self._unverified.get(source) is not connection:
@@ -121,14 +134,14 @@ class Transport:
         return Peer(
             member,
             urls,
-            self._handshake_for,
+            self._dialer,
             lambda: self._on_removed(),
             lambda message: self._on_reply(member, message),
-            self._make_context,
         )
 
     def _handshake_for(self, target: int) -> Handshake:
-        return Handshake(self._cluster_id, self._me, target, self._members.get(self._me, ()))
+        urls = self._members.get(self._me) or self._introduced.get(self._me, ())
+        return Handshake(self._cluster_id, self._me, target, urls)
 
     def count_received(self, source: int, size: int) -> None:
         """Adds `size` to the bytes received from `source`. Only members are counted."""
@@ -156,7 +169,7 @@ class Transport:
         if (
             not replies
             or connection.is_closing()
-            or connection.get_write_buffer_size() > MAX_UNREAD_REPLY_BYTES
+            or connection.get_write_buffer_size() > MAX_UNREAD_BYTES
         ):
             return 0
         frame = encode_frame(replies)
@@ -169,12 +182,36 @@ class Transport:
         return peer.active_since if peer is not None else None
 
     def can_send(self, member: int) -> bool:
-        """Returns whether a proposal sent to this peer now would be written rather than dropped."""
+        """Returns whether a proposal sent to this peer now would be on its way soon."""
         peer = self.peers.get(member)
-        return peer is not None and peer.can_send
+        return peer is not None and peer.room > 0
+
+    def room(self, member: int) -> int:
+        """Returns how many bytes of proposals to send at once, provided that `can_send` is true."""
+        peer = self.peers.get(member)
+        return MAX_BUFFER_BYTES if peer is None else peer.room
+
+    def transferring(self) -> set[int]:
+        """Returns the members whose links are busy delivering earlier messages."""
+        return {member for member, peer in self.peers.items() if peer.is_transferring}
+
+    def discard_unsent(self) -> None:
+        """Drops the entries and chunks of a former leader, which would only occupy slow links."""
+        for peer in self.peers.values():
+            peer.discard_unsent()
+
+    async def connect_reverse(
+        self, url: str, protocol: asyncio.Protocol
+    ) -> asyncio.Transport | None:
+        """Connects `protocol` to the member at `url`, or returns None if that can be dialed."""
+        for member, peer in self.peers.items():
+            if peer.is_reverse and url in peer.urls:
+                return await self.reverse.take(member, protocol)
+        return None
 
     async def close(self) -> None:
         """Closes all outbound connections."""
         peers = self.peers
         self.peers = {}
+        self.reverse.close()
         await asyncio.gather(*(peer.close() for peer in peers.values()), *self._closing)

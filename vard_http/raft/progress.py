@@ -58,7 +58,9 @@ class Progress:
     """The follower may request chunks up to this one: the first never sent, or the final one."""
     last_chunk_sent: bool = False
     sent_at: int = 0
-    """The timeout for resending the first unacknowledged chunk runs from this time."""
+    """The timeout for sending a marker (see snapshots.py) runs from this time."""
+    chunks_sent: int = 0
+    """Counts the chunks of all transfers to this follower, including repeated ones."""
 
     def is_paused(self, max_bytes: int) -> bool:
         """Returns whether flow control blocks more entries or chunks until a reply arrives."""

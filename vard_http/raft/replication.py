@@ -27,7 +27,7 @@ from vard_http.raft.log import data_bytes
 from vard_http.raft.messages import AnyMessage, AppendEntries, AppendEntriesReply, CommitIndex
 from vard_http.raft.progress import Progress
 from vard_http.raft.read_index import confirm_reads, release_postponed
-from vard_http.raft.snapshots import next_chunk
+from vard_http.raft.snapshots import next_chunk, next_marker
 from vard_http.raft.state import NEVER, State
 
 MAX_PROBE_BYTES = 64 << 10
@@ -162,6 +162,8 @@ def replicate(
         # The entries that this follower needs have been compacted.
         progress.become_snapshot(state.snapshot)
     if progress.mode == "snapshot":
+        if (marker := next_marker(state, progress)) is not None:
+            appends.append((node, marker))
         chunk = next_chunk(state, progress)
         if chunk is not None:
             state.send(node, chunk)
@@ -183,9 +185,10 @@ def replicate(
         # A reply may have been lost. The heartbeat repeats a probe, and shows a pipelined follower
         # where the next entry belongs so that it can reject a gap.
         progress.waiting = False
-        if progress.inflight:
-            # The regular heartbeat queues behind the entries in flight, but a bare one may overtake
-            # them.
+        is_silent = state.now - progress.last_contact > 2 * state.settings.heartbeat_interval
+        if progress.inflight or is_silent:
+            # The regular heartbeat queues behind entries, including those of a probe or those that
+            # will be rejected, but a bare one may overtake them.
             appends.append((node, build_bare_heartbeat(state, progress)))
     if heartbeat or state.reads.awaits(progress.read_sent):
         appends.append((node, build_append(state, progress, entries=False)))

@@ -1,5 +1,11 @@
 """Sends and receives snapshots in chunks, and compacts the log (thesis chapter 5).
 
+Silence does not show that a chunk is lost, because the link or the follower may just be slow. So
+the leader sends a *marker* behind the chunks: an empty second chunk of a snapshot that cannot
+exist. Followers of every version handle it in order, and request the first chunk of that snapshot.
+What is still unacknowledged when that reply arrives was lost. If messages are reordered, the only
+harm is a repeated chunk.
+
 "Thesis" is Diego Ongaro's dissertation on Raft.
 """
 
@@ -8,29 +14,42 @@ from vard_http.raft.messages import AppendEntriesReply, InstallSnapshot, Install
 from vard_http.raft.progress import MAX_INFLIGHT_MESSAGES, Progress
 from vard_http.raft.state import IncomingSnapshot, State
 
+FIRST_MARKER_INDEX = 1 << 61
+"""A marker's snapshot index is this plus the number of chunks that were sent before it."""
+
+
+def next_marker(state: State, progress: Progress) -> InstallSnapshot | None:
+    """Returns a marker for each half election timeout in which no chunk is acknowledged."""
+    timeout = state.settings.election_timeout
+    if not progress.inflight or state.now - progress.sent_at < timeout // 2:
+        return None
+    progress.sent_at = state.now
+    is_down = state.now - progress.last_contact > timeout
+    if is_down and not progress.chunk and progress.snapshot != state.snapshot:
+        # The follower must not keep an old snapshot in use, of which it has nothing.
+        progress.become_snapshot(state.snapshot)
+        return None
+    index = FIRST_MARKER_INDEX + progress.chunks_sent
+    meta = msg.SnapshotMeta(index, state.current_term, state.configuration)
+    return InstallSnapshot(state.current_term, meta, 1, b"", False)
+
 
 def next_chunk(state: State, progress: Progress) -> InstallSnapshot | None:
     """Returns the next chunk message for a follower, or None if none should be sent now.
 
-    After half an election timeout without a reply, it resends the first unacknowledged chunk. The
-    message has no data yet; the caller adds it with `Raft.fill_chunk`.
+    The message has no data yet; the caller adds it with `Raft.fill_chunk`.
     """
-    settings = state.settings
-    if progress.inflight and state.now - progress.sent_at >= settings.election_timeout // 2:
-        progress.resume_snapshot_at(progress.chunk)
-        if not progress.chunk and progress.snapshot and progress.snapshot.index < state.log.offset:
-            # The log no longer continues from the old snapshot, and none of it has arrived.
-            progress.become_snapshot(state.snapshot)
     if (
         progress.snapshot is None
         or progress.last_chunk_sent
-        or progress.is_paused(settings.max_inflight_bytes)
+        or progress.is_paused(state.settings.max_inflight_bytes)
     ):
         return None
     if not progress.inflight:
         progress.sent_at = state.now
     number = progress.chunk + len(progress.inflight)
     progress.record_sent(number, 0)
+    progress.chunks_sent += 1
     return InstallSnapshot(state.current_term, progress.snapshot, number, b"", False)
 
 
@@ -125,16 +144,29 @@ def handle_install_snapshot_reply(state: State, follower: int, m: InstallSnapsho
         return
     progress.last_contact = state.now
     snapshot = progress.snapshot
+    if snapshot is not None and m.index == FIRST_MARKER_INDEX + progress.chunks_sent:
+        # No chunk was sent after this marker, so none is on its way any more.
+        if progress.inflight:
+            _resume(state, progress, progress.chunk)
+        return
     if snapshot is None or snapshot.index != m.index or m.next_chunk > progress.chunk_end:
         # The reply belongs to another transfer, or skips chunks that were never sent.
         return
     if progress.waiting:
-        progress.resume_snapshot_at(m.next_chunk)
-        progress.waiting = False
+        _resume(state, progress, m.next_chunk)
+        progress.waiting = not m.next_chunk
     elif m.next_chunk > progress.chunk:
         progress.chunk = m.next_chunk
         progress.release_inflight(m.next_chunk - 1)
         progress.sent_at = state.now
+
+
+def _resume(state: State, progress: Progress, chunk: int) -> None:
+    """Continues at `chunk`. A follower that has none gets the newest snapshot."""
+    if chunk:
+        progress.resume_snapshot_at(chunk)
+    else:
+        progress.become_snapshot(state.snapshot)
 
 
 def snapshot_taken(state: State, meta: msg.SnapshotMeta, keep: int) -> None:
@@ -142,3 +174,7 @@ def snapshot_taken(state: State, meta: msg.SnapshotMeta, keep: int) -> None:
     assert state.snapshot.index < meta.index <= state.last_applied
     state.snapshot = meta
     state.log.compact(meta.index - keep)
+    for progress in state.progress.values():
+        if progress.snapshot is not None and not (progress.chunk_end or progress.last_chunk_sent):
+            # The caller has not filled the first chunk, perhaps to wait for this snapshot.
+            progress.become_snapshot(meta)

@@ -62,6 +62,8 @@ class Leadership:
         raft = self._raft
         previous = self.leader
         self.leader = raft.leader_id
+        if previous == self._me:
+            self._transport.discard_unsent()
         now = self._clock.time_ns()
         changed_at = now
         if self.leader == NOBODY and previous != raft.state.me:

@@ -195,7 +195,8 @@ class Replica(Generic[M]):
     def accept_peer(self, handshake: Handshake, connection: InboundConnection) -> None:
         """Checks and registers a peer's inbound connection. Raises HandshakeRejected."""
         check(handshake, cluster_id=self.cluster_id, me=self.me, removed=self.cluster.removed)
-        self.transport.register_inbound(handshake.source, handshake.urls, connection)
+        if not handshake.is_offer:
+            self.transport.register_inbound(handshake.source, handshake.urls, connection)
 
     # The server uses these methods.
 

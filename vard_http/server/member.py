@@ -416,6 +416,9 @@ class Member:
             guard,
             replica.transport.count_received,
         )
+        reverse = replica.transport.reverse
+        reverse.register_listener(make_protocol)
+        make_protocol = partial(make_protocol, reverse)
         self._peer_cleanup.callback(limiter.close)
         self._peer_cleanup.callback(guard.close)
         for listener in await serve(self.sockets["peer"], make_protocol, self.peer_tls):

@@ -77,6 +77,7 @@ class SimulatedPeer(Peer):
         self.member_id = member
         self.urls = tuple(urls)
         self.sent_bytes = self.lost_messages = 0
+        self._stream = None
         self._process = process
         self._buffers = Buffer(process, member), Buffer(process, member)
 
@@ -98,7 +99,7 @@ class SimulatedPeer(Peer):
             buffer.flush()
         return size
 
-    def end_backoff(self) -> None:
+    def record_alive(self) -> None:
         """Does nothing, because the simulation decides when a connection opens."""
 
     async def close(self) -> None:

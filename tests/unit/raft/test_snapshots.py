@@ -185,7 +185,15 @@ def test_chunks_after_the_first_reply_are_pipelined_up_to_the_byte_limit() -> No
     assert next_chunks(raft, size) == [5, 6]
 
 
-@pytest.mark.parametrize(("taken", "keep", "index"), [(0, 0, 6), (0, 1, 5), (1, 0, 5)])
+def reply_to_marker(raft: Raft) -> InstallSnapshotReply:
+    """Lets half an election timeout pass, and returns a follower's reply to what is then sent."""
+    raft.step(3, AppendEntriesReply(raft.term, True, 0))
+    raft.tick(raft.state.now + raft.state.settings.election_timeout // 2)
+    (marker,) = sent_to(raft, 2, InstallSnapshot)
+    return reply_to(server(2, term=3), 1, marker, InstallSnapshotReply)
+
+
+@pytest.mark.parametrize(("taken", "keep", "index"), [(0, 0, 6), (0, 1, 6), (1, 0, 5)])
 def test_an_outdated_snapshot_is_replaced_unless_its_transfer_has_progressed(
     taken: int, keep: int, index: int
 ) -> None:
@@ -196,7 +204,7 @@ def test_an_outdated_snapshot_is_replaced_unless_its_transfer_has_progressed(
     raft.step(3, AppendEntriesReply(raft.term, True, 6))
     next_chunks(raft)
     raft.snapshot_taken(raft.applied_position(), keep)
-    raft.tick(raft.state.now + raft.state.settings.election_timeout // 2)
+    raft.step(2, reply_to_marker(raft))
     (message,) = sent_to(raft, 2, InstallSnapshot)
     assert (message.meta.index, message.chunk) == (index, taken)
 
@@ -221,19 +229,30 @@ def test_a_reordered_reply_triggers_no_resend() -> None:
     assert next_chunks(raft) == []
 
 
-def test_a_timeout_resends_one_chunk_and_its_reply_resumes_the_transfer() -> None:
+def test_a_marker_resends_one_chunk_and_its_reply_resumes_the_transfer() -> None:
     raft = sending()
     next_chunks(raft)
     raft.step(2, next_chunk(1))
     next_chunks(raft, whole=9)
     raft.step(2, next_chunk(4))
-    now = raft.state.now
-    raft.tick(now + 499)
+    replies = [reply_to_marker(raft) for _ in range(20)]
     assert next_chunks(raft) == []
-    raft.tick(now + 500)
+    raft.step(2, replies[0])
     assert next_chunks(raft) == [4]
-    raft.step(2, next_chunk(0))
-    assert next_chunks(raft, whole=3) == [0, 1, 2]
+    raft.step(2, replies[1])
+    assert next_chunks(raft) == []
+    raft.step(2, next_chunk(6))
+    assert next_chunks(raft, whole=9) == [6, 7, 8]
+
+
+def test_a_follower_that_is_down_keeps_no_old_snapshot_in_use() -> None:
+    raft = sending()
+    raft.step(3, AppendEntriesReply(raft.term, True, 6))
+    next_chunks(raft)
+    raft.snapshot_taken(raft.applied_position(), 0)
+    for _ in range(3):
+        reply_to_marker(raft)
+    assert raft.snapshots_in_use() == {6}
 
 
 def test_heartbeats_continue_during_a_transfer() -> None:

@@ -286,7 +286,7 @@ async def test_a_snapshot_is_sent_faster_than_the_log_grows(tmp_path):
         await replica.stop()
 
 
-@pytest.mark.parametrize("chunks", [1, 0], ids=["retained", "compacted if the follower is silent"])
+@pytest.mark.parametrize("chunks", [1, 0], ids=["retained", "compacted if the follower is down"])
 async def test_the_log_is_retained_on_disk_during_a_snapshot_transfer(tmp_path, chunks):
     network = ChunkLimitedNetwork()
     network.chunks = chunks
@@ -296,9 +296,10 @@ async def test_the_log_is_retained_on_disk_during_a_snapshot_transfer(tmp_path, 
     network.cut.add(isolated.me)
     while state.log.offset < 30:
         await propose(leader)
-    network.cut.clear()
-    progress = state.progress[isolated.me]
-    await until(lambda: progress.mode == "snapshot" and progress.chunk_end > chunks)
+    if chunks:
+        network.cut.clear()
+        progress = state.progress[isolated.me]
+        await until(lambda: progress.mode == "snapshot" and progress.chunk_end > chunks)
     sent = min(leader.raft.snapshots_in_use())
     while state.snapshot.index < sent + 40:
         await propose(leader, put(b"v" * 10_000))
@@ -312,6 +313,7 @@ async def test_the_log_is_retained_on_disk_during_a_snapshot_transfer(tmp_path, 
         install(meta, *others),
     )
     network.chunks = 1000
+    network.cut.clear()
     await until(lambda: have_converged(replicas))
     await until(lambda: not leader.snapshot_transfers())
     assert (installed == [sent]) == bool(chunks)

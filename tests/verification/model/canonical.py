@@ -113,7 +113,7 @@ def log(raft_log: Log, names: Names) -> Form:
 
 
 def progress(p: Progress, names: Names, now: int, timeout: int) -> Form:
-    """Omits the time `sent_at`, because resending a lost chunk is equivalent to a duplicate."""
+    """Omits the time `sent_at`, because a marker only leads to the duplicate of a chunk."""
     return (
         p.next_index,
         p.match_index,
@@ -131,6 +131,7 @@ def progress(p: Progress, names: Names, now: int, timeout: int) -> Form:
         p.chunk,
         p.chunk_end,
         p.last_chunk_sent,
+        p.chunks_sent,
     )
 
 

@@ -121,7 +121,7 @@ def test_a_copy_shares_nothing_that_changes() -> None:
     [
         (State, 22 + len(canonical.CLOCK | canonical.CONSTANT | canonical.TRANSIENT) + 1),
         (Log, 5 + 1),
-        (Progress, 16 + 1),
+        (Progress, 17 + 1),
     ],
     ids=["State", "Log", "Progress"],
 )

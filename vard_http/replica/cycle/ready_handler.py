@@ -97,6 +97,11 @@ class ReplicaReadyHandler:
 
         It restarts the transfer if a chunk is no longer available.
         """
+        if not first.chunk and (
+            self._transport.active_since(to) is None
+            or self._snapshotter.renew_for_transfer(self._clock.monotonic())
+        ):
+            return  # The core repeats the chunk, as if it had been lost.
         sender = self._snapshotter.sender
         remaining = SNAPSHOT_BYTES_PER_LOG_BYTE * data_bytes(self._new_entries)
         message: InstallSnapshot | None = first

@@ -14,7 +14,7 @@ follower uses to keep their chunks apart.
 | any other | none: the follower restarts with the first chunk of the newest snapshot |
 
 Rows cannot be deleted while a transfer reads them. So a transfer is dropped if the follower
-requests no new chunk for TRANSFER_IDLE_TIMEOUT_SECONDS.
+receives nothing for TRANSFER_IDLE_TIMEOUT_SECONDS.
 
 The follower then needs the log from the snapshot on, however much has been written meanwhile. The
 leader retains that log on disk for as long as the follower makes progress; see `entries_needed`.
@@ -23,7 +23,7 @@ A row is the stored form of one change of one v3 key (statemachine/mvcc/keys/row
 """
 
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from itertools import count
 from typing import Final, NamedTuple
 
@@ -66,6 +66,7 @@ class _Transfer(msgspec.Struct):
     """The most recently sent chunks of the state machine, oldest first."""
     recent_bytes: int = 0
     total_bytes: int = 0
+    acknowledged_chunks: int = 0
     match_index: int = 0
     """The follower had acknowledged this entry at the last check."""
 
@@ -149,26 +150,31 @@ class SnapshotSender:
 
     def entries_needed(self, raft: Raft, index: int) -> int:
         """Returns how many entries up to `index` the slowest recent snapshot receiver needs."""
-        # A follower that never got past the first chunk may be down, so it holds back no log.
-        snapshot_indexes = {
-            to: transfer.index for to, transfer in self._transfers.items() if transfer.end > 1
-        }
         progress = raft.state.progress
         reached = (
-            max(snapshot_indexes[to], progress[to].match_index)
-            for to in snapshot_indexes.keys() & progress
+            max(transfer.index, progress[to].match_index)
+            for to, transfer in self._transfers.items()
+            if to in progress
         )
         lowest = min(reached, default=index)
         # The next message also names the term of the last entry that the follower has.
         return index - lowest + 1 if lowest < index else 0
 
-    def expire_idle(self, raft: Raft, now: float) -> None:
-        """Drops the transfers whose followers have stopped making progress or have caught up."""
+    def expire_idle(self, raft: Raft, now: float, receiving: Collection[int] = ()) -> None:
+        """Drops the transfers whose followers have stopped making progress or have caught up.
+
+        `receiving` has the followers to which bytes are flowing, if only those of one message.
+        """
         state = raft.state
         for to, transfer in list(self._transfers.items()):
             progress = state.progress.get(to)
             timeout = TRANSFER_IDLE_TIMEOUT_SECONDS
+            if to in receiving and progress and progress.match_index < state.snapshot.index:
+                transfer.progressed_at = now
             if progress is not None and progress.snapshot is not None:
+                if transfer.acknowledged_chunks < progress.chunk:
+                    transfer.acknowledged_chunks = progress.chunk
+                    transfer.progressed_at = now
                 if transfer.next is None:
                     timeout += transfer.total_bytes / SLOWEST_INSTALL_BYTES_PER_SECOND
             elif progress is not None and transfer.match_index < progress.match_index:

@@ -5,12 +5,14 @@ is due is derived from the current state, after every cycle and once a second. S
 done after a restart and on an idle member.
 """
 
+import math
 import time
 from collections import deque
 from collections.abc import Callable, Iterator
 from itertools import count
 from typing import Final
 
+from vard_http.raft.log import data_bytes
 from vard_http.replica.context import ReplicaContext
 from vard_http.replica.disk.quota import Quota
 from vard_http.replica.disk.snapshot_sender import SnapshotSender
@@ -57,6 +59,10 @@ With a single slice per cycle, large writes would fill the log faster than it is
 MAX_PAUSE_FRACTION: Final = 0.25
 """Extra slices stop after this fraction of the election timeout, as they delay heartbeats."""
 
+RENEWAL_WAIT_SECONDS: Final = 5.0
+MIN_RENEWAL_LOG_BYTES: Final = 64 << 10
+"""A transfer waits that long for a new snapshot, if at least this much log follows the old one."""
+
 Job = Callable[[], object]
 JobCallback = Callable[[object], object]
 """A JobCallback receives the result of a job, or the StorageError that the job raised."""
@@ -74,6 +80,7 @@ class Snapshotter:
         self._clock = context.clock
         self._raft = context.raft
         self._machine = context.machine
+        self._transport = context.transport
         self._storage = storage
         self._quota = quota
         self._metrics = context.metrics
@@ -94,6 +101,8 @@ class Snapshotter:
         """The value that `Storage.appended_bytes` had at the last `run_slice`."""
         self.requested_index = 0
         """A snapshot is due once this entry is applied, unless the last snapshot covers it."""
+        self._renewal_requested_at = -math.inf
+        self._renewal_index = 0
         self._jobs: deque[tuple[Job, JobCallback]] = deque()
         self._work: Iterator[None] | None = None
         """The snapshot or cleanup in progress. Each `next` runs one slice of it."""
@@ -115,6 +124,23 @@ class Snapshotter:
         """Queues `job` to run with exclusive use of the storage. `done` may run in any thread."""
         self._jobs.append((job, done))
 
+    def renew_for_transfer(self, now: float) -> bool:
+        """Returns whether a transfer should wait for a new snapshot, which is then due.
+
+        The current v3 rows are sent in any case, so the log since the snapshot would repeat them.
+        """
+        if now - self._renewal_requested_at > 2 * RENEWAL_WAIT_SECONDS:
+            state = self._raft.state
+            log_bytes = data_bytes(
+                state.log.slice(state.snapshot.index + 1, state.last_applied + 1)
+            )
+            if log_bytes > max(MIN_RENEWAL_LOG_BYTES, self._machine.own_snapshot_bytes):
+                self._renewal_requested_at = now
+                self._renewal_index = state.last_applied
+                self.requested_index = max(self.requested_index, state.last_applied)
+        is_pending = self._raft.snapshot_index < self._renewal_index
+        return is_pending and now - self._renewal_requested_at < RENEWAL_WAIT_SECONDS
+
     def fail_jobs(self, error: StorageError) -> None:
         """Completes all queued jobs with `error`."""
         while self._jobs:
@@ -124,7 +150,7 @@ class Snapshotter:
     def tick(self, now: float) -> None:
         """Finds the work that no write triggers. Call it about once a second."""
         self._now = now
-        self.sender.expire_idle(self._raft, now)
+        self.sender.expire_idle(self._raft, now, self._transport.transferring())
         if self._holds_extra_log and self._work is None and not self._entries_needed():
             self._cleaned_for = None
         self._storage.history.check_idle()

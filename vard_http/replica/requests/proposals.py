@@ -10,6 +10,7 @@ from typing import Any, Final
 import msgspec
 
 from vard_http.raft import NORMAL, Proposal
+from vard_http.raft.log import find_batch_end
 from vard_http.replica.callbacks import Callback, run_callback
 from vard_http.replica.context import ReplicaContext
 from vard_http.replica.errors import NotLeader
@@ -92,6 +93,7 @@ class Proposals:
         self._clock = context.clock
         self._raft = context.raft
         self._machine = context.machine
+        self._transport = context.transport
         self._leadership = context.leadership
         self._schedule = context.scheduler.schedule
 
@@ -125,8 +127,13 @@ class Proposals:
     def flush(self) -> None:
         """Passes the queued proposals to the Raft core, if it can accept them now."""
         self._collect_batches()
-        if self.queued and self._leadership.leader_reachable and self._raft.propose(self.queued):
-            self.queued = []
+        if self.queued and self._leadership.leader_reachable:
+            count = len(self.queued)
+            if not self._raft.is_leader:
+                # What a slow link cannot carry now waits here, where it can still time out.
+                count = find_batch_end(self.queued, 0, self._transport.room(self._raft.leader_id))
+            if self._raft.propose(self.queued[:count]):
+                self.queued = self.queued[count:]
         if self._leader_only:
             self._flush_leader_only()
 

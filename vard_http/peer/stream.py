@@ -1,0 +1,166 @@
+"""Flow control and resumption for the bytes of a bulk connection. There is no I/O here.
+
+TCP fills every queue on its path, in routers and in proxies, and heartbeats then wait in those
+queues. So the receiver acknowledges the bytes that it has read, and the sender keeps only as many
+in flight as the link delivers in a round trip plus TARGET_DELAY_SECONDS. The unit is the byte,
+because a single entry can occupy a slow link for many election timeouts.
+
+The sender retains what is unacknowledged. A new connection continues the stream at the offset that
+the receiver names in the handshake, so that no frame is lost or repeated.
+"""
+
+import math
+from collections import deque
+from typing import Final
+
+MIN_WINDOW_BYTES: Final = 16 << 10
+
+TARGET_DELAY_SECONDS: Final = 0.1
+"""The window makes queues on the path about this long, so that the link is never idle."""
+
+MAX_FOREIGN_DELAY_SECONDS: Final = 0.3
+"""Other traffic and busy event loops may add this much to the round trip that sizes the window.
+
+Without a limit, two streams on one link would each allow for the other's queue, and both grow.
+"""
+
+MEASURE_INTERVAL_SECONDS: Final = 5.0
+"""A round trip is measured with nothing else in flight, so a busy stream drains this often."""
+
+IDLE_SECONDS: Final = 1.0
+"""After this long without traffic the link may have changed, and the window starts over."""
+
+
+class Window:
+    """Derives how many bytes may be in flight from the times of the acknowledgements."""
+
+    def __init__(self) -> None:
+        self.size = MIN_WINDOW_BYTES
+        self._round_trip = 0.0
+        self._min_round_trip = math.inf
+        self._started_at = 0.0
+        self._is_measuring = False
+        self._history: deque[tuple[float, int]] = deque()
+        """Recent times, each with the offset that was acknowledged by then."""
+
+    def record_start(self, offset: int, now: float) -> None:
+        """Records that bytes are about to be sent while none are in flight."""
+        if self._history and now - self._history[-1][0] > IDLE_SECONDS:
+            self.size = MIN_WINDOW_BYTES
+        self._history.append((now, offset))
+        self._started_at = now
+        self._is_measuring = True
+
+    def record_acknowledged(self, offset: int, now: float) -> None:
+        if self._is_measuring:
+            self._is_measuring = False
+            sample = now - self._started_at
+            self._min_round_trip = min(self._min_round_trip, sample)
+            self._round_trip = min(sample, self._min_round_trip + MAX_FOREIGN_DELAY_SECONDS)
+        self._history.append((now, offset))
+        earlier = self._offset_at(now - self._round_trip - TARGET_DELAY_SECONDS)
+        self.size = MIN_WINDOW_BYTES + offset - earlier
+
+    def must_drain(self, now: float) -> bool:
+        return now - self._started_at > MEASURE_INTERVAL_SECONDS
+
+    def _offset_at(self, time: float) -> int:
+        """Interpolates between acknowledgements, and forgets those that are no longer needed."""
+        history = self._history
+        while history[1][0] <= time:
+            history.popleft()
+        start, first = history[0]
+        end, last = history[1]
+        if time <= start:
+            return first
+        return first + int((last - first) * (time - start) / (end - start))
+
+
+class OutgoingStream:
+    """Holds frames until the window admits them, and then until they are acknowledged.
+
+    Offsets count the bytes since the start of the stream. The receiver has chosen its `id`.
+    """
+
+    def __init__(self, id: str) -> None:
+        self.id = id
+        self.acknowledged = 0
+        self._sent = 0
+        self._end = 0
+        self._window = Window()
+        self._unsent: deque[tuple[memoryview, bool]] = deque()
+        """Frames or their remainders, each with whether `discard_unsent` may drop it."""
+        self._in_flight: deque[memoryview] = deque()
+
+    @property
+    def backlog(self) -> int:
+        """Returns the number of bytes that are unacknowledged, whether or not they were sent."""
+        return self._end - self.acknowledged
+
+    @property
+    def is_limited(self) -> bool:
+        """Returns whether bytes are waiting for the window."""
+        return bool(self._unsent)
+
+    @property
+    def room(self) -> int:
+        """Returns how many more bytes can be added without waiting longer than one window."""
+        return self._window.size - (self._end - self._sent)
+
+    def add(self, frame: bytes | bytearray, *, discardable: bool = False) -> None:
+        self._unsent.append((memoryview(frame), discardable))
+        self._end += len(frame)
+
+    def take(self, now: float) -> list[memoryview]:
+        """Returns the bytes that the caller must write to the connection now."""
+        unsent = self._unsent
+        if not unsent:
+            return []
+        window = self._window
+        if not self._in_flight:
+            window.record_start(self._sent, now)
+        elif window.must_drain(now) and self.backlog > window.size:
+            return []
+        limit = self.acknowledged + window.size
+        pieces = []
+        while unsent and (free := limit - self._sent) > 0:
+            piece, _ = unsent.popleft()
+            if len(piece) > free:
+                unsent.appendleft((piece[free:], False))
+                piece = piece[:free]
+            self._sent += len(piece)
+            pieces.append(piece)
+        self._in_flight += pieces
+        return pieces
+
+    def acknowledge(self, offset: int, now: float) -> None:
+        """Records that the bytes before `offset` have arrived. Ignores an impossible offset."""
+        if self.acknowledged < offset <= self._sent:
+            self._release(offset)
+            self._window.record_acknowledged(offset, now)
+
+    def rewind(self, offset: int) -> bool:
+        """Continues at `offset` on a new connection. Returns False if that is impossible."""
+        if not self.acknowledged <= offset <= self._sent:
+            return False
+        self._release(offset)
+        while self._in_flight:
+            self._unsent.appendleft((self._in_flight.pop(), False))
+        self._sent = offset
+        self._window = Window()
+        return True
+
+    def discard_unsent(self) -> None:
+        """Drops the discardable frames of which no byte has been sent."""
+        kept = [piece for piece, discardable in self._unsent if not discardable]
+        self._unsent = deque((piece, False) for piece in kept)
+        self._end = self._sent + sum(map(len, kept))
+
+    def _release(self, offset: int) -> None:
+        count = offset - self.acknowledged
+        self.acknowledged = offset
+        while count > 0:
+            piece = self._in_flight.popleft()
+            if len(piece) > count:
+                self._in_flight.appendleft(piece[count:])
+            count -= len(piece)
