@@ -41,6 +41,9 @@ LEASE_CHECK_INTERVAL_SECONDS: Final = 0.25
 MAX_CLOCK_STEP_SECONDS: Final = 0.5
 """Leases age by at most this much between two checks, however long the leader is stalled."""
 
+MAX_SLOW_STEP_ELECTION_TIMEOUTS: Final = 3
+"""That limit can rise to this while one round after another is slow."""
+
 TTL_NOT_FOUND: Final = -1
 """As in etcd, this is the remaining time of a lease that does not exist."""
 
@@ -296,7 +299,9 @@ class Lessor:
         replica = self._replica
         leases = replica.mvcc.leases
         max_step_ns = int(MAX_CLOCK_STEP_SECONDS * NANOSECONDS_PER_SECOND)
-        clock = LeaseClock(self._monotonic_ns(), max_step_ns)
+        slow_step = MAX_SLOW_STEP_ELECTION_TIMEOUTS * replica.settings.election_timeout
+        slow_step_ns = int(slow_step * NANOSECONDS_PER_SECOND)
+        clock = LeaseClock(self._monotonic_ns(), max_step_ns, slow_step_ns)
         # As in etcd, clients get one extra election timeout to find the new leader.
         extension_ns = int(replica.settings.election_timeout * NANOSECONDS_PER_SECOND)
         deadlines = Deadlines(leases, 0, extension_ns)

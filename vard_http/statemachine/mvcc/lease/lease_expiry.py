@@ -17,6 +17,9 @@ MAX_REVOKED_PER_CHECK: Final = 500
 MAX_EXAMINED_PER_CHECK: Final = 10_000
 """One check pops at most this many heap entries. Most belong to leases that were renewed since."""
 
+_SLOW_STEP_FACTOR: Final = 3
+"""A round can wait for three writes: the leader's, a follower's, and the leader's next."""
+
 
 class LeaseClock:
     """Measures the time by which leases age, in nanoseconds starting at 0.
@@ -24,16 +27,23 @@ class LeaseClock:
     It follows the monotonic clock for at most `max_step` after each `advance`, and then stops. The
     leader advances it whenever it has shown that it can renew leases. It never runs faster than
     the monotonic clock, so a stall can only lengthen a lease.
+
+    A longer gap of up to `max_slow_step` may be a stall, or the pace of a cluster with slow disks.
+    The first one counts as a stall, and allows for similar gaps in the near future. Time is never
+    added afterwards, because that would shorten a lease that was renewed while the clock stood.
     """
 
-    def __init__(self, monotonic: int, max_step: int) -> None:
+    def __init__(self, monotonic: int, max_step: int, max_slow_step: int = 0) -> None:
         self._max_step = max_step
+        self._max_slow_step = max_slow_step
+        self._step = max_step
+        self._slow_until = monotonic
         self._advanced_at = monotonic
         self._time = 0
 
     def read(self, monotonic: int) -> int:
         """Returns the lease time that corresponds to a reading of the monotonic clock."""
-        return self._time + min(monotonic - self._advanced_at, self._max_step)
+        return self._time + min(monotonic - self._advanced_at, self._step)
 
     def advance(self, monotonic: int) -> int:
         """Lets the clock run on, and returns the time up to which leases may be expired now.
@@ -41,10 +51,16 @@ class LeaseClock:
         After a stall this is the time before the stall, because renewals may still be waiting in
         the sockets.
         """
-        stalled = monotonic - self._advanced_at > self._max_step
+        gap = monotonic - self._advanced_at
+        stalled = gap > self._step
         previous = self._time
         self._time = self.read(monotonic)
         self._advanced_at = monotonic
+        if self._max_step < gap <= self._max_slow_step:
+            self._step = min(_SLOW_STEP_FACTOR * gap, self._max_slow_step)
+            self._slow_until = monotonic + self._max_slow_step
+        elif monotonic > self._slow_until:
+            self._step = self._max_step
         return previous if stalled else self._time
 
 

@@ -90,6 +90,16 @@ def test_the_lease_clock_stops_during_a_stall_and_expires_nothing_right_after_it
     assert clock.advance(9010) == 90
 
 
+def test_the_lease_clock_follows_repeated_slow_rounds_only_while_they_last() -> None:
+    clock = LeaseClock(0, max_step=50, max_slow_step=300)
+    for now in (80, 160, 320, 400):
+        clock.advance(now)
+    assert clock.read(400) == 370
+    for now in range(425, 1001, 25):
+        clock.advance(now)
+    assert clock.read(9000) == 1020
+
+
 def test_many_expired_leases_are_returned_in_batches_earliest_first() -> None:
     deadlines = Deadlines(granted(*[5] * MAX_REVOKED_PER_CHECK, 1), 0, 0)
     first = deadlines.due(5 * SECOND)
