@@ -14,7 +14,7 @@ from vard_http.dial import pem
 from vard_http.dial.hostnames import common_name, is_valid_for
 from vard_http.dial.tls_context import Session
 from vard_http.gocompat.govalues import quote
-from vard_http.net.tls import contexts
+from vard_http.net.tls import contexts, same_subject
 from vard_http.net.tls.contexts import Context, HandshakeFailed, TlsError, read_file
 from vard_http.util.logger import Logger
 
@@ -106,7 +106,16 @@ class TlsContexts:
         if not self._http2:
             server.set_alpn_protocols(["http/1.1"])
         has_files = settings.cert_file or settings.client_cert_file or settings.trusted_ca_file
-        return server, self._build_client(authorities) if has_files else None
+        client = self._build_client(authorities) if has_files else None
+        for cert_file, key_file in (
+            (settings.cert_file, settings.key_file),
+            (settings.client_cert_file, settings.client_key_file),
+        ):
+            if not (cert_file and authorities):
+                continue
+            if same_subject.is_mistaken_for_self_signed(cert_file, key_file, authorities):
+                log.error(same_subject.EXPLANATION, path=cert_file)
+        return server, client
 
     def _build_client(self, authorities: bytes = b"") -> Context:
         return contexts.client_context(self.settings, authorities, self._check_name)
