@@ -315,6 +315,7 @@ OLD_VERSION = {r"^vard_(recent|nospace_cause).*\n": ""}
         (None, "VardPendingProposals", metric("etcd_server_proposals_pending", 2000)),
         (None, "VardPendingProposals", metric("vard_v3_pending_writes", 2000)),
         ("peers.disconnected", None, metric("etcd_network_active_peers", 0)),
+        ("peers.one-way", None, metric("vard_peer_one_way", 1)),
         ("lag.unapplied", None, {r'"applied": ?\d+': '"applied":-2000'}),
         ("term.differs", None, {r'"term": ?\d+': '"term":0'}),
         ("members.learner", None, metric("etcd_server_is_learner", 1)),

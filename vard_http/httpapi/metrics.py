@@ -176,6 +176,8 @@ def _network_metrics(replica: ServerReplica) -> Iterator[Metric]:
     yield family("etcd_network_peer_round_trip_time_seconds", dict(sorted(trips.items())), "To")
     yield family("etcd_network_peer_sent_bytes_total", sent, "To")
     yield family("etcd_network_peer_sent_failures_total", failures, "To")
+    one_way = {(to,): float(peer.is_one_way) for to, peer in peers.items()}
+    yield family("vard_peer_one_way", one_way, "Remote")
 
 
 def _server_metrics(service: Service) -> Iterator[Metric]:

@@ -51,14 +51,12 @@ class ReverseConnections:
     def has_offer(self, member: int) -> bool:
         return member in self._offers and not self._offers[member].is_closing()
 
-    async def take(self, member: int, protocol: asyncio.Protocol) -> asyncio.Transport:
+    async def take(self, member: int, protocol: asyncio.Protocol) -> None:
         """Waits for an offer from `member`, and connects `protocol` to it."""
         while not self.has_offer(member):
             self._offered.clear()
             await self._offered.wait()
-        connection = self._offers.pop(member)
-        switch_protocol(connection, protocol)
-        return connection
+        switch_protocol(self._offers.pop(member), protocol)
 
     def close(self) -> None:
         while self._offers:

@@ -93,7 +93,7 @@ class Transport:
 
     def introduce(self, urls: Mapping[int, tuple[str, ...]]) -> None:
         """Also connects to these members, until the log names them or their removal."""
-        self._introduced = {member: urls[member] for member in urls.keys() - self._members.keys()}
+        self._introduced |= {member: urls[member] for member in urls.keys() - self._members.keys()}
         self._update_peers()
 
     def _update_peers(self) -> None:
@@ -200,14 +200,13 @@ class Transport:
         for peer in self.peers.values():
             peer.discard_unsent()
 
-    async def connect_reverse(
-        self, url: str, protocol: asyncio.Protocol
-    ) -> asyncio.Transport | None:
-        """Connects `protocol` to the member at `url`, or returns None if that can be dialed."""
+    async def connect_reverse(self, url: str, protocol: asyncio.Protocol) -> bool:
+        """Connects `protocol` to the member at `url`, or returns False if that can be dialed."""
         for member, peer in self.peers.items():
             if peer.is_reverse and url in peer.urls:
-                return await self.reverse.take(member, protocol)
-        return None
+                await self.reverse.take(member, protocol)
+                return True
+        return False
 
     async def close(self) -> None:
         """Closes all outbound connections."""

@@ -124,6 +124,7 @@ class Replica(Generic[M]):
         self.run_storage_job = disk.run_job
         self.snapshot_transfers = partial(disk.snapshotter.sender.progress, raft)
         self.request_snapshot = disk.request_snapshot
+        self.connect_reverse = transport.connect_reverse
         self.receive = self._raft_loop.receive
         self.raft_time_ms = self._raft_loop.raft_time_ms
 

@@ -36,6 +36,7 @@ from vard_http.rejoin.repair import Repair, wait_until_rejoined
 from vard_http.rejoin.report import PATH as REJOIN_PATH
 from vard_http.rejoin.supervisor import Supervisor
 from vard_http.replica import ServerReplica, StartError
+from vard_http.replica.cluster.introduction import introduce_members
 from vard_http.replica.cluster.join import SslContextFactory
 from vard_http.replica.errors import DataLost
 from vard_http.replica.maintenance.free_space import keep_file_small
@@ -364,6 +365,10 @@ class Member:
         self.service.metric_sources.append(stalls.metrics)
         self._jobs.append(stalls.watch)
 
+        initial = self.config.initial_cluster
+        urls = [url for name in initial if name != self.config.name for url in initial[name]]
+        make_context = self.peer_tls.client_context
+        self._jobs.append(partial(introduce_members, self.replica, urls, make_context))
         self._jobs.append(partial(close_log_gap, self.replica))
         self._jobs.append(partial(keep_file_small, self.replica))
         self._jobs.append(partial(keep_index_stored, self.replica))

@@ -1,20 +1,29 @@
 """Requests to the peer ports of other members."""
 
-from collections.abc import Callable
+import asyncio
+from collections.abc import Awaitable, Callable
 from ssl import SSLContext
 from typing import Final
+from urllib.parse import SplitResult
 
 from vard_http.dial.dialing import split_url
 from vard_http.dial.http import HttpClient, Request, Timeouts
+from vard_http.dial.http.connection import Connection
 
 CONNECT_TIMEOUT_SECONDS: Final = 5.0
 
 MAX_IDLE_CONNECTIONS: Final = 4
 """This many connections to each member are kept for later requests."""
 
+ConnectReverse = Callable[[str, asyncio.Protocol], Awaitable[bool]]
+
 
 class PeerHttpClient(HttpClient):
-    def __init__(self, make_context: Callable[[], SSLContext]) -> None:
+    def __init__(
+        self, make_context: Callable[[], SSLContext], connect_reverse: ConnectReverse | None = None
+    ) -> None:
+        """`connect_reverse` is that of the peer transport, and reaches members behind NAT."""
+        self._connect_reverse = connect_reverse
         timeouts = Timeouts(connect=CONNECT_TIMEOUT_SECONDS)
         super().__init__(make_context, timeouts, max_idle=MAX_IDLE_CONNECTIONS)
 
@@ -27,3 +36,10 @@ class PeerHttpClient(HttpClient):
         origin = f"{parts.scheme}://{parts.netloc}"
         response = await self.send(Request("POST", origin, parts.path, body=body, repeatable=True))
         return response.status, await response.read(max_bytes)
+
+    async def _connect(self, origin: str, url: SplitResult) -> Connection:
+        if self._connect_reverse is not None:
+            connection = Connection(origin)
+            if await self._connect_reverse(origin, connection):
+                return connection
+        return await super()._connect(origin, url)

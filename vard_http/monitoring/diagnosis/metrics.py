@@ -195,6 +195,8 @@ class MemberMetrics(RaftStatus):
     """Only those servers have this, which counts their fsyncs since the start."""
     transfers: Mapping[str, SnapshotTransfer] = field(default_factory=dict)
     """A leader has these, by the ID of the receiving member."""
+    one_way_peers: tuple[str, ...] = ()
+    """The peers that reach this member, although it cannot connect to them."""
 
 
 def build_member_metrics(metrics: Exposition, raft: RaftStatus) -> MemberMetrics:
@@ -206,6 +208,7 @@ def build_member_metrics(metrics: Exposition, raft: RaftStatus) -> MemberMetrics
     recent_fsync = metrics.value("vard_recent_fsync_p99_seconds")
     all_fsyncs = metrics.buckets("etcd_disk_wal_fsync_duration_seconds")
     causes = metrics.sums_by_label("vard_nospace_cause", "cause")
+    one_way = metrics.sums_by_label("vard_peer_one_way", "Remote")
     return MemberMetrics(
         **vars(raft),
         leader_changes=metrics.value("etcd_server_leader_changes_seen_total"),
@@ -222,6 +225,7 @@ def build_member_metrics(metrics: Exposition, raft: RaftStatus) -> MemberMetrics
         version=_server_version(metrics),
         cluster_version=metrics.label("etcd_cluster_version", "cluster_version"),
         connected={id: bool(active) for id, active in peers.items()},
+        one_way_peers=tuple(id for id, is_one_way in one_way.items() if is_one_way),
         corrupt=tuple(metrics.sums_by_label("vard_corrupt_alarm", "member")),
         rejoining=tuple(metrics.sums_by_label("vard_member_rejoining", "member")),
         rejoins=_count(metrics.value("vard_member_rejoins_total")),

@@ -271,9 +271,21 @@ def check_peers(observation: Observation) -> Iterator[Finding]:
         for peer, connected in sample.metrics.connected.items()
         if peer != id and peer in samples
     }
+    # A member that no leader reaches serves no clients, so only the others can report it.
+    for id, sample in samples.items():
+        one_way = sample.metrics.one_way_peers
+        links |= {(id, peer): False for peer in one_way if peer in snapshot.results}
     for (id, peer), connected in links.items():
         if not connected:
-            yield make_finding("peers", "disconnected", snapshot.name(id), peer=snapshot.name(peer))
+            outcome = "one-way" if peer in samples[id].metrics.one_way_peers else "disconnected"
+            yield make_finding(
+                "peers",
+                outcome,
+                snapshot.name(id),
+                peer=snapshot.name(peer),
+                id=peer,
+                urls=_peer_urls(snapshot, peer),
+            )
     if links and all(links.values()):
         yield make_finding("peers", "ok")
 

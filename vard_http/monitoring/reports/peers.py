@@ -74,7 +74,7 @@ class PartCollector:
     def __init__(self, service: Service, make_context: Callable[[], SSLContext]) -> None:
         """`make_context` returns the TLS context for requests to other members."""
         self._service = service
-        self._client = PeerHttpClient(make_context)
+        self._client = PeerHttpClient(make_context, service.replica.connect_reverse)
         self._listing_watchers = asyncio.Lock()
         self._pending: set[bytes] = set()
         """The encoded queries for whose parts this member is waiting."""

@@ -93,7 +93,8 @@ class PeerHashes:
         raise NoReply(reason)
 
     async def _post(self, url: str, query: HashQuery) -> HashReply:
-        async with aclosing(PeerHttpClient(self._make_context)) as client:
+        client = PeerHttpClient(self._make_context, self._replica.connect_reverse)
+        async with aclosing(client):
             request = msgspec.json.encode(query)
             status, body = await client.post(url + PATH.decode(), request, _MAX_REPLY_BYTES)
         if status == HTTPStatus.NOT_FOUND:

@@ -244,7 +244,7 @@ class PeerClient:
 
     def __init__(self, replica: ServerReplica, make_context: Callable[[], SSLContext]) -> None:
         self._replica = replica
-        self._http = PeerHttpClient(make_context)
+        self._http = PeerHttpClient(make_context, replica.connect_reverse)
 
     async def close(self) -> None:
         await self._http.aclose()
