@@ -111,6 +111,7 @@ system-deps: $(VENV)/.dev seaweedfs
 	@$(call unpack,nginx,nginx) || test -z "$(CI)"
 	@missing=; for program in chromium-headless-shell curl openssl strace tmux wrk; do \
 	    command -v $$program >/dev/null || missing="$$missing $$program"; done; \
+	command -v ip >/dev/null || missing="$$missing iproute2"; \
 	command -v cc >/dev/null || missing="$$missing gcc libc6-dev"; \
 	$(BIN)/playwright --version >/dev/null 2>&1 || missing="$$missing libatomic1"; \
 	haproxy -v >/dev/null 2>&1 \

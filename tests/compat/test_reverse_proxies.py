@@ -16,9 +16,11 @@ import pytest
 from tests.cluster.client import wait_until
 from tests.cluster.secure import Authority, secure_server
 from tests.harness.children import die_with_parent
+from tests.harness.cluster import Cluster
 from tests.harness.curl import curl, needs_curl, streaming_curl
 from tests.harness.ports import lease_port
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.v3 import get, put
 
 pytestmark = needs_curl
 
@@ -152,3 +154,30 @@ def test_curl_watches_through_the_json_gateway(proxy):
         curl("-d", json.dumps({"key": "YQ==", "value": "Yg=="}), *proxy.target("/v3/kv/put"))
         (event,) = json.loads(watch.readline())["result"]["events"]
         assert event["kv"]["value"] == "Yg=="
+
+
+@pytest.mark.skipif(shutil.which("nginx") is None, reason="nginx is not installed")
+def test_peers_behind_nginx_name_the_missing_header_and_work_with_it(tmp_path):
+    with contextlib.ExitStack() as stack:
+        cluster = stack.enter_context(contextlib.closing(Cluster("vard", 2)))
+        direct, proxied = cluster.servers
+        private = lease_port()
+        stack.callback(private.release)
+        proxied.extra_flags = (f"--listen-peer-urls=http://127.0.0.1:{private.port}",)
+        text = re.search(r"(?s)Peers behind nginx.*?```nginx\n(.*?)```", MANUAL.read_text())[1]
+        text = text.replace("10.0.0.9:2380", proxied.endpoint.peer_url.removeprefix("http://"))
+        text = text.replace("10.0.0.1:2380", f"127.0.0.1:{private.port}")
+        config = tmp_path / "proxy.conf"
+        command = ["nginx", "-e", "stderr", "-p", tmp_path, "-c", config]
+        config.write_text(NGINX_MAIN % re.sub("proxy_(set|http).*", "", text))
+        with running(command):
+            direct.spawn()
+            proxied.spawn()
+            for server in cluster.servers:
+                wait_until(lambda log=server.log: "$http_upgrade" in log(), "the advice is logged")
+        config.write_text(NGINX_MAIN % text)
+        with running(command):
+            for server in cluster.servers:
+                server.wait_ready()
+            put(direct, "k", "v" * 1_000_000)
+            assert get(proxied, "k") == "v" * 1_000_000

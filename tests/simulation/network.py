@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
-from collections import Counter
+import math
+from collections import Counter, defaultdict
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from typing import Generic, TypeVar
+
+import msgspec
 
 from tests.simulation.schedule import Schedule, bits
 from tests.simulation.scheduler import Scheduler
@@ -15,16 +18,37 @@ Message = TypeVar("Message")
 
 @dataclass(frozen=True)
 class Conditions:
-    """Sets the per-message fault probabilities (0 to 1) and the delays in milliseconds."""
+    """Sets the per-message fault probabilities (0 to 1) and the delays in milliseconds.
+
+    With a `bandwidth`, in bytes per millisecond, each direction is a `Link` with `queue_bytes`.
+    """
 
     loss: float = 0.0
     duplication: float = 0.0
     straggling: float = 0.0
     delay: int = 4
     straggler_delay: int = 500
+    bandwidth: float = 0
+    queue_bytes: float = math.inf
 
 
 RELIABLE = Conditions()
+
+
+class Link:
+    """Transmits one message at a time, in order, and drops those that find its queue full."""
+
+    def __init__(self) -> None:
+        self.offered_bytes = 0
+        self._free_at = 0.0
+
+    def transmit(self, size: int, now: float, conditions: Conditions) -> float | None:
+        """Returns when the last byte has left, or None for a drop. Times are in milliseconds."""
+        self.offered_bytes += size
+        if (self._free_at - now) * conditions.bandwidth > conditions.queue_bytes:
+            return None
+        self._free_at = max(now, self._free_at) + size / conditions.bandwidth
+        return self._free_at
 
 
 class Network(Generic[Message]):
@@ -52,6 +76,8 @@ class Network(Generic[Message]):
         self._sent: Counter[tuple[int, int]] = Counter()
         self._latest: dict[tuple[int, int], int] = {}
         self._blocked: dict[tuple[int, int], int] = {}
+        self.links: defaultdict[tuple[int, int], Link] = defaultdict(Link)
+        self.size: Callable[[Message], int] = _encoded_size
         self.last_arrival = 0
         """The last message in flight arrives at this time."""
         self.duplicate: Callable[[Message], Message] = _same
@@ -66,6 +92,13 @@ class Network(Generic[Message]):
             self._schedule.count("blocked")
             return
         conditions = self.conditions
+        if conditions.bandwidth:
+            now = (self._scheduler.now + later) / self._unit
+            left_at = self.links[link].transmit(self.size(message), now, conditions)
+            if left_at is None:
+                self._schedule.count("queue full")
+                return
+            later = math.ceil(left_at * self._unit) - self._scheduler.now
         self._sent[link] = number = self._sent[link] + 1
         # Each 16-bit quarter of the roll decides one thing: loss, lateness, duplication, delay.
         roll = bits(self._seed, source, target, number)
@@ -126,6 +159,10 @@ class Network(Generic[Message]):
 
     def heal(self) -> None:
         self._blocked.clear()
+
+
+def _encoded_size(message: object) -> int:
+    return len(msgspec.msgpack.encode(message))
 
 
 def _same(message: Message) -> Message:

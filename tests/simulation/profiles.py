@@ -114,3 +114,6 @@ PROFILES = {
     ),
 }
 PROFILES["no-pre-vote"] = replace(PROFILES["membership"], pre_vote=0)
+PROFILES["slow-links"] = replace(
+    PROFILES["snapshot"], conditions=replace(MILD, bandwidth=2, queue_bytes=150)
+)

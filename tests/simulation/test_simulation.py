@@ -80,6 +80,8 @@ def test_raft_properties_hold_for_cores(profile: str) -> None:
     expected = set(profiles.PROFILES[profile].faults)
     if profiles.PROFILES[profile].conditions.loss:
         expected |= NETWORK_EVENTS
+    if profiles.PROFILES[profile].conditions.bandwidth:
+        expected.add("queue full")
     assert expected <= observed_events(run.event_counts for run in runs)
 
 

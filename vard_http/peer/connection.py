@@ -2,6 +2,7 @@
 
 import asyncio
 import socket
+import time
 from collections.abc import Callable
 from typing import Final, cast
 
@@ -45,6 +46,7 @@ class Connection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
         close_when_unresponsive(transport)
+        self._requested_at = time.monotonic()
         self.transport.write(self._request)
 
     def data_received(self, data: bytes) -> None:
@@ -63,6 +65,7 @@ class Connection(asyncio.Protocol):
             self.accepted.set_exception(error)
             return
         self._head = None
+        self.handshake_seconds = time.monotonic() - self._requested_at
         if rest := response.partition(hs.HEAD_END)[2]:
             self._on_data(self, rest)
 

@@ -231,7 +231,7 @@ class Peer:
                 self._expire_stream()
                 stream = hs.NEW_STREAM if self._stream is None else self._stream.id
                 async with connect(route, self._make_reader(), stream=stream) as bulk:
-                    self._continue_stream(bulk.accepted.result())
+                    self._continue_stream(bulk.accepted.result(), bulk.handshake_seconds)
                     await self._run_connections(route, control, bulk)
         except CONNECT_ERRORS as error:
             self._log_unreachable(f"{type(error).__name__}: {str(error) or 'timed out'}", route.url)
@@ -258,11 +258,13 @@ class Peer:
         if time.monotonic() - self._disconnected_at > RESUME_SECONDS:
             self._stream = None
 
-    def _continue_stream(self, acceptance: hs.Acceptance) -> None:
+    def _continue_stream(self, acceptance: hs.Acceptance, round_trip: float) -> None:
         if self._stream is None or self._stream.id != acceptance.stream:
             # Nothing is sent again: the peer may have handled a proposal before it restarted.
-            self._stream = OutgoingStream(acceptance.stream) if acceptance.stream else None
-        elif not self._stream.rewind(acceptance.offset):
+            self._stream = (
+                OutgoingStream(acceptance.stream, round_trip) if acceptance.stream else None
+            )
+        elif not self._stream.rewind(acceptance.offset, round_trip):
             self._stream = None
             raise ConnectionError("the peer continues the stream at an impossible offset")
 

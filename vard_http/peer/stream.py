@@ -9,7 +9,6 @@ The sender retains what is unacknowledged. A new connection continues the stream
 the receiver names in the handshake, so that no frame is lost or repeated.
 """
 
-import math
 from collections import deque
 from typing import Final
 
@@ -18,11 +17,14 @@ MIN_WINDOW_BYTES: Final = 16 << 10
 TARGET_DELAY_SECONDS: Final = 0.1
 """The window makes queues on the path about this long, so that the link is never idle."""
 
-MAX_FOREIGN_DELAY_SECONDS: Final = 0.3
+MAX_FOREIGN_DELAY_SECONDS: Final = 0.2
 """Other traffic and busy event loops may add this much to the round trip that sizes the window.
 
 Without a limit, two streams on one link would each allow for the other's queue, and both grow.
 """
+
+MIN_ROUND_TRIP_DRIFT: Final = 0.01
+"""Between transfers, the lowest round trip may rise by this much per second, as routes change."""
 
 MEASURE_INTERVAL_SECONDS: Final = 5.0
 """A round trip is measured with nothing else in flight, so a busy stream drains this often."""
@@ -34,10 +36,10 @@ IDLE_SECONDS: Final = 1.0
 class Window:
     """Derives how many bytes may be in flight from the times of the acknowledgements."""
 
-    def __init__(self) -> None:
+    def __init__(self, round_trip: float) -> None:
         self.size = MIN_WINDOW_BYTES
-        self._round_trip = 0.0
-        self._min_round_trip = math.inf
+        self._round_trip = round_trip
+        self._min_round_trip = round_trip
         self._started_at = 0.0
         self._is_measuring = False
         self._history: deque[tuple[float, int]] = deque()
@@ -47,19 +49,24 @@ class Window:
         """Records that bytes are about to be sent while none are in flight."""
         if self._history and now - self._history[-1][0] > IDLE_SECONDS:
             self.size = MIN_WINDOW_BYTES
+        if not self.must_drain(now):
+            self._min_round_trip += MIN_ROUND_TRIP_DRIFT * (now - self._started_at)
         self._history.append((now, offset))
         self._started_at = now
         self._is_measuring = True
 
-    def record_acknowledged(self, offset: int, now: float) -> None:
+    def record_acknowledged(self, offset: int, sent_at: float, now: float) -> None:
         if self._is_measuring:
             self._is_measuring = False
             sample = now - self._started_at
             self._min_round_trip = min(self._min_round_trip, sample)
             self._round_trip = min(sample, self._min_round_trip + MAX_FOREIGN_DELAY_SECONDS)
         self._history.append((now, offset))
-        earlier = self._offset_at(now - self._round_trip - TARGET_DELAY_SECONDS)
-        self.size = MIN_WINDOW_BYTES + offset - earlier
+        allowed = self._round_trip + TARGET_DELAY_SECONDS
+        # Over less than the actual round trip, a stream would miss the turns of other streams.
+        period = max(allowed, now - sent_at)
+        rate = (offset - self._offset_at(now - period)) / period
+        self.size = MIN_WINDOW_BYTES + int(rate * allowed)
 
     def must_drain(self, now: float) -> bool:
         return now - self._started_at > MEASURE_INTERVAL_SECONDS
@@ -80,17 +87,19 @@ class OutgoingStream:
     """Holds frames until the window admits them, and then until they are acknowledged.
 
     Offsets count the bytes since the start of the stream. The receiver has chosen its `id`.
+    `round_trip` is the number of seconds that the handshake took.
     """
 
-    def __init__(self, id: str) -> None:
+    def __init__(self, id: str, round_trip: float) -> None:
         self.id = id
         self.acknowledged = 0
         self._sent = 0
         self._end = 0
-        self._window = Window()
+        self._window = Window(round_trip)
         self._unsent: deque[tuple[memoryview, bool]] = deque()
         """Frames or their remainders, each with whether `discard_unsent` may drop it."""
-        self._in_flight: deque[memoryview] = deque()
+        self._in_flight: deque[tuple[memoryview, float]] = deque()
+        """The unacknowledged pieces, each with the time at which it was sent."""
 
     @property
     def backlog(self) -> int:
@@ -130,24 +139,26 @@ class OutgoingStream:
                 piece = piece[:free]
             self._sent += len(piece)
             pieces.append(piece)
-        self._in_flight += pieces
+            self._in_flight.append((piece, now))
         return pieces
 
     def acknowledge(self, offset: int, now: float) -> None:
         """Records that the bytes before `offset` have arrived. Ignores an impossible offset."""
         if self.acknowledged < offset <= self._sent:
+            _, sent_at = self._in_flight[0]
             self._release(offset)
-            self._window.record_acknowledged(offset, now)
+            self._window.record_acknowledged(offset, sent_at, now)
 
-    def rewind(self, offset: int) -> bool:
+    def rewind(self, offset: int, round_trip: float) -> bool:
         """Continues at `offset` on a new connection. Returns False if that is impossible."""
         if not self.acknowledged <= offset <= self._sent:
             return False
         self._release(offset)
         while self._in_flight:
-            self._unsent.appendleft((self._in_flight.pop(), False))
+            piece, _ = self._in_flight.pop()
+            self._unsent.appendleft((piece, False))
         self._sent = offset
-        self._window = Window()
+        self._window = Window(round_trip)
         return True
 
     def discard_unsent(self) -> None:
@@ -160,7 +171,7 @@ class OutgoingStream:
         count = offset - self.acknowledged
         self.acknowledged = offset
         while count > 0:
-            piece = self._in_flight.popleft()
+            piece, sent_at = self._in_flight.popleft()
             if len(piece) > count:
-                self._in_flight.appendleft(piece[count:])
+                self._in_flight.appendleft((piece[count:], sent_at))
             count -= len(piece)

@@ -127,3 +127,6 @@ PROFILES["nodes-rejoin"] = Profile(
         "heal": 3,
     },
 )
+PROFILES["nodes-slow-links-v3"] = replace(
+    PROFILES["nodes-v3"], conditions=replace(MILD, bandwidth=250, queue_bytes=30_000)
+)

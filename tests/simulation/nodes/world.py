@@ -98,6 +98,7 @@ class World:
             self.scheduler, schedule, seed, profile.conditions, self._deliver, MILLISECOND
         )
         self.network.on_fault = self._trace_frame
+        self.network.size = lambda frame: len(frame.data)
         self.network.duplicate = Frame.repeated
         self.checker.elected = lambda member, term: self.trace(
             self._name(member), f"leads term {term}"

@@ -24,15 +24,15 @@ class Server:
         self.url = ""
         self.transport = Transport(CLUSTER, me)
         self.transport.register_callbacks(on_reply=self._receive, on_removed=self.was_removed.set)
+        self.guard = HandshakeGuard()
         self._listener: asyncio.Server | None = None
 
     async def listen(self) -> None:
         """Starts the listener on a free port, and sets `url`."""
-        guard = HandshakeGuard()
 
         def make_listener() -> PeerListener:
             return PeerListener(
-                self._receive, self._accept, asyncio.Protocol, guard, lambda source, size: None
+                self._receive, self._accept, asyncio.Protocol, self.guard, lambda source, size: None
             )
 
         loop = asyncio.get_running_loop()

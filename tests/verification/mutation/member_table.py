@@ -106,7 +106,7 @@ NODE = (
     caught(
         node.ignore_storage_errors,
         nodes("nodes-disk", "committed_by_quorum"),
-        unit("replica/test_ready.py::test_no_request_completes_after_a_storage_failure"),
+        unit("replica/cycle/test_ready.py::test_no_request_completes_after_a_storage_failure"),
     ),
     caught(
         node.apply_what_is_only_written,
@@ -114,7 +114,7 @@ NODE = (
     ),
     caught(
         node.report_a_rejected_command_as_success,
-        unit("replica/test_ready.py::test_the_outcome_of_a_rejected_command_is_its_error"),
+        unit("replica/cycle/test_ready.py::test_the_outcome_of_a_rejected_command_is_its_error"),
     ),
     caught(
         node.count_a_change_of_members_twice,
@@ -235,7 +235,7 @@ STORE = (
     ),
 )
 
-LESSOR = "v3/services/test_lessor.py"
+LESSOR = "v3/leases/test_lessor.py"
 
 LEASES = (
     caught(

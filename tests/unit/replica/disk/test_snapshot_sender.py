@@ -123,3 +123,18 @@ def test_a_restarted_transfer_has_a_new_number(tmp_path):
         sender.chunk(2, META, number, 0.0)
         numbers.append(sender.transfer_number(2))
     assert numbers[0] == numbers[1] == numbers[2] != numbers[3]
+
+
+@pytest.mark.parametrize("sign", ["bytes", "chunks", "entries", "none"])
+def test_the_log_is_retained_for_as_long_as_there_is_any_sign_of_progress(tmp_path, sign):
+    sender = SnapshotSender(storage_with_snapshot(tmp_path, b"a"), Library([b"book 1"]))
+    all_chunks(sender)
+    progress = SimpleNamespace(snapshot=None if sign == "entries" else META, chunk=0, match_index=0)
+    newest = SimpleNamespace(index=META.index + 1000)
+    raft = SimpleNamespace(state=SimpleNamespace(progress={2: progress}, snapshot=newest))
+    for step in range(100):
+        progress.chunk += sign == "chunks"
+        progress.match_index += sign == "entries"
+        receiving = {2} if sign == "bytes" else ()
+        sender.expire_idle(raft, step * TRANSFER_IDLE_TIMEOUT_SECONDS, receiving)
+    assert (sender.entries_needed(raft, newest.index) > 0) == (sign != "none")

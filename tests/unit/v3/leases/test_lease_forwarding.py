@@ -141,7 +141,7 @@ async def test_a_leader_of_version_0_5_is_queried_without_users():
     async with HttpServer(app) as server:
         leader = SimpleNamespace(peer_urls=[f"http://127.0.0.1:{server.port}"])
         cluster = SimpleNamespace(members={2: leader})
-    client = PeerClient(SimpleNamespace(cluster=cluster, connect_reverse=None), None)
+        client = PeerClient(SimpleNamespace(cluster=cluster, connect_reverse=None), None)
         assert await client.send_queries(2, [RENEW]) == [5]
         await client.close()
 
