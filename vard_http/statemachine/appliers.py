@@ -28,6 +28,8 @@ COMMAND_MARKER: Final = b"\xc1"
 _HEADER_BYTES: Final = 2
 """The header consists of the marker and the length of the kind."""
 
+_MAX_KIND_BYTES: Final = 255
+
 _CHECKSUM_BYTES: Final = 4
 
 
@@ -105,7 +107,7 @@ def encode_chunk(kind: str, data: bytes) -> bytes:
 
 def chunk_kind(chunk: bytes) -> str:
     """Returns the kind of the applier that owns a snapshot chunk, or "" for the v2 store."""
-    body = chunk[_CHECKSUM_BYTES:]
+    body = chunk[_CHECKSUM_BYTES : _CHECKSUM_BYTES + _HEADER_BYTES + _MAX_KIND_BYTES]
     return decode(body).kind if body[:1] == COMMAND_MARKER else ""
 
 

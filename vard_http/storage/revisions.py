@@ -298,6 +298,12 @@ class SqliteRevisions:
         with suppress(StorageFull):
             self.flush_due()
 
+    def flush_bulk(self) -> None:
+        """Works like `flush_due` in larger transactions, for rows that nobody reads yet."""
+        pending_count = len(self._pending) + len(self._pending_metadata)
+        if 2 * pending_count >= SLICE_ROWS or 2 * self._pending_bytes >= SLICE_BYTES:
+            self.flush_due()
+
     def flush_due(self) -> None:
         """Writes until a single `write` can take all that is still pending."""
         while self.due or self._exceeds_slice or self._is_truncating:
@@ -389,8 +395,9 @@ class SqliteRevisions:
         """Updates the buffers after the transaction of `write` has been committed."""
         written = self._slice
         self._slice = []
-        self._cache.add([(row.number, row.kv) for row in written])
-        self._table.committed()
+        if self.generation == self.generations.current:
+            self._cache.add([(row.number, row.kv) for row in written])
+            self._table.committed()
         if written:
             self._written_end = written[-1].number + 1
         self._pending = self._pending[len(written) :]

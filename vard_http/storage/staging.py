@@ -41,7 +41,7 @@ class StagedState:
         """Writes the new rows if enough have accumulated."""
         # This frees pages as fast as they are needed, so abandoned attempts do not add up on disk.
         self._new.delete_garbage()
-        self._new.flush_due()
+        self._new.flush_bulk()
 
     def discard(self) -> None:
         self._new.discard()

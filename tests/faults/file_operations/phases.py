@@ -196,7 +196,7 @@ def install_snapshot(space):
     meta, chunks = pickle.loads((space.root / "snapshot").read_bytes())
     with SteppedMember(space.data) as member:
         space.start_faults()
-        revisions.FLUSH_THRESHOLD_ROWS = 1  # This process ends with the phase.
+        revisions.SLICE_ROWS = 2  # This process ends with the phase.
         receiver = SnapshotReceiver(member.storage, member.machine, time)
         # The first transfer is abandoned.
         for number, data in (*enumerate(chunks[:-1]), *enumerate(chunks)):

@@ -35,6 +35,7 @@ from vard_http.storage import (
     open_storage,
     stored_index,
 )
+from vard_http.storage import revisions as stored_revisions
 from vard_http.storage.row_table import RowTable
 from vard_http.storage.salvage.remains import open_remains
 
@@ -105,6 +106,7 @@ class Follower:
 def follower(tmp_path, monkeypatch):
     monkeypatch.setattr(stored_index, "SEGMENT_ROWS", 10)
     monkeypatch.setattr(stored_index, "RECENT_ROWS", 0)
+    monkeypatch.setattr(stored_revisions, "SLICE_ROWS", 100)
     monkeypatch.setattr(apply, "SNAPSHOT_CHUNK_BYTES", 200)
     monkeypatch.setattr(snapshot, "METADATA_CHUNK_BYTES", 40)
     monkeypatch.setattr(database, "FULL_CHECK_BYTES", 0)

@@ -69,7 +69,9 @@ class Presence:
             if is_current and not self.published.done():
                 self.published.set_result(None)
         elif isinstance(outcome, ReplicaError):
-            log.warning("publishing failed", cause=str(outcome))
+            # A member applies nothing while it receives a snapshot, whose progress it logs.
+            if self._raft.state.receiving is None:
+                log.warning("publishing failed", cause=str(outcome))
             self.publish()
         elif not self.published.done():
             self.published.set_result(None)

@@ -10,7 +10,7 @@ from vard_http.storage import StorageError
 CHECK_INTERVAL_SECONDS: Final = 1.0
 
 BUSY_REST_FACTOR: Final = 15
-"""If entries are being applied, each slice is followed by a rest of this many times its CPU time.
+"""While the member is busy, each slice is followed by a rest of this many times its CPU time.
 
 The index then falls behind a member at full speed, which only makes the next start slower.
 """
@@ -34,5 +34,5 @@ async def keep_index_stored(replica: Replica[Any]) -> None:
             except StorageError:
                 break  # The replica reports a full or failed disk, and the next check tries again.
             await asyncio.sleep(seconds)
-            if replica.applied != applied:
+            if replica.applied != applied or replica.snapshot_transfers():
                 await asyncio.sleep(seconds * BUSY_REST_FACTOR)

@@ -20,6 +20,8 @@ async def scrub(replica: Replica[Any]) -> None:
     has_more = True
     while has_more:
         await asyncio.sleep(REST_SECONDS)
+        if replica.snapshot_transfers():
+            continue  # A transfer needs the disk, and verifies all that it reads.
         try:
             has_more = await replica.run_storage_job(partial(_verify_slice, replica.storage))
         except StorageFull:
