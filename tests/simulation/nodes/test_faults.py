@@ -114,8 +114,8 @@ def never_time_out(patch: pytest.MonkeyPatch) -> None:
 def number_requests_by_the_date(patch: pytest.MonkeyPatch) -> None:
     original = Proposals.__init__
 
-    def initialize(self: Proposals, **arguments: Any) -> None:
-        original(self, **arguments)
+    def initialize(self: Proposals, *arguments: Any) -> None:
+        original(self, *arguments)
         self.pending._next = self._clock.time_ns() // 1_000_000 << 8
 
     patch.setattr(Proposals, "__init__", initialize)
