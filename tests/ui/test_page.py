@@ -27,6 +27,24 @@ def test_the_members_and_the_leader_are_shown(cluster: Cluster, page: Page) -> N
     expect(page.locator(".log li").first).to_contain_text(f"{leader.name} leads term")
 
 
+ADD_TRANSFERS_TO_STATUS = """() => {
+    const original = window.fetch;
+    window.fetch = async (url, options) => {
+        const response = await original(url, options);
+        if (!response.ok || !String(url).includes("/ui/status")) return response;
+        const status = await response.json();
+        for (const id in status.progress) status.snapshots[id] = { sent: 3, expected: 8 };
+        return Response.json(status);
+    };
+}"""
+
+
+def test_the_progress_of_a_snapshot_is_shown(cluster: Cluster, page: Page) -> None:
+    page.evaluate(ADD_TRANSFERS_TO_STATUS)
+    state = row(page, cluster.followers()[0].endpoint.name).locator(".state")
+    expect(state).to_have_text("receiving a snapshot: 37%")
+
+
 def test_charts_and_tiles_reflect_the_load_of_both_apis(cluster: Cluster, page: Page) -> None:
     chart = page.get_by_role("img", name=re.compile("v2 requests per second"))
     expect(chart).to_have_attribute("aria-label", re.compile(r"PUT \d"))
