@@ -3,8 +3,10 @@
 import re
 import shlex
 import shutil
+import sqlite3
 import subprocess
 import sys
+from contextlib import closing
 
 import pytest
 
@@ -38,6 +40,16 @@ def damage(server, leader):
         file.truncate(5000)
 
 
+def alter_snapshot(server, leader):
+    """Unlike `damage`, this is found only after the database has been opened and locked."""
+    taken = server.log().count("snapshot taken")
+    while server.log().count("snapshot taken") == taken:
+        write(server, "filler", "1")
+    server.terminate()
+    with closing(sqlite3.connect(server.directory / "data" / "vard.db")) as database, database:
+        database.execute("UPDATE snapshot_chunk SET crc = crc + 1")
+
+
 def vardctl(server, *arguments):
     command = [sys.executable, "-m", "vard_http.ctl", "--endpoints", server.endpoint.client_url]
     return subprocess.Popen([*command, "--no-sync", *arguments], stdout=subprocess.PIPE, text=True)
@@ -48,10 +60,10 @@ def wait_for_log(server, text):
 
 
 def test_a_member_repairs_each_kind_of_loss_without_an_election():
-    with stable_cluster(REJOIN) as cluster:
+    with stable_cluster(REJOIN, "--snapshot-count=10") as cluster:
         leader, _, victim = leader_first(cluster)
         ids = [id_of(leader, victim.endpoint.name)]
-        for lose in (wipe, set_back, damage):
+        for lose in (wipe, set_back, damage, alter_snapshot):
             write(leader, "key", lose.__name__)
             lose(victim, leader)
             victim.start()
@@ -59,9 +71,9 @@ def test_a_member_repairs_each_kind_of_loss_without_an_election():
             assert (victim.directory / "data/set-aside/vard.db").exists() == (lose is not wipe)
             ids.append(id_of(leader, victim.endpoint.name))
         wait_converged(cluster.servers)
-        assert len(set(ids)) == 4
+        assert len(set(ids)) == 5
         assert cluster.leader() is leader
-        assert metric_samples(leader)["vard_member_rejoins_total", frozenset()] == 3
+        assert metric_samples(leader)["vard_member_rejoins_total", frozenset()] == 4
         assert metric_samples(victim)["etcd_server_is_learner", frozenset()] == 0
 
 

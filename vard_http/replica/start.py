@@ -10,6 +10,7 @@ import shutil
 import socket
 import time
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from functools import cached_property, partial
 from pathlib import Path
 
@@ -36,7 +37,7 @@ from vard_http.statemachine.mvcc.log.apply import V3Applier
 from vard_http.statemachine.mvcc.store import MvccStore
 from vard_http.statemachine.v2 import Store
 from vard_http.statemachine.vard_sessions import ClientCache
-from vard_http.storage import Durable, Identity, Storage, exists, open_storage
+from vard_http.storage import Durable, Identity, Storage, StorageError, exists, open_storage
 from vard_http.storage.key_history import SqliteKeyHistory
 from vard_http.util.logger import Logger
 
@@ -113,6 +114,18 @@ def load_replica(
     storage = open_storage(
         data_dir, None if existed else new_identity or _identity(config, make_context), quick=True
     )
+    try:
+        return _load_opened(config, storage, make_context, existed=existed)
+    except BaseException:
+        # This process may go on to repair the directory, for which it needs the lock.
+        with suppress(StorageError):
+            storage.close()
+        raise
+
+
+def _load_opened(
+    config: Config, storage: Storage, make_context: SslContextFactory, *, existed: bool
+) -> Callable[[], ServerReplica]:
     recovered = storage.recover()
     # Term 0 means that the directory is new, or that its first start was interrupted.
     if recovered.hard_state.term == 0:
