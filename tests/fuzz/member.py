@@ -46,7 +46,7 @@ class Member:
 
     cluster_id = 0xC1
     commit_index = 7
-    current_term = 2
+    term = 2
     settings = ReplicaSettings("m", (), snapshot_count=1, election_timeout=1.0)
 
     def __init__(self) -> None:
@@ -56,13 +56,6 @@ class Member:
         self.commands: list[Command] = []
         self._proposed: list[tuple[Command, Callback]] = []
         self._reads: list[ReadCallback] = []
-
-    @property
-    def raft(self) -> Member:
-        """Stands in for the Raft core. The API reads only its term and commit index."""
-        return self
-
-    state = raft
 
     async def read_barrier(self) -> None:
         """Returns immediately, because this member never lags."""
