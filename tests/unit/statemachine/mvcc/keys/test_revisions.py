@@ -77,7 +77,8 @@ def test_every_revision_is_readable_until_it_is_compacted(seed: int) -> None:
             revisions.sweep(rng.randint(1, 20))
         if rng.random() < 0.05:
             loaded = Revisions(rows)
-            list(loaded.load(*revisions.state()))
+            loaded.revision, loaded.compacted, loaded.next_number = revisions.state()
+            loaded.load(lambda key, old_lease, new_lease: None)
             assert fingerprint(loaded) == fingerprint(revisions)
             revisions = loaded
         for revision in rng.sample(sorted(states), min(5, len(states))):
