@@ -2,6 +2,7 @@
 
 import errno
 import json
+import re
 import shutil
 import threading
 from unittest import mock
@@ -10,6 +11,7 @@ import pytest
 
 from tests.backups.support import fetch, inspect, metric, restored, wait_until, wait_until_shipped
 from tests.cluster.transfers import run
+from tests.ctl.in_process import run_with_environment
 from vard_http.backup.continuous import backlog, shipper
 from vard_http.backup.places.local import Draft, LocalDirectory
 from vard_http.client import Client, v3
@@ -148,6 +150,23 @@ def test_going_back_starts_a_new_timeline(way, member, place, tmp_path):
     assert keys(place) == "abx"
     assert keys(place, "--to-revision=2") == "a"
     assert keys(place, "--cluster", old["timeline"]) == "abcde"
+
+
+def test_excluded_and_purged_values_stay_in_the_changes_only(member, place, tmp_path):
+    with member(history_exclude="/excluded") as server, v3.Client([server.endpoint]) as client:
+        ship(server, "")
+        for key in ("/excluded", "/purged", "/kept"):
+            client.put(key, f"old value of {key}")
+            client.put(key, "new")
+        for command in (["compact"], ["history", "purge", "/purged"]):
+            result = run_with_environment(["--endpoints", server.endpoint, *command, "--yes"], {})
+            assert result.status == 0, result.err
+        ship(server, "")
+    run("restore", place, "--data-dir", tmp_path / "new")
+    data = (tmp_path / "new" / "vard.db").read_bytes()
+    assert re.findall(rb"old value of /(excluded|purged|kept)", data) == [b"kept"]
+    assert restored(place, "--to-revision=2")["keys"]["/excluded"][0] == "old value of /excluded"
+    assert restored(place, "--to-revision=4")["keys"]["/purged"][0] == "old value of /purged"
 
 
 def test_an_older_full_backup_stands_in_for_a_damaged_one(member, place):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from tests.cluster.transfers import run
 from tests.unit.backup.etcd_files import write_file
@@ -95,3 +96,12 @@ def test_an_empty_volume_is_filled_and_cleared_of_a_killed_restore(snapshot):
     assert volume.stat().st_ino == inode
     assert [path.name for path in volume.iterdir() if path.is_dir()] == ["lost+found"]
     assert v3_state(volume)[2] == 3
+
+
+def test_the_backup_of_a_cluster_that_started_empty_is_not_taken_silently(snapshot):
+    Path("place").mkdir()
+    content = sample_content()
+    for hour, revision in ((1, 500), (2, 1)):
+        header = replace(content.header, revision=revision, time_ns=hour * 3600 * 10**9)
+        Path(f"place/{hour}.backup").write_bytes(b"".join(write_archive(header, content.chunks())))
+    assert "has lost data between revision 500" in run("restore", "place", status=1)

@@ -24,6 +24,7 @@ class Single(NamedTuple):
     time_ns: int
     cluster_id: int
     revision: int
+    v2_index: int
     file: StoredFile
 
 
@@ -127,7 +128,9 @@ def read_single(source: Source, file: StoredFile) -> Single:
         header = reader.header
         with reader.decoding():
             revision = header.revision or revision_in(reader.chunks())
-    return Single(header.time_ns or file_time(file), header.cluster_id, revision, file)
+    return Single(
+        header.time_ns or file_time(file), header.cluster_id, revision, header.etcd_index, file
+    )
 
 
 def file_time(file: StoredFile) -> int:

@@ -3,6 +3,7 @@
 import shutil
 from collections.abc import Sequence
 from pathlib import Path
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -22,6 +23,10 @@ from vard_http.backup.recovery.spool import Spool
 from vard_http.backup.recovery.target import Target, describe_state
 from vard_http.backup.status import progress_bar
 from vard_http.backup.target_directory import scratch_directory
+from vard_http.util.units import NANOSECONDS_PER_SECOND
+
+MAX_CLOCK_SKEW_NANOSECONDS: Final = NANOSECONDS_PER_SECOND
+"""The backups of two members may be out of order by this much."""
 
 
 def read_file(
@@ -120,6 +125,8 @@ def _read_single(
             f" {_describe(source, single)}"
         )
     _require_none_unreadable(catalog, single, target)
+    if target == Target():
+        _require_one_history(source, admitted)
     try:
         content = read_file(source, single.file, data_dir)
     except DamagedFile as error:
@@ -131,6 +138,22 @@ def _read_single(
                 ) from None
         raise
     return replace(content, notes=[f"restoring {_describe(source, single)}"])
+
+
+def _require_one_history(source: Source, singles: Sequence[Single]) -> None:
+    """Raises TransferError if the newest backup is behind a clearly older one of its cluster ID.
+
+    Members that lose their disks and start again with the same flags get the same IDs.
+    """
+    newest = singles[-1]
+    for older in reversed(singles):
+        is_ahead = older.revision > newest.revision or older.v2_index > newest.v2_index
+        is_older = older.time_ns < newest.time_ns - MAX_CLOCK_SKEW_NANOSECONDS
+        if is_ahead and is_older and older.cluster_id == newest.cluster_id:
+            raise TransferError(
+                f"the cluster has lost data between {_describe(source, older)} and"
+                f" {_describe(source, newest)}; give the file that you want"
+            )
 
 
 def _require_none_unreadable(catalog: Catalog, chosen: Single | Piece, target: Target) -> None:
