@@ -1,7 +1,7 @@
 """Keeps the stored index (storage/stored_index.py) up to date in the background."""
 
 import asyncio
-from time import thread_time
+from time import monotonic
 from typing import Any, Final
 
 from vard_http.replica.replica import Replica
@@ -10,7 +10,7 @@ from vard_http.storage import StorageError
 CHECK_INTERVAL_SECONDS: Final = 1.0
 
 BUSY_REST_FACTOR: Final = 15
-"""While the member is busy, each slice is followed by a rest of this many times its CPU time.
+"""While the member is busy, each slice is followed by a rest of this many times its duration.
 
 The index then falls behind a member at full speed, which only makes the next start slower.
 """
@@ -21,9 +21,9 @@ async def keep_index_stored(replica: Replica[Any]) -> None:
     storage = replica.storage
 
     def timed_slice() -> float:
-        started = thread_time()
+        started = monotonic()
         storage.build_index_slice()
-        return thread_time() - started
+        return monotonic() - started
 
     while True:
         await asyncio.sleep(CHECK_INTERVAL_SECONDS)
