@@ -13,6 +13,7 @@ import pytest
 from tests.cluster.client import metric_samples, value_of, wait_converged, wait_until, write
 from tests.cluster.clusters import leader_first, stable_cluster
 from tests.cluster.membership import NO_RECONFIG_CHECK, id_of
+from tests.harness.cluster import running_cluster
 from tests.harness.timeouts import TIMEOUT_SECONDS
 
 REJOIN = "--auto-rejoin"
@@ -137,3 +138,26 @@ def test_by_default_it_exits_and_prints_the_commands_that_repair_it(lose, option
         wait_converged(cluster.servers)
         assert value_of(victim, "key") == "kept"
         assert metric_samples(victim)["etcd_server_is_learner", frozenset()] == 0
+
+
+def test_an_empty_member_does_not_elect_one_that_lacks_a_write():
+    with running_cluster("vard", 3) as cluster:
+        leader, lagging, victim = leader_first(cluster)
+        write(lagging, "key", "old")
+        lagging.kill()
+        write(leader, "key", "acknowledged")
+        leader.kill()
+        wipe(victim)
+        victim.spawn()
+        wait_until(lambda: victim.log().count("listening for peers") == 2, "it has a new directory")
+        lagging.spawn()
+        assert victim.wait_end() == 1
+        assert "has already been bootstrapped" in victim.log()
+        victim.spawn()
+        assert victim.wait_end() == 1
+        shutil.rmtree(victim.directory / "data")
+        victim.extra_flags = [EXISTING]
+        victim.spawn()
+        assert victim.wait_end() == 1
+        leader.start()
+        assert value_of(leader, "key") == "acknowledged"

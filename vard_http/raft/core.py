@@ -135,7 +135,11 @@ class Raft:
             return False
         if not state.is_leader:
             for batch in batches(proposals, state.settings.max_append_bytes):
-                state.send_early(state.leader_id, Propose(tuple(batch)))
+                # A server whose stored term is still its first has thus never proposed anything.
+                # The detection of lost data relies on that.
+                durable_term, _ = state.durable_term_vote
+                send = state.send_early if durable_term == state.current_term else state.send
+                send(state.leader_id, Propose(tuple(batch)))
             return True
         for proposal in proposals:
             if proposal.kind == CONFIGURATION:

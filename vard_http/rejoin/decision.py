@@ -53,12 +53,17 @@ def decide(reports: Reports, is_mine: IsMine, new_cluster_id: str | None) -> Dec
         if any(report.cluster_id != new_cluster_id for report in received(reports)):
             return Wait("the members differ in --initial-cluster or --initial-cluster-token")
         return Bootstrap()
-    if new_cluster_id is None and not silent and (join := _second_member(reports, is_mine)):
-        return join
-    return Wait(
-        "the other members have no quorum; start them, or if most have lost their data, restore a"
-        " backup or start an intact member with --force-new-cluster"
-        + (f"; no response from {', '.join(silent)}" if silent else "")
+    if not reports:
+        return Wait("--initial-cluster has no other member; list all present members there")
+    if silent:
+        # The cluster may be healthy, and forcing a new one would then split it.
+        return Wait(
+            "no leader with a quorum has responded; start the other members with --auto-rejoin, and"
+            f" check the network and the peer certificates; no response from {', '.join(silent)}"
+        )
+    return _second_member(reports, is_mine) or Wait(
+        "the other members have no quorum; if that lasts because most have lost their data, restore"
+        " a backup or start an intact member with --force-new-cluster"
     )
 
 
@@ -93,13 +98,18 @@ def _second_member(reports: Reports, is_mine: IsMine) -> Join | None:
     return None
 
 
-def find_loss(report: Report, me: str, last_index: int, is_mine: IsMine) -> str | None:
+def find_loss(
+    report: Report, me: str, last_index: int, is_mine: IsMine, *, is_new: bool = False
+) -> str | None:
     """Returns the proof in a report of this cluster that the member's data is outdated, if any.
 
-    `last_index` must be read after the report has arrived. A log never loses a committed entry, so
-    neither delays nor elections cause a false alarm.
+    `is_new` says that the member has never heard of an election. It and `last_index` must be read
+    after the report has arrived. A log never loses a committed entry, so neither delays nor
+    elections cause a false alarm.
     """
     for member in report.members:
+        if member.id == me and member.has_published and is_new:
+            return "it has already been bootstrapped, but its directory is new"
         if member.id == me and member.acknowledged > last_index:
             return (
                 f"it has acknowledged entry {member.acknowledged}, but its log ends at {last_index}"

@@ -7,6 +7,9 @@ import msgspec
 
 PATH: Final = b"/vard/rejoin"
 
+BOOTSTRAP_TERM: Final = 1
+"""The initial entries have this term, in which no leader is ever elected."""
+
 Id = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{1,16}$")]
 """The ID of a member or a cluster, in hexadecimal."""
 

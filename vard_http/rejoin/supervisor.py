@@ -19,11 +19,13 @@ import msgspec
 
 from vard_http.config.identity import format_id
 from vard_http.httpapi.metrics import family
-from vard_http.raft import Raft
-from vard_http.rejoin.report import ListedMember, Query, Report
+from vard_http.raft import NORMAL, Raft
+from vard_http.rejoin.report import BOOTSTRAP_TERM, ListedMember, Query, Report
 from vard_http.replica import MembershipError, ReplicaError, ServerReplica
 from vard_http.replica.cluster.succession import predecessors, rejoining
-from vard_http.statemachine import Member
+from vard_http.statemachine import REQUEST_NUMBER_BYTES, Member
+from vard_http.statemachine.members import attributes_path
+from vard_http.statemachine.v2.command import CommandError, Set, decode
 from vard_http.util.logger import Logger
 from vard_http.web.request import CONTENT_JSON, Response, plain_error
 
@@ -36,9 +38,6 @@ CHECK_INTERVAL_SECONDS: Final = 0.25
 
 CATCH_UP_ELECTION_TIMEOUTS: Final = 2
 """A learner that is less than this far behind the leader may vote (thesis 4.2.1)."""
-
-_BOOTSTRAP_TERM: Final = 1
-"""The initial entries have this term, in which no leader is ever elected."""
 
 
 class Supervisor:
@@ -78,7 +77,7 @@ class Supervisor:
         return Report(
             format_id(replica.cluster_id),
             # A member that has joined, and has an empty log, knows of an existing cluster.
-            is_pristine=self._raft.state.log.last_term == _BOOTSTRAP_TERM
+            is_pristine=self._raft.state.log.last_term == BOOTSTRAP_TERM
             and not self._raft.state.snapshot.index,
             members=tuple(map(self._listed, cluster.members.values())),
             removed=frozenset(map(format_id, cluster.removed)),
@@ -90,7 +89,21 @@ class Supervisor:
 
     def _listed(self, member: Member) -> ListedMember:
         acknowledged = self._acknowledged.get(member.id, 0)
-        return ListedMember(format_id(member.id), member.peer_urls, bool(member.name), acknowledged)
+        has_published = bool(member.name) or self._has_unapplied_attributes(member.id)
+        return ListedMember(format_id(member.id), member.peer_urls, has_published, acknowledged)
+
+    def _has_unapplied_attributes(self, member: int) -> bool:
+        """After a restart, the end of the log is not applied until there is a leader again."""
+        path = attributes_path(member)
+        applied = max(self._replica.applied, self._raft.state.log.offset)
+        for entry in self._replica.entries_after(applied):
+            if entry.kind == NORMAL and path in entry.data:
+                # A client's value may contain the path too, in a command of any kind.
+                with contextlib.suppress(CommandError):
+                    command = decode(entry.data[REQUEST_NUMBER_BYTES:])
+                    if isinstance(command, Set) and command.path == path:
+                        return True
+        return False
 
     def _record_acknowledgements(self) -> None:
         # An entry that is not committed may be overwritten, so its absence proves nothing.

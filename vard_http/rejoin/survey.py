@@ -11,6 +11,8 @@ import msgspec
 
 from vard_http.dial.errors import describe_error
 from vard_http.dial.http import HttpClient, Request
+from vard_http.net.tls import TlsError
+from vard_http.rejoin.decision import received
 from vard_http.rejoin.report import PATH, Query, Report, Reports
 
 MAX_REPORT_BYTES: Final = 4 << 20
@@ -22,7 +24,10 @@ async def survey(
     timeout_seconds: float,
     make_context: Callable[[], SSLContext],
 ) -> Reports:
-    """Asks each member at all its peer URLs at once. A leader's report ends the wait."""
+    """Asks each member at all its peer URLs at once. A confirmed report ends the wait.
+
+    Any other does not, because a former leader may know more than the present one.
+    """
     reports: dict[str, Report | str] = {}
     async with aclosing(HttpClient(make_context)) as client:
         names: dict[asyncio.Task[Report | str], str] = {}
@@ -32,7 +37,7 @@ async def survey(
         pending = set(names)
         try:
             async with asyncio.timeout(timeout_seconds):
-                while pending and not any(_is_final(each, query) for each in reports.values()):
+                while pending and not _is_complete(reports):
                     done, pending = await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
                     for task in done:
                         if isinstance(reports[names[task]], str):
@@ -46,10 +51,9 @@ async def survey(
     return reports
 
 
-def _is_final(report: Report | str, query: Query) -> bool:
-    if isinstance(report, str):
-        return False
-    return report.is_confirmed if query.confirm else report.is_leader
+def _is_complete(reports: Reports) -> bool:
+    arrived = list(received(reports))
+    return len(arrived) == len(reports) or any(report.is_confirmed for report in arrived)
 
 
 async def _ask(client: HttpClient, url: str, query: Query) -> Report | str:
@@ -60,5 +64,5 @@ async def _ask(client: HttpClient, url: str, query: Query) -> Report | str:
         if response.status != HTTPStatus.OK:
             return f"status {response.status}; it may run a version before 0.8"
         return msgspec.json.decode(body, type=Report)
-    except (OSError, ValueError, msgspec.MsgspecError, RecursionError) as error:
+    except (OSError, TlsError, ValueError, msgspec.MsgspecError, RecursionError) as error:
         return describe_error(error)

@@ -254,8 +254,7 @@ class Member:
         """
         self.replica.hold()
         await self._serve_peers()
-        if self.replica.term > 1:  # A new directory has been checked before it was created.
-            await self._loss_detector.check()
+        await self._loss_detector.check_before_start()
         self.replica.start()
         await self._serve_metrics()
         for job in self._jobs:
@@ -391,7 +390,11 @@ class Member:
         self.peers.mount(REJOIN_PATH, supervisor.handle)
         self.service.metric_sources.append(supervisor.metrics)
         self._loss_detector = LossDetector(
-            replica, replica.raft, config.initial_advertise_peer_urls, self.peer_tls.client_context
+            replica,
+            replica.raft,
+            config.initial_advertise_peer_urls,
+            [urls for name, urls in config.initial_cluster.items() if name != config.name],
+            self.peer_tls.client_context,
         )
         self._jobs += (supervisor.run, self._loss_detector.run)
 
@@ -421,7 +424,7 @@ class Member:
         make_protocol = partial(
             PeerListener,
             replica.receive,
-            replica.accept_peer,
+            self._loss_detector.accept_peer,
             partial(Http1Connection, self.peers, limiter),
             guard,
             replica.transport.count_received,

@@ -43,6 +43,15 @@ def test_a_follower_forwards_proposals_and_reads_before_its_own_write() -> None:
     assert ready.messages == [(2, AppendEntriesReply(1, True, 1))]
 
 
+def test_a_follower_forwards_no_proposal_before_its_term_is_durable() -> None:
+    raft = server(term=1)
+    raft.step(2, AppendEntries(2, 0, 0, (), 0))
+    propose(raft, b"a")
+    (ready,) = drain_ready(raft)
+    assert ready.appends == []
+    assert [type(message) for _, message in ready.messages] == [AppendEntriesReply, Propose]
+
+
 def test_a_leader_replies_to_a_read_before_its_own_write() -> None:
     raft = leader()
     raft.step(2, AppendEntriesReply(1, True, 1))

@@ -43,8 +43,15 @@ def test_a_removed_member_does_not_admit_itself():
     assert "member add" in decide({"b": replace(LEADER, members=OTHERS)}, MINE.__eq__, "1").reason
 
 
-def test_the_second_member_joins_a_first_that_has_no_quorum_without_it():
-    assert decide({"b": Report("1", False, UNSTARTED[:2])}, MINE.__eq__, None) == Join("1", "a")
+@pytest.mark.parametrize("new_cluster", ["2", None])
+def test_the_second_member_joins_a_first_that_has_no_quorum_without_it(new_cluster):
+    reports = {"b": Report("1", False, UNSTARTED[:2])}
+    assert decide(reports, MINE.__eq__, new_cluster) == Join("1", "a")
+
+
+@pytest.mark.parametrize("reports", [{}, {"b": "status 404", "c": Report("1", False, STARTED)}])
+def test_forcing_a_new_cluster_is_not_advised_while_the_old_one_may_be_healthy(reports):
+    assert "--force-new-cluster" not in decide(reports, MINE.__eq__, None).reason
 
 
 def test_only_a_log_that_lacks_an_acknowledged_entry_is_outdated():
