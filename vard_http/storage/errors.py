@@ -8,6 +8,9 @@ import shlex
 import sqlite3
 from pathlib import Path
 
+SET_ASIDE = "set-aside"
+"""A repair moves the old database to this subdirectory."""
+
 _SPARE_MIB = 64
 """A member that has this much space beyond its WAL can start, compact and accept writes."""
 
@@ -69,6 +72,8 @@ def is_damage(error: BaseException) -> bool:
 
 
 def _space_advice(data_dir: Path) -> str:
+    if os.path.isdir(data_dir / SET_ASIDE):
+        return f"move away or delete {data_dir / SET_ASIDE}, the unused data from before a repair"
     # A checkpoint may have to add the whole WAL to the main file, and a replay then rewrites it.
     wal_bytes = 0
     with contextlib.suppress(OSError):

@@ -8,12 +8,12 @@ import shutil
 from pathlib import Path
 from typing import Final
 
-from vard_http.storage.errors import unusable
+from vard_http.storage.errors import SET_ASIDE, unusable
 from vard_http.storage.lock import DirectoryLock
 from vard_http.storage.opening import DATABASE
 from vard_http.util.files import fsync_directory
 
-DIRECTORY: Final = "set-aside"
+DIRECTORY: Final = SET_ASIDE
 _UNFINISHED: Final = "set-aside.partial"
 
 

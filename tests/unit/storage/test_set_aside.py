@@ -1,11 +1,13 @@
 """Interrupts the move of a database at each of its file operations."""
 
+import errno
 import os
 from itertools import count
 
 import pytest
 
 from vard_http.storage import StorageError, set_aside
+from vard_http.storage.errors import explain
 
 FILES = {"vard.db": "main", "vard.db-shm": "index", "vard.db-wal": "log"}
 
@@ -46,3 +48,9 @@ def test_an_interrupted_move_is_completed_and_loses_nothing(tmp_path):
         assert {path.name: path.read_text() for path in kept.iterdir()} == FILES
         assert {path.name for path in data.iterdir()} == {"LOCK", "backups", kept.name}
     assert number > 10
+
+
+def test_the_advice_for_a_full_disk_names_the_old_files(tmp_path):
+    (tmp_path / "vard.db").touch()
+    place = set_aside.move_database(tmp_path)
+    assert f"delete {place}" in explain(OSError(errno.ENOSPC, "full"), tmp_path / "vard.db")
