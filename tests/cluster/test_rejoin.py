@@ -67,11 +67,13 @@ def test_a_member_repairs_each_kind_of_loss_without_an_election():
         for lose in (wipe, set_back, damage, alter_snapshot):
             write(leader, "key", lose.__name__)
             lose(victim, leader)
+            victim.module = "tests.cluster.freed_state" if lose is set_back else "vard_http"
             victim.start()
             assert value_of(victim, "key") == lose.__name__
             assert (victim.directory / "data/set-aside/vard.db").exists() == (lose is not wipe)
             ids.append(id_of(leader, victim.endpoint.name))
         wait_converged(cluster.servers)
+        assert "a state machine was freed" in victim.log()
         assert len(set(ids)) == 5
         assert cluster.leader() is leader
         assert metric_samples(leader)["vard_member_rejoins_total", frozenset()] == 4

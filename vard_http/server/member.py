@@ -414,6 +414,7 @@ class Member:
         if self.config.enable_ui:
             ui = WebUi(self.service, self.client_tls, statistics)
             ui.sampler.start(self.service)
+            self.on_stop(ui.sampler.stop)
         self.service.mount(*member_routes(self.service, self.v3, self.eraser, insight, ui))
 
     async def _serve_peers(self) -> None:

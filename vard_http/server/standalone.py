@@ -5,6 +5,7 @@ garbage collector, and notifications to systemd.
 """
 
 import asyncio
+import gc
 import signal
 
 from vard_http.config import Config
@@ -39,6 +40,8 @@ async def run_member(config: Config) -> signal.Signals | None:
             if (successor := member.successor(error)) is None:
                 raise
             member = successor
+        # The old state is frozen, and would otherwise stay in memory beside the new one.
+        gc.unfreeze()
 
 
 async def _run_once(member: Member) -> signal.Signals | None:
@@ -49,6 +52,8 @@ async def _run_once(member: Member) -> signal.Signals | None:
         # Only a new member waits here. For the others no signal handler is installed yet, so that
         # a signal ends the process even while it loads a large data directory.
         await (unless_stopped(member.discover()) if member.is_new else member.discover())
+        if member.config.auto_rejoin and member.is_new:
+            gc.collect()  # The connections of a predecessor have let go of it by now.
         with frozen_afterwards():
             await member.load_in_thread()
         return await _serve(member)

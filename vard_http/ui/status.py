@@ -36,13 +36,18 @@ class MetricsSampler:
     def __init__(self, statistics: ApiStatistics) -> None:
         self._statistics = statistics
         self._samples: deque[msgspec.Raw] = deque(maxlen=MAX_SAMPLES)
+        self._timer: asyncio.TimerHandle | None = None
 
     def start(self, service: Service) -> None:
         """Takes a sample now and schedules the next one."""
         self._samples.append(msgspec.Raw(msgspec.json.encode(sample(service, self._statistics))))
         now = time.time()
         due = (round(now / SAMPLE_INTERVAL_SECONDS) + 1) * SAMPLE_INTERVAL_SECONDS
-        asyncio.get_running_loop().call_later(due - now, self.start, service)
+        self._timer = asyncio.get_running_loop().call_later(due - now, self.start, service)
+
+    def stop(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
 
     async def handle(self, _: Service, __: Request) -> Response:
         """Handles GET /ui/figures. Returns the counter samples, oldest first."""
