@@ -49,7 +49,7 @@ import sys
 
 def test_imports_nothing():
     ours = {name for name in sys.modules if name.startswith("vard_http")}
-    assert ours == {"vard_http", "vard_http.pytest_plugin"}
+    assert ours == {"vard_http", "vard_http.moved", "vard_http.pytest_plugin"}
 """
 
 

@@ -16,6 +16,8 @@ from vard_http.dial.hostnames import is_valid_for
 Path: TypeAlias = str | os.PathLike[str]
 Session: TypeAlias = ssl.SSLObject | ssl.SSLSocket
 
+_MFD_CLOEXEC: Final = 1
+
 _OPEN_FILES_DIRECTORY: Final = "/proc/self/fd"
 _HOSTNAME_MISMATCH: Final = 62  # This is OpenSSL's X509_V_ERR_HOSTNAME_MISMATCH.
 
@@ -106,9 +108,21 @@ def _normalized(path: Path) -> Iterator[Path]:
     """
     with open(path, "rb") as file:  # OpenSSL would not say which file it could not read.
         text = pem.normalize(file.read())
-    if not (hasattr(os, "memfd_create") and os.path.isdir(_OPEN_FILES_DIRECTORY)):
+    descriptor = _create_memory_file() if os.path.isdir(_OPEN_FILES_DIRECTORY) else -1
+    if descriptor < 0:
         yield path
         return
-    with open(os.memfd_create("pem"), "wb", buffering=0) as copy:
+    with open(descriptor, "wb", buffering=0) as copy:
         copy.write(text.encode())
         yield f"{_OPEN_FILES_DIRECTORY}/{copy.fileno()}"
+
+
+def _create_memory_file() -> int:
+    """Returns its descriptor, or -1 if the system has no such files."""
+    if hasattr(os, "memfd_create"):
+        return os.memfd_create("pem")
+    # A Python that was built against an old C library, such as conda-forge's, lacks the function.
+    import ctypes
+
+    create = getattr(ctypes.CDLL(None), "memfd_create", None)
+    return -1 if create is None else int(create(b"pem", _MFD_CLOEXEC))
