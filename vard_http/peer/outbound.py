@@ -25,6 +25,11 @@ from vard_http.util.logger import Logger
 
 log = Logger("transport")
 
+_MISMATCH_ADVICE = (
+    "the two members were created or restored differently; restore all from the same backup, or"
+    " replace the one that differs"
+)
+
 MIN_RETRY_SECONDS = 0.1
 MAX_RETRY_SECONDS = 1.0
 RESUME_SECONDS = 10.0
@@ -340,5 +345,9 @@ class Peer:
             fields = {"error": error}
             if hs.CLUSTER_MISMATCH in error:  # Bitnami's start script waits for exactly this field.
                 detail = error.replace(f"{hs.CLUSTER_MISMATCH} ", "")
-                fields = {"error": hs.CLUSTER_MISMATCH, "detail": detail}
+                fields = {
+                    "error": hs.CLUSTER_MISMATCH,
+                    "detail": detail,
+                    "advice": _MISMATCH_ADVICE,
+                }
             log.warning("peer not reachable", peer=f"{self.member_id:x}", url=url, **fields)
