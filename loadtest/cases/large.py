@@ -7,7 +7,7 @@ from contextlib import suppress
 
 from loadtest.case import Bench, Group, Row
 from loadtest.client import RequestFailed, request_ok
-from loadtest.cluster import Cluster
+from loadtest.cluster import Cluster, Member
 from loadtest.results import Measurement
 from loadtest.workloads import WorkloadFailed, workloads
 
@@ -40,15 +40,19 @@ def _run(bench: Bench, rows: Sequence[str]) -> Iterator[Measurement]:
 
 def _join(cluster: Cluster) -> float:
     """Returns the seconds from the start of an empty member until it serves all keys."""
+    expected = _count_keys(cluster.members[0])
     learner = cluster.add_learner()
     began = time.monotonic()
     while learner.alive and time.monotonic() - began < _TIMEOUT_SECONDS:
         with suppress(RequestFailed):
-            response = request_ok(learner.port, "POST", "/v3/kv/range", _COUNT_ALL)
-            if int(response.json().get("count", 0)) == KEYS:
+            if _count_keys(learner) == expected:
                 return time.monotonic() - began
         time.sleep(_POLL_SECONDS)
     raise learner.start_failure("has not caught up")
+
+
+def _count_keys(member: Member) -> int:
+    return int(request_ok(member.port, "POST", "/v3/kv/range", _COUNT_ALL).json().get("count", 0))
 
 
 GROUPS = (
