@@ -6,7 +6,7 @@ a client can send further requests at any time.
 
 import asyncio
 from collections.abc import AsyncGenerator, Mapping
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from typing import Final
 
 from vard_http.config.claim import Claim
@@ -65,7 +65,9 @@ async def _connect(stream: JsonStream, socket: WebSocket) -> None:
         await _send_responses(stream, socket)
     finally:
         receiving.cancel()
-        await asyncio.wait((receiving,))
+        # On Python 3.14, a task that is cancelled in `asyncio.wait` stays in a reference cycle.
+        with suppress(asyncio.CancelledError):
+            await receiving
 
 
 async def _receive_requests(
