@@ -5,6 +5,7 @@ import json
 import re
 import shutil
 import threading
+import time
 from unittest import mock
 
 import pytest
@@ -14,6 +15,7 @@ from tests.cluster.transfers import run
 from tests.ctl.in_process import run_with_environment
 from vard_http.backup.continuous import backlog, shipper
 from vard_http.backup.places.local import Draft, LocalDirectory
+from vard_http.backup.places.times import format_time
 from vard_http.client import Client, v3
 from vard_http.embed import Server
 
@@ -152,6 +154,73 @@ def test_going_back_starts_a_new_timeline(way, member, place, tmp_path):
     assert keys(place, "--cluster", old["timeline"]) == "abcde"
 
 
+def test_a_copy_that_ran_beside_its_original_is_not_the_default(member, place, tmp_path):
+    with member() as original:
+        ship(original, "a")
+        run("restore", place, "--data-dir", tmp_path / "copy")
+        with member("copy") as copy:
+            ship(copy, "x")
+        ship(original, "b")
+    assert "--cluster" in run("restore", place, "--data-dir", tmp_path / "new", status=1)
+    labels = [report["timeline"] for report in inspect(place)["backups"]]
+    assert [keys(place, "--cluster", label) for label in labels] == ["ax", "ab"]
+
+
+def test_the_predecessor_does_not_serve_moments_after_a_restore(member, place, tmp_path):
+    with member() as server:
+        ship(server, "abcd")
+    before = format_time(time.time_ns())
+    run("restore", place, "--to-revision=2", "--data-dir", tmp_path / "restore")
+    outage = mock.patch.object(LocalDirectory, "files", side_effect=OSError(errno.EIO, "down"))
+    with outage, member("restore") as server:
+        put(server, "x")
+        after = format_time(time.time_ns())
+        put(server, "y")
+        wait_until(lambda: metric(server.endpoint, "failing"))
+    with member("restore") as server:
+        ship(server, "")
+    for target in ("--to-revision=3", f"--to-time={after}"):
+        error = run("restore", place, target, "--data-dir", tmp_path / "new", status=1)
+        assert "the oldest state is revision 4" in error
+    assert keys(place, "--to-revision=2") == "a"
+    assert keys(place, "--to-time", before) == "abcd"
+
+
+def test_a_single_backup_of_a_wiped_cluster_is_not_the_newest_state(member, place, tmp_path):
+    with member() as server:
+        ship(server, "ab")
+        server.stop()
+        shutil.rmtree(tmp_path / "data")
+        with mock.patch.object(shipper.Shipper, "run"):
+            server.start()
+            run("backup", "--endpoint", server.endpoint, place)
+            server.stop()
+    error = run("restore", place, "--data-dir", tmp_path / "new", status=1)
+    assert "has lost data" in error
+    assert keys(place, *error.split()[-2:]) == "ab"
+
+
+def test_the_advice_at_a_gap_leads_to_the_state_before_it(member, place, tmp_path):
+    """Writes of v2 leave the revision unchanged, so it does not identify that state."""
+    with member() as server, Client([server.endpoint]) as client:
+        ship(server, "")
+        for value in ("good", "lost", "bad"):
+            files = set(place.iterdir())
+            client.set("x", value)
+            ship(server, "")
+            if value == "lost":
+                moment = format_time(time.time_ns())
+                lost = set(place.iterdir()) - files
+    for file in lost:
+        file.unlink()
+    notes = run("restore", place, "--to-revision=1", "--data-dir", tmp_path / "early")
+    with member():
+        wait_until(lambda: len(list(place.glob("*-full-*"))) == 2)
+    error = run("restore", place, "--to-time", moment, "--data-dir", tmp_path / "new", status=1)
+    assert restored(place, *error.rpartition("give")[2].split())["v2"] == {"x": "good"}
+    assert "is missing" in notes
+
+
 def test_excluded_and_purged_values_stay_in_the_changes_only(member, place, tmp_path):
     with member(history_exclude="/excluded") as server, v3.Client([server.endpoint]) as client:
         ship(server, "")
@@ -162,9 +231,10 @@ def test_excluded_and_purged_values_stay_in_the_changes_only(member, place, tmp_
             result = run_with_environment(["--endpoints", server.endpoint, *command, "--yes"], {})
             assert result.status == 0, result.err
         ship(server, "")
-    run("restore", place, "--data-dir", tmp_path / "new")
-    data = (tmp_path / "new" / "vard.db").read_bytes()
-    assert re.findall(rb"old value of /(excluded|purged|kept)", data) == [b"kept"]
+    for name, target in (("newest", []), ("revision", ["--to-revision=7"])):
+        run("restore", place, *target, "--data-dir", tmp_path / name)
+        data = (tmp_path / name / "vard.db").read_bytes()
+        assert re.findall(rb"old value of /(excluded|purged|kept)", data) == [b"kept"]
     assert restored(place, "--to-revision=2")["keys"]["/excluded"][0] == "old value of /excluded"
     assert restored(place, "--to-revision=4")["keys"]["/purged"][0] == "old value of /purged"
 

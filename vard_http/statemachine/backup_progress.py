@@ -2,11 +2,18 @@
 
 from collections.abc import Iterable, Iterator
 from hashlib import sha256
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
 KIND: Final = "backup progress 0.8.0"
+
+
+class Origin(NamedTuple):
+    """The state with which a cluster started, after it was restored or had lost writes."""
+
+    revision: int
+    time_ns: int
 
 
 class BackupProgress(msgspec.Struct, frozen=True, kw_only=True):
@@ -16,6 +23,7 @@ class BackupProgress(msgspec.Struct, frozen=True, kw_only=True):
     """A restored cluster finds another ID than its own here, and starts a new timeline."""
     timeline: int = 0
     parent: int = 0
+    origin: Origin | None = None
     chain: int = 0
     index: int = 0
     checksum: int = 0
@@ -23,6 +31,8 @@ class BackupProgress(msgspec.Struct, frozen=True, kw_only=True):
     time_ns: int = 0
     fingerprint: int = 0
     """The newest state that can be restored has this time and fingerprint, or both are 0."""
+    revision: int = 0
+    """The highest v3 revision that was shipped."""
     full_time_ns: int = 0
     full_bytes: int = 0
 

@@ -4,7 +4,8 @@ A *piece* is a full backup, or a *segment* of the log. A *timeline* holds the pi
 has a random ID, because a cluster that is wiped or rolled back keeps its cluster ID. A *chain* is a
 run of pieces without a gap, and is identified by the index at which it began.
 
-    CLUSTER-TIMELINE-KIND-INDEX-TIME-rREVISION-aAFTER-cCHAIN-CHECKSUM-pPARENT[-first].SUFFIX[.age]
+    CLUSTER-TIMELINE-KIND-INDEX-TIME-rREVISION-aAFTER-cCHAIN-CHECKSUM-pPARENT
+        [-first][-oREVISION-TIME].SUFFIX[.age]
 
 The names are all that members and retention read, so neither needs a key.
 """
@@ -22,6 +23,7 @@ from vard_http.backup.places import encryption
 from vard_http.backup.places.place import StoredFile
 from vard_http.backup.places.times import STAMP_PATTERN, format_stamp, parse_time
 from vard_http.raft import Entry
+from vard_http.statemachine.backup_progress import Origin
 
 FULL: Final = "full"
 SEGMENT: Final = "log"
@@ -30,7 +32,8 @@ _SUFFIXES: Final = {FULL: SUFFIX, SEGMENT: ".changes"}
 _NAME: Final = re.compile(
     rf"(?P<cluster>\w+)-(?P<timeline>\w+)-(?P<kind>{FULL}|{SEGMENT})-(?P<index>\d+)"
     rf"-(?P<time>{STAMP_PATTERN})-r(?P<revision>\d+)-a(?P<after>\d+)-c(?P<chain>\d+)"
-    r"-(?P<checksum>\w+)-p(?P<parent>\w+)(?P<first>-first)?\."
+    r"-(?P<checksum>\w+)-p(?P<parent>\w+)(?P<first>-first)?"
+    rf"(-o(?P<origin>\d+)-(?P<origin_time>{STAMP_PATTERN}))?\."
 )
 
 
@@ -50,6 +53,8 @@ class Piece(msgspec.Struct, frozen=True, kw_only=True):
     """The `entry_checksum` of the entry `index`."""
     parent: int
     """The timeline from which this one was restored, or 0."""
+    origin: Origin | None
+    """Where the timeline left its parent. That can be long before its first full backup."""
     is_first: bool
     """True if the timeline had no full backup yet, so that it has no earlier state."""
     is_encrypted: bool
@@ -57,10 +62,12 @@ class Piece(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def stem(self) -> str:
+        origin = self.origin and f"-o{self.origin.revision}-{format_stamp(self.origin.time_ns)}"
         return (
             f"{name_prefix(self.cluster_id, self.timeline, self.kind)}{format_index(self.index)}"
             f"-{format_stamp(self.time_ns)}-r{self.revision}-a{self.after}-c{self.chain}"
             f"-{self.checksum:08x}-p{self.parent:x}{'-first' if self.is_first else ''}"
+            f"{origin or ''}"
         )
 
     @property
@@ -83,6 +90,9 @@ def parse_piece(file: StoredFile) -> Piece | None:
     if match is None:
         return None
     try:
+        origin = None
+        if match["origin"]:
+            origin = Origin(int(match["origin"]), parse_time(match["origin_time"]))
         piece = Piece(
             cluster_id=int(match["cluster"], 16),
             timeline=int(match["timeline"], 16),
@@ -94,6 +104,7 @@ def parse_piece(file: StoredFile) -> Piece | None:
             chain=int(match["chain"]),
             checksum=int(match["checksum"], 16),
             parent=int(match["parent"], 16),
+            origin=origin,
             is_first=bool(match["first"]),
             is_encrypted=file.name.endswith(encryption.SUFFIX),
             size=file.size,

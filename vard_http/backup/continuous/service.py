@@ -10,6 +10,7 @@ from vard_http.backup.continuous.observer import observe
 from vard_http.backup.continuous.shipper import Schedule, Shipper
 from vard_http.backup.places.transfer import Destination
 from vard_http.replica import ServerReplica
+from vard_http.statemachine.backup_progress import Origin
 
 if TYPE_CHECKING:
     from prometheus_client import Metric
@@ -28,6 +29,7 @@ class ContinuousBackup:
         self._replicated = replica.machine.backup
         self._destination = destination
         self._schedule = schedule
+        self._origin = Origin(replica.mvcc.revisions.revision, replica.clock.time_ns())
         self._backlog = Backlog()
         self._status = BackupStatus(destination.place.path(), schedule.interval_ns, continuous=True)
         self._last_equal = (0, 0)
@@ -71,7 +73,12 @@ class ContinuousBackup:
                 continue
             changed.clear()
             shipper = Shipper(
-                replica, self._backlog, self._destination, self._schedule, self._status
+                replica,
+                self._backlog,
+                self._destination,
+                self._schedule,
+                self._status,
+                self._origin,
             )
             async with asyncio.TaskGroup() as tasks:
                 shipping = tasks.create_task(shipper.run())

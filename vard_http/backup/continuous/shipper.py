@@ -25,7 +25,7 @@ from vard_http.backup.endpoint import backup_parts
 from vard_http.backup.places.transfer import Destination
 from vard_http.replica import ServerReplica, await_callback
 from vard_http.statemachine import ApplierCommand, backup_progress
-from vard_http.statemachine.backup_progress import BackupProgress
+from vard_http.statemachine.backup_progress import BackupProgress, Origin
 from vard_http.util.logger import Logger
 
 log = Logger("backup")
@@ -63,6 +63,7 @@ class Shipper:
         destination: Destination,
         schedule: Schedule,
         status: BackupStatus,
+        origin: Origin,
     ) -> None:
         """The replica must be a leader that has applied the entries of all earlier terms."""
         self._replica = replica
@@ -71,6 +72,7 @@ class Shipper:
         self._destination = destination
         self._schedule = schedule
         self._status = status
+        self._origin = origin
         self._replicated = replica.machine.backup
         self._progress = self._replicated.progress
         """Is ahead of the replicated progress until `_replicate` has run."""
@@ -122,12 +124,17 @@ class Shipper:
     async def _resume(self) -> None:
         self._replica.machine.require_supported(backup_progress.KIND)
         if self._progress.cluster_id != self._replica.cluster_id or await self._has_diverged():
+            # The member noted its origin before it had applied its stored log.
+            revision = max(self._origin.revision, self._progress.revision)
             self._progress = BackupProgress(
                 cluster_id=self._replica.cluster_id,
                 timeline=secrets.randbits(_TIMELINE_BITS) + 1,
                 parent=self._progress.timeline,
+                origin=Origin(revision, self._origin.time_ns) if self._progress.timeline else None,
             )
             self._start_chain("this is a new timeline")
+            # The origin must survive a restart, even if the place is down until then.
+            await self._replicate()
         await self._survey()
         await self._replicate()
         await in_thread(self._files.discard_unfinished, SEGMENT)
@@ -205,7 +212,10 @@ class Shipper:
         if self._has_base:
             self._shipped_version = moment.version
             self._progress = replace(
-                self._progress, time_ns=moment.time_ns, fingerprint=moment.version.fingerprint
+                self._progress,
+                time_ns=moment.time_ns,
+                fingerprint=moment.version.fingerprint,
+                revision=moment.revision,
             )
 
     def _piece(self, kind: str, moment: Moment, after: int = 0) -> Piece:
@@ -220,6 +230,7 @@ class Shipper:
             chain=self._progress.chain,
             checksum=moment.checksum,
             parent=self._progress.parent,
+            origin=self._progress.origin,
             is_first=self._full is None and not self._progress.full_time_ns,
             is_encrypted=bool(self._destination.recipients.suffix),
         )

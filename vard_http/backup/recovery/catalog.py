@@ -4,6 +4,7 @@ import contextlib
 import re
 from collections import defaultdict
 from collections.abc import Sequence
+from itertools import pairwise
 from operator import attrgetter
 from typing import NamedTuple
 
@@ -66,7 +67,8 @@ class Catalog(NamedTuple):
         """Returns the latest timeline, followed by those from which it was restored in turn.
 
         Raises TransferError if there are other backups too. The newest of all would be a bad guess:
-        it may be that of members which have lost their disks and started empty.
+        it may be that of members which have lost their disks and started empty. A timeline
+        also does not replace one that went on beside it, as after a trial of the restore.
         """
         remaining = {timeline.id: timeline for timeline in self.timelines}
         parents = {timeline.parent for timeline in self.timelines}
@@ -76,7 +78,12 @@ class Catalog(NamedTuple):
             lineage.append(remaining.pop(wanted))
             wanted = lineage[-1].parent
         clusters = {each.cluster_id for each in lineage or self.singles[:1]}
-        if remaining or any(single.cluster_id not in clusters for single in self.singles):
+        has_others = any(single.cluster_id not in clusters for single in self.singles)
+        has_overlap = any(
+            parent.pieces[-1].time_ns > child.pieces[0].time_ns
+            for child, parent in pairwise(lineage)
+        )
+        if remaining or has_others or has_overlap:
             raise TransferError(
                 "there are backups of several clusters; choose one with --cluster:"
                 f" {self._choices()}"

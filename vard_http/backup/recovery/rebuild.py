@@ -8,6 +8,7 @@ from vard_http.backup.archive import ArchiveReader
 from vard_http.backup.continuous.pieces import FULL, Piece, entry_checksum, segments_after
 from vard_http.backup.continuous.segment import Record, SegmentHeader, read_segment
 from vard_http.backup.errors import DamagedFile, KeyNeeded, TransferError
+from vard_http.backup.places.times import format_time
 from vard_http.backup.places.transfer import Source
 from vard_http.backup.recovery.catalog import Timeline
 from vard_http.backup.recovery.replay import Replay, temporary_replay
@@ -72,6 +73,25 @@ class Rebuild:
             reasons.append(f"the oldest state is {describe_state(oldest.revision, oldest.time_ns)}")
         raise TransferError(f"cannot restore {self._target}: {'; '.join(reasons)}")
 
+    def gap_after(self, last: Piece) -> str | None:
+        """Describes what is missing after the last piece that could be applied, if anything."""
+        later = self._pieces_after(last)
+        return describe_gap(last, later[0]) if later and later[0] not in self.damage else None
+
+    def _pieces_after(self, last: Piece) -> list[Piece]:
+        return [piece for piece in self._timeline.pieces if piece.index > last.index]
+
+    def _options_for(self, last: Piece) -> str:
+        """Returns the options that select exactly the state after `last`.
+
+        Its revision can recur in another timeline, and beyond a gap without writes of v3 keys.
+        """
+        later = self._pieces_after(last)
+        moment = f"--to-revision {last.revision}"
+        if any(piece.kind == FULL and piece.revision == last.revision for piece in later):
+            moment = f"--to-time {format_time(last.time_ns)}"
+        return f"{moment} --cluster {self._timeline.label}"
+
     def _is_admitted(self, piece: Piece) -> bool:
         return self._target.admits(piece.revision, piece.time_ns)
 
@@ -104,7 +124,7 @@ class Rebuild:
 
     def _require_target(self, replay: Replay, last: Piece) -> None:
         target = self._target
-        later = [piece for piece in self._timeline.pieces if piece.index > last.index]
+        later = self._pieces_after(last)
         is_time_reached = target.time_ns is not None and target.time_ns <= last.time_ns
         if target.revision is not None:
             if replay.revision == target.revision:
@@ -116,11 +136,11 @@ class Rebuild:
         reasons = [*self.damage.values()]
         if not later:
             reasons.append("the backup ends before it")
-        elif later[0] not in self.damage:
-            reasons.append(describe_gap(last, later[0]))
+        elif gap := self.gap_after(last):
+            reasons.append(gap)
         raise TransferError(
             f"cannot restore {target}: {'; '.join(reasons)}. The last state that can be reached is"
-            f" {describe_state(last.revision, last.time_ns)}: give --to-revision {last.revision}"
+            f" {describe_state(last.revision, last.time_ns)}: give {self._options_for(last)}"
         )
 
 

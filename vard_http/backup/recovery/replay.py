@@ -69,7 +69,8 @@ class Replay:
 
     def apply(self, records: Iterable[Record], history_excluded: Sequence[bytes]) -> None:
         """Applies the records that follow `index`, and sets `is_finished` at the target."""
-        self._storage.history.set_excluded(history_excluded)
+        history = self._storage.history
+        history.set_excluded(history_excluded)
         target = self._target
         store = self.v3.store
         for record in records:
@@ -80,12 +81,14 @@ class Replay:
                 return
             self.index = record.index
             self.term = record.term
+            last_purge = history.purges[-1:]
             replay(self.machine, record.entry)
             self._storage.revisions.flush_excess()
             if target.revision is not None and store.revisions.revision > target.revision:
                 self.is_finished = True
                 return
-            if store.applied == record.index:
+            # A purge is not a command of the v3 store, but changes what its snapshot holds.
+            if store.applied == record.index or history.purges[-1:] != last_purge:
                 self._freeze_at_target()
         self._drop_compacted_rows()
 

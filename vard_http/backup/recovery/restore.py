@@ -64,7 +64,7 @@ def read_place(source: Source, target: Target, cluster: str, data_dir: Path) -> 
         catalog = catalog.only(cluster)
     timeline = _choose_timeline(catalog.lineage(), target)
     singles = [each for each in catalog.singles if target.admits(each.revision, each.time_ns)]
-    if timeline is None or (singles and _is_closer(singles[-1], timeline, target)):
+    if timeline is None or (singles and _is_closer(source, singles[-1], timeline, target)):
         return _read_single(source, catalog, singles, target, data_dir)
     _require_none_unreadable(catalog, timeline.pieces[-1], target)
     return _read_timeline(source, timeline, target, data_dir)
@@ -81,17 +81,25 @@ def _choose_timeline(lineage: Sequence[Timeline], target: Target) -> Timeline | 
         # If retention has deleted its beginning, the parent may have other data at that revision.
         if _admitted(timeline, target) or not oldest.is_first:
             return timeline
+        if oldest.origin and target.is_after(*oldest.origin):
+            return timeline
     return lineage[-1] if lineage else None
 
 
-def _is_closer(single: Single, timeline: Timeline, target: Target) -> bool:
-    """Returns whether a single backup has what the timeline lacks."""
+def _is_closer(source: Source, single: Single, timeline: Timeline, target: Target) -> bool:
+    """Returns whether a single backup has what the timeline lacks. Raises TransferError."""
     if not _admitted(timeline, target):
         return True
     last = timeline.pieces[-1]
     if target.revision is not None:
         return last.revision < single.revision == target.revision
-    return single.cluster_id == last.cluster_id and single.time_ns > last.time_ns
+    is_newer = single.cluster_id == last.cluster_id and single.time_ns > last.time_ns
+    if is_newer and single.revision < last.revision:
+        raise TransferError(
+            f"the cluster has lost data between {describe_state(last.revision, last.time_ns)} and"
+            f" {_describe(source, single)}; give that file, or --cluster {timeline.label}"
+        )
+    return is_newer
 
 
 def _read_timeline(source: Source, timeline: Timeline, target: Target, data_dir: Path) -> Content:
@@ -105,6 +113,8 @@ def _read_timeline(source: Source, timeline: Timeline, target: Target, data_dir:
     note = f"restoring revision {replay.revision} from the continuous backup {timeline.label}"
     if not replay.is_finished:
         note += f", as of {format_time(last.time_ns)}"
+        if gap := rebuild.gap_after(last):
+            note += f"; {gap}"
     notes = [*(f"skipped: {reason}" for reason in rebuild.damage.values()), note]
     seed = f"{timeline.id:x}-{replay.term}-{replay.index}-{replay.revision}"
     return Content(

@@ -17,6 +17,9 @@ class Target(NamedTuple):
             return revision <= self.revision
         return self.time_ns is None or time_ns <= self.time_ns
 
+    def is_after(self, revision: int, time_ns: int) -> bool:
+        return self.admits(revision + 1, time_ns + 1)
+
     def __str__(self) -> str:
         if self.revision is not None:
             return f"revision {self.revision}"
