@@ -44,6 +44,11 @@ ONLY_ETCD = {
 COUNTERS_SERVED_AS_GAUGES = {"etcd_server_health_failures", "etcd_server_health_success"}
 ONLY_OURS = {
     "vard_build_info",
+    "vard_member_rejoining",
+    "vard_member_rejoins",
+    "vard_peer_one_way",
+    "vard_snapshot_expected_bytes",
+    "vard_snapshot_sent_bytes",
     "vard_database_size_bytes",
     "vard_disk_free_bytes",
     "vard_event_loop_longest_stall_seconds",

@@ -101,7 +101,7 @@ class Pod(Process):
 
     def flag(self, name: str) -> str:
         """Returns the relocated value of a flag."""
-        values = dict(argument.split("=", 1) for argument in self.arguments)
+        values = dict(argument.split("=", 1) for argument in self.arguments if "=" in argument)
         return values[f"--{name}"]
 
     def _port(self, host: str, port: int) -> int:

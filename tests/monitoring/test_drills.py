@@ -21,7 +21,6 @@ from vard_http.client import ClientError
 from vard_http.embed import Cluster, Server
 from vard_http.monitoring.diagnosis import rules
 from vard_http.monitoring.reports import statistics
-from vard_http.replica import replica
 from vard_http.storage.log import LogTable
 from vard_http.v3.integrity import hash_check
 
@@ -76,7 +75,7 @@ def test_a_quota_fills(api, tmp_path):
 @each_api
 def test_a_disk_fills(api, tmp_path, monkeypatch):
     free_bytes = mock.Mock(return_value=100 << 20)
-    monkeypatch.setattr(replica, "free_bytes", free_bytes)
+    monkeypatch.setattr("vard_http.replica.disk.disk.free_bytes", free_bytes)
     alerts = ["VardDiskLow", 'VardNoSpace,cause="disk"']
     with Server() as server:
         drill = Drill([server], tmp_path)

@@ -43,6 +43,7 @@ from vard_http.gocompat.govalues import parse_duration, parse_unsigned
 from vard_http.statemachine import UnknownCommand
 from vard_http.statemachine.v2 import CommandError, StoreSnapshotError
 from vard_http.storage import StorageError
+from vard_http.util import terminal
 
 _DEFAULT_ENDPOINT: Final = "http://127.0.0.1:2379"
 _EXIT_INTERRUPTED: Final = 130
@@ -306,9 +307,9 @@ def inspect(
     if as_json or write_out == "json":
         document = msgspec.to_builtins(reports[0] if stored else {"backups": reports})
         # orjson rejects file names that are not UTF-8.
-        print(json.dumps(document, indent=2))
+        terminal.write(json.dumps(document, indent=2))
     else:
-        print("\n\n".join(map(render_report, reports)), flush=True)
+        terminal.write("\n\n".join(map(render_report, reports)))
     for problem in problems:
         print_status(f"vard-http inspect: {problem}")
     if problems:

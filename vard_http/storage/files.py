@@ -25,6 +25,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from vard_http.storage.errors import StorageError, damaged
+from vard_http.util.files import is_present
 
 APPLICATION_ID = 0x76617264
 """This is "vard" in ASCII. `PRAGMA application_id` marks the file as this program's with it."""
@@ -112,7 +113,7 @@ def check_files(path: Path) -> None:
             f"{header[_APPLICATION_ID].hex()}); give this member a data directory of its own"
         )
     wal = wal_path(path)
-    content = wal.read_bytes() if wal.exists() else b""
+    content = wal.read_bytes() if is_present(wal) else b""
     scan = scan_wal(content)
     if scan is not None and scan.damage:
         raise damaged(wal, scan.damage)

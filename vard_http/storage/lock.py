@@ -7,6 +7,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from vard_http.storage.errors import StorageError
+from vard_http.util.files import is_present
 
 _MAX_PID_BYTES = 32
 
@@ -42,7 +43,7 @@ class DirectoryLock:
 def locked_for_reading(data_dir: Path) -> Iterator[None]:
     """Keeps a member from starting, even on a read-only disk. Raises StorageError if one runs."""
     path = data_dir / "LOCK"
-    if not path.exists():
+    if not is_present(path):
         yield
         return
     with path.open("rb") as file:

@@ -19,6 +19,7 @@ from pathlib import Path
 
 from vard_http.storage import files
 from vard_http.storage.drafts import PAGE_SIZE
+from vard_http.util.files import is_present
 
 
 class Mark:
@@ -49,6 +50,6 @@ class Mark:
         descriptor = self._file.fileno()
         field = files.OLD_MARK
         is_set = any(os.pread(descriptor, field.stop, 0)[field])
-        if is_set and not files.wal_path(self._path).exists():
+        if is_set and not is_present(files.wal_path(self._path)):
             os.pwrite(descriptor, bytes(field.stop - field.start), field.start)
             os.fsync(descriptor)

@@ -12,7 +12,7 @@ from vard_http.storage.durable import INSERT_HARD_STATE, Identity, hard_state_ro
 from vard_http.storage.errors import StorageError, damaged, unusable
 from vard_http.storage.lock import DirectoryLock
 from vard_http.storage.storage import Storage
-from vard_http.util.files import fsync_directory
+from vard_http.util.files import fsync_directory, is_present
 
 if TYPE_CHECKING:
     from sqlite_utils import Migrations
@@ -24,7 +24,7 @@ _INSERT_IDENTITY = "INSERT INTO identity VALUES (1, ?, ?, ?, ?)"
 def exists(data_dir: Path) -> bool:
     """Returns whether `data_dir` has a database, even a damaged one. Raises StorageError."""
     try:
-        return (data_dir / DATABASE).exists()
+        return is_present(data_dir / DATABASE)
     except OSError as error:
         raise unusable(data_dir, error) from error
 
@@ -83,7 +83,7 @@ def _open_locked(
     migrations: "Migrations | None",
     quick: bool,
 ) -> Storage:
-    if identity is not None and not path.exists():
+    if identity is not None and not is_present(path):
         _create(path, identity, migrations)
     opened = Database(path, migrations, quick=quick)
     try:
@@ -102,7 +102,7 @@ def _open_locked(
 def _create(path: Path, identity: Identity, migrations: "Migrations | None") -> None:
     """Creates the database with the member's identity and an empty hard state."""
     wal = files.wal_path(path)
-    if wal.exists():
+    if is_present(wal):
         raise damaged(wal, f"the database it belongs to, {path.name}, is missing")
     crc = checksum(identity.cluster_id, identity.node_id, identity.name)
     ids = (signed(identity.cluster_id), signed(identity.node_id))

@@ -11,7 +11,7 @@ from typing import Final
 from vard_http.storage.errors import SET_ASIDE, unusable
 from vard_http.storage.lock import DirectoryLock
 from vard_http.storage.opening import DATABASE
-from vard_http.util.files import fsync_directory
+from vard_http.util.files import fsync_directory, is_present
 
 DIRECTORY: Final = SET_ASIDE
 _UNFINISHED: Final = "set-aside.partial"
@@ -19,7 +19,7 @@ _UNFINISHED: Final = "set-aside.partial"
 
 def has_had_data(data_dir: Path) -> bool:
     names = (DATABASE, f"{DATABASE}-wal", DIRECTORY, _UNFINISHED)
-    return any((data_dir / name).exists() for name in names)
+    return any(is_present(data_dir / name) for name in names)
 
 
 def move_database(data_dir: Path) -> Path | None:
@@ -31,7 +31,7 @@ def move_database(data_dir: Path) -> Path | None:
     finished = data_dir / DIRECTORY
     try:
         if not any(
-            (data_dir / name).exists() for name in (DATABASE, f"{DATABASE}-wal", _UNFINISHED)
+            is_present(data_dir / name) for name in (DATABASE, f"{DATABASE}-wal", _UNFINISHED)
         ):
             return None
         lock = DirectoryLock(data_dir)
@@ -42,7 +42,7 @@ def move_database(data_dir: Path) -> Path | None:
                 path.rename(unfinished / path.name)
                 fsync_directory(unfinished)
                 fsync_directory(data_dir)
-            if finished.exists():
+            if is_present(finished):
                 shutil.rmtree(finished)
             unfinished.rename(finished)
             fsync_directory(data_dir)

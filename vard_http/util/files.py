@@ -47,3 +47,12 @@ def atomic_write(path: Path) -> Iterator[BinaryIO]:
         partial.unlink(missing_ok=True)
         raise
     fsync_directory(path.parent)
+
+
+def is_present(path: Path) -> bool:
+    """Raises OSError if it cannot tell. From Python 3.14 on, `Path.exists` then returns False."""
+    try:
+        path.stat()
+    except (FileNotFoundError, NotADirectoryError):
+        return False
+    return True

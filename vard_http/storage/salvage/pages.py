@@ -7,6 +7,7 @@ from pathlib import Path
 
 from vard_http.storage import files
 from vard_http.storage.drafts import PAGE_SIZE
+from vard_http.util.files import is_present
 
 
 class Pages:
@@ -19,7 +20,7 @@ class Pages:
         """
         self._path = path
         wal = files.wal_path(path)
-        self._wal = wal.read_bytes() if wal.exists() else b""
+        self._wal = wal.read_bytes() if is_present(wal) else b""
         self._descriptor = os.open(path, os.O_RDONLY)
         self.notes: list[str] = []
         scan = files.scan_wal(self._wal)
