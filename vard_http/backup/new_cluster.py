@@ -5,7 +5,7 @@ membership records in that snapshot are replaced with those of the new cluster.
 """
 
 import secrets
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import replace
 from itertools import chain
@@ -24,8 +24,10 @@ from vard_http.config import Config, ConfigError, check_bootstrap, load
 from vard_http.config.identity import cluster_id, format_id, member_id
 from vard_http.raft import Configuration, HardState, SnapshotMeta
 from vard_http.replica.start import resolve_address
-from vard_http.statemachine.appliers import chunk_kind
+from vard_http.statemachine.appliers import chunk_kind, decode_chunk, encode_chunk
 from vard_http.statemachine.members import raft_attributes
+from vard_http.statemachine.mvcc.log.apply import V3Applier
+from vard_http.statemachine.mvcc.snapshot import as_ordinary
 from vard_http.statemachine.v2 import (
     CommandError,
     Directory,
@@ -125,7 +127,7 @@ def _fill(data_dir: Path, plan: ClusterPlan, content: Content) -> None:
     meta = SnapshotMeta(index, content.term, configuration)
     with closing(open_storage(data_dir, plan.identity)) as storage:
         image = with_new_members(content.machine.image(), plan.members)
-        all_chunks = chain(encode_store_snapshot(image), content.applier_chunks)
+        all_chunks = chain(encode_store_snapshot(image), _as_ordinary(content.applier_chunks))
         with progress_bar(
             "writing", len(content.applier_chunks) or None, in_bytes=False
         ) as advance:
@@ -138,6 +140,18 @@ def _fill(data_dir: Path, plan: ClusterPlan, content: Content) -> None:
         # Read the snapshot back, so that an unusable one fails now and not at the first start.
         chunks = storage.read_snapshot(meta)
         Store().restore(chunk for chunk in chunks if not chunk_kind(chunk))
+
+
+def _as_ordinary(chunks: Iterable[bytes]) -> Iterator[bytes]:
+    """A cluster that is restored from a standby's backup serves clients, and follows nothing."""
+    kind = V3Applier.kinds[0]
+    remaining = iter(chunks)
+    for chunk in remaining:
+        if chunk_kind(chunk) == kind:
+            yield encode_chunk(kind, as_ordinary(decode_chunk(chunk)))
+            break
+        yield chunk
+    yield from remaining
 
 
 def describe_position(content: Content) -> str:

@@ -267,6 +267,9 @@ class SqliteRevisions:
         return metadata
 
     def truncate(self, number: int) -> None:
+        kept = bisect_left(self._pending, number, key=_number_of)
+        self._pending_bytes -= sum([len(row.kv) for row in self._pending[kept:]])
+        self._pending = self._pending[:kept]
         self._truncating_from = min(number, self._truncating_from)
         # A store has to load even on a full disk. Its new rows then stay in memory.
         with suppress(StorageFull):

@@ -42,6 +42,7 @@ def observe(replica: ServerReplica, backlog: Backlog) -> Moment:
         store.leases.size,
         store.auth.revision,
         store.auth.enabled,
+        store.is_standby,
         sorted(store.alarms.raised),
         replica.key_history.purges[-1:],
     )

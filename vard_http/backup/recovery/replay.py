@@ -23,6 +23,11 @@ from vard_http.statemachine.mvcc.log import commands
 from vard_http.statemachine.mvcc.log.apply import V3Applier
 from vard_http.statemachine.mvcc.log.batches import KIND_BATCH, decode_batch
 from vard_http.statemachine.mvcc.log.sliced_txn import KIND_TXN
+from vard_http.statemachine.mvcc.standby.commands import (
+    KIND_STANDBY,
+    Append,
+    decode_standby_command,
+)
 from vard_http.storage import Identity, Storage, open_storage
 
 
@@ -134,6 +139,9 @@ class Replay:
             proposed_ns = decode_batch(command.body).at
         elif command.kind in (commands.KIND_V3, commands.KIND_ACCESS, commands.KIND_BOUNDED):
             proposed_ns = commands.proposal_time(command.body, command.kind)
+        elif command.kind == KIND_STANDBY:
+            copied = decode_standby_command(command.body)
+            proposed_ns = copied.at_ns if isinstance(copied, Append) else record.seen_ns
         elif command.kind in (KIND_CHECKPOINTS, backup_progress.KIND):
             proposed_ns = 0
         else:

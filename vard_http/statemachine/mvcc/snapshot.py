@@ -14,7 +14,12 @@ import msgspec
 
 from vard_http.statemachine.mvcc.builder import StoreBuilder
 from vard_http.statemachine.mvcc.keys.rows import Row, Rows
-from vard_http.statemachine.mvcc.store import compacted_at, empty_metadata, stored_revision
+from vard_http.statemachine.mvcc.store import (
+    compacted_at,
+    empty_metadata,
+    stored_revision,
+    without_standby,
+)
 
 METADATA_CHUNK_BYTES: Final = 2 << 20
 """Holds about 60,000 leases. Earlier versions can read a section that has no more."""
@@ -105,6 +110,13 @@ def with_revision(first_chunk: bytes, revision: int) -> bytes:
     """Returns the first chunk of a v3 section whose store is at `revision` and compacted there."""
     header = _decode_header(first_chunk)
     header.metadata = compacted_at(header.metadata, revision)
+    return _encode(header)
+
+
+def as_ordinary(first_chunk: bytes) -> bytes:
+    """Returns the first chunk of a v3 section whose store is not a standby's."""
+    header = _decode_header(first_chunk)
+    header.metadata = without_standby(header.metadata)
     return _encode(header)
 
 

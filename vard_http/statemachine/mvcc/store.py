@@ -45,6 +45,12 @@ from vard_http.statemachine.mvcc.slice_budget import (
     Sliced,
     run_all,
 )
+from vard_http.statemachine.mvcc.standby.state import (
+    Phase,
+    StandbyState,
+    decode_state,
+    encode_state,
+)
 from vard_http.statemachine.mvcc.transactions import ChosenBranch, Evaluation
 from vard_http.statemachine.mvcc.validation import count_operations
 
@@ -69,6 +75,10 @@ _HISTORY_FORMAT: Final = struct.Struct(">q?")
 
 _BUMP_NAME: Final = "bump"
 """This entry holds `Revisions.bumped_to` in decimal, unless that is 0."""
+
+_STANDBY_NAME: Final = "standby"
+_STAGED_NAME: Final = "staged"
+"""These entries hold the StandbyState, and `Revisions.staged` in decimal, if there are any."""
 
 _PAGE_BYTES: Final = 4096
 _FIXED_PAGES: Final = 4
@@ -107,6 +117,8 @@ class MvccStore:
         """A heap of the keys that the revocation in progress has yet to delete."""
         self.applied = 0
         """The index of the last applied log entry."""
+        self.standby: StandbyState | None = None
+        self.is_standby = False
         if load:
             self._load(rows.metadata())
 
@@ -143,6 +155,9 @@ class MvccStore:
         self.auth.load(metadata)
         self.alarms.load(metadata)
         self.revisions.bumped_to = int(metadata.get(_BUMP_NAME, 0))
+        self.revisions.staged = int(metadata.get(_STAGED_NAME, 0))
+        if _STANDBY_NAME in metadata:
+            self.set_standby(decode_state(metadata[_STANDBY_NAME]))
         obsolete = self.revisions.obsolete
         if _HISTORY_NAME in metadata:
             history = _HISTORY_FORMAT.unpack(metadata[_HISTORY_NAME])
@@ -167,6 +182,10 @@ class MvccStore:
             state[_HISTORY_NAME] = self._encode_history()
         if self.revisions.bumped_to:
             state[_BUMP_NAME] = b"%d" % self.revisions.bumped_to
+        if self.revisions.staged:
+            state[_STAGED_NAME] = b"%d" % self.revisions.staged
+        if self.standby is not None:
+            state[_STANDBY_NAME] = encode_state(self.standby)
         return chain(state.items(), leases, self._optional_metadata().items())
 
     def _optional_metadata(self) -> dict[str, bytes]:
@@ -201,6 +220,31 @@ class MvccStore:
     def persist_history(self) -> None:
         """Schedules the start of the key history to be written together with the rows."""
         self.revisions.rows.set_metadata(_HISTORY_NAME, self._encode_history)
+
+    def persist_staged(self) -> None:
+        staged = self.revisions.staged
+        self.revisions.rows.set_metadata(_STAGED_NAME, b"%d" % staged if staged else None)
+
+    def set_standby(self, state: StandbyState) -> None:
+        self.standby = state
+        self.is_standby = state.phase is not Phase.PROMOTED
+        self.revisions.rows.set_metadata(_STANDBY_NAME, encode_state(state))
+
+    def set_bump(self, revision: int) -> None:
+        self.revisions.bumped_to = revision
+        self.revisions.rows.set_metadata(_BUMP_NAME, b"%d" % revision)
+
+    def set_lease(self, lease_id: int, ttl: int) -> None:
+        """Grants a lease, or changes its TTL."""
+        lease = self.leases.get(lease_id) or self.leases.grant(lease_id, ttl)
+        lease.ttl = ttl
+        self.revisions.rows.set_metadata(_lease_name(lease), _encode_ttl(lease))
+        self.counters.granted += 1
+
+    @property
+    def is_empty(self) -> bool:
+        has_others = len(self.leases) or self.auth.users or self.auth.roles
+        return self.revisions.revision == FIRST_REVISION and not has_others
 
     def _encode_history(self) -> bytes:
         obsolete = self.revisions.obsolete
@@ -558,6 +602,14 @@ def compacted_at(metadata: Mapping[str, bytes], revision: int) -> dict[str, byte
     applied, _, _, next_number = _STATE_FORMAT.unpack(metadata[_STATE_NAME])
     state = _STATE_FORMAT.pack(applied, revision, revision, next_number)
     return {**metadata, _STATE_NAME: state, _BUMP_NAME: b"%d" % revision}
+
+
+def without_standby(metadata: Mapping[str, bytes]) -> dict[str, bytes]:
+    """Returns the metadata of an ordinary store with what a standby shows. A promotion stays."""
+    state = metadata.get(_STANDBY_NAME)
+    is_promoted = state is not None and decode_state(state).phase is Phase.PROMOTED
+    omitted = () if is_promoted else (_STANDBY_NAME, _STAGED_NAME)
+    return {name: value for name, value in metadata.items() if name not in omitted}
 
 
 def _lease_name(lease: Lease) -> str:

@@ -84,6 +84,22 @@ class AuthStore:
             entries[_metadata_name(_ROLE_PREFIX, name)] = encode(role)
         return entries
 
+    def replace(
+        self, users: Sequence[pb.User], roles: Sequence[pb.Role], revision: int, *, enabled: bool
+    ) -> None:
+        """Takes over the accounts of a standby's source."""
+        for name in self.metadata():
+            self._set_metadata(name, None)
+        if enabled and not self.enabled:
+            self.enabled_revision = revision
+        self.enabled = enabled
+        self.revision = revision
+        self.users = {user.name: user for user in users}
+        self.roles = {role.name: role for role in roles}
+        self._permission_cache.clear()
+        for name, value in self.metadata().items():
+            self._set_metadata(name, value)
+
     def _encode_state(self) -> bytes:
         return _STATE_FORMAT.pack(self.enabled, self.revision, self.enabled_revision)
 

@@ -14,7 +14,7 @@ never drops a row that an open reader may need.
 import hashlib
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import islice, starmap
+from itertools import islice, starmap, takewhile
 from operator import attrgetter
 from typing import Final
 
@@ -64,6 +64,10 @@ PRELOAD_ROWS: Final = 256
 """Callers of `preload` look this far ahead."""
 
 _MAX_PRELOADED_BYTES: Final = 2 << 10
+
+# One slice indexes this many staged rows, or deletes this many.
+_COMMIT_SLICE_ROWS: Final = 2000
+_DISCARD_SLICE_ROWS: Final = 256
 
 LeaseMove = Callable[[bytes, int, int], None]
 """Receives a key, the lease that it had, and the one that it has."""
@@ -115,16 +119,19 @@ class Revisions:
         self._expiry = (0, 0)
         """A time, and the revision that was too old for the history then."""
         self._copied_revision = 0
+        self.staged = 0
+        """A standby has stored this many rows from `next_number` on, which nobody can read yet."""
+        self._is_committing_staged = False
 
     @property
     def is_writing(self) -> bool:
         """Returns whether a write is in progress. Between its slices, reads need a revision."""
-        return bool(self._uncommitted)
+        return bool(self._uncommitted) or self._is_committing_staged
 
     @property
     def current(self) -> int:
         """Returns the revision that reads report. It includes a write that has changed a key."""
-        return self.revision + bool(self._uncommitted)
+        return self.revision + bool(self._uncommitted or self._is_committing_staged)
 
     @property
     def end(self) -> int:
@@ -134,7 +141,7 @@ class Revisions:
     @property
     def committed_end(self) -> int:
         """Works like `end`, but excludes the rows of a write in progress."""
-        if self._uncommitted:
+        if self._uncommitted or self._is_committing_staged:
             return start_of(self.revision + 1)
         return stamp_of(self.revision, self.next_number)
 
@@ -144,8 +151,9 @@ class Revisions:
 
     def load(self, move_lease: LeaseMove) -> None:
         """Builds the index of the stored rows. The attributes that `state` returns must be set."""
-        self.rows.truncate(self.next_number)
-        loader = IndexLoader(self.rows.segments())
+        staged = range(self.next_number, self.next_number + self.staged)
+        self.rows.truncate(staged.stop)
+        loader = IndexLoader(segment.without(staged) for segment in self.rows.segments())
         for items in loader.parts():
             self._index.extend(items, self.revision)
             for item in filter(attrgetter("lease"), items):
@@ -160,6 +168,12 @@ class Revisions:
 
         It is slower than `load`, but leaves no work for the end.
         """
+        number = attrgetter("number")
+        self._index_rows(rows[: bisect_left(rows, self.next_number, key=number)], move_lease)
+        self.rows.add(rows[: bisect_left(rows, self.next_number + self.staged, key=number)])
+        self.release_compacted(self.next_number)
+
+    def _index_rows(self, rows: Iterable[RowSummary], move_lease: LeaseMove) -> None:
         index = self._index
         obsolete = self.obsolete
         revision = self._copied_revision
@@ -173,7 +187,7 @@ class Revisions:
                 obsolete.supersede(item, revision)
             if item.lease != lease:
                 move_lease(item.key, item.lease, lease)
-            size = len(row.kv)
+            size = row.size
             self.size += size
             item.add_stamp(stamp_of(revision, row.number, size, row.deleted))
             item.created = created
@@ -183,8 +197,6 @@ class Revisions:
                 index.mark_deleted((item,), revision)
                 obsolete.add_deletion(item, revision + 1)
         self._copied_revision = revision
-        self.rows.add(rows)
-        self.release_compacted(self.next_number)
 
     def end_copies(self) -> None:
         self.obsolete.end_write()
@@ -400,6 +412,30 @@ class Revisions:
             self.obsolete.end_write()
         return changes
 
+    # Staged rows. While there are any, nothing else may be written.
+
+    def stage(self, rows: Sequence[Row]) -> None:
+        self.rows.add(rows)
+        self.staged += len(rows)
+
+    def commit_staged(self, revision: int, move_lease: LeaseMove) -> Iterator[None]:
+        """Advances to `revision` in slices, between which readers see the previous state."""
+        self._is_committing_staged = True
+        rows = self.rows.summaries(self.next_number)
+        while part := list(islice(rows, _COMMIT_SLICE_ROWS)):
+            self._index_rows(part, move_lease)
+            yield
+        self._is_committing_staged = False
+        self.obsolete.end_write()
+        self.revision = max(self.revision, self._copied_revision, revision)
+        self.next_number += self.staged
+        self.staged = 0
+
+    def discard_staged_slice(self) -> None:
+        """After a crash the metadata may still count these rows, but the replay discards them."""
+        self.staged = max(0, self.staged - _DISCARD_SLICE_ROWS)
+        self.rows.truncate(self.next_number + self.staged)
+
     # Compaction.
 
     def compact(self, revision: int) -> None:
@@ -498,7 +534,8 @@ class Revisions:
 
     def since(self, revision: int) -> Iterator[Row]:
         """Returns the rows of `revision` and later, in order."""
-        return self.rows.read(self._first_row(lambda row: row.revision >= revision))
+        rows = self.rows.read(self._first_row(lambda row: row.revision >= revision))
+        return takewhile(lambda row: row.number < self.next_number, rows) if self.staged else rows
 
     def changes(self, key: bytes, before: int) -> Iterator[Row]:
         """Yields a key's stored rows that precede revision `before`, newest first."""

@@ -46,6 +46,12 @@ from vard_http.statemachine.mvcc.snapshot import (
     load_section,
     snapshot_applied_index,
 )
+from vard_http.statemachine.mvcc.standby.apply import apply_standby_command
+from vard_http.statemachine.mvcc.standby.commands import (
+    KIND_STANDBY,
+    Append,
+    decode_standby_command,
+)
 from vard_http.statemachine.mvcc.store import MvccStore
 from vard_http.statemachine.mvcc.watch.watch_hub import WatchHub
 from vard_http.util.sizes import LARGE_MESSAGES
@@ -75,6 +81,7 @@ class V3Applier:
         KIND_BATCH,
         KIND_CHECKPOINTS,
         KIND_TXN,
+        KIND_STANDBY,
     )
 
     def __init__(self, rows: Rows, history: KeyHistory | None = None) -> None:
@@ -84,8 +91,8 @@ class V3Applier:
         self.hub = WatchHub(self.store.revisions)
         self._on_work: Callable[[], None] = lambda: None
         self._on_login: LoginListener | None = None
-        self._txn: Sliced[object] | None = None
-        """This has the remaining slices of a half-applied KIND_TXN command."""
+        self._unfinished: Sliced[object] | None = None
+        """This has the remaining slices of a half-applied KIND_TXN or KIND_STANDBY command."""
         self._supports: Callable[[str], bool] = lambda _: True
         self._sweep_holds = 0
         """Counts the snapshots and hashes in progress, during which no row may be dropped."""
@@ -134,6 +141,8 @@ class V3Applier:
             decode_checkpoints(body)
         elif kind == KIND_TXN:
             check_sliced_txn(body)
+        elif kind == KIND_STANDBY:
+            decode_standby_command(body)
         else:
             check_command(body, kind)
 
@@ -157,7 +166,9 @@ class V3Applier:
         elif kind == KIND_CHECKPOINTS:
             outcome = store.checkpoint(decode_checkpoints(body))
         elif kind == KIND_TXN:
-            outcome = self._apply_txn_slice(body)
+            outcome = self._apply_slice(self._unfinished or apply_sliced_txn(store, body))
+        elif kind == KIND_STANDBY:
+            outcome = self._apply_slice(self._unfinished or self._apply_standby(body))
         else:
             outcome = apply_command(store, body, kind)
         if outcome is None:
@@ -170,12 +181,23 @@ class V3Applier:
             self._on_work()
         return outcome
 
-    def _apply_txn_slice(self, body: bytes) -> object:
-        self._txn = self._txn or apply_sliced_txn(self.store, body)
+    def _apply_standby(self, body: bytes) -> Sliced[object]:
+        command = decode_standby_command(body)
+        revisions = self.store.revisions
+        before = revisions.revision
+        outcome = yield from apply_standby_command(self.store, command, self._publish)
+        if not isinstance(command, Append):
+            if revisions.revision > before:
+                self.hub.postpone_all(before + 1)
+            self._on_work()
+        return outcome
+
+    def _apply_slice(self, slices: Sliced[object]) -> object:
+        self._unfinished = slices
         try:
-            return next(self._txn)
+            return next(self._unfinished)
         except StopIteration as end:
-            self._txn = None
+            self._unfinished = None
             return end.value
 
     def _publish(self) -> None:
@@ -241,7 +263,7 @@ class V3Applier:
             self.store.applied, self.store.metadata(), may_split=self._supports(LARGE_MESSAGES)
         )
         _, _, next_number = self.store.revisions.state()
-        chunks = self._chunks(next_number)
+        chunks = self._chunks(next_number + self.store.revisions.staged)
         # Start the generator, so that sweeping pauses now and not when the first row is read.
         next(chunks)
         return chain(metadata, chunks)
@@ -301,7 +323,7 @@ class V3Applier:
         readers = self.store.revisions.readers
         readers.close_before(self.store.revisions.current + 1)
         store.counters = self.store.counters
-        self._txn = None
+        self._unfinished = None
         self.store = store
         self.store.revisions.readers.max_memory_bytes = readers.max_memory_bytes
         if self._on_login is not None:

@@ -18,10 +18,17 @@ from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
 from vard_http.pb import messages as pb
+from vard_http.pb.administration import Session
 from vard_http.pb.protobuf import DecodeError, Message, decode, encode
 from vard_http.statemachine.mvcc import validation
 from vard_http.statemachine.mvcc.auth.auth_store import AUTH_WRITE_REQUESTS
-from vard_http.statemachine.mvcc.errors import CORRUPT, NO_SPACE, TOO_MANY_OPERATIONS, StatusError
+from vard_http.statemachine.mvcc.errors import (
+    CORRUPT,
+    NO_SPACE,
+    NOT_FOR_LEARNERS,
+    TOO_MANY_OPERATIONS,
+    StatusError,
+)
 from vard_http.statemachine.mvcc.keys.key_history import author_of
 from vard_http.statemachine.mvcc.log import old_limits
 from vard_http.statemachine.mvcc.reads.pending import PendingResponse
@@ -205,6 +212,8 @@ def check_alarms_and_auth(store: MvccStore, user: str, request: Message) -> None
     Alarms can be checked reliably only when the command is applied: a lagging member may still see
     an alarm that has been disarmed.
     """
+    if store.is_standby and type(request) not in (Session, pb.AlarmRequest):
+        raise NOT_FOR_LEARNERS.error()
     alarms = store.alarms
     if alarms.raised:
         if alarms.has(pb.AlarmType.CORRUPT) and type(request) not in AUTH_AND_ALARM_REQUESTS:

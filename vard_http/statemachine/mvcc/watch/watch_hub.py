@@ -108,8 +108,7 @@ class WatchHub:
         revision = changes[0].revision
         if len(changes) > 1 and len(self._within_limits(changes)) < len(changes):
             # The revision is too large to encode in memory.
-            for watcher in list(self._synced):
-                self._postpone(watcher, revision)
+            self.postpone_all(revision)
             return True
         events_by_watcher, _ = self._collect_events(self._synced, changes)
         cost = 0
@@ -122,6 +121,11 @@ class WatchHub:
             for watcher in watchers:
                 self._postpone(watcher, revision)
         return cost > WATCHERS_PER_SLICE
+
+    def postpone_all(self, revision: int) -> None:
+        """Leaves the events from `revision` on to `catch_up`."""
+        for watcher in list(self._synced):
+            self._postpone(watcher, revision)
 
     def _postpone(self, watcher: RangeWatcher, revision: int) -> None:
         """Makes a synced watcher unsynced at `revision`, unless it starts at a later one."""

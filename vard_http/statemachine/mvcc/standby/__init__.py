@@ -1,0 +1,1 @@
+"""What a standby replicates. docs/internals/standby.md explains the design."""
