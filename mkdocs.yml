@@ -55,6 +55,7 @@ nav:
   - Operate:
       - Operations: operations.md
       - Backups: backups.md
+      - A standby: standby.md
       - Upgrade and rollback: upgrade.md
       - Monitoring: monitoring.md
       - Command-line tools: tools.md
@@ -75,6 +76,7 @@ nav:
       - Architecture: internals/architecture.md
       - A tour of the Raft code: internals/raft-tour.md
       - Storage and the v3 store: internals/v3-store.md
+      - The standby: internals/standby.md
       - Departures from Raft.v: internals/raft.md
       - Verification: internals/verification.md
       - Dependencies: internals/dependencies.md

@@ -72,6 +72,15 @@ snapshot-count: 100000
 # Rejoin the cluster under a new ID after a loss of data. Set it on all members.
 # auto-rejoin: false
 
+# A new cluster follows this one until it is promoted, and then also serves the last URLs.
+# standby-of: https://10.0.1.1:2379
+# standby-cacert: /etc/vard-http/source-ca.pem
+# standby-cert: /etc/vard-http/standby.pem
+# standby-key: /etc/vard-http/standby-key.pem
+# standby-user: root
+# standby-password: secret
+# takeover-client-urls: http://127.0.0.1:4001
+
 # The member writes a backup to this directory at this interval, and keeps this many.
 # backup-dir: /var/lib/vard-http/backups
 # backup-interval: 1h

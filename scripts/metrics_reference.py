@@ -21,6 +21,7 @@ Prometheus's Python client. [Monitoring](monitoring.md) describes the alerts and
 
 - `vard_backup_*` need `--backup-dir`, and `grpc_server_handling_seconds` needs
   `--metrics=extensive`. Only a v2 proxy serves `etcd_proxy_*`.
+- `vard_standby_*` exist on a [standby](standby.md), where every member reports its leader's values.
 - Metrics with etcd's names have etcd's descriptions, although
   [some measure something else](compatibility.md#metrics). In particular, `*_db_total_size_*` follow
   the quota, and the file's size is `vard_database_size_bytes`.

@@ -176,6 +176,26 @@ groups:
         annotations:
           summary: "The scheduled backups of {{ $labels.instance }} fail."
 
+      - alert: VardStandbyStopped
+        expr: vard_standby_state{job="vard-http", state="stopped"} == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The standby {{ $labels.instance }} differs from its source, and has stopped following."
+
+      - alert: VardStandbyFailing
+        expr: max without (reason) (vard_standby_failing{job="vard-http"}) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The standby {{ $labels.instance }} lags, is not verified, or cannot reach its source."
+
+      - alert: VardTakeoverUnfinished
+        expr: max without (state) (vard_standby_state{job="vard-http", state=~"fencing|drained|aborting"}) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The source of {{ $labels.instance }} is fenced, and rejects writes."
+
       - alert: VardMemoryGrows
         expr: >
           process_resident_memory_bytes{job="vard-http"}

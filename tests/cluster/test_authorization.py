@@ -101,6 +101,7 @@ ROUTES = {
     "/vard/members": probes("GET", "/vard/members", Access.PUBLIC),
     "/vard/backup": probes("GET", "/vard/backup", Access.ADMINISTRATOR),
     "/vard/history": history_probes("/vard/history"),
+    "/vard/standby": probes("GET POST", "/vard/standby", Access.ADMINISTRATOR),
     "/vard/history/purge": probes("GET POST", "/vard/history/purge", Access.ADMINISTRATOR),
     **{
         f"{top}/{name}": [Probe("POST", f"{top}/{name}", allowed, body)]

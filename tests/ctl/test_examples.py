@@ -17,7 +17,7 @@ EXAMPLES_FILE = Path(main.__file__).with_name("examples.txt")
 EXAMPLES = [line for line in EXAMPLES_FILE.read_text().splitlines() if not line.startswith("#")]
 # These commands would block, or need members or files that do not exist.
 NOT_RUN = (
-    *("watch", "exec-watch", "elect", "status --watch", "--context", "check", "import"),
+    *("watch", "exec-watch", "elect", "status --watch", "--context", "check", "import", "standby"),
     *("member add", "member promote", "member update", "member remove"),
     *("lock --revoke", "lease show", "lease timetolive", "lease keep-alive", "lease revoke"),
 )

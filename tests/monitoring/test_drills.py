@@ -4,6 +4,7 @@ import errno
 import json
 import re
 import shutil
+import socket
 import time
 import tomllib
 import urllib.request
@@ -16,6 +17,7 @@ import pytest
 from tests.harness.corruption import lose_deletions
 from tests.monitoring.drills import ALERTS, Drill
 from tests.monitoring.support import eventually, report, send, v2_client, v3_client
+from tests.standby.support import drain
 from vard_http.backup.directory import BackupDirectory
 from vard_http.client import ClientError
 from vard_http.embed import Cluster, Server
@@ -505,6 +507,35 @@ def test_a_member_rejoins(tmp_path):
         drill.finds("health.rejoining")
         lost.start()
         drill.finds("members.rejoined", "health.ok")
+
+
+def test_a_standby_loses_its_source(tmp_path):
+    alerts = ["VardStandbyFailing", "VardStandbyStopped", "VardTakeoverUnfinished"]
+    with socket.create_server(("127.0.0.1", 0)) as taken, Server() as source:
+        url = f"http://127.0.0.1:{taken.getsockname()[1]}"
+        assert write(source, "v3")
+        with Server(standby_of=source.endpoint, takeover_client_urls=url) as standby:
+            drill = Drill([standby], tmp_path)
+            drain(standby)
+            drill.finds("standby.takeover")
+            drill.expect(firing=["VardTakeoverUnfinished"])
+            drill.vardctl("standby", "abort")
+            drill.finds("standby.ok")
+            drill.expect(silent=alerts)
+            source.stop()
+            drill.finds("standby.failing")
+            drill.expect(firing=["VardStandbyFailing"])
+            shutil.rmtree(source.data_dir)
+            source.start()
+            drill.finds("standby.stopped")
+            drill.expect(firing=["VardStandbyStopped"])
+            source.stop()
+            drill.vardctl("standby", "promote", "--force", "--yes")
+            drill.finds("standby.ports")
+            taken.close()
+            drill.clears("standby.ports", "standby.stopped")
+            drill.expect(silent=alerts)
+    drill.check_alerts()
 
 
 def test_each_alert_and_each_finding_has_a_test():

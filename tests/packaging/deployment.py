@@ -17,7 +17,7 @@ from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.packaging.distributions import ROOT
 
 MACHINES = (1, 2, 3)
-_PORTS = (2379, 2380, 2381)
+_PORTS = (2379, 2380, 2381, 2479, 2480, 2481)
 _DIRECTORIES = ("/etc/vard-http", "/var/lib/vard-http", "/var/backups/vard-http")
 _DEFINITION = re.compile(r"(?m)^export .*\n|^\w+\(\) \{.*\n(?: .*\n)*\}\n")
 
@@ -52,7 +52,7 @@ class Deployment(ExitStack):
         }
         for machine in MACHINES:
             for path in _DIRECTORIES:
-                Path(self._localize(path, machine)).mkdir(parents=True)
+                Path(self.localize(path, machine)).mkdir(parents=True)
             for port in _PORTS:
                 lease = lease_port()
                 self.callback(lease.release)
@@ -61,7 +61,7 @@ class Deployment(ExitStack):
 
     def type(self, commands: str, machine: int = 1) -> str:
         """Runs commands on a machine, and returns their output. Exports and functions persist."""
-        script = self._localize(commands, machine)
+        script = self.localize(commands, machine)
         script = re.sub(r"(?m)^systemctl .*\n", "", script).replace("-g vard-http ", "")
         # These commands would prompt for a password.
         script = re.sub(r"(user add (?:--v3 )?\w+|ETCDCTL_USER=\w+)", r"\1:secret", script)
@@ -80,7 +80,7 @@ class Deployment(ExitStack):
 
     def configure(self, machine: int, settings: str) -> None:
         """Writes a machine's configuration file, given the one for node1."""
-        text = self._localize(as_machine(settings, machine), machine)
+        text = self.localize(as_machine(settings, machine), machine)
         self._config_file(machine).write_text(text)
 
     def start(self, machine: int) -> None:
@@ -104,9 +104,9 @@ class Deployment(ExitStack):
             self.type(f"curl -sSf {retry} http://10.0.0.{machine}:2381/readyz")
 
     def _config_file(self, machine: int) -> Path:
-        return Path(self._localize("/etc/vard-http/vard-http.yaml", machine))
+        return Path(self.localize("/etc/vard-http/vard-http.yaml", machine))
 
-    def _localize(self, text: str, machine: int) -> str:
+    def localize(self, text: str, machine: int) -> str:
         for documented, local in self._addresses.items():
             text = text.replace(documented, local)
         for path in _DIRECTORIES:

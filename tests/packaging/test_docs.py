@@ -17,7 +17,7 @@ DOCS = ROOT / "docs"
 PAGES = ("README.md", "docs/api.md", "docs/quickstart.md")
 INTERNALS = tuple(
     f"docs/internals/{name}.md"
-    for name in ("architecture", "raft", "raft-tour", "v3-store", "verification")
+    for name in ("architecture", "raft", "raft-tour", "standby", "v3-store", "verification")
 )
 JSON = {"Content-Type": "application/json"}
 ROOT_USER = {"Authorization": "Basic cm9vdDpzZWNyZXQ="}

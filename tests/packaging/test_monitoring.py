@@ -55,7 +55,8 @@ def metrics_in(expression: str) -> set[str]:
 @pytest.fixture(scope="module")
 def samples(tmp_path_factory: pytest.TempPathFactory) -> set[str]:
     """Returns the names of the samples that a member can export."""
-    flags = [f"--backup-dir={tmp_path_factory.mktemp('backups')}"]
+    directory = tmp_path_factory.mktemp("backups")
+    flags = [f"--backup-dir={directory}", f"--standby-of=unix://{directory}/missing"]
     with start_server("vard", flags) as server, server.connect() as connection:
         text = connection.request("GET", "/metrics").body.decode()
     return {

@@ -39,6 +39,7 @@ _CLIENT_LISTEN_FLAGS = (
     "listen-grpc-urls",
     "listen-metrics-urls",
     "listen-vard-urls",
+    "takeover-client-urls",
 )
 _ADVERTISE_FLAGS = {
     "listen-peer-urls": "initial-advertise-peer-urls",
@@ -125,6 +126,7 @@ def _violations(config: Config) -> Iterator[Violation]:
     if config.v2_data.startswith("v3:") and config.listen_vard_urls:
         yield "vard's protocol has no access to v3 keys", "v2-data", "listen-vard-urls"
     yield from _feature_violations(config)
+    yield from _standby_violations(config)
     yield from _tls_version_violations(config)
     yield from _certificate_violations(config)
 
@@ -206,6 +208,24 @@ def _feature_violations(config: Config) -> Iterator[Violation]:
     if config.self_signed_cert_validity > _MAX_CERT_VALIDITY_YEARS:
         reason = f"--self-signed-cert-validity must be at most {_MAX_CERT_VALIDITY_YEARS}"
         yield reason, "self-signed-cert-validity"
+
+
+def _standby_violations(config: Config) -> Iterator[Violation]:
+    if bool(config.standby_cert) != bool(config.standby_key):
+        yield "a certificate and its key must both be given", "standby-cert", "standby-key"
+    if config.standby_password and not config.standby_user:
+        yield "--standby-password requires --standby-user", "standby-user"
+    is_plain = any(scheme_of(url) == "http" for url in config.standby_of)
+    if is_plain and (config.standby_cert or config.standby_cacert):
+        yield "the standby's TLS settings need https URLs", "standby-of"
+    if config.standby_of and config.proxy != "off":
+        yield "a proxy cannot be a standby", "standby-of", "proxy"
+    if config.standby_of and config.v2_data.startswith("v3:"):
+        yield "a standby cannot serve v2 from v3 keys", "standby-of", "v2-data"
+    taken = {address_of(url) for url in config.takeover_client_urls}
+    if any(address_of(url) in taken for url in config.listen_client_urls):
+        reason = "--takeover-client-urls must differ from the member's own"
+        yield reason, "takeover-client-urls", "listen-client-urls"
 
 
 def _tls_version_violations(config: Config) -> Iterator[Violation]:

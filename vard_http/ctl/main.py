@@ -51,6 +51,7 @@ SECTIONS: Final[Mapping[str, Mapping[str, str]]] = {
     "Cluster": {
         "cluster-health": "commands.cluster.cluster_health:cluster_health",
         "member": "commands.cluster.members:member",
+        "standby": "commands.cluster.standby:standby",
         "backup": "commands.cluster.backup:backup",
         "import": "commands.data.import_snapshot:import_snapshot",
     },

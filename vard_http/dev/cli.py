@@ -54,10 +54,12 @@ from vard_http.util.terminal import write
     show_default=True,
     help="Which lines of the nodes' logs to show.",
 )
+@click.option("--standby", is_flag=True, help="Add a one-member standby that follows the cluster.")
 @click.argument("flags", nargs=-1, type=click.UNPROCESSED, metavar="[-- FLAGS]...")
 def _dev(
     data_dir: Path | None,
     logs: str,
+    standby: bool,
     plain: bool,
     flags: tuple[str, ...],
     **plan_options: int | None,
@@ -69,7 +71,7 @@ def _dev(
     --election-timeout 500.
     """
     requested = {field: value for field, value in plan_options.items() if value is not None}
-    return asyncio.run(_run(requested, data_dir, logs, flags, plain))
+    return asyncio.run(_run(requested, data_dir, logs, flags, plain, standby))
 
 
 async def _run(
@@ -78,6 +80,7 @@ async def _run(
     level: str,
     flags: tuple[str, ...],
     plain: bool,
+    standby: bool,
 ) -> int:
     stop = asyncio.Event()
     on_signals(stop.set)
@@ -87,7 +90,10 @@ async def _run(
             data_dir = Path(cleanup.enter_context(temporary))
         data_dir.mkdir(parents=True, exist_ok=True)
         plan, sockets = reserve(requested, data_dir)
-        return await Session(plan, data_dir, level, flags, stop, plain).run(sockets)
+        session = Session(plan, data_dir, level, flags, stop, plain)
+        if standby:
+            session.add_standby(flags)
+        return await session.run(sockets)
 
 
 def main(argv: Sequence[str]) -> int:

@@ -101,6 +101,14 @@ class Plan(msgspec.Struct, frozen=True):
         options = [part for flag, value in own_flags.items() for part in (f"--{flag}", value)]
         return [sys.executable, "-m", "vard_http", *flags, *options]
 
+    def standby(self, data_dir: Path, flags: Sequence[str]) -> tuple[Endpoint, list[str]]:
+        """Returns the ports and the command line of a standby, which follow the last node's."""
+        plan = Plan(1, self.base_port + self.nodes * self.step)
+        (endpoint,) = plan.endpoints
+        source = ",".join(each.client_url for each in self.endpoints)
+        own_flags = [*flags, "--standby-of", source]
+        return endpoint, plan.command(endpoint, data_dir / "standby", own_flags)
+
 
 def environment(environ: Mapping[str, str]) -> dict[str, str]:
     """Returns `environ` without the variables that would configure a node."""

@@ -29,6 +29,7 @@ from vard_http.dev.commands import (
 )
 from vard_http.dev.member import TERMINATE, MemberProcess
 from vard_http.dev.plan import Plan
+from vard_http.dev.standby import StandbyMonitor
 from vard_http.dev.view import ClusterView, Process
 from vard_http.dev.writer import KEY, WRITES_PER_SECOND, Writer
 from vard_http.embed.links import LinkProxy
@@ -114,6 +115,22 @@ class Session:
         self._tasks = asyncio.TaskGroup()
         self._writing: tuple[Writer, asyncio.Task[None]] | None = None
         self._failed = False
+        self._standby: tuple[MemberProcess, StandbyMonitor] | None = None
+        self._processes = list(self._members.values())
+
+    def add_standby(self, flags: Sequence[str]) -> None:
+        """It starts once the cluster is ready. Raises PlanError."""
+        endpoint, command = self._plan.standby(self._data_dir, flags)
+        process = MemberProcess(
+            endpoint.member_id,
+            endpoint=endpoint,
+            command=command,
+            log=self._data_dir / "standby.log",
+            on_line=lambda member, text: self._on_log_line(member, text, "standby"),
+            on_change=self._on_standby_change,
+        )
+        self._standby = process, StandbyMonitor(endpoint.client_url, self._report)
+        self._processes.append(process)
 
     async def run(self, sockets: Sequence[socket.socket]) -> int:
         """Runs the cluster until it is stopped, and returns the exit status.
@@ -145,7 +162,7 @@ class Session:
         finally:
             self._stop.set()
             self._report("Ending all nodes.")
-            await asyncio.gather(*(member.stop() for member in members))
+            await asyncio.gather(*(member.stop() for member in self._processes))
         return 1 if self._failed else 0
 
     def request_stop(self) -> None:
@@ -156,7 +173,7 @@ class Session:
 
     def kill(self) -> None:
         """Sends SIGKILL to all nodes."""
-        for member in self._members.values():
+        for member in self._processes:
             member.send_signals(signal.SIGKILL)
 
     async def _poll_status(self, member: MemberProcess) -> None:
@@ -195,11 +212,16 @@ class Session:
             os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
             self._stop.set()
 
-    def _on_log_line(self, member: MemberProcess, text: str) -> None:
+    def _on_log_line(self, member: MemberProcess, text: str, label: str = "") -> None:
         text, serious = view.log_line(text, self._names)
         if self._level == "info" or (self._level == "warnings" and serious):
-            name = Styled(f"{member.endpoint.name} | ", COLOURS[member.endpoint.number - 1])
+            label = label or member.endpoint.name
+            name = Styled(f"{label} | ", COLOURS[member.endpoint.number - 1])
             self._print(name, Styled(text, "red" if serious else None))
+
+    def _on_standby_change(self, member: MemberProcess) -> None:
+        if member.process is Process.DOWN and not self._stop.is_set():
+            self._report(f"the standby ended with status {member.status}; see {member.log}", "red")
 
     def _on_process_change(self, member: MemberProcess) -> None:
         """Reports that a process has started, paused, resumed or exited."""
@@ -247,6 +269,10 @@ class Session:
         processes = [member.pid for member in self._members.values()]
         for line in (*view.welcome(self._plan, processes), HINT):
             self._report(line)
+        if self._standby is not None:
+            process, monitor = self._standby
+            self._tasks.create_task(process.start())
+            self._tasks.create_task(monitor.run())
 
     # Executing commands
 
@@ -271,6 +297,8 @@ class Session:
                 self._report(view.summary(self._view))
                 for endpoint in self._plan.endpoints:
                     self._report("  " + view.row(self._view, endpoint))
+                if self._standby is not None:
+                    self._report(self._standby[1].summary())
                 if self._writing is not None:
                     self._report(self._writing[0].summary())
             case ["write"]:

@@ -81,6 +81,13 @@ class Settings(TypedDict, total=False):
     discovery_cacert: str
     discovery_user: str
     discovery_password: str
+    standby_of: str | Sequence[str]
+    standby_cacert: str
+    standby_cert: str
+    standby_key: str
+    standby_user: str
+    standby_password: str
+    takeover_client_urls: str | Sequence[str]
     backup_dir: str | PathLike[str]
     backup_interval: str | timedelta
     backup_keep: int

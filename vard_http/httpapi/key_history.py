@@ -119,7 +119,8 @@ async def _check_v3_read(
     if route is None:
         return not_found()
     range_end = key_range(query)[1] if query.below else b""
-    body = msgspec.json.encode({"key": query.key, "range_end": range_end, "count_only": True})
+    options = {"count_only": True, "serializable": service.replica.is_standby}
+    body = msgspec.json.encode({"key": query.key, "range_end": range_end, **options})
     # v3's JSON gateway identifies users by their tokens, not by certificates.
     range_request = msgspec.structs.replace(request, path=_RANGE_PATH, body=body, peer_names=())
     response = await route.call(service, range_request)

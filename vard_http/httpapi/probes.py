@@ -50,7 +50,8 @@ async def _data_corruption(replica: ServerReplica) -> str | None:
 
 async def _non_learner(replica: ServerReplica) -> str | None:
     me = replica.cluster.members.get(replica.me)
-    return "not supported for learner" if me is not None and me.learner else None
+    is_learner = (me is not None and me.learner) or replica.is_standby
+    return "not supported for learner" if is_learner else None
 
 
 _CHECKS: Final[Mapping[str, Mapping[str, Check]]] = {

@@ -33,6 +33,7 @@ class ReplicaSettings(msgspec.Struct, frozen=True):
     compacted_read_timeout: float = 120.0
     """A read that blocks a compaction for longer than this is aborted."""
     download_timeout: float = 600.0
+    starts_as_standby: bool = False
 
     @property
     def claim(self) -> Claim:

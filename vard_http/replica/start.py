@@ -71,6 +71,12 @@ class ServerReplica(Replica[ServerMachine]):
         return self.v3.store
 
     @property
+    def is_standby(self) -> bool:
+        """The flag decides only until the cluster has recorded its role."""
+        store = self.v3.store
+        return self.settings.starts_as_standby if store.standby is None else store.is_standby
+
+    @property
     def key_history(self) -> SqliteKeyHistory:
         return self.storage.history
 
@@ -155,6 +161,7 @@ def _load_opened(
             compacted_read_timeout=config.compacted_read_timeout / 1e9,
             download_timeout=config.download_timeout / 1e9,
             claimed_version=config.claim_version,
+            starts_as_standby=bool(config.standby_of),
         ),
         raft.Settings(
             heartbeat_interval=config.heartbeat_interval,

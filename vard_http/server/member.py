@@ -48,10 +48,18 @@ from vard_http.replica.start import load_replica
 from vard_http.server.backups import check_backup_settings, check_restored_members, make_backups
 from vard_http.server.discovery import discover_cluster
 from vard_http.server.process import max_connections
-from vard_http.server.routes import member_routes
+from vard_http.server.routes import member_routes, standby_route
 from vard_http.server.stalls import StallMonitor
 from vard_http.server.starting import add_gates, run_in_daemon_thread
 from vard_http.server.v2_data import agree_on_v2_data
+from vard_http.standby.messages import PATH as STANDBY_PATH
+from vard_http.standby.service import StandbyService
+from vard_http.standby.startup import (
+    check_may_follow,
+    check_standby_settings,
+    once_seeded,
+    serve_once_promoted,
+)
 from vard_http.storage import Identity, exists
 from vard_http.storage.errors import is_damage
 from vard_http.ui import WebUi
@@ -66,6 +74,7 @@ from vard_http.v3.integrity.hash_check import HashCheck, Triggers
 from vard_http.v3.integrity.peer_hashes import PATH as HASH_PATH
 from vard_http.v3.integrity.peer_hashes import PeerHashes
 from vard_http.v3.leases.lease_forwarding import PATH as LEASES_PATH
+from vard_http.v3.peer_http import PeerHttpClient
 from vard_http.v3.rpc.grpc_only import GrpcOnlyHandler
 from vard_http.vard import VardServer
 from vard_http.web.accounting.recorder import Accounting
@@ -175,6 +184,7 @@ class Member:
         """
         config = self.config
         check_backup_settings(config)
+        check_standby_settings(config)
         self.peer_tls = TlsContexts(peer_settings(config))
         # Without a TLS listener the certificate files are ignored, even if they are missing.
         self.client_tls = TlsContexts(
@@ -244,6 +254,7 @@ class Member:
         self._build_apis()
         self._add_maintenance()
         self._add_rejoin()
+        self._add_standby()
         self._mount_routes()
 
     async def serve(self) -> bool:
@@ -381,7 +392,7 @@ class Member:
         if self.config.backup_dir:
             backups = make_backups(self.replica, self.config)
             self.service.metric_sources.append(backups.metrics)
-            self._jobs.append(backups.run)
+            self._jobs.append(partial(once_seeded, self.replica, backups.run))
 
     def _add_rejoin(self) -> None:
         replica = self.replica
@@ -397,6 +408,14 @@ class Member:
             self.peer_tls.client_context,
         )
         self._jobs += (supervisor.run, self._loss_detector.run)
+
+    def _add_standby(self) -> None:
+        peers = PeerHttpClient(self.peer_tls.client_context, self.replica.connect_reverse)
+        self._standby = StandbyService(self.replica, self.config, peers, self.v3.quota_bytes)
+        self.peers.mount(STANDBY_PATH.encode(), self._standby.handle_peer)
+        self.service.mount(standby_route(self._standby))
+        self.service.metric_sources.append(self._standby.metrics)
+        self._jobs.append(self._standby.run)
 
     def _mount_routes(self) -> None:
         """Builds the reports and the web UI, and mounts the whole HTTP API on the service."""
@@ -478,6 +497,21 @@ class Member:
         await self._serve_grpc(self.sockets["grpc"], limiter)
         if has_http_ports:
             await self._serve_grpc(self.sockets["client"], limiter)
+        if urls := self.config.takeover_client_urls:
+            listen = partial(self._serve_takeover_urls, limiter)
+            self.spawn(serve_once_promoted(self.replica, self._standby, urls, listen))
+
+    async def _serve_takeover_urls(self, limiter: ConnectionLimiter) -> None:
+        """Serves HTTP and gRPC together, as the source did. Raises OSError."""
+        self._bind("takeover", self.config.takeover_client_urls)
+        frontend = await serve_clients(
+            self.service,
+            self.sockets["takeover"],
+            self.client_tls,
+            limiter,
+            http2_factory=self.v3.make_connection,
+        )
+        self._cleanup.push_async_callback(frontend.aclose)
 
     async def _serve_grpc(self, sockets: Iterable[BoundSocket], limiter: ConnectionLimiter) -> None:
         """Serves nothing but gRPC on `sockets`."""
@@ -523,6 +557,7 @@ def _has_tls(config: Config) -> bool:
         *config.listen_grpc_urls,
         *config.listen_metrics_urls,
         *config.listen_vard_urls,
+        *config.takeover_client_urls,
     )
     return any(scheme_of(url) in ("https", "unixs", "tls") for url in urls)
 
@@ -587,6 +622,7 @@ async def _prepare_v2_keys(
     """Waits until this member is published and v2's keys can be served. Raises StartError."""
     await asyncio.shield(replica.published)
     await wait_until_rejoined(replica)
+    check_may_follow(replica)
     await agree_on_v2_data(replica, config.v2_data)
     if v2_on_v3 is not None:
         await v2_on_v3.start()

@@ -15,6 +15,8 @@ from vard_http.httpapi.metrics import metrics
 from vard_http.httpapi.service import Service
 from vard_http.monitoring.reports.endpoints import MAX_BODY_BYTES, Insight
 from vard_http.replica.maintenance.history_erasure import HistoryEraser
+from vard_http.standby import service as standby
+from vard_http.standby.messages import PATH as STANDBY_PATH
 from vard_http.ui import WebUi
 from vard_http.ui.access import account
 from vard_http.ui.events import events
@@ -120,6 +122,10 @@ def purge_route(eraser: HistoryEraser) -> Route:
     """Returns the route that erases key history. No web page may call it."""
     handler = partial(purge.purge, eraser)
     return Route("GET,POST", "/vard/history/purge", handler, guard=purge.authorize, cors=False)
+
+
+def standby_route(service: standby.StandbyService) -> Route:
+    return Route("GET,POST", STANDBY_PATH, service.handle, guard=standby.authorize, cors=False)
 
 
 def member_routes(

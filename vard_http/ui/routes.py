@@ -21,6 +21,7 @@ from vard_http.v2.admin_access import require_administrator
 from vard_http.v2.keys import MAX_FORM_BYTES
 from vard_http.v2.keys import PREFIX as KEYS
 from vard_http.v2.members import PREFIX as MEMBERS
+from vard_http.v3.services.interceptors import ACCEPT_STALE
 from vard_http.web.request import (
     Request,
     Response,
@@ -151,7 +152,8 @@ async def relay(service: Service, request: Request) -> Response:
     if route is None:
         return not_found()
     if path.startswith(b"/v3/"):
-        relayed = msgspec.structs.replace(relayed, peer_names=())
+        headers = {**request.headers, b"grpc-metadata-" + ACCEPT_STALE: b"true"}
+        relayed = msgspec.structs.replace(relayed, peer_names=(), headers=headers)
     return check_body(route, request.method, request.body) or await route.call(service, relayed)
 
 

@@ -167,7 +167,12 @@ class V3Api:
             ).methods(),
         }
         return intercept(
-            methods, lambda: member.has_leader, election_timeout, member.is_learner, member.claim
+            methods,
+            lambda: member.has_leader,
+            election_timeout,
+            member.is_learner,
+            member.claim,
+            lambda: replica.is_standby,
         )
 
     @property

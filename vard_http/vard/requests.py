@@ -51,6 +51,9 @@ class RequestProposer:
         if not replica.is_leader:
             reply(encode_not_leader(request.number))
             return
+        if replica.is_standby:
+            reply(encode_error(request.number, request.key, b"this cluster is a standby"))
+            return
         fields = msgspec.structs.astuple(request)
         command = ClientRequest(replica.clock.time_ns(), client, *fields)
         if replica.store.auth_enabled():

@@ -101,6 +101,7 @@ _REDIRECT_STATUSES = (301, 302, 307, 308)
 _REJECTED_BEFORE_PROPOSAL = (
     "etcdserver: too many requests",
     "etcdserver: too many watchers",
+    "etcdserver: a standby accepts no writes",
     "etcdserver: mvcc: database space exceeded",
 )
 

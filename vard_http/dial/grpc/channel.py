@@ -70,6 +70,16 @@ class Call(Generic[M]):
         """The response's headers and trailers, as far as they have arrived."""
         return self._stream.metadata
 
+    @property
+    def unread_bytes(self) -> int:
+        return len(self._stream.received)
+
+    @property
+    def has_response(self) -> bool:
+        """Whether a whole response has arrived, so that `receive` would not wait."""
+        available = self.unread_bytes - PREFIX.size
+        return available >= 0 and available >= PREFIX.unpack_from(self._stream.received)[1]
+
     async def send(self, request: Message, *, last: bool = False) -> None:
         """Returns once flow control has let the request go. Raises CallFailed.
 

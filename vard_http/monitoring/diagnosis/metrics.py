@@ -130,6 +130,15 @@ class BackupStatus:
 
 
 @dataclass(frozen=True)
+class StandbyStatus:
+    state: str
+    problem: str
+    lag_revisions: int
+    lag_seconds: float
+    verified_revision: int
+
+
+@dataclass(frozen=True)
 class SnapshotTransfer:
     sent_bytes: int
     expected_bytes: int
@@ -197,6 +206,7 @@ class MemberMetrics(RaftStatus):
     """A leader has these, by the ID of the receiving member."""
     one_way_peers: tuple[str, ...] = ()
     """The peers that reach this member, although it cannot connect to them."""
+    standby: StandbyStatus | None = None
 
 
 def build_member_metrics(metrics: Exposition, raft: RaftStatus) -> MemberMetrics:
@@ -233,6 +243,7 @@ def build_member_metrics(metrics: Exposition, raft: RaftStatus) -> MemberMetrics
         different_members=_count(compared.get("different")),
         compared_revision=_count(metrics.value("vard_hash_check_revision")),
         backup=_backup_status(metrics),
+        standby=_standby_status(metrics),
         transfers=_transfers(metrics),
         apis=_api_metrics(metrics),
         no_space_causes=tuple(cause for cause, is_active in causes.items() if is_active),
@@ -272,6 +283,18 @@ def _backup_status(metrics: Exposition) -> BackupStatus | None:
     failure = metrics.label("vard_backup_failing", "reason")
     is_continuous = bool(metrics.value("vard_backup_continuous"))
     return BackupStatus(age if math.isfinite(age) else None, interval, failure, is_continuous)
+
+
+def _standby_status(metrics: Exposition) -> StandbyStatus | None:
+    if not (state := metrics.label("vard_standby_state", "state")):
+        return None
+    return StandbyStatus(
+        state,
+        metrics.label("vard_standby_failing", "reason"),
+        _count(metrics.value("vard_standby_lag_revisions")),
+        _finite(metrics.value("vard_standby_lag_seconds")) or 0.0,
+        _count(metrics.value("vard_standby_verified_revision")),
+    )
 
 
 def _server_version(metrics: Exposition) -> str:

@@ -95,6 +95,11 @@ BACKUP_BEHIND_SECONDS: Final = 10
 _UNKNOWN_MEMBER: Final = "0"
 """A CORRUPT alarm has this member ID if no majority shows which member is wrong."""
 
+_STANDBY_OUTCOMES: Final = {
+    "stopped": "stopped",
+    **dict.fromkeys(("fencing", "drained", "aborting"), "takeover"),
+}
+
 _SECONDS_PER_HOUR: Final = 3600
 
 
@@ -571,6 +576,21 @@ def _backup_finding(status: BackupStatus, name: str) -> Finding:
     return make_finding("backup", "overdue" if is_overdue else "ok", name, None, **values)
 
 
+def check_standby(observation: Observation) -> Iterator[Finding]:
+    """Reports a standby once, by its leader if that responds, and a promoted member's ports."""
+    members = sorted(observation.after.named_metrics(), key=lambda each: each[1].role != "leader")
+    for name, metrics in members:
+        status = metrics.standby
+        if status is None:
+            continue
+        if status.state != "promoted":
+            outcome = _STANDBY_OUTCOMES.get(status.state, "failing" if status.problem else "ok")
+            yield make_finding("standby", outcome, **vars(status))
+            return
+        if status.problem:
+            yield make_finding("standby", "ports", name, problem=status.problem)
+
+
 RULES: Final = (
     # Consensus
     check_health,
@@ -580,6 +600,7 @@ RULES: Final = (
     check_lag,
     check_peers,
     check_data,
+    check_standby,
     # Membership
     check_member_lists,
     check_learners,

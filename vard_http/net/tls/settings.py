@@ -13,7 +13,12 @@ def client_settings(config: Config) -> TlsSettings:
 
     Raises OSError if the certificate cannot be written.
     """
-    urls = (*config.listen_client_urls, *config.listen_client_http_urls, *config.listen_grpc_urls)
+    urls = (
+        *config.listen_client_urls,
+        *config.listen_client_http_urls,
+        *config.listen_grpc_urls,
+        *config.takeover_client_urls,
+    )
     return _with_certificate(client_tls_settings(config), config, "client", urls)
 
 

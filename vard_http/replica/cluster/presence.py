@@ -5,7 +5,7 @@ membership changes, and shuts the member down after its removal.
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from vard_http.replica.cluster.reconfiguration import Reconfiguration
@@ -34,6 +34,7 @@ class Presence:
     ) -> None:
         self._me = context.me
         self._settings = context.settings
+        self._client_urls = context.settings.client_urls
         self._clock = context.clock
         self._raft = context.raft
         self._machine = context.machine
@@ -57,9 +58,14 @@ class Presence:
         """Proposes this member's name and client URLs, and retries until they are applied."""
         settings = self._settings
         command = self._machine.publish_command(
-            self._clock.time_ns(), self._me, settings.name, settings.client_urls
+            self._clock.time_ns(), self._me, settings.name, self._client_urls
         )
         self._proposals.propose(command, self._on_published)
+
+    def advertise(self, urls: Iterable[str]) -> None:
+        """Publishes further client URLs."""
+        self._client_urls = tuple(sorted({*self._client_urls, *urls}))
+        self.publish()
 
     def _on_published(self, outcome: object) -> None:
         if isinstance(outcome, DiskFull):

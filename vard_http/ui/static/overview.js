@@ -195,6 +195,9 @@ export class Overview {
     const wrong = (check?.findings ?? [])
       .filter((result) => result.level !== "ok")
       .sort((a, b) => a.level.localeCompare(b.level));
+    const standby = check?.findings.find(
+      (result) => result.check === "standby" && result.level === "ok",
+    );
     this.findings.replaceChildren(
       ...wrong.map((result) =>
         h(
@@ -206,6 +209,10 @@ export class Overview {
         ),
       ),
     );
+    if (standby)
+      this.findings.prepend(
+        h("li", {}, h("span", { class: "pill" }, "standby"), h("span", {}, standby.finding)),
+      );
     if (!wrong.length)
       this.findings.append(
         h(

@@ -86,9 +86,9 @@ class V3Backend:
         return self._replica.leader != NOBODY
 
     def is_learner(self) -> bool:
-        """Returns whether this member is a learner, which has no vote until it is promoted."""
+        """Returns whether clients see a learner, as they do in every member of a standby."""
         me = self._replica.cluster.members.get(self._replica.me)
-        return me is not None and me.learner
+        return (me is not None and me.learner) or self._replica.is_standby
 
     # Reads.
 

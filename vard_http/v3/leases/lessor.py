@@ -77,6 +77,8 @@ class _Term(NamedTuple):
     deadlines: Deadlines
     unapplied: UnappliedLeaseChanges
     checkpointer: LeaseCheckpointer
+    is_standby: bool
+    """Nothing ages on a standby. Its promotion starts the leases anew, as an election does."""
 
 
 class Lessor:
@@ -174,7 +176,7 @@ class Lessor:
     def _check(self) -> None:
         """Starts a quorum round if a lease may expire or a compaction is due."""
         term = self._current_term()
-        if term is None:
+        if term is None or term.is_standby:
             self._schedule_check()
             return
         compact_to = self._compaction_due()
@@ -241,6 +243,8 @@ class Lessor:
 
         The cluster's own commands bypass alarms when they are applied, so this is the only check.
         """
+        if self._replica.is_standby:
+            return False
         corrupt = pb.AlarmType.CORRUPT
         return not (self._replica.mvcc.alarms.has(corrupt) or term.unapplied.raises(corrupt))
 
@@ -288,7 +292,8 @@ class Lessor:
         """Returns None unless this member is the leader and has applied earlier terms' entries."""
         replica = self._replica
         term = self._term
-        if term is not None and not (replica.is_leader and replica.term == term.number):
+        role = (replica.term, replica.is_standby)
+        if term is not None and not (replica.is_leader and role == (term.number, term.is_standby)):
             replica.mvcc.leases.clear_listeners()
             self._term = None
         if self._term is None and replica.is_ready_leader:
@@ -316,7 +321,7 @@ class Lessor:
             on_grant=lambda lease: deadlines.renew(lease, clock.read(self._monotonic_ns())),
             on_end=forget,
         )
-        return _Term(replica.term, clock, deadlines, unapplied, checkpointer)
+        return _Term(replica.term, clock, deadlines, unapplied, checkpointer, replica.is_standby)
 
     def _monotonic_ns(self) -> int:
         return int(self._replica.clock.monotonic() * NANOSECONDS_PER_SECOND)

@@ -31,7 +31,7 @@ from vard_http.v3.rpc.calls import (
     Call,
     call_locally,
 )
-from vard_http.v3.services.declaration import Allow, Rpc, RpcService
+from vard_http.v3.services.declaration import Allow, OnStandby, Rpc, RpcService
 from vard_http.web.passwords import NO_HASH, PasswordChecker, as_v3_user
 
 _BCRYPT_PREFIX: Final = "$2"
@@ -82,10 +82,28 @@ class AuthService(RpcService):
         """Serves the changes that enter the log as they are."""
         self._executor.propose(call, request)
 
-    @Rpc("AuthStatus", pb.AuthStatusRequest, "auth/status", Allow.PER_REQUEST)
-    @Rpc("UserGet", pb.AuthUserGetRequest, "auth/user/get", Allow.PER_REQUEST)
+    @Rpc(
+        "AuthStatus",
+        pb.AuthStatusRequest,
+        "auth/status",
+        Allow.PER_REQUEST,
+        on_standby=OnStandby.SERVE_IF_STALE,
+    )
+    @Rpc(
+        "UserGet",
+        pb.AuthUserGetRequest,
+        "auth/user/get",
+        Allow.PER_REQUEST,
+        on_standby=OnStandby.SERVE_IF_STALE,
+    )
     @Rpc("UserList", pb.AuthUserListRequest, "auth/user/list", Allow.PER_REQUEST)
-    @Rpc("RoleGet", pb.AuthRoleGetRequest, "auth/role/get", Allow.PER_REQUEST)
+    @Rpc(
+        "RoleGet",
+        pb.AuthRoleGetRequest,
+        "auth/role/get",
+        Allow.PER_REQUEST,
+        on_standby=OnStandby.SERVE_IF_STALE,
+    )
     @Rpc("RoleList", pb.AuthRoleListRequest, "auth/role/list", Allow.PER_REQUEST)
     def read(self, call: Call, request: Message) -> None:
         """Serves a request that reads users or roles."""
@@ -164,7 +182,13 @@ class AuthService(RpcService):
         max_cost = max(_ALWAYS_ACCEPTED_COST, self._passwords.cost)
         return match is not None and int(match[1]) <= max_cost
 
-    @Rpc("Authenticate", pb.AuthenticateRequest, "auth/authenticate", Allow.ANYONE)
+    @Rpc(
+        "Authenticate",
+        pb.AuthenticateRequest,
+        "auth/authenticate",
+        Allow.ANYONE,
+        on_standby=OnStandby.SERVE,
+    )
     async def authenticate(self, call: Call, request: pb.AuthenticateRequest) -> Any:
         """Verifies a password, and proposes the login so that all members learn its token."""
         store = await self._executor.current_store()

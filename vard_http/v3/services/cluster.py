@@ -22,7 +22,7 @@ from vard_http.v3.backend.authorizer import Authorizer
 from vard_http.v3.backend.backend import V3Backend
 from vard_http.v3.backend.write_errors import not_capable
 from vard_http.v3.rpc.calls import Call
-from vard_http.v3.services.declaration import Allow, Rpc, RpcService
+from vard_http.v3.services.declaration import Allow, OnStandby, Rpc, RpcService
 
 _TRANSLATED_ERRORS: Final = {
     "membership: ID exists": (FAILED_PRECONDITION, "member ID already exist"),
@@ -51,7 +51,13 @@ class ClusterService(RpcService):
         self._member = member
         self._authorizer = authorizer
 
-    @Rpc("MemberList", MemberListRequest, "cluster/member/list", Allow.USERS)
+    @Rpc(
+        "MemberList",
+        MemberListRequest,
+        "cluster/member/list",
+        Allow.USERS,
+        on_standby=OnStandby.SERVE,
+    )
     async def list_members(self, call: Call, request: MemberListRequest) -> MemberListResponse:
         if request.linearizable:
             await await_callback(self._member.read)
@@ -62,6 +68,7 @@ class ClusterService(RpcService):
         pb.MemberAddRequest,
         "cluster/member/add",
         Allow.ROOT,
+        on_standby=OnStandby.SERVE,
         precheck=lambda request: _parse_peer_urls(request.peerURLs),
     )
     async def add(self, call: Call, request: pb.MemberAddRequest) -> pb.MemberAddResponse:
@@ -74,14 +81,26 @@ class ClusterService(RpcService):
         member = Member(ID=added.id, peerURLs=urls, isLearner=added.learner)
         return pb.MemberAddResponse(header=self._header(), member=member, members=self._members())
 
-    @Rpc("MemberRemove", pb.MemberRemoveRequest, "cluster/member/remove", Allow.ROOT)
+    @Rpc(
+        "MemberRemove",
+        pb.MemberRemoveRequest,
+        "cluster/member/remove",
+        Allow.ROOT,
+        on_standby=OnStandby.SERVE,
+    )
     async def remove(self, call: Call, request: pb.MemberRemoveRequest) -> pb.MembersResponse:
         response = await self._members_after(self._replica.reconfiguration.remove(request.ID))
         # A member that learned of its own removal from its peers still lists itself.
         response.members = [member for member in response.members if member.ID != request.ID]
         return response
 
-    @Rpc("MemberUpdate", pb.MemberUpdateRequest, "cluster/member/update", Allow.ROOT)
+    @Rpc(
+        "MemberUpdate",
+        pb.MemberUpdateRequest,
+        "cluster/member/update",
+        Allow.ROOT,
+        on_standby=OnStandby.SERVE,
+    )
     async def update(self, call: Call, request: pb.MemberUpdateRequest) -> pb.MembersResponse:
         _parse_peer_urls(request.peerURLs)  # etcd crashes on invalid ones.
         # They are normalized one by one, because etcd keeps their order.
@@ -89,7 +108,13 @@ class ClusterService(RpcService):
         change = self._replica.reconfiguration.update(request.ID, urls)
         return await self._members_after(change)
 
-    @Rpc("MemberPromote", pb.MemberPromoteRequest, "cluster/member/promote", Allow.ROOT)
+    @Rpc(
+        "MemberPromote",
+        pb.MemberPromoteRequest,
+        "cluster/member/promote",
+        Allow.ROOT,
+        on_standby=OnStandby.SERVE,
+    )
     async def promote(self, call: Call, request: pb.MemberPromoteRequest) -> pb.MembersResponse:
         return await self._members_after(self._replica.reconfiguration.promote(request.ID))
 

@@ -49,6 +49,16 @@ class Allow(Enum):
     """
 
 
+class OnStandby(Enum):
+    """What a standby serves beyond what a learner does."""
+
+    AS_LEARNER = auto()
+    SERVE = auto()
+    """For logins and the standby's own upkeep, which no other cluster can do for it."""
+    SERVE_IF_STALE = auto()
+    """For reads whose caller accepts a copy that lags, as the web UI does."""
+
+
 class Shape(Enum):
     """The signature of a handler."""
 
@@ -73,6 +83,7 @@ class Rpc:
     _: KW_ONLY
     shape: Shape = Shape.UNARY
     on_learner: OnLearner = OnLearner.REJECT
+    on_standby: OnStandby = OnStandby.AS_LEARNER
     json_alias: str | None = None
     may_wait_forever: bool = False
     """No timeout limits the wait for the first response."""

@@ -12,6 +12,11 @@ from typing import Any, Final
 from vard_http.config.claim import DEFAULT_CLAIM, Claim
 from vard_http.statemachine.mvcc.errors import NO_LEADER, NOT_FOR_LEARNERS
 from vard_http.v3.rpc.calls import Call, Method, Methods, OnLearner, StreamHandler, Streaming, Unary
+from vard_http.v3.services.catalog import RPCS
+from vard_http.v3.services.declaration import OnStandby
+
+ACCEPT_STALE: Final = b"vard-accept-stale"
+"""A call with this metadata may read from a standby; see `OnStandby`."""
 
 MAX_NO_LEADER_CHECKS: Final = 3
 """A `hasleader` stream ends after this many consecutive checks find no leader.
@@ -26,19 +31,28 @@ def intercept(
     election_timeout: float,
     is_learner: Callable[[], bool] = lambda: False,
     claim: Claim = DEFAULT_CLAIM,
+    is_standby: Callable[[], bool] = lambda: False,
 ) -> Methods:
     """Returns `methods` with both checks in front of each. `election_timeout` is in seconds."""
 
-    def check(call: Call, allowed_on_learner: bool) -> bool:
+    def is_served_by_standby(path: bytes, call: Call) -> bool:
+        if not is_standby():
+            return False
+        rule = RPCS[path.decode().removeprefix("/")].on_standby
+        if rule is OnStandby.SERVE_IF_STALE:
+            return ACCEPT_STALE in call.metadata
+        return rule is OnStandby.SERVE
+
+    def check(path: bytes, call: Call, allowed_on_learner: bool) -> bool:
         """Returns whether the call requires a leader. Raises StatusError to reject it."""
-        if not allowed_on_learner and is_learner():
+        if not allowed_on_learner and is_learner() and not is_served_by_standby(path, call):
             raise NOT_FOR_LEARNERS.error_with_code(claim.unsupported_code)
         requires_leader = call.metadata.get(b"hasleader") == b"true"
         if requires_leader and not has_leader():
             raise NO_LEADER.error()
         return requires_leader
 
-    def wrap(method: Method) -> Method:
+    def wrap(path: bytes, method: Method) -> Method:
         is_learner_method = method.on_learner is OnLearner.SERVE
         may_be_serializable = method.on_learner is OnLearner.SERVE_IF_SERIALIZABLE
         if isinstance(method, Unary):
@@ -46,13 +60,17 @@ def intercept(
 
             def handle(call: Call, request: Any) -> None:
                 if is_learner() or b"hasleader" in call.metadata:
-                    check(call, is_learner_method or (may_be_serializable and request.serializable))
+                    check(
+                        path,
+                        call,
+                        is_learner_method or (may_be_serializable and request.serializable),
+                    )
                 inner_handle(call, request)
 
             return method._replace(handle=handle)
 
         def open_stream(call: Call) -> StreamHandler:
-            requires_leader = check(call, is_learner_method)
+            requires_leader = check(path, call, is_learner_method)
             handler = method.open(call)
             if requires_leader:
                 return _LeaderRequiredStream(call, handler, has_leader, election_timeout)
@@ -60,7 +78,7 @@ def intercept(
 
         return Streaming(open_stream)
 
-    return {path: wrap(method) for path, method in methods.items()}
+    return {path: wrap(path, method) for path, method in methods.items()}
 
 
 class _LeaderRequiredStream:

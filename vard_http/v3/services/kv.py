@@ -19,7 +19,7 @@ from vard_http.v3.backend.proposals import ETCD_PROPOSAL_OVERHEAD_BYTES
 from vard_http.v3.rpc.calls import Call, OnLearner, call_locally
 from vard_http.v3.rpc.long_reads import SMALL_RESPONSE_BYTES
 from vard_http.v3.rpc.request_worker import RequestWorker
-from vard_http.v3.services.declaration import Allow, Rpc, RpcService, Shape
+from vard_http.v3.services.declaration import Allow, OnStandby, Rpc, RpcService, Shape
 from vard_http.v3.services.limits import ServiceLimits
 from vard_http.v3.services.range_stream import RangeStreamCall
 
@@ -45,6 +45,7 @@ class KvService(RpcService):
         pb.RangeRequest,
         "kv/range",
         Allow.PER_REQUEST,
+        on_standby=OnStandby.SERVE_IF_STALE,
         on_learner=OnLearner.SERVE_IF_SERIALIZABLE,
     )
     def range(self, call: Call, request: pb.RangeRequest) -> None:

@@ -17,7 +17,7 @@ from vard_http.v3.leases.lease_forwarding import LeaseForwarder
 from vard_http.v3.leases.lease_keepalive import KeepAliveStream
 from vard_http.v3.leases.lessor import TTL_NOT_FOUND, LeaseQuery, Lessor
 from vard_http.v3.rpc.calls import Call
-from vard_http.v3.services.declaration import Allow, Rpc, RpcService, Shape
+from vard_http.v3.services.declaration import Allow, OnStandby, Rpc, RpcService, Shape
 
 # A generated lease id is shaped like etcd's: 15 bits of the member's id, a 1, and 47 random bits.
 _ID_MEMBER_MASK: Final = 0x7FFF << 48
@@ -83,6 +83,7 @@ class LeaseService(RpcService):
         pb.LeaseTimeToLiveRequest,
         "lease/timetolive",
         Allow.PER_REQUEST,
+        on_standby=OnStandby.SERVE_IF_STALE,
         json_alias="kv/lease/timetolive",
     )
     def time_to_live(self, call: Call, request: pb.LeaseTimeToLiveRequest) -> None:
@@ -130,6 +131,7 @@ class LeaseService(RpcService):
         pb.LeaseLeasesRequest,
         "lease/leases",
         Allow.PER_REQUEST,
+        on_standby=OnStandby.SERVE_IF_STALE,
         json_alias="kv/lease/leases",
     )
     def leases(self, call: Call, request: pb.LeaseLeasesRequest) -> None:

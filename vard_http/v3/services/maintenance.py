@@ -36,7 +36,7 @@ from vard_http.v3.rpc.calls import (
     ServerStream,
     call_locally,
 )
-from vard_http.v3.services.declaration import Allow, Rpc, RpcService, Shape
+from vard_http.v3.services.declaration import Allow, OnStandby, Rpc, RpcService, Shape
 from vard_http.v3.services.etcd_database import EtcdDatabase
 from vard_http.web.scans import download_timeout_seconds, pinned, scan
 
@@ -85,7 +85,7 @@ class MaintenanceService(RpcService):
         self._snapshot_slots = asyncio.Semaphore(MAX_CONCURRENT_SCANS)
         self._hash_slots = asyncio.Semaphore(MAX_CONCURRENT_SCANS)
 
-    @Rpc("Alarm", AlarmRequest, "maintenance/alarm", Allow.PER_REQUEST)
+    @Rpc("Alarm", AlarmRequest, "maintenance/alarm", Allow.PER_REQUEST, on_standby=OnStandby.SERVE)
     async def alarm(self, call: Call, request: AlarmRequest) -> AlarmResponse:
         """Lists, raises or disarms alarms."""
         self._authorizer.authorize_locally(call, request)
@@ -136,7 +136,13 @@ class MaintenanceService(RpcService):
             raise _MALFORMED_TARGET.error()
         raise _INVALID_TARGET.error()
 
-    @Rpc("MoveLeader", pb.MoveLeaderRequest, "maintenance/transfer-leadership", Allow.ROOT)
+    @Rpc(
+        "MoveLeader",
+        pb.MoveLeaderRequest,
+        "maintenance/transfer-leadership",
+        Allow.ROOT,
+        on_standby=OnStandby.SERVE,
+    )
     async def move_leader(self, call: Call, request: pb.MoveLeaderRequest) -> pb.Headed:
         """Transfers leadership to a voter. Only the leader accepts this request."""
         replica = self._replica
@@ -149,7 +155,13 @@ class MaintenanceService(RpcService):
             raise errors.TIMED_OUT.error()
         return pb.Headed()
 
-    @Rpc("Defragment", pb.DefragmentRequest, "maintenance/defragment", Allow.ROOT_LOCALLY)
+    @Rpc(
+        "Defragment",
+        pb.DefragmentRequest,
+        "maintenance/defragment",
+        Allow.ROOT_LOCALLY,
+        on_standby=OnStandby.SERVE,
+    )
     async def defragment(self, call: Call, request: pb.DefragmentRequest) -> pb.Headed:
         """Returns this member's free space to the file system, while it keeps serving."""
         # Compacted rows must be deleted first, so that their space is reclaimed too.
@@ -163,7 +175,7 @@ class MaintenanceService(RpcService):
             self._replica.metrics.defragmentations -= 1
         return pb.Headed()
 
-    @Rpc("Hash", pb.HashRequest, "maintenance/hash", Allow.ROOT_LOCALLY)
+    @Rpc("Hash", pb.HashRequest, "maintenance/hash", Allow.ROOT_LOCALLY, on_standby=OnStandby.SERVE)
     async def hash(self, call: Call, request: pb.HashRequest) -> pb.HashResponse:
         """Hashes all buckets. etcd has this only for tests: members with equal keys may differ."""
         async with self._hash_slots:
@@ -173,7 +185,13 @@ class MaintenanceService(RpcService):
                 checksum = await self._final_checksum(database.checksums())
         return pb.HashResponse(header=header, hash=checksum)
 
-    @Rpc("HashKV", pb.HashKVRequest, "maintenance/hashkv", Allow.ROOT_LOCALLY)
+    @Rpc(
+        "HashKV",
+        pb.HashKVRequest,
+        "maintenance/hashkv",
+        Allow.ROOT_LOCALLY,
+        on_standby=OnStandby.SERVE,
+    )
     async def hash_kv(self, call: Call, request: pb.HashKVRequest) -> pb.HashKVResponse:
         """Hashes the keys as etcd does. `compact_revision` is -1 before the first compaction."""
         async with self._hash_slots:

@@ -21,7 +21,7 @@ from vard_http.v3.backend.backend import V3Backend
 from vard_http.v3.rpc.calls import NO_SUFFIXES, Call
 from vard_http.v3.rpc.large_response import LargeResponse
 from vard_http.v3.rpc.metrics import CODE_NAMES
-from vard_http.v3.services.declaration import Allow, Rpc, RpcService, Shape
+from vard_http.v3.services.declaration import Allow, OnStandby, Rpc, RpcService, Shape
 from vard_http.v3.services.limits import GRPC_OVERHEAD_BYTES, ServiceLimits
 
 log = Logger("v3")
@@ -69,6 +69,7 @@ class WatchService(RpcService):
         WatchRequest,
         "watch",
         Allow.PER_REQUEST,
+        on_standby=OnStandby.SERVE_IF_STALE,
         shape=Shape.STREAM_HANDLER,
         may_wait_forever=True,
     )

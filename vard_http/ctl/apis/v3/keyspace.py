@@ -13,7 +13,7 @@ from vard_http.backup.tree import Tree, TreeEntry, printable_path, text_of
 from vard_http.client import ClientError, CompareFailed, KeyNotFound, NodeExists, OutcomeUnknown, v3
 from vard_http.client.history import Change
 from vard_http.client.requests import raw
-from vard_http.client.v3.keys import commit, compare_mod_revision, put_operation
+from vard_http.client.v3.keys import commit, compare_mod_revision, put_operation, read_page
 from vard_http.client.v3.messages import PERMISSION_DENIED, read_keys, rpc_call, to_base64
 from vard_http.ctl.api import needs_api
 from vard_http.ctl.apis.events import KeyEvent, Node
@@ -174,7 +174,15 @@ class V3Keyspace(Keyspace):
                     yield KeyEvent("set", _node(kv), previous, start)
 
     def read(self, key: str) -> KeyState:
-        kv = self._client.get(_single_key(key))
+        name = _single_key(key)
+        try:
+            kv = self._client.get(name)
+        except ClientError as error:
+            if "not supported for learner" not in str(error):
+                raise
+            # `diff` works on a standby too. A write compares the revision, so it stays safe.
+            page = self._client.call(read_page(name, b"", 0, serializable=True))
+            kv = next(iter(page.keys), None)
         return KeyState() if kv is None else KeyState(kv.value, kv.revision, lease=kv.lease)
 
     def compare_and_swap(self, key: str, expected: KeyState, value: bytes, ttl: int | None) -> int:

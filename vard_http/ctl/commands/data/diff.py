@@ -50,9 +50,11 @@ def split_key_at_time(argument: str) -> tuple[str, str]:
     return key, when
 
 
-def find_changed_keys(keyspace: Keyspace, key: str, when: str) -> Iterator[ChangedKey]:
+def find_changed_keys(
+    keyspace: Keyspace, key: str, when: str, history: Keyspace | None = None
+) -> Iterator[ChangedKey]:
     """Yields the keys at or below `key` that had another value at `when`. Raises CommandError."""
-    old_values = keyspace.values_at(key, _parse_when(when))
+    old_values = (history or keyspace).values_at(key, _parse_when(when))
     if not old_values and (hint := keyspace.miss_hint(key)):
         echo_error(f"Nothing has changed in {keyspace.name}{hint}")
     for path, old_value in old_values.items():

@@ -1,6 +1,8 @@
 """`vardctl restore`, which resets keys to their values in the past."""
 
 import sys
+from contextlib import closing
+from dataclasses import replace
 
 import click
 
@@ -16,21 +18,34 @@ from vard_http.ctl.commands.data.diff import (
 from vard_http.ctl.completion import complete_key
 from vard_http.ctl.options import yes_option
 from vard_http.ctl.output.console import ExitCode, command_error, echo_error
+from vard_http.ctl.session import Session, pass_session
 
 
 @click.command()
 @click.argument("key_at_time", metavar="KEY@WHEN", shell_complete=complete_key)
 @yes_option
 @click.option("--dry-run", is_flag=True, help="Show the changes without making them.")
+@click.option("--history-from", metavar="URLS", help="Read the old values from this standby.")
 @pass_keyspace
-def restore(keyspace: Keyspace, key_at_time: str, yes: bool, dry_run: bool) -> None:
+@pass_session
+def restore(
+    session: Session,
+    keyspace: Keyspace,
+    key_at_time: str,
+    yes: bool,
+    dry_run: bool,
+    history_from: str | None,
+) -> None:
     """Reset KEY and the keys below it to their values at WHEN.
 
     WHEN has the same forms as in `vardctl diff`. The changes are shown first, and each key is
     written only if it has not changed since it was shown.
     """
     key, when = split_key_at_time(key_at_time)
-    changed_keys = list(find_changed_keys(keyspace, key, when))
+    options = replace(session.options, endpoints=history_from or "", discovery_srv="")
+    with closing(Session(options)) as standby:
+        history = type(keyspace)(standby) if history_from else None
+        changed_keys = list(find_changed_keys(keyspace, key, when, history))
     for changed in changed_keys:
         print_diff(changed.key, changed.current.value, changed.old_value, "now", when)
     if dry_run or not changed_keys:

@@ -1,0 +1,176 @@
+import asyncio
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+
+import pytest
+
+from tests.harness.processes import start_server
+from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.v3 import post_v3, put
+from tests.standby.support import (
+    act,
+    await_equal,
+    await_status,
+    client,
+    content,
+    drain,
+    eventually,
+    fails,
+    kill_command,
+    succeeds,
+    url_of,
+)
+from vard_http.client import ClientError
+from vard_http.embed import Server
+from vard_http.standby import source
+from vard_http.standby.local import LocalCopy
+from vard_http.statemachine.mvcc.standby import commands
+
+TAKEOVER = ("standby", "takeover", "--yes", "--stop-source")
+
+
+@pytest.mark.smoke
+def test_clients_continue_at_the_same_address():
+    acknowledged = {}
+    stop = threading.Event()
+
+    def write(writer):
+        while not stop.wait(0.01):
+            key = f"k{len(acknowledged)}"
+            with suppress(ClientError):
+                acknowledged[key] = writer.put(key, "v")
+
+    with (
+        start_server("vard") as old,
+        Server(standby_of=url_of(old), takeover_client_urls=url_of(old)) as standby,
+        client(old) as writer,
+        ThreadPoolExecutor() as pool,
+    ):
+        lease = writer.grant(600)
+        pool.submit(write, writer)
+        try:
+            await_status(standby, healthy=True)
+            succeeds(standby, *TAKEOVER, kill_command(old))
+            count = len(acknowledged)
+
+            def has_continued():
+                assert len(acknowledged) > count + 1
+                assert url_of(old) in succeeds(standby, "member", "list")
+
+            eventually(has_continued)
+        finally:
+            stop.set()
+        pool.shutdown()
+        assert {kv.name: kv.revision for kv in writer.range("k")} == acknowledged
+        assert writer.keep_alive(lease) == 600
+        with writer.watch("k", prefix=True, revision=2) as events:
+            revisions = range(2, max(acknowledged.values()) + 1)
+            assert [next(events).kv.revision for _ in revisions] == list(revisions)
+        standby.restart()
+        await_status(old, state="promoted", healthy=True)
+
+
+def test_the_old_source_becomes_the_standby_and_takes_over_again():
+    with start_server("vard") as old, start_server("vard", [f"--standby-of={url_of(old)}"]) as new:
+        put(old, "k", "first")
+        old.extra_flags = (f"--standby-of={url_of(new)}",)
+        for serving, following in ((old, new), (new, old)):
+            await_status(following, state="following", healthy=True)
+            succeeds(following, *TAKEOVER, kill_command(serving))
+            revision = put(following, "k", "next")
+            serving.wait_end()
+            serving.start()
+            await_status(serving, state="following", revision=revision)
+        assert content(old) == content(new)
+
+
+@pytest.mark.etcd
+@pytest.mark.parametrize("is_done", [False, True])
+@pytest.mark.parametrize("step", ["fencing", "drained", "promoted", "aborting", "following"])
+def test_it_is_resumed_after_a_crash_around_each_step(etcd, step, is_done, monkeypatch):
+    reached = threading.Event()
+    propose = LocalCopy.propose
+
+    async def hang_at_step(local, command):
+        phase = "promoted" if isinstance(command, commands.Promote) else local.state.phase
+        phase = command.state.phase if isinstance(command, commands.SetState) else phase
+        if reached.is_set() or phase != step or phase == local.state.phase:
+            return await propose(local, command)
+        if is_done:
+            await propose(local, command)
+        local.replica.halt()
+        reached.set()
+        return await asyncio.Event().wait()
+
+    monkeypatch.setattr(LocalCopy, "propose", hang_at_step)
+    put(etcd, "k", "v", lease=post_v3(etcd, "lease/grant", TTL=600)["ID"])
+    expected = content(etcd)
+    stop = kill_command(etcd)
+    with ThreadPoolExecutor() as pool, Server(standby_of=url_of(etcd)) as standby:
+        await_status(standby, healthy=True)
+        action = {"fencing": "fence", "drained": "fence", "promoted": "finish"}.get(step, "abort")
+        if action != "fence":
+            drain(standby)
+        if action == "finish":
+            etcd.kill()
+            stop = "false"
+        pool.submit(act, standby, action)
+        assert reached.wait(TIMEOUT_SECONDS)
+        standby.kill()
+        standby.start()
+        if etcd.alive:
+            assert "learner" in fails(standby, "put", "--v3", "k", "both")
+        if action == "abort":
+            succeeds(standby, "standby", "abort")
+            put(etcd, "k", "after the abort")
+            expected = content(etcd)
+        succeeds(standby, *TAKEOVER, stop)
+        assert content(standby) == expected
+
+
+@pytest.mark.etcd
+def test_nothing_is_promoted_while_the_source_may_serve(etcd, monkeypatch):
+    with Server(standby_of=url_of(etcd)) as standby:
+        await_status(standby, healthy=True)
+        assert "exit status 1" in fails(standby, *TAKEOVER, "false")
+        put(etcd, "k", "1")
+        assert "still serves" in fails(standby, *TAKEOVER, "true", "--wait=2", "--source-isolated")
+        put(etcd, "k", "2")
+
+        drain(standby)
+        etcd.pause()
+        with monkeypatch.context() as patch:
+            patch.setattr(source, "TIMEOUT_SECONDS", 0.2)
+            assert b"may still serve" in act(standby, "finish")[1]
+        standby.kill()
+        etcd.resume()
+        succeeds(etcd, "alarm", "disarm")
+        put(etcd, "k", "3")
+        standby.start()
+        assert "fence was removed" in await_status(standby, state="following")["abort_reason"]
+        await_equal(etcd, standby)
+
+
+@pytest.mark.etcd
+def test_a_password_that_changes_under_the_fence_survives(etcd):
+    post_v3(etcd, "auth/user/add", name="ann", password="")
+    with Server(standby_of=url_of(etcd)) as standby:
+        drain(standby)
+        post_v3(etcd, "auth/user/changepw", name="ann", password="secret")
+        users = content(etcd)["users"]
+        succeeds(standby, *TAKEOVER, kill_command(etcd))
+        assert content(standby)["users"] == users
+
+
+@pytest.mark.etcd
+def test_v2_keys_and_alarms_stop_it(etcd):
+    dry_run = ("standby", "takeover", "--dry-run")
+    with Server(standby_of=url_of(etcd)) as standby:
+        await_status(standby, healthy=True)
+        succeeds(etcd, "set", "/k", "v")
+        assert "v2 keys" in fails(standby, *dry_run)
+        assert "ready" in succeeds(standby, *dry_run, "--discard-v2")
+        put(etcd, "k", "not fenced")
+        post_v3(etcd, "maintenance/alarm", action="ACTIVATE", memberID=1, alarm="NOSPACE")
+        assert "NOSPACE" in fails(standby, *dry_run, "--discard-v2")

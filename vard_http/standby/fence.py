@@ -1,0 +1,132 @@
+"""Raises, checks and removes the fence, as the replicated phase demands.
+
+The fence is a CORRUPT alarm for an invented member. It stops writes and the expiry of leases, but
+not reads, keepalives, v2 or changes of accounts, and any user can remove it. So it is checked for
+as long as the source responds, and a promotion also needs the source to be stopped.
+"""
+
+import asyncio
+from typing import Final
+
+from vard_http.pb import messages as pb
+from vard_http.standby.errors import Refused
+from vard_http.standby.local import LocalCopy
+from vard_http.standby.reconciler import Reconciler
+from vard_http.standby.source import ALL_KEYS, Connection
+from vard_http.standby.tasks import all_of, first_of
+from vard_http.statemachine.mvcc.standby.state import Phase
+from vard_http.util.logger import Logger
+
+log = Logger("standby")
+
+CHECK_INTERVAL_SECONDS: Final = 0.1
+
+_ATTEMPT_MASK: Final = 0xFFFF
+
+
+def fence_id(cluster_id: int, attempt: int) -> int:
+    """Each attempt has its own, so that a deposed leader cannot remove the fence of a later one."""
+    return cluster_id & ~_ATTEMPT_MASK | attempt & _ATTEMPT_MASK
+
+
+def is_fence_of(cluster_id: int, member_id: int) -> bool:
+    return fence_id(cluster_id, 0) == fence_id(member_id, 0)
+
+
+async def abort(local: LocalCopy, reason: str) -> None:
+    await local.update(Phase.FENCING, Phase.DRAINED, phase=Phase.ABORTING, abort_reason=reason)
+
+
+class Fence:
+    def __init__(self, local: LocalCopy, connection: Connection, reconciler: Reconciler) -> None:
+        self._local = local
+        self._connection = connection
+        self._reconciler = reconciler
+
+    @property
+    def _id(self) -> int:
+        return fence_id(self._local.replica.cluster_id, self._local.state.attempt)
+
+    async def run(self) -> None:
+        local = self._local
+        while True:
+            await local.until(lambda: local.state.phase not in (Phase.FOLLOWING, Phase.PROMOTED))
+            if local.state.phase is Phase.ABORTING:
+                await self.remove()
+                continue
+            await first_of(self.advance(), local.until(lambda: local.state.phase is Phase.ABORTING))
+            await asyncio.sleep(CHECK_INTERVAL_SECONDS)
+
+    async def advance(self) -> None:
+        """Drains the source, or checks that it still is drained. It aborts if that cannot be."""
+        local = self._local
+        try:
+            if local.state.phase is Phase.FENCING:
+                await self._drain()
+            elif local.state.phase is Phase.DRAINED:
+                await self._check(local.state.drained_revision)
+                if await self._reconciler.has_same_accounts() is False:
+                    await local.update(Phase.DRAINED, phase=Phase.FENCING)
+        except Refused as error:
+            await abort(local, str(error))
+
+    async def remove(self) -> None:
+        await self._connection.set_fence(pb.AlarmAction.DEACTIVATE, self._id)
+        await self._local.update(Phase.ABORTING, phase=Phase.FOLLOWING)
+        log.warning("the takeover is aborted", reason=self._local.state.abort_reason)
+
+    async def remove_if_late(self) -> None:
+        """A request to raise the fence may arrive after the abort of its takeover."""
+        state = self._local.state
+        fence = self._id
+        if state.attempt and state.phase is Phase.FOLLOWING:
+            errors = (await self._connection.status()).errors
+            if any(str(fence) in error for error in errors):
+                await self._connection.set_fence(pb.AlarmAction.DEACTIVATE, fence)
+
+    async def _drain(self) -> None:
+        local = self._local
+        await self._connection.set_fence(pb.AlarmAction.ACTIVATE, self._id)
+        revision = (await local.observe(self._connection)).revision
+        await local.until(lambda: local.revision >= revision)
+        await all_of(
+            (
+                self._reconciler.copy_compaction(),
+                self._reconciler.copy_accounts(),
+                self._copy_leases(),
+                self._compare_counts(),
+            )
+        )
+        await self._check(revision)
+        if await self._reconciler.has_same_accounts() is not False:
+            await local.update(Phase.FENCING, phase=Phase.DRAINED, drained_revision=revision)
+            log.info("the source is fenced and drained", revision=revision)
+
+    async def _copy_leases(self) -> None:
+        listed = await self._reconciler.copy_leases(all_ttls=True)
+        if different := listed ^ {lease.id for lease in self._local.store.leases}:
+            raise Refused(
+                f"the source's keys and leases disagree about lease {min(different):x}:"
+                " put or delete the keys that have it"
+            )
+
+    async def _compare_counts(self) -> None:
+        """A hash would make the pause grow with the data. This finds what a watch can omit."""
+        request = pb.RangeRequest(ALL_KEYS, ALL_KEYS, count_only=True)
+        theirs = (await self._connection.call("KV/Range", request, pb.RangeResponse)).count
+        ours = self._local.revisions.count(ALL_KEYS, ALL_KEYS)
+        if theirs != ours:
+            raise Refused(f"the source has {theirs} keys, but the standby has {ours}")
+
+    async def _check(self, revision: int) -> None:
+        connection = self._connection
+        state = self._local.state
+        # On etcd 3.4 and 3.5, NOSPACE lets writes through. Another fence is another standby's.
+        if await connection.alarms() != {(pb.AlarmType.CORRUPT, self._id)}:
+            raise Refused("the fence was removed, or the source has raised another alarm")
+        if (await self._local.observe(connection)).revision != revision:
+            raise Refused("the source accepted a write in spite of the fence")
+        if await connection.members() != state.source_members:
+            raise Refused("the source's members have changed")
+        if not state.discards_v2 and await connection.source.has_v2_keys(connection.url):
+            raise Refused("a v2 key was written to the source")

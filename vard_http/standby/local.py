@@ -1,0 +1,162 @@
+"""The standby's own store, as its leader reads and changes it during one term."""
+
+import asyncio
+import contextlib
+import errno
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import partial
+from itertools import islice
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from vard_http.pb import messages as pb
+from vard_http.replica import ReplicaError, ServerReplica, await_callback
+from vard_http.standby.errors import Diverged, Interrupted
+from vard_http.standby.progress import Progress
+from vard_http.standby.source import Connection
+from vard_http.statemachine import ApplierCommand
+from vard_http.statemachine.mvcc.keys.revisions import Revisions
+from vard_http.statemachine.mvcc.standby import commands
+from vard_http.statemachine.mvcc.standby.commands import Change
+from vard_http.statemachine.mvcc.standby.state import Phase, StandbyState
+from vard_http.statemachine.mvcc.store import MvccStore
+
+ENTRY_BYTES: Final = 1 << 20
+"""An entry ends with the change that reaches this cost, and takes about 20 ms to apply."""
+
+_CHANGE_COST_BYTES: Final = 512
+_LEASES_PER_ENTRY: Final = 2000
+
+_RECHECK_SECONDS: Final = 0.5
+"""A proposal that has timed out can still change the state, without waking anybody."""
+
+REPLACED: Final = "the source was wiped, restored or replaced"
+
+
+class LocalCopy:
+    """Proposals raise ReplicaError, ValueError, OSError and Interrupted."""
+
+    def __init__(self, replica: ServerReplica) -> None:
+        self.replica = replica
+        self.progress = Progress(replica.clock.time_ns, self.state.verified_at_ns)
+        self._term = replica.term
+        self._changed = asyncio.Event()
+        self._state_lock = asyncio.Lock()
+
+    @property
+    def is_leading(self) -> bool:
+        return self.replica.is_leader and self.replica.term == self._term
+
+    @property
+    def store(self) -> MvccStore:
+        return self.replica.mvcc
+
+    @property
+    def revisions(self) -> Revisions:
+        return self.store.revisions
+
+    @property
+    def revision(self) -> int:
+        return self.revisions.revision
+
+    @property
+    def state(self) -> StandbyState:
+        return self.store.standby or StandbyState()
+
+    def now_ns(self) -> int:
+        return self.replica.clock.time_ns()
+
+    async def until(self, condition: Callable[[], bool]) -> None:
+        while not condition():
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(_RECHECK_SECONDS):
+                    await self._changed.wait()
+
+    async def propose(self, command: commands.Command) -> None:
+        body = commands.encode_standby_command(command)
+        commands.decode_standby_command(body)  # Invalid data must not stop every member.
+        adds_rows = isinstance(command, commands.Append | commands.Stage)
+        if adds_rows and self.replica.quota.rejects_for_disk(len(body)):
+            raise OSError(errno.ENOSPC, "the disk of the standby's leader is full")
+        entry = ApplierCommand(commands.KIND_STANDBY, body)
+        start = partial(self.replica.propose_as_leader, entry, valid=lambda: self.is_leading)
+        if not await await_callback(start):
+            raise Interrupted("the standby's state has changed meanwhile")
+        self.progress.reach(self.revision)
+        self._changed.set()
+        self._changed = asyncio.Event()
+
+    async def commit(self, command: commands.Commit) -> None:
+        """Applying millions of rows takes longer than a proposal may wait."""
+        try:
+            await self.propose(command)
+        except ReplicaError:
+            await self.until(lambda: not self.revisions.is_writing)
+            if self.revisions.staged or self.revision != command.revision:
+                raise
+
+    async def update(self, *phases: Phase, **changes: Any) -> None:
+        """Changes fields of the state, but with `phases` only if it is in one of them."""
+        async with self._state_lock:
+            state = self.state
+            new = replace(state, **changes)
+            if new != state and (not phases or state.phase in phases):
+                await self.propose(commands.SetState(replace(new, serial=state.serial + 1)))
+
+    async def set_leases(self, ttls: Mapping[int, int], ended: Iterable[int] = ()) -> None:
+        get = self.store.leases.get
+        new = ((id, ttl) for id, ttl in ttls.items() if not (own := get(id)) or own.ttl != ttl)
+        while granted := dict(islice(new, _LEASES_PER_ENTRY)):
+            await self.propose(commands.SetLeases(granted))
+        unused = (id for id in ended if (own := get(id)) and not own.keys)
+        while ids := list(islice(unused, _LEASES_PER_ENTRY)):
+            await self.propose(commands.SetLeases(ended=ids))
+
+    async def observe(self, connection: Connection) -> pb.ResponseHeader:
+        """Returns the source's position. Raises Diverged if that is behind an earlier one."""
+        state = self.state
+        known = max(self.revision, self.progress.source_revision)
+        asked_at_ns = self.now_ns()
+        header = await connection.header()
+        if state.source_id not in (0, header.cluster_id):
+            found = f"cluster {header.cluster_id:x}, not {state.source_id:x}"
+            raise Diverged(f"{REPLACED}: {connection.url} is {found}")
+        if header.revision < known:
+            raise Diverged(f"{REPLACED}: its revision fell from {known} to {header.revision}")
+        if header.raft_term < state.source_term:
+            # etcd reports the term of the last entry that it has applied, which is outdated right
+            # after a snapshot. Listing the alarms makes it apply another.
+            await connection.alarms()
+            header = await connection.header()
+        if header.raft_term < state.source_term:
+            terms = f"{state.source_term} to {header.raft_term}"
+            raise Diverged(f"{REPLACED}: its Raft term fell from {terms}")
+        self.progress.sample(asked_at_ns, header.revision)
+        self.progress.reach(self.revision)
+        return header
+
+
+def change_of(kv: pb.KeyValue, position: int) -> Change:
+    """The KeyValue of a deletion has version 0."""
+    return Change(
+        kv.key, kv.mod_revision, position, kv.create_revision, kv.version, kv.lease, kv.value
+    )
+
+
+def cost_of(change: Change) -> int:
+    return len(change.key) + len(change.value) + _CHANGE_COST_BYTES
+
+
+def in_entries(changes: Iterable[Change]) -> Iterator[list[Change]]:
+    entry = []
+    cost = 0
+    for change in changes:
+        entry.append(change)
+        cost += cost_of(change)
+        if cost >= ENTRY_BYTES:
+            yield entry
+            entry = []
+            cost = 0
+    if entry:
+        yield entry

@@ -1,0 +1,75 @@
+"""What must hold before the source is fenced. Each check raises Refused, and changes nothing."""
+
+from collections.abc import Sequence
+from typing import Final
+
+from vard_http.pb.messages import AlarmType
+from vard_http.standby.errors import Refused
+from vard_http.standby.local import LocalCopy
+from vard_http.standby.probing import Probe
+from vard_http.standby.source import Connection, Source
+from vard_http.standby.tasks import all_of
+from vard_http.statemachine.mvcc.standby.state import SourceMember
+
+MAX_LAG_SECONDS: Final = 5.0
+MAX_QUOTA_USAGE: Final = 0.95
+
+_ALARM_NAMES: Final = {alarm.value: alarm.name for alarm in AlarmType}
+
+
+def check_standby(local: LocalCopy, quota_bytes: int) -> None:
+    if problem := local.state.stop_reason or local.progress.problem:
+        raise Refused(problem)
+    if local.progress.lag_seconds > MAX_LAG_SECONDS:
+        raise Refused(f"the standby is {local.progress.lag_seconds:.0f} s behind")
+    if local.store.alarms.raised:
+        raise Refused("the standby has an alarm: see `vardctl alarm list`")
+    if quota_bytes and local.store.size > MAX_QUOTA_USAGE * quota_bytes:
+        raise Refused("the standby is close to its quota: raise its --quota-backend-bytes")
+
+
+async def check_alarms(connection: Connection) -> None:
+    if names := {_ALARM_NAMES.get(kind, str(kind)) for kind, _ in await connection.alarms()}:
+        raise Refused(f"the source has the alarm {' and '.join(sorted(names))}: clear it first")
+
+
+async def check_quota(source: Source, url: str) -> None:
+    async with source.connect(url) as connection:
+        status = await connection.status()
+        quota = status.dbSizeQuota or await connection.metric("etcd_server_quota_backend_bytes")
+    if quota and 0 < MAX_QUOTA_USAGE * quota < status.dbSize:
+        raise Refused(
+            f"{url} is close to its quota, and a NOSPACE alarm would break the fence: compact and"
+            " defragment the source"
+        )
+
+
+async def check_v2(source: Source, urls: Sequence[str]) -> None:
+    found = await all_of(source.has_v2_keys(url) for url in urls)
+    if any(found):
+        raise Refused(
+            "the source has v2 keys, which a standby does not follow: delete them, or give"
+            " --discard-v2 to lose them"
+        )
+    if False not in found:
+        raise Refused("the source's v2 keys cannot be listed: give --discard-v2 if it has none")
+
+
+def find_stop_urls(members: Sequence[SourceMember], probes: Sequence[Probe]) -> tuple[str, ...]:
+    """Returns URLs that reach each member now, and so will show when it has stopped."""
+    urls: list[str] = []
+    reached = {probe.member_id for probe in probes}
+    has_majority = 2 * sum(member.id in reached for member in members) > len(members)
+    for member in members:
+        advertised = [probe for probe in probes if probe.url in member.client_urls]
+        # A URL of --standby-of is the second choice, since it may be a proxy's.
+        own = [probe for probe in advertised if probe.member_id == member.id]
+        own = own or [probe for probe in probes if probe.member_id == member.id]
+        is_down = has_majority and all(probe.refuses for probe in advertised)
+        if not (own or is_down):
+            raise Refused(
+                f"the source's member {member.name} cannot be reached, so its stop could not be"
+                " seen: add its URL to --standby-of, remove it, or give --source-isolated"
+            )
+        urls += [probe.url for probe in own or advertised]
+    return tuple(urls)

@@ -1,0 +1,43 @@
+"""What the leader knows beyond the replicated state. The lag needs no clock of the source."""
+
+from collections import deque
+from collections.abc import Callable
+from typing import Final
+
+from vard_http.util.units import NANOSECONDS_PER_SECOND
+
+_MAX_SAMPLES: Final = 10_000
+
+_FRESH_SECONDS: Final = 1.0
+"""A standby that has all of a sample which is at most this old has no lag."""
+
+
+class Progress:
+    def __init__(self, now_ns: Callable[[], int], complete_at_ns: int) -> None:
+        self.url = ""
+        self.problem = "the leader has not reached the source yet"
+        self.hash_problem = ""
+        self.is_seeding = False
+        self.source_revision = 0
+        self._now_ns = now_ns
+        self._complete_at_ns = complete_at_ns or now_ns()
+        """The standby has every write that the source had acknowledged by this time."""
+        self._unreached: deque[tuple[int, int]] = deque(maxlen=_MAX_SAMPLES)
+
+    def sample(self, at_ns: int, source_revision: int) -> None:
+        self.source_revision = max(self.source_revision, source_revision)
+        self._unreached.append((at_ns, source_revision))
+
+    def forget_samples(self) -> None:
+        self.source_revision = 0
+        self._unreached.clear()
+
+    def reach(self, revision: int) -> None:
+        while self._unreached and self._unreached[0][1] <= revision:
+            self._complete_at_ns, _ = self._unreached.popleft()
+
+    @property
+    def lag_seconds(self) -> float:
+        """An upper bound, which keeps growing while the source cannot be reached."""
+        seconds = max(0, self._now_ns() - self._complete_at_ns) / NANOSECONDS_PER_SECOND
+        return seconds if self._unreached or seconds > _FRESH_SECONDS else 0.0

@@ -1,0 +1,220 @@
+"""The part of a standby that every member runs: its endpoint, and following while it leads.
+
+The other members pass each query to the leader's peer port, where members trust each other.
+"""
+
+import asyncio
+import contextlib
+import importlib
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from http import HTTPStatus
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+from msgspec.structs import replace
+
+from vard_http.config import Config
+from vard_http.gocompat.encoding import KEYS_PREFIX
+from vard_http.httpapi.service import Service
+from vard_http.pb.messages import AlarmType
+from vard_http.replica import ReplicaError, ServerReplica
+from vard_http.standby.errors import Interrupted, Refused
+from vard_http.standby.messages import PATH, Query, Status
+from vard_http.standby.progress import Progress
+from vard_http.standby.status import metrics_of, status_of
+from vard_http.standby.tasks import first_of
+from vard_http.statemachine.v2 import Directory
+from vard_http.v2.admin_access import require_administrator
+from vard_http.v3.peer_http import PeerHttpClient
+from vard_http.web.request import CONTENT_JSON, Request, Response, message_response, without_cors
+
+if TYPE_CHECKING:
+    from prometheus_client import Metric
+
+POLL_SECONDS: Final = 0.1
+REFRESH_SECONDS: Final = 1.0
+"""A member that does not lead fetches the leader's status this often, for its metrics."""
+
+_STATUS_TIMEOUT_SECONDS: Final = 3.0
+_MAX_REPLY_BYTES: Final = 1 << 20
+_STATUS: Final = Query("status")
+
+
+class _Forwarded(msgspec.Struct):
+    cluster: int
+    query: Query
+
+
+class _Rejection(msgspec.Struct):
+    message: str
+
+
+def has_own_data(replica: ServerReplica) -> bool:
+    """Returns whether a cluster cannot become a standby. A fenced one may be a former source."""
+    store = replica.mvcc
+    if store.standby or store.alarms.has(AlarmType.CORRUPT):
+        return False
+    v2_keys = replica.store.peek(KEYS_PREFIX)
+    return not store.is_empty or (isinstance(v2_keys, Directory) and bool(v2_keys.children))
+
+
+async def authorize(service: Service, request: Request) -> Response | None:
+    rejection = await require_administrator(service, request)
+    return None if rejection is None else without_cors(rejection)
+
+
+class StandbyService:
+    def __init__(
+        self, replica: ServerReplica, config: Config, peers: PeerHttpClient, quota_bytes: int
+    ) -> None:
+        self.own_problem = ""
+        """Why this member does not serve its --takeover-client-urls."""
+        self._replica = replica
+        self._config = config
+        self._peers = peers
+        self._quota_bytes = quota_bytes
+        self._progress: Progress | None = None
+        self._perform: Callable[[Query], Awaitable[str]] | None = None
+        self._leaders_status: Status | None = None
+
+    async def run(self) -> None:
+        replica = self._replica
+        await asyncio.shield(replica.published)
+        # A member without the flag may still belong to a standby.
+        while not (self._config.standby_of or replica.is_standby):  # noqa: ASYNC110
+            await asyncio.sleep(REFRESH_SECONDS)
+        if has_own_data(replica):
+            return  # The member is about to exit, and must not record the role before that.
+        # The gRPC client takes long enough to import to delay heartbeats.
+        await asyncio.to_thread(importlib.import_module, "vard_http.standby.takeover")
+        async with contextlib.aclosing(self._peers):
+            await first_of(self._follow_while_leading(), self._refresh())
+
+    async def _follow_while_leading(self) -> None:
+        from vard_http.standby.follower import Follower
+        from vard_http.standby.local import LocalCopy
+        from vard_http.standby.source import Source
+        from vard_http.standby.takeover import Takeover
+
+        source = Source.of(self._config)
+        while True:
+            if self._replica.is_ready_leader:
+                local = LocalCopy(self._replica)
+                self._progress = local.progress
+                self._perform = Takeover(local, source, self._quota_bytes).perform
+                await first_of(Follower(local, source).run(), self._until_leader_changes())
+                self._progress = self._perform = None
+            await asyncio.sleep(POLL_SECONDS)
+
+    def _until_leader_changes(self) -> Coroutine[None, None, None]:
+        replica = self._replica
+        leadership = (replica.leader, replica.term)
+
+        async def wait() -> None:
+            while (replica.leader, replica.term) == leadership:  # noqa: ASYNC110
+                await asyncio.sleep(POLL_SECONDS)
+
+        return wait()
+
+    async def _refresh(self) -> None:
+        while True:
+            await self._fetch_status()
+            await asyncio.sleep(REFRESH_SECONDS)
+
+    async def _fetch_status(self) -> None:
+        status = None
+        if self._replica.is_standby and not self._replica.is_leader:
+            with contextlib.suppress(Interrupted, Refused, TimeoutError):
+                status = await asyncio.wait_for(self._forward(_STATUS), _STATUS_TIMEOUT_SECONDS)
+        self._leaders_status = status
+
+    def status(self) -> Status:
+        if self._leaders_status and self._replica.is_standby and not self._replica.is_leader:
+            return self._leaders_status
+        status = status_of(self._replica, self._progress)
+        if self.own_problem:
+            return replace(status, healthy=False, problem=self.own_problem)
+        return status
+
+    def metrics(self) -> Iterator["Metric"]:
+        return metrics_of(self.status())
+
+    async def handle(self, _: Service, request: Request) -> Response:
+        """Serves GET, and POST with a Query. A refusal is 409, and 503 is worth another try."""
+        if request.method == b"GET":
+            return await _respond(self._answer(_STATUS))
+        # This prevents cross-site requests: a browser sends this type only after a CORS preflight.
+        if not request.headers.get(b"content-type", b"").startswith(b"application/json"):
+            return message_response(415, "The Content-Type must be application/json")
+        try:
+            query = msgspec.json.decode(request.body, type=Query)
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+            return message_response(400, f"Invalid request: {error}")
+        return await _respond(self._answer(query))
+
+    async def handle_peer(self, body: bytes) -> Response:
+        try:
+            forwarded = msgspec.json.decode(body, type=_Forwarded)
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+            return message_response(400, "Bad Request")
+        if forwarded.cluster != self._replica.cluster_id:
+            return message_response(503, "another cluster is listening at the leader's peer URL")
+        return await _respond(self._answer_as_leader(forwarded.query))
+
+    async def _answer(self, query: Query) -> Status:
+        replica = self._replica
+        if query.action == "status":
+            await self._fetch_status()
+            return self.status()
+        if not replica.is_standby:
+            if replica.mvcc.standby is None:
+                raise Refused("this cluster is not a standby")
+            if query.action in ("abort", "resume"):
+                raise Refused("the cluster has been promoted")
+            return self.status()
+        if replica.is_leader:
+            return await self._answer_as_leader(query)
+        status = await self._forward(query)
+        await replica.read_barrier()  # Whoever is told of the promotion can write here at once.
+        return status
+
+    async def _answer_as_leader(self, query: Query) -> Status:
+        if self._perform is None:
+            raise Interrupted("the standby's leader is not ready, or lacks --standby-of")
+        waiting_for = "" if query.action == "status" else await self._perform(query)
+        return replace(status_of(self._replica, self._progress), waiting_for=waiting_for)
+
+    async def _forward(self, query: Query) -> Status:
+        """A check may take minutes, so it is not a timeout that ends the wait, but an election."""
+        replies = []
+
+        async def ask() -> None:
+            replies.append(await self._post_to_leader(query))
+
+        await first_of(ask(), self._until_leader_changes())
+        if not replies:
+            raise Interrupted("the standby's leader has changed")
+        return replies[0]
+
+    async def _post_to_leader(self, query: Query) -> Status:
+        replica = self._replica
+        leader = replica.cluster.members.get(replica.leader)
+        request = msgspec.json.encode(_Forwarded(replica.cluster_id, query))
+        for url in leader.peer_urls if leader else ():
+            with contextlib.suppress(OSError, msgspec.DecodeError):
+                code, body = await self._peers.post(url + PATH, request, _MAX_REPLY_BYTES)
+                if code == HTTPStatus.OK:
+                    return msgspec.json.decode(body, type=Status)
+                reason = msgspec.json.decode(body, type=_Rejection).message
+                raise Refused(reason) if code == HTTPStatus.CONFLICT else Interrupted(reason)
+        raise Interrupted("the standby's leader cannot be reached")
+
+
+async def _respond(answer: Awaitable[Status]) -> Response:
+    try:
+        body = msgspec.json.encode(await answer)
+    except Refused as error:
+        return without_cors(message_response(409, str(error)))
+    except (Interrupted, ReplicaError) as error:
+        return without_cors(message_response(503, str(error)))
+    return Response(200, ((b"Cache-Control", b"no-store"), CONTENT_JSON), body, cors=False)

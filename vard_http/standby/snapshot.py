@@ -1,0 +1,110 @@
+"""Downloads and reads the source's database. The file has no name, so a crash leaves nothing."""
+
+import asyncio
+import hashlib
+import tempfile
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import BinaryIO, Final
+
+from vard_http.backup.background.preconditions import require_space
+from vard_http.backup.etcd.bbolt import DatabaseReader
+from vard_http.pb import administration as admin
+from vard_http.pb.messages import KeyValue
+from vard_http.pb.protobuf import decode
+from vard_http.replica import ServerReplica
+from vard_http.standby.errors import Interrupted
+from vard_http.standby.local import LocalCopy, change_of, in_entries
+from vard_http.standby.source import Connection
+from vard_http.statemachine.mvcc.keys.etcd_rows import read_revision_key
+from vard_http.statemachine.mvcc.keys.revisions import FIRST_REVISION, NEVER_COMPACTED
+from vard_http.statemachine.mvcc.standby.commands import Change, SetAccounts
+
+_WRITE_BYTES: Final = 1 << 20
+_DIGEST_BYTES: Final = hashlib.sha256().digest_size
+
+
+class Snapshot:
+    """All but `changes` block. They raise TransferError and ValueError for a damaged file."""
+
+    def __init__(self, file: BinaryIO) -> None:
+        self._bucket = DatabaseReader(file, "the source's snapshot").bucket
+        meta = dict(self._bucket(b"meta"))
+        names = meta.keys() & {b"finishedCompactRev", b"scheduledCompactRev"}
+        compactions = (read_revision_key(meta[name])[0] for name in names)
+        self.compacted = max(compactions, default=NEVER_COMPACTED)
+        # These two are final once `changes` has ended.
+        self.revision = max(FIRST_REVISION, self.compacted)
+        self.bumped_to = 0
+
+    def accounts(self) -> SetAccounts:
+        auth = dict(self._bucket(b"auth"))
+        return SetAccounts(
+            enabled=any(auth.get(b"authEnabled", b"")),
+            revision=int.from_bytes(auth.get(b"authRevision", b"")) or 1,
+            users=[user for _, user in self._bucket(b"authUsers")],
+            roles=[role for _, role in self._bucket(b"authRoles")],
+        )
+
+    def ttls(self) -> dict[int, int]:
+        leases = (decode(admin.StoredLease, value) for _, value in self._bucket(b"lease"))
+        return {lease.ID: lease.TTL for lease in leases}
+
+    async def changes(self, after: int) -> AsyncIterator[list[Change]]:
+        entries = in_entries(self._changes(after))
+        while entry := await asyncio.to_thread(lambda: next(entries, None)):
+            yield entry
+
+    def _changes(self, after: int) -> Iterator[Change]:
+        for bucket_key, value in self._bucket(b"key"):
+            revision, position, is_deletion = read_revision_key(bucket_key)
+            self.revision = max(self.revision, revision)
+            if not value:
+                self.bumped_to = revision  # --bump-revision writes a row without a key.
+            elif revision > after:
+                kv = decode(KeyValue, value)
+                yield Change(kv.key, revision, position) if is_deletion else change_of(kv, position)
+
+
+@asynccontextmanager
+async def download(local: LocalCopy, member: Connection) -> AsyncIterator[Snapshot]:
+    """Uses a connection of its own, on which no short call has to wait behind the data."""
+    with temporary_file(local.replica) as file:
+        async with member.source.connect(member.url) as connection:
+            await local.observe(connection)
+            await _receive(local.replica, connection, file)
+        yield await asyncio.to_thread(Snapshot, file)
+
+
+def temporary_file(replica: ServerReplica) -> BinaryIO:
+    return tempfile.TemporaryFile(dir=replica.settings.data_dir)
+
+
+def append_to(file: BinaryIO, replica: ServerReplica, data: bytes | bytearray) -> None:
+    """Raises OSError rather than fill the disk of the data directory."""
+    require_space(replica, Path(replica.settings.data_dir), len(data))
+    file.write(data)
+    file.flush()
+
+
+async def _receive(replica: ServerReplica, connection: Connection, file: BinaryIO) -> None:
+    digest = hashlib.sha256()
+    buffer = bytearray()
+
+    def write_all_but_digest() -> None:
+        data = buffer[:-_DIGEST_BYTES]
+        del buffer[:-_DIGEST_BYTES]
+        digest.update(data)
+        append_to(file, replica, data)
+
+    timeout = await connection.scan_seconds()
+    async with connection.stream("Maintenance/Snapshot", admin.SnapshotResponse, timeout) as call:
+        await call.send(admin.SnapshotRequest(), last=True)
+        async for response in call:
+            buffer.extend(response.blob)
+            if len(buffer) >= _WRITE_BYTES:
+                await asyncio.to_thread(write_all_but_digest)
+    await asyncio.to_thread(write_all_but_digest)
+    if buffer != digest.digest():
+        raise Interrupted("the source's snapshot fails its checksum")

@@ -1,0 +1,238 @@
+"""Calls to one member of the source. Only `set_fence` changes anything there."""
+
+import base64
+import re
+from collections.abc import AsyncIterator, Sequence
+from contextlib import aclosing, asynccontextmanager, closing
+from dataclasses import dataclass, field
+from http import HTTPStatus
+from typing import Final, Self, TypeVar
+
+from vard_http.config import Config
+from vard_http.config.urls import UNIX_SCHEMES, address_of, scheme_of
+from vard_http.dial.grpc import Call, CallFailed, Channel, ChannelSettings, Code
+from vard_http.dial.http import HttpClient, Request, Timeouts
+from vard_http.dial.tls import Tls
+from vard_http.pb import administration as admin
+from vard_http.pb import messages as pb
+from vard_http.pb.protobuf import Message
+from vard_http.standby.errors import Interrupted
+from vard_http.standby.tasks import all_of
+from vard_http.statemachine.mvcc.standby.state import SourceMember
+
+M = TypeVar("M", bound=Message)
+
+TIMEOUT_SECONDS: Final = 5.0
+"""A member that is silent for this long during a short call is left for the next one."""
+
+MAX_MESSAGE_BYTES: Final = 128 << 20
+"""etcd sends up to 1,000 revisions at once. Beyond this size they are read from a snapshot."""
+
+ALL_KEYS: Final = b"\0"
+"""As a key, this is the smallest one. As the end of a range, it means that there is none."""
+
+_SLOWEST_SCAN_BYTES_PER_SECOND: Final = 1 << 20
+_MIN_SCAN_SECONDS: Final = 30.0
+_MAX_HTTP_BYTES: Final = 4 << 20
+_CONCURRENT_CALLS: Final = 200
+
+_NEEDS_LOGIN: Final = re.compile("invalid auth token|user name is empty|revision .* is old")
+_AUTH_IS_OFF: Final = "authentication is not enabled"
+
+
+@dataclass(frozen=True)
+class Source:
+    urls: Sequence[str]
+    tls: Tls
+    user: str
+    password: str = field(repr=False)
+
+    @classmethod
+    def of(cls, config: Config) -> Self:
+        user, password = config.standby_user, config.standby_password
+        if not password:
+            user, _, password = user.partition(":")
+        tls = Tls(
+            config.standby_cacert or None, config.standby_cert or None, config.standby_key or None
+        )
+        return cls(config.standby_of, tls, user, password)
+
+    @asynccontextmanager
+    async def connect(self, url: str) -> AsyncIterator["Connection"]:
+        """Reads the certificates anew, so that renewed ones take effect."""
+        settings = ChannelSettings(
+            tls=self.tls.context() if scheme_of(url) in ("https", "unixs") else None,
+            dial_seconds=TIMEOUT_SECONDS,
+            request_seconds=TIMEOUT_SECONDS,
+            max_message_bytes=MAX_MESSAGE_BYTES,
+        )
+        with closing(await Channel.open(url, settings)) as channel:
+            yield Connection(self, url, channel)
+
+    async def get(self, url: str, path: str) -> tuple[int, bytes]:
+        """Returns the status and the start of the body of an HTTP response. Raises OSError."""
+        socket = address_of(url) if scheme_of(url) in UNIX_SCHEMES else None
+        timeouts = Timeouts(TIMEOUT_SECONDS, TIMEOUT_SECONDS, TIMEOUT_SECONDS)
+        origin = "http://localhost" if socket else url
+        pair = f"{self.user}:{self.password}".encode(errors="surrogateescape")
+        headers = [("Authorization", f"Basic {base64.b64encode(pair).decode()}")]
+        request = Request("GET", origin, path, headers if self.user else ())
+        async with aclosing(HttpClient(self.tls.context, timeouts, unix_socket=socket)) as client:
+            body = bytearray()
+            with closing(await client.send(request)) as response:
+                while len(body) < _MAX_HTTP_BYTES and (piece := await response.read_some()):
+                    body += piece
+            return response.status, bytes(body)
+
+    async def has_v2_keys(self, url: str) -> bool | None:
+        """Returns None if that cannot be told. No listing shows a hidden key."""
+        try:
+            status, body = await self.get(url, "/v2/keys/")
+        except OSError:
+            return None
+        if status == HTTPStatus.NOT_FOUND:
+            return False
+        return b'"nodes":' in body if status == HTTPStatus.OK else None
+
+
+class Connection:
+    """Its methods raise CallFailed and Interrupted."""
+
+    def __init__(self, source: Source, url: str, channel: Channel) -> None:
+        self.source = source
+        self.url = url
+        self._channel = channel
+        self._credentials: dict[str, str] | None = None
+
+    async def call(
+        self, method: str, request: Message, response: type[M], timeout: float | None = None
+    ) -> M:
+        """Logs in before the first call, and again if the token is rejected."""
+
+        async def send() -> M:
+            path = f"/etcdserverpb.{method}"
+            return await self._channel.call(
+                path, request, response, metadata=self._credentials, timeout=timeout
+            )
+
+        if self._credentials is not None:
+            try:
+                return await send()
+            except CallFailed as error:
+                if not _NEEDS_LOGIN.search(str(error)):
+                    raise
+        token = await self._log_in() if self.source.user else ""
+        self._credentials = {"token": token} if token else {}
+        return await send()
+
+    async def _log_in(self) -> str:
+        """Returns no token while auth is off."""
+        request = admin.AuthenticateRequest(name=self.source.user, password=self.source.password)
+        path = "/etcdserverpb.Auth/Authenticate"
+        try:
+            return (await self._channel.call(path, request, admin.AuthenticateResponse)).token
+        except CallFailed as error:
+            if _AUTH_IS_OFF in str(error):
+                return ""
+            raise
+
+    def stream(self, method: str, response: type[M], timeout: float | None = None) -> Call[M]:
+        """A unary call must precede it, which renews the token."""
+        path = f"/etcdserverpb.{method}"
+        return self._channel.stream(path, response, metadata=self._credentials, timeout=timeout)
+
+    async def header(self) -> pb.ResponseHeader:
+        """Reads linearizably, so the member has applied every acknowledged write afterwards."""
+        request = pb.RangeRequest(ALL_KEYS, count_only=True)
+        return header_of(await self.call("KV/Range", request, pb.RangeResponse))
+
+    async def status(self) -> pb.StatusResponse:
+        return await self.call("Maintenance/Status", pb.StatusRequest(), pb.StatusResponse)
+
+    async def scan_seconds(self) -> float:
+        """Returns how long the member may be silent while it reads its whole database."""
+        return _MIN_SCAN_SECONDS + (await self.status()).dbSize / _SLOWEST_SCAN_BYTES_PER_SECOND
+
+    async def compacted_beyond(self, revision: int) -> int:
+        """Returns the compaction revision if it is above `revision` and above 1, or else 0."""
+        request = pb.RangeRequest(ALL_KEYS, revision=max(1, revision), count_only=True)
+        try:
+            await self.call("KV/Range", request, pb.RangeResponse)
+        except CallFailed as error:
+            if "compacted" not in str(error):
+                raise
+        else:
+            return 0
+        # Only the cancellation of a watch reports the revision.
+        async with self.stream("Watch/Watch", pb.WatchResponse, _MIN_SCAN_SECONDS) as watch:
+            await watch.send(pb.WatchRequest(pb.WatchCreateRequest(ALL_KEYS, start_revision=1)))
+            async for response in watch:
+                if response.compact_revision:
+                    return response.compact_revision
+        raise Interrupted("the source did not report its compaction")
+
+    async def members(self) -> tuple[SourceMember, ...]:
+        request = pb.MemberListRequest()
+        listed = await self.call("Cluster/MemberList", request, pb.MemberListResponse)
+        return tuple(
+            SourceMember(each.ID, each.name, tuple(each.clientURLs), tuple(each.peerURLs))
+            for each in sorted(listed.members, key=lambda member: member.ID)
+        )
+
+    async def lease_ids(self) -> set[int]:
+        await self.header()  # The list is made from the member's own state.
+        request = pb.LeaseLeasesRequest()
+        listed = await self.call("Lease/LeaseLeases", request, pb.LeaseLeasesResponse)
+        return {lease.ID for lease in listed.leases}
+
+    async def granted_ttls(self, ids: Sequence[int]) -> dict[int, int]:
+        """Leaves out the leases that have ended."""
+        ttls: dict[int, int] = {}
+        for start in range(0, len(ids), _CONCURRENT_CALLS):
+            requests = map(pb.LeaseTimeToLiveRequest, ids[start : start + _CONCURRENT_CALLS])
+            responses = await all_of(
+                self.call("Lease/LeaseTimeToLive", request, pb.LeaseTimeToLiveResponse)
+                for request in requests
+            )
+            ttls |= {each.ID: each.grantedTTL for each in responses if each.grantedTTL > 0}
+        return ttls
+
+    async def auth_status(self) -> admin.AuthStatusResponse | None:
+        """Returns None on etcd 3.4, which lacks the method."""
+        try:
+            request = admin.AuthStatusRequest()
+            return await self.call("Auth/AuthStatus", request, admin.AuthStatusResponse)
+        except CallFailed as error:
+            if error.code != Code.UNIMPLEMENTED:
+                raise
+            return None
+
+    async def accepts_logins(self) -> bool:
+        try:
+            return bool(await self._log_in())
+        except CallFailed as error:
+            if "authentication failed" not in str(error):
+                raise
+            return True
+
+    async def metric(self, name: str) -> int | None:
+        try:
+            _, body = await self.source.get(self.url, "/metrics")
+        except OSError:
+            return None
+        found = re.search(rb"^%b (-?\d+(\.\d+)?(e\+\d\d)?)$" % name.encode(), body, re.MULTILINE)
+        return int(float(found[1])) if found else None
+
+    async def alarms(self) -> set[tuple[int, int]]:
+        listed = await self.call("Maintenance/Alarm", pb.AlarmRequest(), pb.AlarmResponse)
+        return {(each.alarm, each.memberID) for each in listed.alarms}
+
+    async def set_fence(self, action: pb.AlarmAction, fence: int) -> None:
+        request = pb.AlarmRequest(action, fence, pb.AlarmType.CORRUPT)
+        await self.call("Maintenance/Alarm", request, pb.AlarmResponse)
+
+
+def header_of(response: pb.Headed) -> pb.ResponseHeader:
+    if response.header is None:
+        raise Interrupted("the source sent a response without a header")
+    return response.header
