@@ -224,9 +224,10 @@ docs: $(VENV)/.docs
 	@$(BIN)/zensical build --strict
 	@echo "The site is in site/; begin with site/index.html"
 
-patroni: $(VENV)/.dev
+patroni: etcd
 	@ls /usr/lib/postgresql/*/bin/initdb >/dev/null 2>&1 || $(call debian,postgresql)
 	@$(BIN)/python -m tests.compat.patroni_failover $(FLAGS)
+	@test -n "$(FLAGS)" || $(BIN)/python -m tests.compat.patroni_failover --takeover
 
 kubernetes: etcd seaweedfs
 	@$(BIN)/python -m tests.kubernetes $(FLAGS)

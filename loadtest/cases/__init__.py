@@ -6,12 +6,13 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from loadtest.case import Group, Row, Suite
-from loadtest.cases import backup, large, mix, startup, v2, v3
+from loadtest.cases import backup, large, mix, standby, startup, v2, v3
 
 GROUPS: tuple[Group, ...] = (
     *v3.GROUPS,
     *backup.GROUPS,
     *large.GROUPS,
+    *standby.GROUPS,
     *v2.GROUPS,
     *mix.GROUPS,
     *startup.GROUPS,

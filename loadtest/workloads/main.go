@@ -54,6 +54,9 @@ var cells = map[string]func(){
 	"k8s-steady": func() { kubernetes(500) },
 	"compact":    compaction,
 
+	// 70% of the requests are writes, so this makes 1,000 of them a second.
+	"k8s-standby": func() { kubernetes(1430) },
+
 	"load":       fillPods,
 	"list":       func() { listPages(true) },
 	"list-keys":  func() { listPages(false) },

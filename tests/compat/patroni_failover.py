@@ -8,6 +8,8 @@ each step is printed.
 With `--behind etcd` or `--behind vard`, three gateways serve v2 in front of that store, and one of
 them is killed too. With `--behind members`, the members themselves emulate v2 over v3.
 
+With `--takeover`, Patroni runs on etcd, and must keep its primary while a standby takes over.
+
 PostgreSQL does not run as root, so root starts Patroni as the user `postgres`.
 """
 
@@ -41,6 +43,7 @@ from tests.harness.ports import lease_port
 from tests.harness.processes import Server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.v3 import post_v3, to_base64
+from tests.standby.support import kill_command, vardctl
 from vard_http.ctl.commands.coordination.pidfd import pidfd_open, pidfd_send_signal
 
 # These are the smallest ttl and loop_wait that Patroni accepts, which makes the failover fast.
@@ -275,8 +278,8 @@ class PatroniCluster:
         for node in self.nodes:
             node.close()
 
-    def fail_over(self) -> None:
-        """Starts the nodes, kills the primary, and checks the failover. Raises Failed."""
+    def start(self) -> tuple[Node, list[Node]]:
+        """Returns the primary and the replicas, once all have a first write. Raises Failed."""
         nodes = self.nodes
         for node in nodes:
             node.start()
@@ -288,7 +291,15 @@ class PatroniCluster:
             "both replicas have the write",
             lambda: all(node.rows() == ["before"] for node in replicas),
         )
+        return old, replicas
 
+    def move_to(self, servers: Sequence[Server]) -> None:
+        """Makes the checks read another store. Patroni's own addresses stay."""
+        self._servers = servers
+
+    def fail_over(self) -> None:
+        """Starts the nodes, kills the primary, and checks the failover. Raises Failed."""
+        old, replicas = self.start()
         print(f"Killing the primary, {old.name}.")
         old.kill()
         new = _wait_for("a replica takes over", lambda: _find_primary(replicas))
@@ -333,11 +344,14 @@ def main(arguments: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.compat.patroni_failover")
     parser.add_argument("sections", nargs="*", help="etcd, etcd3, or both")
     parser.add_argument("--behind", choices=get_args(Upstream), help="what emulates v2 over v3")
+    parser.add_argument("--takeover", action="store_true", help="move from etcd to a standby")
     options = parser.parse_args(arguments)
     started = time.monotonic()
     with contextlib.ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="vard-patroni-")))
         directory.chmod(0o755)
+        if options.takeover:
+            return _run_takeover(stack, directory)
         if options.behind:
             store, v2_servers = stack.enter_context(v2_on_three(options.behind))
         else:
@@ -367,6 +381,37 @@ def main(arguments: Sequence[str]) -> int:
             print(f"FAILED: {failure}", *logs, sep="\n")
             return 1
     print(f"Passed in {time.monotonic() - started:.1f} s.")
+    return 0
+
+
+def _run_takeover(stack: contextlib.ExitStack, directory: Path) -> int:
+    etcd = stack.enter_context(running_cluster("etcd", 3)).servers
+    urls = [server.endpoint.client_url for server in etcd]
+    standby = stack.enter_context(contextlib.closing(Cluster("vard", 3)))
+    for server, url in zip(standby.servers, urls, strict=True):
+        server.extra_flags = (f"--standby-of={','.join(urls)}", f"--takeover-client-urls={url}")
+    standby.start()
+    members = standby.servers
+    patroni = stack.enter_context(contextlib.closing(PatroniCluster("etcd3", directory, etcd)))
+    try:
+        primary, _ = patroni.start()
+        _wait_for("the standby is verified", lambda: not vardctl(members, "standby").status)
+        with patroni.expect_stable_primary():
+            result = vardctl(
+                members, "standby", "takeover", "-y", "--stop-source", kill_command(*etcd)
+            )
+            _expect(result.status == 0, f"the takeover succeeds: {result}")
+            patroni.move_to(members)
+            # By then, a lock that is not renewed on the new cluster has expired.
+            deadline = time.monotonic() + TTL_SECONDS
+            while time.monotonic() < deadline:
+                writable = [n for n in patroni.nodes if n.sql("SELECT pg_is_in_recovery()") == "f"]
+                _expect(writable == [primary], f"{primary.name} is the only primary")
+                time.sleep(LOOP_WAIT_SECONDS)
+    except Failed as failure:
+        print(f"FAILED: {failure}", *(node.log_tail() for node in patroni.nodes), sep="\n")
+        return 1
+    print("Passed: PostgreSQL kept its one primary through the takeover.")
     return 0
 
 

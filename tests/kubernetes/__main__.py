@@ -11,15 +11,15 @@ from pathlib import Path
 
 from tests.compat.kubernetes import StoreError
 from tests.harness.processes import StartFailed
-from tests.kubernetes import faults, kubeadm, noisy_clients, restore, soak, stateful_set
+from tests.kubernetes import faults, kubeadm, noisy_clients, restore, soak, stateful_set, takeover
 from tests.kubernetes.control_plane import ControlPlane
 from tests.kubernetes.loopback import isolate
 from tests.kubernetes.process import Failure
 from tests.kubernetes.programs import Programs, ProgramsMissing, find_programs
 
-SCENARIOS = ("kubeadm", "replace", "statefulset", "faults", "restore")
+SCENARIOS = ("kubeadm", "replace", "takeover", "statefulset", "faults", "restore")
 
-NEED_NAMESPACES = ("kubeadm", "replace")
+NEED_NAMESPACES = ("kubeadm", "replace", "takeover")
 """kubeadm needs a user namespace to change its root, and its sockets cannot be checked."""
 
 
@@ -69,6 +69,8 @@ def run_scenario(
             kubeadm.run_new_cluster(programs, directory)
         case "replace":
             kubeadm.run_replacement(programs, directory)
+        case "takeover":
+            takeover.run_takeover(programs, directory)
         case "statefulset":
             stateful_set.run(directory)
             print("Passed: the StatefulSet's members keep their data.")

@@ -6,7 +6,7 @@ import contextlib
 import http.client
 import json
 import secrets
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -89,6 +89,14 @@ class ApiServer(Process):
 
     def is_ready(self) -> bool:
         return self.request("GET", "/readyz")[0] == 200
+
+    def watch(self, path: str, on_event: Callable[[Any], None]) -> None:
+        """Returns when the apiserver ends the watch."""
+        connection = http.client.HTTPSConnection(HOST, self._lease.port, context=self._tls)
+        with contextlib.closing(connection):
+            connection.request("GET", path, headers={"Authorization": f"Bearer {self._token}"})
+            for line in connection.getresponse():
+                on_event(json.loads(line))
 
     def request(self, method: str, path: str, body: Any = None) -> tuple[int, bytes]:
         """Sends a request to the apiserver. The returned status is 0 if there is no response."""

@@ -39,13 +39,13 @@ class Cluster:
     """A Cluster is three nodes with their etcd pods, and one apiserver."""
 
     def __init__(self, programs: Programs, directory: Path) -> None:
-        self._network = Network()
-        self.nodes = [Node(programs.kubeadm, n, directory, self._network) for n in (1, 2, 3)]
+        self.network = Network()
+        self.nodes = [Node(programs.kubeadm, n, directory, self.network) for n in (1, 2, 3)]
         self.pods: list[Pod] = []
         self._programs = programs
         self._directory = directory
         self._stack = contextlib.ExitStack()
-        self._stack.callback(self._network.close)
+        self._stack.callback(self.network.close)
 
     def close(self) -> None:
         self._stack.close()
@@ -77,7 +77,7 @@ class Cluster:
         output."""
         store = self.nodes[0].store_access(self.pods[:1])
         command = [
-            _find_program("etcdctl"),
+            find_program("etcdctl"),
             f"--endpoints={store.urls[0]}",
             f"--cacert={store.ca_file}",
             f"--cert={store.cert_file}",
@@ -117,7 +117,7 @@ def run_new_cluster(programs: Programs, directory: Path) -> None:
                 cluster.pods[-1].await_probes()
         apiserver = cluster.create_apiserver()
         ledger = Ledger(apiserver)
-        with step("write through the apiserver, and restart each member"), _running(apiserver):
+        with step("write through the apiserver, and restart each member"), running(apiserver):
             for node, pod in zip(cluster.nodes, cluster.pods, strict=True):
                 pod.terminate()
                 _write(ledger, node.name)
@@ -133,7 +133,7 @@ def run_new_cluster(programs: Programs, directory: Path) -> None:
 
 def run_replacement(programs: Programs, directory: Path) -> None:
     """Replaces real etcd under an apiserver, by a snapshot and a restore with a revision bump."""
-    etcd = _find_program("etcd")
+    etcd = find_program("etcd")
     snapshot = directory / "etcd.db"
     with contextlib.closing(Cluster(programs, directory)) as cluster:
         with step("start three members of etcd from kubeadm's manifest"):
@@ -141,7 +141,7 @@ def run_replacement(programs: Programs, directory: Path) -> None:
                 cluster.add_member(OLD_ETCD_TAG, etcd)
         apiserver = cluster.create_apiserver()
         ledger = Ledger(apiserver)
-        with step("write through the apiserver"), _running(apiserver):
+        with step("write through the apiserver"), running(apiserver):
             _write(ledger, "before")
         with step("take a snapshot, and restore it on each node"):
             cluster.etcdctl("snapshot", "save", snapshot)
@@ -153,7 +153,7 @@ def run_replacement(programs: Programs, directory: Path) -> None:
             for pod in cluster.pods:
                 pod.command = [*ETCD_COMMAND, *pod.arguments]
             start_all(cluster.pods)
-        with step("write through the apiserver, and verify"), _running(apiserver):
+        with step("write through the apiserver, and verify"), running(apiserver):
             _write(ledger, "after")
             objects = ledger.verify()
         response = json.loads(cluster.etcdctl("get", "any", "--write-out=json"))
@@ -164,7 +164,7 @@ def run_replacement(programs: Programs, directory: Path) -> None:
 
 
 @contextlib.contextmanager
-def _running(apiserver: ApiServer) -> Iterator[None]:
+def running(apiserver: ApiServer) -> Iterator[None]:
     def serves() -> bool:
         default_namespace, _ = apiserver.request("GET", "/api/v1/namespaces/default")
         return default_namespace == 200 and apiserver.is_ready()
@@ -230,7 +230,7 @@ def _check_static_pod(node: Node) -> None:
         )
 
 
-def _find_program(name: str) -> str:
+def find_program(name: str) -> str:
     """Returns the path of etcd or etcdctl. `make etcd` puts them on the PATH."""
     if path := shutil.which(name):
         return path

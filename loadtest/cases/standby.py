@@ -1,0 +1,189 @@
+"""Measures a standby of the newest etcd. Each side has one member, since all share a machine."""
+
+import json
+import os
+import subprocess
+import sys
+import threading
+import time
+from base64 import b64encode
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from functools import partial
+from itertools import pairwise
+from statistics import quantiles
+
+from loadtest import procfs
+from loadtest.case import Bench, Group, Row
+from loadtest.client import RequestFailed, request_ok
+from loadtest.cluster import Cluster, Member, clean_environment
+from loadtest.link import Link
+from loadtest.results import Measurement
+from loadtest.servers import VARD, newest_etcd
+from loadtest.workloads import WorkloadFailed, workloads
+
+DELAY_SECONDS = 0.05
+MIN_LAG_SECONDS = 20
+DELETED_KEYS = 400_000
+
+CUT_SECONDS = float(os.environ.get("STANDBY_CUT_SECONDS", "600"))
+
+_FLAGS = (f"--quota-backend-bytes={8 << 30}",)
+_VALUE_BYTES = 20_000
+_TIMEOUT_SECONDS = 900.0
+_POLL_SECONDS = 0.02
+
+_KEY = b64encode(b"probe").decode()
+_PUT = json.dumps({"key": _KEY})
+_READ = json.dumps({"key": _KEY, "serializable": True})
+_DELETE_ALL = json.dumps({"key": "AA==", "range_end": "AA=="})
+"""The range from a zero byte to a zero byte, here in base64, means all keys."""
+
+
+@contextmanager
+def _source(bench: Bench, keys: int = 0, value_bytes: int = _VALUE_BYTES) -> Iterator[Cluster]:
+    with Cluster(newest_etcd(), 1, bench.data, _FLAGS) as source:
+        if keys:
+            flags = [f"-new-keys={keys}", f"-value-bytes={value_bytes}", "-keys-per-txn=50"]
+            _run_load("sizing-fill", source, bench.seconds, flags)
+        yield source
+
+
+def _run_load(cell: str, source: Cluster, seconds: float, flags: Sequence[str] = ()) -> None:
+    result = workloads().run(cell, source, seconds, flags)
+    if result.errors:
+        raise WorkloadFailed(result.first_error)
+
+
+@contextmanager
+def _standby(bench: Bench, url: str, *flags: str) -> Iterator[Member]:
+    with bench.cluster(1, (*_FLAGS, f"--standby-of={url}", *flags)) as cluster:
+        (member,) = cluster.members
+        _await(member, lambda: request_ok(member.port, "GET", "/vard/standby").json()["healthy"])
+        yield member
+
+
+def _await(standby: Member, condition: Callable[[], bool]) -> None:
+    deadline = time.monotonic() + _TIMEOUT_SECONDS
+    while not condition():
+        if time.monotonic() > deadline:
+            raise standby.start_failure("has not caught up")
+        time.sleep(_POLL_SECONDS)
+
+
+def _revision(member: Member, path: str = "range", body: str = _READ) -> int:
+    return int(request_ok(member.port, "POST", f"/v3/kv/{path}", body).json()["header"]["revision"])
+
+
+def _pause(size: int, bench: Bench) -> float:
+    """Returns the longest time between two writes that etcd's address acknowledges."""
+    with _source(bench, size // _VALUE_BYTES) as source, ThreadPoolExecutor() as pool:
+        (etcd,) = source.members
+        url = f"http://127.0.0.1:{etcd.port}"
+        acknowledged: list[float] = []
+        stop = threading.Event()
+
+        def write() -> None:
+            while not stop.wait(_POLL_SECONDS):
+                with suppress(RequestFailed):
+                    _revision(etcd, "put", _PUT)
+                    acknowledged.append(time.monotonic())
+
+        with _standby(bench, url, f"--takeover-client-urls={url}") as standby:
+            pool.submit(write)
+            try:
+                _await(standby, lambda: bool(acknowledged))
+                _take_over(standby, etcd)
+                promoted = time.monotonic()
+                _await(standby, lambda: acknowledged[-1] > promoted)
+            finally:
+                stop.set()
+    return max(later - earlier for earlier, later in pairwise(acknowledged))
+
+
+def _take_over(standby: Member, etcd: Member) -> None:
+    vardctl = [sys.executable, "-m", "vard_http.ctl", f"--endpoints=127.0.0.1:{standby.port}"]
+    command = [*vardctl, "standby", "takeover", "--yes", f"--stop-source=kill -9 {etcd.pid}"]
+    environment = {**clean_environment(), **VARD.environment}
+    done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+    if done.returncode:
+        raise WorkloadFailed(done.stderr)
+
+
+def _lag(bench: Bench) -> float:
+    """Returns the p99 of the milliseconds until the standby serves a revision that etcd has."""
+    with (
+        _source(bench) as source,
+        Link(source.members[0].port, DELAY_SECONDS) as link,
+        _standby(bench, link.url) as standby,
+        ThreadPoolExecutor() as pool,
+    ):
+        load = pool.submit(_run_load, "k8s-standby", source, max(bench.seconds, MIN_LAG_SECONDS))
+        waiting: list[tuple[float, int]] = []
+        lags = []
+        while waiting or not load.done():
+            if not load.done():
+                waiting.append((time.monotonic(), _revision(source.members[0])))
+            reached = _revision(standby)
+            lags += [time.monotonic() - at for at, revision in waiting if revision <= reached]
+            waiting = [(at, revision) for at, revision in waiting if revision > reached]
+            if waiting and time.monotonic() - waiting[0][0] > _TIMEOUT_SECONDS:
+                raise standby.start_failure("has not caught up")
+            time.sleep(_POLL_SECONDS)
+        load.result()
+    return 1000 * quantiles(lags, n=100)[-1]
+
+
+def _catch_up(bench: Bench) -> float:
+    """Returns the missed revisions per second of catching up, while the load continues."""
+    with (
+        ThreadPoolExecutor() as pool,
+        _source(bench) as source,
+        Link(source.members[0].port, DELAY_SECONDS) as link,
+        _standby(bench, link.url) as standby,
+    ):
+        link.is_cut = True
+        _run_load("k8s-standby", source, CUT_SECONDS)
+        missed = _revision(source.members[0])
+        link.is_cut = False
+        began = time.monotonic()
+
+        def wait() -> float:
+            _await(standby, lambda: _revision(standby) >= missed)
+            return time.monotonic() - began
+
+        seconds = pool.submit(wait)
+        while not seconds.done():
+            _run_load("k8s-standby", source, MIN_LAG_SECONDS)
+        return missed / seconds.result()
+
+
+def _memory(bench: Bench) -> float:
+    with _source(bench, DELETED_KEYS, 100) as source:
+        (etcd,) = source.members
+        with _standby(bench, f"http://127.0.0.1:{etcd.port}") as standby:
+            before = _revision(standby)
+            with suppress(RequestFailed):  # etcd may report a timeout, and still delete the keys.
+                _revision(etcd, "deleterange", _DELETE_ALL)
+            _await(standby, lambda: _revision(standby) > before)
+            return procfs.group_mib(standby.pid, "VmHWM")
+
+
+_row = partial(Row, vard_only=True)
+_MEASUREMENTS: dict[Row, Callable[[Bench], float]] = {
+    _row("takeover-10m", "Pause of a takeover with 10 MB", "s"): partial(_pause, 10**7),
+    _row("takeover-2g", "Pause of a takeover with 2 GiB", "s"): partial(_pause, 2 << 30),
+    _row("standby-lag", "A standby's lag at 1,000 writes a second: p99", "ms"): _lag,
+    _row("standby-catch-up", f"Catching up after {CUT_SECONDS:g} s of that"): _catch_up,
+    _row("standby-memory", "A standby's peak memory with 400,000 deletions", "MiB"): _memory,
+}
+
+
+def _run(bench: Bench, rows: Sequence[str]) -> Iterator[Measurement]:
+    for row, measure in _MEASUREMENTS.items():
+        if row.name in rows:
+            yield bench.measurement(row.name, measure(bench))
+
+
+GROUPS = (Group("standby", "v3", tuple(_MEASUREMENTS), _run),)
