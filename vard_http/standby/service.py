@@ -125,7 +125,9 @@ class StandbyService:
         status = None
         if self._replica.is_standby and not self._replica.is_leader:
             with contextlib.suppress(Interrupted, Refused, TimeoutError):
-                status = await asyncio.wait_for(self._forward(_STATUS), _STATUS_TIMEOUT_SECONDS)
+                # Python 3.11's `wait_for` loses a cancellation that arrives with the result.
+                async with asyncio.timeout(_STATUS_TIMEOUT_SECONDS):
+                    status = await self._forward(_STATUS)
         self._leaders_status = status
 
     def status(self) -> Status:

@@ -8,20 +8,21 @@ T = TypeVar("T")
 
 
 async def all_of(jobs: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
-    tasks = [asyncio.create_task(job) for job in jobs]
-    try:
-        return await asyncio.gather(*tasks)
-    finally:
-        await cancel(*tasks)
+    """Unlike `gather`, this does not lose a cancellation that arrives with a job's error."""
+    return await _run(jobs, asyncio.FIRST_EXCEPTION)
 
 
 async def first_of(*jobs: Coroutine[Any, Any, object]) -> None:
     """Cancels the other jobs when one ends."""
+    await _run(jobs, asyncio.FIRST_COMPLETED)
+
+
+async def _run(jobs: Iterable[Coroutine[Any, Any, T]], until: str) -> list[T]:
     tasks = [asyncio.create_task(job) for job in jobs]
     try:
-        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-        for task in filter(asyncio.Task.done, tasks):
-            task.result()
+        if tasks:
+            await asyncio.wait(tasks, return_when=until)
+        return [task.result() for task in tasks if task.done()]
     finally:
         await cancel(*tasks)
 
