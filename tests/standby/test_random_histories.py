@@ -1,4 +1,7 @@
-"""STANDBY_SEEDS=0:50 runs more histories. The etcd on the PATH is used, so any version can be."""
+"""STANDBY_SEEDS=0:50 runs more histories. The etcd on the PATH is used, so any version can be.
+
+With seed 2, the members of etcd 3.5.1 diverge from each other, also without a standby.
+"""
 
 import os
 import random

@@ -174,3 +174,19 @@ def test_v2_keys_and_alarms_stop_it(etcd):
         put(etcd, "k", "not fenced")
         post_v3(etcd, "maintenance/alarm", action="ACTIVATE", memberID=1, alarm="NOSPACE")
         assert "NOSPACE" in fails(standby, *dry_run, "--discard-v2")
+
+
+@pytest.mark.etcd
+def test_members_of_the_source_that_disagree_stop_it(etcd, monkeypatch):
+    other = f"http://localhost:{etcd.port}"
+    read_header = source.Connection.header
+
+    async def header(connection):
+        result = await read_header(connection)
+        result.revision += connection.url == other
+        return result
+
+    with Server(standby_of=[url_of(etcd), other]) as standby:
+        await_status(standby, healthy=True, source=url_of(etcd))
+        monkeypatch.setattr(source.Connection, "header", header)
+        assert "different data" in fails(standby, *TAKEOVER, "true")

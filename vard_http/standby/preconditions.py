@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import Final
 
+from vard_http.dial.grpc import CallFailed
 from vard_http.pb.messages import AlarmType
 from vard_http.standby.errors import Refused
 from vard_http.standby.local import LocalCopy
@@ -41,6 +42,22 @@ async def check_quota(source: Source, url: str) -> None:
         raise Refused(
             f"{url} is close to its quota, and a NOSPACE alarm would break the fence: compact and"
             " defragment the source"
+        )
+
+
+async def check_agreement(followed: Connection, url: str) -> None:
+    """A crash can leave a member of etcd without some writes, and it may be the followed one."""
+    before = (await followed.header()).revision
+    try:
+        async with followed.source.connect(url) as connection:
+            revision = (await connection.header()).revision
+    except CallFailed:
+        return  # Neither a learner nor a member that is cut off serves such a read.
+    after = (await followed.header()).revision
+    if not before <= revision <= after:
+        raise Refused(
+            f"the source's members have different data: {url} is at revision {revision}, and"
+            f" {followed.url} at {after}; replace the damaged member first"
         )
 
 

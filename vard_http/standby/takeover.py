@@ -98,6 +98,7 @@ class Takeover:
             )
             reached = [each.url for each in probes if each.cluster_id == local.state.source_id]
             await all_of(preconditions.check_quota(source, url) for url in reached)
+            await all_of(preconditions.check_agreement(connection, url) for url in reached)
             if not query.discard_v2:
                 others = {each.url for each in probes if each.cluster_id} - set(reached)
                 await preconditions.check_v2(source, sorted(set(urls) - others))
