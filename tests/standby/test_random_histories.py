@@ -1,7 +1,4 @@
-"""STANDBY_SEEDS=0:50 runs more histories. The etcd on the PATH is used, so any version can be.
-
-With seed 2, the members of etcd 3.5.1 diverge from each other, also without a standby.
-"""
+"""STANDBY_SEEDS=0:50 runs more histories. The etcd on the PATH is used, so any version can be."""
 
 import os
 import random
@@ -28,6 +25,14 @@ class SourceHistory(History):
         if self._rng.random() < 0.5:
             return "KV/Txn", pb.TxnRequest(success=puts)
         return "KV/Txn", pb.TxnRequest(success=[delete, puts[0], delete])
+
+    def _operation(self, depth):
+        # In etcd 3.4.23 and 3.5.1, a read that is rejected fails the transaction only on the
+        # member that received it. The others apply its writes, so the source itself diverges.
+        operation = super()._operation(depth)
+        if operation.request_range:
+            return pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(b"absent"))
+        return operation
 
     def compact_all(self):
         self._rpc.metadata = log_in(self._rpc, "root")

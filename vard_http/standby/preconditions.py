@@ -46,7 +46,7 @@ async def check_quota(source: Source, url: str) -> None:
 
 
 async def check_agreement(followed: Connection, url: str) -> None:
-    """A crash can leave a member of etcd without some writes, and it may be the followed one."""
+    """Bugs of etcd can leave a member without some writes, and it may be the followed one."""
     before = (await followed.header()).revision
     try:
         async with followed.source.connect(url) as connection:
