@@ -3,7 +3,7 @@
 import base64
 import re
 from collections.abc import AsyncIterator, Sequence
-from contextlib import aclosing, asynccontextmanager, closing
+from contextlib import aclosing, asynccontextmanager, closing, suppress
 from dataclasses import dataclass, field
 from http import HTTPStatus
 from typing import Final, Self, TypeVar
@@ -103,6 +103,7 @@ class Connection:
         self.url = url
         self._channel = channel
         self._credentials: dict[str, str] | None = None
+        self._may_ask_auth_status = False
 
     async def call(
         self, method: str, request: Message, response: type[M], timeout: float | None = None
@@ -198,7 +199,14 @@ class Connection:
         return ttls
 
     async def auth_status(self) -> admin.AuthStatusResponse | None:
-        """Returns None on etcd 3.4, which lacks the method."""
+        """Returns None if a member may be etcd 3.4, which lacks the method.
+
+        3.5 puts the request into the log, and 3.4 panics on that entry, again at every restart.
+        """
+        if not self._may_ask_auth_status:
+            if (await self.status()).version.startswith("3.5.") and await self._may_have_3_4():
+                return None
+            self._may_ask_auth_status = True
         try:
             request = admin.AuthStatusRequest()
             return await self.call("Auth/AuthStatus", request, admin.AuthStatusResponse)
@@ -206,6 +214,25 @@ class Connection:
             if error.code != Code.UNIMPLEMENTED:
                 raise
             return None
+
+    async def _may_have_3_4(self) -> bool:
+        with suppress(OSError):
+            _, body = await self.source.get(self.url, "/version")
+            if b'"etcdcluster"' in body:
+                return b'"etcdcluster":"3.5.' not in body
+        # With --listen-client-http-urls, this port serves only gRPC.
+        own_id = header_of(await self.status()).member_id
+        others = (member for member in await self.members() if member.id != own_id)
+        return any(await all_of(map(self._may_be_3_4, others)))
+
+    async def _may_be_3_4(self, member: SourceMember) -> bool:
+        for url in member.client_urls:
+            with suppress(CallFailed):
+                async with self.source.connect(url) as connection:
+                    status = await connection.status()
+                if header_of(status).member_id == member.id:
+                    return status.version.startswith("3.4.")
+        return True
 
     async def accepts_logins(self) -> bool:
         try:
