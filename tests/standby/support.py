@@ -8,6 +8,7 @@ import grpc
 from tests.cluster.etcd_histories import content_of, download
 from tests.ctl.in_process import run_with_environment
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.v3 import to_base64
 from tests.monitoring.support import send
 from vard_http.client import v3
 
@@ -86,9 +87,9 @@ def kill_command(*servers):
 def act(standby, action):
     """Does one step of vardctl, which then is as good as killed."""
     body = f'{{"action": "{action}"}}'
-    return send(
-        standby, "POST", "/vard/standby", body, headers={"Content-Type": "application/json"}
-    )
+    login = f"Basic {to_base64('root:secret')}"
+    headers = {"Content-Type": "application/json", "Authorization": login}
+    return send(standby, "POST", "/vard/standby", body, headers=headers)
 
 
 def drain(standby):

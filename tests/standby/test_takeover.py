@@ -1,4 +1,5 @@
 import asyncio
+import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -161,6 +162,20 @@ def test_a_password_that_changes_under_the_fence_survives(etcd):
         users = content(etcd)["users"]
         succeeds(standby, *TAKEOVER, kill_command(etcd))
         assert content(standby)["users"] == users
+
+
+@pytest.mark.etcd
+def test_a_change_of_the_standbys_own_password_under_the_fence_aborts_it(etcd):
+    post_v3(etcd, "auth/user/add", name="root", password="secret")
+    post_v3(etcd, "auth/role/add", name="root")
+    post_v3(etcd, "auth/user/grant", user="root", role="root")
+    post_v3(etcd, "auth/enable")
+    with Server(standby_of=url_of(etcd), standby_user="root:secret") as standby:
+        drain(standby)
+        login = [f"--endpoints={url_of(etcd)}", "--user=root:secret"]
+        change = ["etcdctl", *login, "user", "passwd", "root", "--interactive=false"]
+        subprocess.run(change, input=b"new\n", check=True, timeout=TIMEOUT_SECONDS)
+        assert "authentication failed" in await_status(standby, state="aborting")["abort_reason"]
 
 
 @pytest.mark.etcd

@@ -91,6 +91,11 @@ class Follower:
                 await Session(local, connection).run(needs_snapshot=self._needs_snapshot)
         except Diverged as error:
             await stop_following(local, error)
+        except CallFailed as error:
+            if _is_denial(error):
+                # The source's accounts have changed, and the fence can no longer be checked.
+                await abort(local, describe(error))
+            raise
 
     async def _become_standby(self, url: str) -> None:
         """A cluster with data follows only the one that has fenced it, once that serves."""
@@ -136,12 +141,17 @@ async def stop_following(local: LocalCopy, error: Diverged) -> None:
     await local.update(stop_reason=str(error), different_keys=keys)
 
 
+def _is_denial(error: Exception) -> bool:
+    denials = ("permission denied", "user name", "authentication failed")
+    return any(words in str(error) for words in denials)
+
+
 def describe(error: Exception) -> str:
     if isinstance(error, OSError):
         return error.strerror or str(error) or "timed out"
     text = str(error)
     if isinstance(error, CallFailed) and error.code == Code.UNIMPLEMENTED:
         return f"{text}; the source must be etcd 3.4 or later, or vard_http"
-    if any(words in text for words in ("permission denied", "user name", "authentication failed")):
+    if _is_denial(error):
         return f"{text}; --standby-user or --standby-cert must name a user with the root role"
     return text

@@ -203,8 +203,9 @@ def _abort(session: Session) -> None:
         if time.monotonic() > deadline:
             raise command_error(
                 ExitCode.SERVER_ERROR,
-                "the takeover is aborted, but the source cannot be reached. Start it; the standby"
-                " then removes the fence, as `etcdctl alarm disarm` does",
+                "the takeover is aborted, but the source cannot be reached, or rejects the"
+                " standby's user. Once that is solved, the standby removes the fence, as"
+                " `etcdctl alarm disarm` does",
             )
         time.sleep(_RETRY_PAUSE_SECONDS)
     echo("aborted: the source is not fenced, and the standby is not promoted")
