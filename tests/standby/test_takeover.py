@@ -179,6 +179,27 @@ def test_a_change_of_the_standbys_own_password_under_the_fence_aborts_it(etcd):
 
 
 @pytest.mark.etcd
+def test_a_source_whose_fence_cannot_be_checked_is_not_stopped(etcd, monkeypatch):
+    with Server(standby_of=url_of(etcd)) as standby:
+        drain(standby)
+        standby.kill()
+        succeeds(etcd, "alarm", "disarm")
+        put(etcd, "k", "acknowledged")
+        etcd.pause()
+        with monkeypatch.context() as patch:
+            patch.setattr(source, "TIMEOUT_SECONDS", 0.2)
+            patch.setattr("vard_http.ctl.commands.cluster.standby._RETRY_SECONDS", 0)
+            standby.start()
+
+            def is_refused():
+                assert "cannot be checked" in fails(standby, *TAKEOVER, kill_command(etcd))
+
+            eventually(is_refused)
+        etcd.resume()
+        await_equal(etcd, standby)
+
+
+@pytest.mark.etcd
 def test_v2_keys_and_alarms_stop_it(etcd):
     dry_run = ("standby", "takeover", "--dry-run")
     with Server(standby_of=url_of(etcd)) as standby:

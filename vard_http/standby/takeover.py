@@ -68,7 +68,7 @@ class Takeover:
             case "check" | "fence", Phase.FOLLOWING:
                 await self._begin(query)
             case "fence", Phase.DRAINED:
-                await self._recheck_fence()
+                await self._recheck_fence(is_isolated=query.source_isolated)
             case "finish", Phase.DRAINED:
                 return await self._finish(is_isolated=query.source_isolated)
             case "abort", _:
@@ -127,16 +127,25 @@ class Takeover:
         )
         raise Interrupted("following was interrupted during the comparison")
 
-    async def _recheck_fence(self) -> None:
+    async def _recheck_fence(self, *, is_isolated: bool) -> None:
         """The fence may have been removed while the standby was down."""
         self._closed_since = None
-        for url in self._source.urls:
+        stop_urls = self._local.state.stop_urls
+        for url in dict.fromkeys([*self._source.urls, *stop_urls]):
             with contextlib.suppress(CallFailed):
                 async with self._source.connect(url) as connection:
                     if self._local.state.phase is Phase.DRAINED:
                         reconciler = Reconciler(self._local, connection)
                         await Fence(self._local, connection, reconciler).advance()
                     return
+        if not is_isolated:
+            # A stop that has already cost the source its quorum may be completed.
+            probes = await probe_all(self._source, stop_urls)
+            if 2 * sum(probe.refuses for probe in probes) < len(probes):
+                raise Interrupted(
+                    "the source may still serve, and its fence cannot be checked; if it is certain"
+                    " that it stopped with the fence in place, give --source-isolated"
+                )
 
     async def _finish(self, *, is_isolated: bool) -> str:
         local = self._local

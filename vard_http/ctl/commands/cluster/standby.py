@@ -230,7 +230,10 @@ def promote(session: Session, yes: bool, force: bool, bump_revision: int) -> Non
         echo("the cluster has already been promoted")
         return
     if status.state == "drained":
-        echo("the source was drained, so `vardctl standby takeover` can finish without any loss")
+        echo(
+            "the source was drained, so `vardctl standby takeover` can finish without any loss,"
+            " unless its alarm was disarmed since"
+        )
     echo(
         f"Writes after revision {status.revision} are lost: at least {status.lag_revisions}"
         f" revisions, from at most the last {status.lag_seconds + 1:.0f} s.\n"
