@@ -6,6 +6,7 @@ from contextlib import suppress
 
 import pytest
 
+from tests.harness.ports import lease_port
 from tests.harness.processes import start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.v3 import post_v3, put
@@ -197,6 +198,20 @@ def test_a_source_whose_fence_cannot_be_checked_is_not_stopped(etcd, monkeypatch
             eventually(is_refused)
         etcd.resume()
         await_equal(etcd, standby)
+
+
+@pytest.mark.etcd
+def test_a_peer_port_that_has_always_refused_does_not_show_the_stop(etcd, monkeypatch):
+    unused = lease_port()
+    member = int(etcd.endpoint.member_id, 16)
+    post_v3(etcd, "cluster/member/update", ID=member, peerURLs=[url_of(unused)])
+    with Server(standby_of=url_of(etcd)) as standby:
+        drain(standby)
+        etcd.kill()
+        assert b"shutting down" in act(standby, "finish")[1]
+        monkeypatch.setattr("vard_http.standby.takeover.SHUTDOWN_SECONDS", 0)
+        assert b"promoted" in act(standby, "finish")[1]
+    unused.release()
 
 
 @pytest.mark.etcd

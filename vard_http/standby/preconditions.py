@@ -7,7 +7,7 @@ from vard_http.dial.grpc import CallFailed
 from vard_http.pb.messages import AlarmType
 from vard_http.standby.errors import Refused
 from vard_http.standby.local import LocalCopy
-from vard_http.standby.probing import Probe
+from vard_http.standby.probing import Probe, refuses_peers
 from vard_http.standby.source import Connection, Source
 from vard_http.standby.tasks import all_of
 from vard_http.statemachine.mvcc.standby.state import SourceMember
@@ -70,6 +70,15 @@ async def check_v2(source: Source, urls: Sequence[str]) -> None:
         )
     if False not in found:
         raise Refused("the source's v2 keys cannot be listed: give --discard-v2 if it has none")
+
+
+async def sees_peer_ports(members: Sequence[SourceMember], probes: Sequence[Probe]) -> bool:
+    """A firewall refuses for a running member too, as does "localhost" on another machine."""
+    reached = {probe.member_id for probe in probes}
+    refusals = await all_of(
+        all_of(map(refuses_peers, member.peer_urls)) for member in members if member.id in reached
+    )
+    return not any(map(all, refusals))
 
 
 def find_stop_urls(members: Sequence[SourceMember], probes: Sequence[Probe]) -> tuple[str, ...]:

@@ -105,6 +105,7 @@ class Takeover:
             if query.action == "check" or time.monotonic() > self._hash_valid_until:
                 await first_of(verify(local, connection), self._fail_when_not_following())
                 self._hash_valid_until = time.monotonic() + HASH_VALID_SECONDS
+        sees_peer_ports = await preconditions.sees_peer_ports(members, probes)
         if progress.hash_problem:
             raise Refused(progress.hash_problem)
         preconditions.check_standby(local, self._quota_bytes)
@@ -117,6 +118,7 @@ class Takeover:
                 discards_v2=query.discard_v2,
                 source_members=members,
                 stop_urls=stop_urls,
+                sees_peer_ports=sees_peer_ports,
                 abort_reason="",
             )
 
@@ -187,8 +189,8 @@ class Takeover:
         if time.monotonic() - self._closed_since >= SHUTDOWN_SECONDS:
             return ""
         peer_urls = [url for member in state.source_members for url in member.peer_urls]
-        is_closed = await all_of(map(refuses_peers, peer_urls))
-        return "" if all(is_closed) else "the source is shutting down"
+        is_closed = state.sees_peer_ports and all(await all_of(map(refuses_peers, peer_urls)))
+        return "" if is_closed else "the source is shutting down"
 
     async def _abort(self) -> None:
         if self._local.state.phase is Phase.DRAINED and not await self._has_quorum():

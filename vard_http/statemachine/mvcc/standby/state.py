@@ -43,6 +43,8 @@ class StandbyState(msgspec.Struct, frozen=True, kw_only=True):
     discards_v2: bool = False
     stop_urls: tuple[str, ...] = ()
     """The source counts as stopped when all of these refuse connections."""
+    sees_peer_ports: bool = False
+    """No running member refused peers before the fence, so a refusal shows that it has ended."""
     drained_revision: int = 0
     abort_reason: str = ""
 
