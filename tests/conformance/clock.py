@@ -1,6 +1,6 @@
 """A wall clock that a replay drives, for a member or a gateway in this process.
 
-Five records hold only for one timing. For example, a key with `ttl=0` is read before the next tick
+Records with a TTL hold only for one timing. For example, a key with `ttl=0` is read before the next tick
 removes it, and a remaining TTL is read within a certain second.
 """
 
@@ -45,7 +45,7 @@ class DrivenClock:
 
 @contextmanager
 def driven_clock(scenario):
-    """Stops the wall clock if the scenario has delays, and yields the function that passes one."""
+    """Stops the wall clock for a timed scenario, and yields the function that passes a delay."""
     if not scenario.is_timed:
         yield time.sleep
         return

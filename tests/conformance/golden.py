@@ -93,7 +93,7 @@ class Scenario:
     @property
     def is_timed(self) -> bool:
         """Returns whether the responses depend on the time between the steps (see clock.py)."""
-        return any(step.delay_ms for step in self.steps)
+        return any(step.delay_ms or '"ttl":' in step.response.body for step in self.steps)
 
 
 @dataclass(frozen=True)
