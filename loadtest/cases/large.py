@@ -1,4 +1,4 @@
-"""This group measures how long a member with a large store takes to restart and to be copied."""
+"""Measures how long a member with a large store takes to restart and to be copied."""
 
 import json
 import time

@@ -1,4 +1,4 @@
-"""This group runs the simulated users of locustfile.py, without Locust's web UI."""
+"""Runs the simulated users of locustfile.py, without Locust's web UI."""
 
 from __future__ import annotations
 

@@ -50,9 +50,9 @@ def wait_until_shipped(url):
 
 
 def inspect(*arguments, status=0):
-    with contextlib.redirect_stdout(io.StringIO()) as output:
+    with contextlib.redirect_stdout(io.TextIOWrapper(io.BytesIO())) as output:
         run("inspect", "--json", *arguments, status=status)
-    return json.loads(output.getvalue())
+    return json.loads(output.buffer.getvalue())
 
 
 def restored(*arguments):

@@ -1,7 +1,7 @@
 """A wall clock that a replay drives, for a member or a gateway in this process.
 
-Records with a TTL hold only for one timing. For example, a key with `ttl=0` is read before the next tick
-removes it, and a remaining TTL is read within a certain second.
+Records with a TTL hold only for one timing. For example, a key with `ttl=0` is read before the next
+tick removes it, and a remaining TTL is read within a certain second.
 """
 
 import threading

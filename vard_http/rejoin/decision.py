@@ -70,7 +70,7 @@ def decide(reports: Reports, is_mine: IsMine, new_cluster_id: str | None) -> Dec
 def _follow_leader(leader: Report, is_mine: IsMine) -> Decision:
     match [member for member in leader.members if is_mine(member.peer_urls)]:
         case []:
-            # An operator's removal must hold, and a stranger must not admit itself.
+            # An operator's removal must hold, and an unknown server must not admit itself.
             return Wait(
                 "the cluster has no member with these --initial-advertise-peer-urls; if it was"
                 " removed, add it with `vardctl member add NAME PEER_URL`"

@@ -59,7 +59,7 @@ class Source:
 
     @asynccontextmanager
     async def connect(self, url: str) -> AsyncIterator["Connection"]:
-        """Reads the certificates anew, so that renewed ones take effect."""
+        """Reads the certificates again, so that renewed ones take effect."""
         settings = ChannelSettings(
             tls=self.tls.context() if scheme_of(url) in ("https", "unixs") else None,
             dial_seconds=TIMEOUT_SECONDS,

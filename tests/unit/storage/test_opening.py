@@ -49,7 +49,7 @@ def test_a_directory_of_another_user_is_rejected_with_a_chown_hint(
     def deny(path: Path) -> bool:
         raise PermissionError(13, "Permission denied", str(path))
 
-    monkeypatch.setattr(Path, "exists", deny)
+    monkeypatch.setattr("vard_http.storage.opening.is_present", deny)
     monkeypatch.setattr("os.geteuid", lambda: 4_000_000)
     with pytest.raises(StorageError, match=rf"`chown -R 4000000: {data_dir}`, as root"):
         exists(data_dir)

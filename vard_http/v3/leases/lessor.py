@@ -78,7 +78,7 @@ class _Term(NamedTuple):
     unapplied: UnappliedLeaseChanges
     checkpointer: LeaseCheckpointer
     is_standby: bool
-    """Nothing ages on a standby. Its promotion starts the leases anew, as an election does."""
+    """Nothing ages on a standby. Its promotion restarts the leases, as an election does."""
 
 
 class Lessor:
