@@ -47,6 +47,7 @@ class Member:
     cluster_id = 0xC1
     commit_index = 7
     term = 2
+    is_standby = False
     settings = ReplicaSettings("m", (), snapshot_count=1, election_timeout=1.0)
 
     def __init__(self) -> None:

@@ -119,7 +119,7 @@ REPLICATION = (
     ),
     caught(
         replication.count_rejected_entries,
-        core("lossy", "committed_by_quorum"),
+        core("lossy", "committed_by_quorum", "liveness"),
         model("snapshot", "committed_by_quorum"),
     ),
     caught(
