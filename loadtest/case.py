@@ -14,7 +14,8 @@ from loadtest.servers import VARD, Server
 Suite = Literal["v3", "v2", "locust", "startup"]
 
 RATE = "ops/s"
-"""More is better in rows of this unit. In all other rows, less is better."""
+NODES = "nodes"
+"""More is better in rows of these two units. In all other rows, less is better."""
 
 
 @dataclass(frozen=True)

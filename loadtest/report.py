@@ -12,7 +12,7 @@ from statistics import median
 import msgspec
 
 from loadtest import chart, page
-from loadtest.case import RATE, Row, Suite
+from loadtest.case import NODES, RATE, Row, Suite
 from loadtest.cases import rows_of
 from loadtest.results import Measurement, Results, median_ratio
 from loadtest.servers import VARD
@@ -121,7 +121,7 @@ def _both(
 
 
 def _more_is_better(row: Row, metric: str) -> bool:
-    return metric == "value" and row.unit == RATE
+    return metric == "value" and row.unit in (RATE, NODES)
 
 
 def _ratio(results: Results, row: Row, reference: str, metric: str) -> str:

@@ -79,15 +79,10 @@ func startAPIServer() *apiServer {
 	server.nextCompaction = start
 	for kind := 0; kind < kindCount; kind++ {
 		server.watchedRevisions[kind].Store(start)
-		responses := clientv3.NewWatcher(server.clients.of(kind)).Watch(
-			clientv3.WithRequireLeader(background),
-			server.prefix(kind),
-			clientv3.WithPrefix(),
-			clientv3.WithPrevKV(),
-			clientv3.WithRev(start+1),
-			clientv3.WithProgressNotify(),
+		watchObjects(
+			server.clients.of(kind), server.prefix(kind), start+1,
+			&server.watchedRevisions[kind], &server.eventsReceived,
 		)
-		go server.checkEvents(kind, responses)
 	}
 	concurrently(controllerCount, server.createObjects)
 	return server
@@ -97,8 +92,23 @@ func (server *apiServer) prefix(kind int) string {
 	return fmt.Sprintf("/registry/kind%d-%06d/", kind, server.run)
 }
 
-func (server *apiServer) checkEvents(kind int, responses clientv3.WatchChan) {
-	watched := &server.watchedRevisions[kind]
+// watchObjects starts a watch as an API server does. It counts the events in `received`, and
+// stores the revision of the last one in `watched`.
+func watchObjects(
+	client *clientv3.Client, prefix string, from int64, watched, received *atomic.Int64,
+) {
+	responses := clientv3.NewWatcher(client).Watch(
+		clientv3.WithRequireLeader(background),
+		prefix,
+		clientv3.WithPrefix(),
+		clientv3.WithPrevKV(),
+		clientv3.WithRev(from),
+		clientv3.WithProgressNotify(),
+	)
+	go checkEvents(responses, watched, received)
+}
+
+func checkEvents(responses clientv3.WatchChan, watched, received *atomic.Int64) {
 	for response := range responses {
 		record(response.Err())
 		for _, event := range response.Events {
@@ -112,7 +122,7 @@ func (server *apiServer) checkEvents(kind int, responses clientv3.WatchChan) {
 				record(verify(event.PrevKv))
 			}
 			watched.Store(event.Kv.ModRevision)
-			server.eventsReceived.Add(1)
+			received.Add(1)
 		}
 	}
 }
@@ -171,11 +181,21 @@ func (server *apiServer) createEvent(ctx context.Context, worker int) error {
 	return err
 }
 
-// writeGuarded applies the write if the object is unchanged, and updates the object's revision.
 func (server *apiServer) writeGuarded(
 	ctx context.Context, worker int, target *object, size int, write clientv3.Op,
 ) error {
-	txn := server.clients.of(worker).Txn(ctx).If(unchanged(target.key, target.revision)).Then(write)
+	err := target.writeGuarded(ctx, server.clients.of(worker), size, write)
+	if err == nil {
+		server.writesSucceeded.Add(1)
+	}
+	return err
+}
+
+// writeGuarded applies the write if the object is unchanged, and updates the object's revision.
+func (target *object) writeGuarded(
+	ctx context.Context, client *clientv3.Client, size int, write clientv3.Op,
+) error {
+	txn := client.Txn(ctx).If(unchanged(target.key, target.revision)).Then(write)
 	if target.revision != 0 {
 		txn = txn.Else(clientv3.OpGet(target.key))
 	}
@@ -192,7 +212,6 @@ func (server *apiServer) writeGuarded(
 		return errCompareFailed
 	}
 	target.revision = response.Header.Revision
-	server.writesSucceeded.Add(1)
 	recordWrite(size)
 	return nil
 }

@@ -57,6 +57,9 @@ var cells = map[string]func(){
 	// 70% of the requests are writes, so this makes 1,000 of them a second.
 	"k8s-standby": func() { kubernetes(1430) },
 
+	"nodes-add": addNodes,
+	"nodes":     runNodes,
+
 	"load":       fillPods,
 	"list":       func() { listPages(true) },
 	"list-keys":  func() { listPages(false) },
