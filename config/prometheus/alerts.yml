@@ -218,3 +218,17 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The members run {{ $value }} versions of vard_http."
+
+      - alert: VardCertificateExpiresSoon
+        expr: vard_certificate_expires_in_seconds{job="vard-http"} < 30 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate {{ $labels.file }} of {{ $labels.instance }} has less than 30 days left."
+
+      - alert: VardCertificateExpiresVerySoon
+        expr: vard_certificate_expires_in_seconds{job="vard-http"} < 7 * 86400
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The certificate {{ $labels.file }} of {{ $labels.instance }} has less than 7 days left."

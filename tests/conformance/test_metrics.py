@@ -44,6 +44,7 @@ ONLY_ETCD = {
 COUNTERS_SERVED_AS_GAUGES = {"etcd_server_health_failures", "etcd_server_health_success"}
 ONLY_OURS = {
     "vard_build_info",
+    "vard_certificate_expires_in_seconds",
     "vard_member_rejoining",
     "vard_member_rejoins",
     "vard_peer_one_way",

@@ -9,12 +9,17 @@ import time
 import tomllib
 import urllib.request
 from contextlib import suppress
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from unittest import mock
 
 import pytest
+import trustme
 
+from tests.ctl.in_process import run_with_environment
 from tests.harness.corruption import lose_deletions
+from tests.harness.processes import Endpoint
+from tests.harness.processes import Server as Process
 from tests.monitoring.drills import ALERTS, Drill
 from tests.monitoring.support import eventually, report, send, v2_client, v3_client
 from tests.standby.support import drain
@@ -536,6 +541,54 @@ def test_a_standby_loses_its_source(tmp_path):
             drill.clears("standby.ports", "standby.stopped")
             drill.expect(silent=alerts)
     drill.check_alerts()
+
+
+def test_a_certificate_expires(tmp_path):
+    ca = trustme.CA()
+    path = tmp_path / "peer.pem"
+
+    def issue(days):
+        end = datetime.now(UTC) + timedelta(days=days)
+        ca.issue_cert("127.0.0.1", not_after=end).private_key_and_cert_chain_pem.write_to_path(path)
+
+    alerts = ["VardCertificateExpiresSoon", "VardCertificateExpiresVerySoon"]
+    issue(29)
+    with Server(peer_cert_file=path, peer_key_file=path) as server:
+        drill = Drill([server], tmp_path)
+        drill.finds("tls.expiring")
+        assert str(path).encode() in send(server, "GET", "/ui/check")[1]
+        drill.expect(firing=alerts[:1], silent=alerts[1:])
+        issue(-1)
+        drill.finds("tls.expired")
+        drill.expect(firing=alerts)
+        issue(31)
+        drill.finds("tls.ok")
+        drill.expect(silent=alerts)
+    drill.check_alerts()
+
+
+def test_a_handshake_fails(tmp_path):
+    with Server(auto_tls=True, listen_client_urls="https://127.0.0.1:0") as server:
+        assert Drill([server], tmp_path).findings() == {"health.tls"}
+
+
+def test_a_member_starts_without_a_quorum():
+    """Only a process answers probes while it starts, which health.not-serving depends on."""
+    endpoints = [Endpoint("n1"), Endpoint("n2")]
+    initial = ",".join(f"{each.name}={each.peer_url}" for each in endpoints)
+    first, second = (
+        Process("vard", each, initial_cluster=initial, members=2) for each in endpoints
+    )
+    advice = rules.make_finding("health", "not-serving", reason="").advice
+
+    def check():
+        return run_with_environment(["--endpoints", endpoints[0].client_url, "check"], {}).out
+
+    with first, second:
+        first.spawn()
+        eventually(lambda: advice in check())
+        second.spawn()
+        eventually(lambda: "all 2 members are healthy" in check())
 
 
 def test_each_alert_and_each_finding_has_a_test():

@@ -5,6 +5,8 @@ import os
 import socket
 import ssl
 
+from vard_http.dial.tls_errors import describe_tls_error
+
 
 def describe_error(error: Exception) -> str:
     """Returns the operating system's message, which asyncio replaces or wraps with addresses."""
@@ -12,6 +14,9 @@ def describe_error(error: Exception) -> str:
         return "timed out"
     if isinstance(error, ConnectionResetError):
         return os.strerror(errno.ECONNRESET)
+    # Only OpenSSL's own messages begin so. Our contexts have replaced them, with the files' names.
+    if isinstance(error, ssl.SSLError) and str(error).startswith("["):
+        return describe_tls_error(error)
     if isinstance(error, OSError):
         # The errno of TLS and DNS errors is not a system error number.
         if error.errno and not isinstance(error, ssl.SSLError | socket.gaierror):

@@ -5,7 +5,15 @@ OpenSSL is stricter: it rejects `*.etcd` for `m1.etcd`, and a wildcard for a lab
 
 import ipaddress
 from collections.abc import Mapping
-from typing import Any, TypeAlias
+from typing import Any, Final, TypeAlias
+
+from vard_http.util.escapes import escape_name
+
+_ABBREVIATIONS: Final = {
+    "commonName": "CN",
+    "organizationName": "O",
+    "organizationalUnitName": "OU",
+}
 
 Certificate: TypeAlias = Mapping[str, Any]
 """A Certificate is what `ssl.SSLObject.getpeercert()` returns. It is empty if there is none."""
@@ -21,6 +29,14 @@ def alternative_names(certificate: Certificate, kind: str) -> list[str]:
     """Returns the subject alternative names of a kind, such as "DNS" or "IP Address"."""
     names = certificate.get("subjectAltName", ())
     return [value for name_kind, value in names if name_kind == kind]
+
+
+def describe_certificate(certificate: Certificate) -> str:
+    """Returns the subject and the names, safe to print."""
+    pairs = (pair for part in certificate.get("subject", ()) for pair in part)
+    subject = ",".join(f"{_ABBREVIATIONS.get(kind, kind)}={value}" for kind, value in pairs)
+    names = [*alternative_names(certificate, "DNS"), *alternative_names(certificate, "IP Address")]
+    return escape_name(f"subject: {subject or 'none'}; names: {', '.join(names) or 'none'}")
 
 
 def is_valid_for(certificate: Certificate, host: str, *, by_common_name: bool = False) -> bool:

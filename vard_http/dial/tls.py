@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Final, TypeAlias
 
 from vard_http.dial.tls_context import ClientContext, load_authorities, load_key_pair
+from vard_http.dial.tls_errors import OwnFiles
 
 Path: TypeAlias = str | os.PathLike[str]
 
@@ -33,10 +34,10 @@ class Tls:
         if self.key is not None and self.cert is None:
             raise ValueError("a private key requires its certificate")
         context = ClientContext()
-        if self.cert is not None:
-            load_key_pair(context, self.cert, self.key)
+        validity = None if self.cert is None else load_key_pair(context, self.cert, self.key)
+        context.files = OwnFiles(os.fspath(self.cert or ""), os.fspath(self.ca or ""), validity)
         bundle = None if self.ca is None else pathlib.Path(self.ca).read_bytes()
-        load_authorities(context, bundle, ssl.Purpose.SERVER_AUTH)
+        load_authorities(context, bundle, ssl.Purpose.SERVER_AUTH, context.files.ca_file)
         if not self.verify:
             context.check_hostname = False
             context.verify_mode = ssl.CERT_NONE

@@ -20,10 +20,12 @@ from vard_http.config import Config
 from vard_http.config.identity import format_id
 from vard_http.config.table import FEATURE_GATES
 from vard_http.httpapi.service import Service
+from vard_http.net.tls import TlsContexts
 from vard_http.pb.messages import AlarmType
 from vard_http.raft import NOBODY
 from vard_http.replica import Histogram, ServerReplica
 from vard_http.statemachine.v2 import Store
+from vard_http.util.escapes import escape_name
 from vard_http.web.request import Request, Response
 
 if TYPE_CHECKING:
@@ -226,6 +228,15 @@ def feature_metrics(config: Config) -> Iterator[Metric]:
         for gate in sorted(FEATURE_GATES)
     }
     yield family("etcd_server_feature_enabled", gates, "name", "stage")
+
+
+def certificate_metrics(*sides: TlsContexts) -> Iterator[Metric]:
+    remaining = {
+        (escape_name(path), validity.subject): round(validity.remaining_seconds())
+        for side in sides
+        for path, validity in side.validities().items()
+    }
+    yield family("vard_certificate_expires_in_seconds", remaining, "file", "subject")
 
 
 def vard_metrics(replica: ServerReplica) -> Iterator[Metric]:

@@ -10,11 +10,13 @@ import asyncio
 import contextlib
 import math
 import socket
+import ssl
 import struct
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
+from vard_http.dial.errors import describe_error
 from vard_http.peer import handshake as hs
 from vard_http.peer.codec import FrameDecoder, FrameError, encode_frame
 from vard_http.peer.connection import Connection
@@ -239,7 +241,8 @@ class Peer:
                     self._continue_stream(bulk.accepted.result(), bulk.handshake_seconds)
                     await self._run_connections(route, control, bulk)
         except CONNECT_ERRORS as error:
-            self._log_unreachable(f"{type(error).__name__}: {str(error) or 'timed out'}", route.url)
+            cause = describe_error(error) if isinstance(error, ssl.SSLError) else str(error)
+            self._log_unreachable(f"{type(error).__name__}: {cause or 'timed out'}", route.url)
             if isinstance(error, hs.HandshakeRejected) and error.status == GONE:
                 self.on_removed()
             return False

@@ -60,7 +60,9 @@ async def run_gateway(config: Config, upstream_config: UpstreamConfig) -> signal
     """
     listening = bind(config.listen_client_urls, reuse_port=config.socket_reuse_port)
     async with AsyncExitStack() as stack:
-        tls = ReloadingContext(TlsContexts(peer_settings(config)).client_context)
+        peer_tls = TlsContexts(peer_settings(config))
+        stack.callback(asyncio.ensure_future(peer_tls.watch_expiry()).cancel)
+        tls = ReloadingContext(peer_tls.client_context)
         uses_tls = bool(
             config.peer_trusted_ca_file or config.peer_cert_file or config.peer_client_cert_file
         )
@@ -93,6 +95,7 @@ async def serve(
     connections = max_connections()
     connections = min(config.max_connections or connections, connections)
     client_tls = TlsContexts(client_settings(config))
+    stack.callback(asyncio.ensure_future(client_tls.watch_expiry()).cancel)
     stack.callback(asyncio.ensure_future(upstream.run()).cancel)
     await upstream.start()
     backend = GatewayBackend(upstream, _gateway_cluster(config), config.claim_version)

@@ -18,6 +18,7 @@ from vard_http.config import Config
 from vard_http.config.model import MAX_REQUEST_BYTES
 from vard_http.config.urls import UNIX_SCHEMES, address_of, scheme_of
 from vard_http.httpapi.handler import serve_clients
+from vard_http.httpapi.metrics import certificate_metrics
 from vard_http.httpapi.peers import PeerHandler
 from vard_http.httpapi.service import Service
 from vard_http.monitoring.reports.endpoints import Insight
@@ -375,6 +376,11 @@ class Member:
             self.config, self.replica, self.peer_tls.client_context, self.service, self.peers
         )
         self._jobs.append(hash_check.run)
+
+        self.service.metric_sources.append(
+            partial(certificate_metrics, self.client_tls, self.peer_tls)
+        )
+        self._jobs += (self.client_tls.watch_expiry, self.peer_tls.watch_expiry)
 
         stalls = StallMonitor()
         self.service.metric_sources.append(stalls.metrics)

@@ -48,6 +48,10 @@ class Exposition:
             sums[labels.get(label, "")] += value
         return dict(sums)
 
+    def samples(self, name: str) -> list[tuple[Mapping[str, str], float]]:
+        """Returns the labels and the value of each sample."""
+        return self._samples.get(name, [])
+
     def label(self, name: str, label: str) -> str:
         """Returns the value of `label` in a metric with one sample, or "" if it is missing."""
         return next(iter(self.sums_by_label(name, label)), "")
@@ -130,6 +134,13 @@ class BackupStatus:
 
 
 @dataclass(frozen=True)
+class CertificateStatus:
+    file: str
+    subject: str
+    remaining_seconds: float
+
+
+@dataclass(frozen=True)
 class StandbyStatus:
     state: str
     problem: str
@@ -207,6 +218,7 @@ class MemberMetrics(RaftStatus):
     one_way_peers: tuple[str, ...] = ()
     """The peers that reach this member, although it cannot connect to them."""
     standby: StandbyStatus | None = None
+    certificates: tuple[CertificateStatus, ...] = ()
 
 
 def build_member_metrics(metrics: Exposition, raft: RaftStatus) -> MemberMetrics:
@@ -244,6 +256,10 @@ def build_member_metrics(metrics: Exposition, raft: RaftStatus) -> MemberMetrics
         compared_revision=_count(metrics.value("vard_hash_check_revision")),
         backup=_backup_status(metrics),
         standby=_standby_status(metrics),
+        certificates=tuple(
+            CertificateStatus(labels.get("file", ""), labels.get("subject", ""), seconds)
+            for labels, seconds in metrics.samples("vard_certificate_expires_in_seconds")
+        ),
         transfers=_transfers(metrics),
         apis=_api_metrics(metrics),
         no_space_causes=tuple(cause for cause, is_active in causes.items() if is_active),

@@ -12,6 +12,7 @@ from vard_http.client import ClientError, ClusterUnavailable, Health, Member, Re
 from vard_http.monitoring.diagnosis.clock import ClockOffset
 from vard_http.monitoring.diagnosis.metrics import Exposition, RaftStatus, build_member_metrics
 from vard_http.monitoring.diagnosis.snapshot import (
+    NOT_SERVING,
     ClusterSnapshot,
     MemberList,
     Observation,
@@ -151,12 +152,18 @@ class Observer:
         }
         endpoint_errors = {}
         if not members:
-            endpoint_errors = {
-                url: result.reason if isinstance(result, PollFailure) else "no member list"
-                for url, result in by_url.items()
-            }
+            reasons = await asyncio.gather(*map(self._explain_endpoint, by_url))
+            endpoint_errors = dict(zip(by_url, reasons, strict=True))
         cluster_id = self._member_list.cluster_id
         return ClusterSnapshot(started, cluster_id, members, results, endpoint_errors)
+
+    async def _explain_endpoint(self, url: str) -> str:
+        """A member that has had no quorum since its start answers nothing but probes."""
+        probe = await self._prober.get(url, "/readyz")
+        if isinstance(probe, Response) and probe.status == HTTPStatus.SERVICE_UNAVAILABLE:
+            return f"{NOT_SERVING}: it has no quorum, or is still starting"
+        result = self._results_by_url.get(url)
+        return result.reason if isinstance(result, PollFailure) else "no member list"
 
     async def observe(self) -> Observation:
         """Polls the members and their /health, and pairs the result with the previous call's."""
@@ -210,12 +217,14 @@ async def observe_cluster(prober: Prober, endpoints: Sequence[str]) -> Observati
     Use an `Observer` to observe a cluster repeatedly.
     """
     observer = Observer(prober, endpoints)
-    samples = (await observer.observe()).after.samples().values()
-    if samples:
-        started = time.monotonic()
-        for probe in range(1, CLOCK_PROBES + 1):
-            await asyncio.gather(*(prober.get(sample.address, "/version") for sample in samples))
-            await asyncio.sleep(started + probe * CLOCK_PROBE_INTERVAL_SECONDS - time.monotonic())
+    first = await observer.observe()
+    samples = first.after.samples().values()
+    if not samples:
+        return first
+    started = time.monotonic()
+    for probe in range(1, CLOCK_PROBES + 1):
+        await asyncio.gather(*(prober.get(sample.address, "/version") for sample in samples))
+        await asyncio.sleep(started + probe * CLOCK_PROBE_INTERVAL_SECONDS - time.monotonic())
     return await observer.observe()
 
 

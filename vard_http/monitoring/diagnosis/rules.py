@@ -12,14 +12,18 @@ from enum import IntEnum
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from vard_http.dial.tls_errors import is_tls_failure
+from vard_http.dial.validity import EXPIRY_WARNING_SECONDS
 from vard_http.monitoring.diagnosis.clock import largest_skew
 from vard_http.monitoring.diagnosis.metrics import (
     NO_LEADER,
     BackupStatus,
+    CertificateStatus,
     MemberMetrics,
     p99_between,
 )
 from vard_http.monitoring.diagnosis.snapshot import (
+    NOT_SERVING,
     ClusterSnapshot,
     Observation,
     PollFailure,
@@ -158,7 +162,7 @@ def check_health(observation: Observation) -> Iterator[Finding]:
     """Checks that every member responds and can serve a quorum read."""
     snapshot = observation.after
     if snapshot.unreachable_message:
-        yield make_finding("health", "no-members", reason=snapshot.unreachable_message)
+        yield from _endpoint_problems(snapshot)
         return
     rejoining = {id for _, metrics in snapshot.named_metrics() for id in metrics.rejoining}
     problems = []
@@ -171,11 +175,27 @@ def check_health(observation: Observation) -> Iterator[Finding]:
         elif not member.client_urls:  # a member publishes its client URLs when it first starts
             problems.append(make_finding("health", "not-started", name))
         elif isinstance(result, PollFailure):
-            problems.append(make_finding("health", "unreachable", name, reason=result.reason))
+            outcome = _known_cause(result.reason) or "unreachable"
+            problems.append(make_finding("health", outcome, name, reason=result.reason))
         elif health is None or not health.healthy:
             reason = health.reason if health else "no response from /health"
             problems.append(make_finding("health", "unhealthy", name, reason=reason))
     yield from problems or [make_finding("health", "ok", count=len(snapshot.members))]
+
+
+def _endpoint_problems(snapshot: ClusterSnapshot) -> Iterator[Finding]:
+    """Blames the choice of endpoints only if none of them shows that a server is there."""
+    if not any(map(_known_cause, snapshot.endpoint_errors.values())):
+        yield make_finding("health", "no-members", reason=snapshot.unreachable_message)
+        return
+    for url, reason in snapshot.endpoint_errors.items():
+        yield make_finding("health", _known_cause(reason) or "unreachable", url, reason=reason)
+
+
+def _known_cause(reason: str) -> str | None:
+    if reason.startswith(NOT_SERVING):
+        return "not-serving"
+    return "tls" if is_tls_failure(reason) else None
 
 
 def check_quorum(observation: Observation) -> Iterator[Finding]:
@@ -554,6 +574,26 @@ def check_open_files(observation: Observation) -> Iterator[Finding]:
         yield make_finding("files", "ok", percent=math.ceil(max(usages) * 100))
 
 
+def check_certificates(observation: Observation) -> Iterator[Finding]:
+    """Checks that no server, peer or CA certificate of a member expires soon."""
+    remaining = []
+    for name, metrics in observation.after.named_metrics():
+        yield from expiry_problems(metrics.certificates, name)
+        remaining += [each.remaining_seconds for each in metrics.certificates]
+    if remaining and min(remaining) >= EXPIRY_WARNING_SECONDS:
+        yield make_finding("tls", "ok", time=format_age(min(remaining)))
+
+
+def expiry_problems(certificates: Iterable[CertificateStatus], holder: str) -> Iterator[Finding]:
+    for each in certificates:
+        if each.remaining_seconds < EXPIRY_WARNING_SECONDS:
+            outcome = "expiring" if each.remaining_seconds > 0 else "expired"
+            time = format_age(abs(each.remaining_seconds))
+            yield make_finding(
+                "tls", outcome, holder, file=each.file, subject=each.subject, time=time
+            )
+
+
 def check_backups(observation: Observation) -> Iterator[Finding]:
     """Checks that each member with --backup-dir has a recent backup, and that none is failing."""
     for name, metrics in observation.after.named_metrics():
@@ -613,6 +653,7 @@ RULES: Final = (
     check_disk,
     check_space,
     check_open_files,
+    check_certificates,
     check_backups,
 )
 

@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import Final
 
 from vard_http.client import Health, Member
 from vard_http.monitoring.diagnosis.clock import ClockOffset
@@ -13,6 +14,9 @@ from vard_http.monitoring.diagnosis.metrics import (
     MemberMetrics,
     SnapshotTransfer,
 )
+
+NOT_SERVING: Final = "runs, but does not serve clients"
+"""Begins the reason of a PollFailure if the server has answered a probe."""
 
 
 @dataclass(frozen=True, slots=True)

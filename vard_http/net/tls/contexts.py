@@ -8,21 +8,12 @@ from typing import Any, Final, Self, cast
 from vard_http.config.model import TlsSettings
 from vard_http.config.setting import CIPHERS
 from vard_http.dial.tls_context import ClientContext, Session, load_authorities, load_key_pair
+from vard_http.dial.tls_errors import UNKNOWN_FILES, OwnFiles, describe_tls_error
 
 CertificateCheck = Callable[[Session], None]
 """Raises HandshakeFailed if the peer's certificate is not acceptable."""
 
 _VERSIONS: Final = {"TLS1.2": ssl.TLSVersion.TLSv1_2, "TLS1.3": ssl.TLSVersion.TLSv1_3}
-
-_PHRASES: Final = {
-    "HTTP_REQUEST": "plain HTTP on a TLS port",
-    "WRONG_VERSION_NUMBER": "the first record does not look like a TLS handshake",
-    "PEER_DID_NOT_RETURN_A_CERTIFICATE": "no certificate was presented",
-    "KEY_VALUES_MISMATCH": "the private key does not belong to the certificate",
-    "NO_START_LINE": "no PEM data",
-    "PEM_LIB": "no usable PEM data",
-}
-"""Maps OpenSSL's reason codes to clearer messages."""
 
 
 class TlsError(Exception):
@@ -56,7 +47,8 @@ class TlsSession(ssl.SSLObject):
         except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
             raise
         except ssl.SSLError as error:
-            raise HandshakeFailed(describe_error(error), self.outgoing.read()) from error
+            reason = describe_tls_error(error, cast(Context, self.context).files)
+            raise HandshakeFailed(reason, self.outgoing.read()) from error
         cast(Context, self.context).verify_peer(self)
 
 
@@ -65,6 +57,7 @@ class Context(ssl.SSLContext):
 
     sslobject_class: type[ssl.SSLObject] = TlsSession
     check: CertificateCheck | None = None
+    files = UNKNOWN_FILES
 
     def wrap_bio(self, incoming: Any, outgoing: Any, *args: Any, **kwargs: Any) -> TlsSession:
         session = super().wrap_bio(incoming, outgoing, *args, **kwargs)
@@ -85,7 +78,7 @@ class DialingContext(Context, ClientContext):
         try:
             ClientContext.verify_peer(self, session)
         except ssl.SSLError as error:
-            raise HandshakeFailed(describe_error(error)) from error
+            raise HandshakeFailed(describe_tls_error(error, self.files)) from error
         Context.verify_peer(self, session)
 
 
@@ -161,19 +154,6 @@ def read_file(path: str) -> bytes:
         raise OSError(error.errno, f"open {path}: {reason}") from error
 
 
-def describe_error(error: Exception) -> str:
-    """Returns a short, readable reason for an ssl error."""
-    if isinstance(error, ssl.SSLCertVerificationError) and error.verify_message:
-        return f"certificate verify failed: {error.verify_message}"
-    # An SSLError that Python raises itself, rather than OpenSSL, has no `reason`.
-    reason = getattr(error, "reason", None)
-    if isinstance(reason, str):
-        _, alert, alert_name = reason.partition("_ALERT_")
-        phrase = f"remote error: {alert_name}" if alert else reason
-        return _PHRASES.get(reason, phrase.lower().replace("_", " "))
-    return str(error.args[-1]) if error.args else type(error).__name__
-
-
 def limit_versions(context: ssl.SSLContext, minimum: str, maximum: str) -> None:
     """Applies the values of --tls-min-version and --tls-max-version, which may be empty."""
     context.minimum_version = _VERSIONS[minimum or "TLS1.2"]
@@ -187,8 +167,13 @@ def _configure(context: Context, settings: TlsSettings) -> None:
     if not settings.cipher_suites:
         return
     if names := openssl_names(settings.cipher_suites):
-        with _as_tls_error(f"cipher suites {','.join(settings.cipher_suites)}"):
+        try:
             context.set_ciphers(":".join(names))
+        except ssl.SSLError as error:
+            raise TlsError(
+                f"cipher suites {','.join(settings.cipher_suites)}: OpenSSL supports none of them;"
+                " list others in --cipher-suites"
+            ) from error
     elif settings.max_version == "TLS1.2":
         raise TlsError("all cipher suites are for TLS1.3, but the max version is TLS1.2")
     else:
@@ -203,30 +188,28 @@ def _load_certificate(context: Context, cert_file: str, key_file: str) -> None:
     # Reading the files first gives Go's error for a missing one.
     for path in (cert_file, key_file):
         read_file(path)
-    with _as_tls_error(f"certificate {cert_file} with key {key_file}"):
-        load_key_pair(context, cert_file, key_file, _reject_encrypted_key)
+    with _as_tls_error():
+        # With an empty password, OpenSSL does not prompt on the terminal.
+        validity = load_key_pair(context, cert_file, key_file, lambda: "")
+    context.files = OwnFiles(cert_file, validity=validity)
 
 
 def _load_trusted_cas(
     context: Context, settings: TlsSettings, authorities: bytes, purpose: ssl.Purpose
 ) -> None:
     """Trusts the CA file, or else the system's CAs."""
-    with _as_tls_error(f"trusted CA file {settings.trusted_ca_file}"):
-        load_authorities(context, authorities if settings.trusted_ca_file else None, purpose)
+    path = settings.trusted_ca_file
+    with _as_tls_error():
+        load_authorities(context, authorities if path else None, purpose, path)
+    context.files = context.files._replace(ca_file=path or "the system's CAs")
 
 
 @contextlib.contextmanager
-def _as_tls_error(subject: str) -> Iterator[None]:
-    """Converts ssl errors in the block to a TlsError that names `subject`."""
+def _as_tls_error() -> Iterator[None]:
     try:
         yield
     except (ssl.SSLError, ValueError) as error:
-        raise TlsError(f"{subject}: {describe_error(error)}") from error
-
-
-def _reject_encrypted_key() -> str:
-    """Serves as the password callback, so that OpenSSL does not prompt on the terminal."""
-    raise ValueError("the key is encrypted")
+        raise TlsError(str(error)) from error
 
 
 def openssl_names(suites: Iterable[str]) -> list[str]:

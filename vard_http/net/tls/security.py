@@ -4,22 +4,26 @@ Besides verifying the chain, it enforces the allowed name and the revocation lis
 pkg/transport does.
 """
 
+import asyncio
 import os
 import ssl
 from functools import lru_cache
-from typing import Any
+from typing import Any, Final
 
 from vard_http.config.model import TlsSettings
 from vard_http.dial import pem
-from vard_http.dial.hostnames import common_name, is_valid_for
+from vard_http.dial.hostnames import common_name, describe_certificate, is_valid_for
 from vard_http.dial.tls_context import Session
+from vard_http.dial.validity import Validity
 from vard_http.gocompat.govalues import quote
 from vard_http.net.tls import contexts, same_subject
 from vard_http.net.tls.contexts import Context, HandshakeFailed, TlsError, read_file
+from vard_http.net.tls.expiry import ExpiryLog, read_validities
 from vard_http.util.logger import Logger
 
 log = Logger("tls")
 
+EXPIRY_CHECK_SECONDS: Final = 10.0
 
 FileVersion = tuple[int, int, int, int] | None
 """A FileVersion is a file's inode, size, mtime and ctime, or None if the file is missing."""
@@ -43,6 +47,7 @@ class TlsContexts:
                 "AllowedCN and AllowedHostname are mutually exclusive"
                 f" (cn={quote(cns)}, hostname={quote(hostnames)})"
             )
+        self._expiry_log = ExpiryLog()
         self._loaded = self._read_versions()
         """The current contexts were built from these versions of the files."""
         self._attempted = self._loaded
@@ -63,6 +68,17 @@ class TlsContexts:
         if self._client is None:
             self._client = self._build_client()
         return self._client
+
+    def validities(self) -> dict[str, Validity]:
+        """Maps each file to its first certificate to expire. An unusable new file is ignored."""
+        self._reload_if_changed()
+        return self._validities
+
+    async def watch_expiry(self) -> None:
+        """Keeps warning of expiry in the log. Returns at once if there are no certificates."""
+        while self._validities:
+            await asyncio.sleep(EXPIRY_CHECK_SECONDS)
+            self._expiry_log.check(self.validities())
 
     def _reload_if_changed(self) -> None:
         versions = self._read_versions()
@@ -115,6 +131,8 @@ class TlsContexts:
                 continue
             if same_subject.is_mistaken_for_self_signed(cert_file, key_file, authorities):
                 log.error(same_subject.EXPLANATION, path=cert_file)
+        self._validities = read_validities(settings)
+        self._expiry_log.check(self._validities)
         return server, client
 
     def _build_client(self, authorities: bytes = b"") -> Context:
@@ -130,10 +148,14 @@ class TlsContexts:
             serials = presented_serials(session)
             revoked = _revoked_serials(path, file_version(path))
         except (OSError, ValueError) as error:
-            raise HandshakeFailed(f"no usable revocation list: {error.args[-1]}") from error
+            raise HandshakeFailed(
+                f"no usable revocation list: {error.args[-1]}; replace {path}"
+            ) from error
         for serial in serials:  # As in etcd, the issuer is not compared.
             if serial in revoked:
-                raise HandshakeFailed(f"certificate serial {serial:x} revoked")
+                raise HandshakeFailed(
+                    f"certificate serial {serial:x} revoked by {path}; issue a new certificate"
+                )
 
     def _check_name(self, session: Session) -> None:
         """Raises HandshakeFailed unless the certificate has an allowed CN or host name, if any."""
@@ -141,10 +163,18 @@ class TlsContexts:
         cns = self.settings.allowed_cns
         hostnames = self.settings.allowed_hostnames
         if cns and common_name(certificate) not in cns:
-            raise HandshakeFailed(f"common name {quote(common_name(certificate))} is not allowed")
+            raise HandshakeFailed(
+                f"common name {quote(common_name(certificate))} is not allowed; use a certificate"
+                f" for {' or '.join(cns)}, or change --peer-cert-allowed-cn or"
+                " --client-cert-allowed-cn"
+            )
         if hostnames and not any(is_valid_for(certificate, name) for name in hostnames):
             allowed = " or ".join(map(quote, hostnames))
-            raise HandshakeFailed(f"the certificate is not valid for {allowed}")
+            raise HandshakeFailed(
+                f"the certificate is not valid for {allowed} ({describe_certificate(certificate)});"
+                " issue it again, or change --peer-cert-allowed-hostname or"
+                " --client-cert-allowed-hostname"
+            )
 
 
 @lru_cache(maxsize=4)

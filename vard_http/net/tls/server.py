@@ -8,6 +8,7 @@ from collections.abc import Callable, Coroutine
 from typing import Final, cast
 from weakref import WeakKeyDictionary
 
+from vard_http.dial.hostnames import describe_certificate
 from vard_http.gocompat.govalues import quote
 from vard_http.net.addresses import ip_and_port, join_host_port
 from vard_http.net.tls.contexts import HandshakeFailed
@@ -148,7 +149,11 @@ class TlsServer:
         must_check = certificate and self._security.settings.check_address
         if must_check and not await certificate_matches_address(certificate, host):
             transport.abort()
-            raise HandshakeFailed(f"the certificate is not valid for {host}")
+            raise HandshakeFailed(
+                f"the certificate is not valid for {host} ({describe_certificate(certificate)});"
+                " issue the peer's --peer-cert-file again with that address, or behind NAT set"
+                " --peer-skip-client-san-verification here"
+            )
         return transport
 
 

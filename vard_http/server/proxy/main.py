@@ -42,6 +42,8 @@ async def run_proxy(config: Config) -> signal.Signals:
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     peer_urls = await _initial_peer_urls(config, path)
     async with AsyncExitStack() as stack:
+        for tls in (client_tls, peer_tls):
+            stack.callback(asyncio.ensure_future(tls.watch_expiry()).cancel)
         client = HttpClient(upstream_tls.client_context, _timeouts(config))
         stack.push_async_callback(client.aclose)
         endpoints = Upstreams(config, tuple(peer_urls), path, peer_tls)

@@ -79,7 +79,8 @@ def test_any_other_certificate_is_rejected_with_an_alert(
     server = contexts_for(pair, trusted_ca_file=ca_file)
     with pytest.raises(HandshakeFailed) as failed:
         handshake(server.server_context(), trusting_context(ca, presented))
-    assert str(failed.value) == reason
+    assert str(failed.value).startswith(f"{reason}; ")
+    assert ca_file in str(failed.value)
     assert failed.value.alert
 
 

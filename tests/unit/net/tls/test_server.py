@@ -74,7 +74,7 @@ async def test_plain_http_is_closed_silently_and_logged_once(settings: TlsSettin
         async with serving(TlsContexts(settings)) as port:
             assert await exchange(port, None, b"GET / HTTP/1.1\r\n\r\n") == b""
     assert len(lines) == 1
-    assert lines[0]["event"].endswith('(error "plain HTTP on a TLS port")')
+    assert '(error "plain HTTP on a TLS port; use https://' in lines[0]["event"]
 
 
 async def test_a_shared_port_accepts_plain_and_tls_connections(
@@ -96,7 +96,7 @@ async def test_a_rejected_client_receives_the_alert(
             with pytest.raises(ssl.SSLError, match="certificate required"):
                 await exchange(port, trusting_context(ca), b"hello")
     assert len(lines) == 1
-    assert lines[0]["event"].endswith('(error "no certificate was presented")')
+    assert '(error "no certificate was presented; give' in lines[0]["event"]
 
 
 async def test_a_silent_client_times_out(

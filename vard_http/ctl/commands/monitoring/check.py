@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from pathlib import Path
 from typing import Final
 
 import click
@@ -11,11 +12,14 @@ from vard_http.ctl.apis.probe import run_with_prober
 from vard_http.ctl.goflags import GoCommand
 from vard_http.ctl.options import output_option
 from vard_http.ctl.output.console import console, echo_json, spinner
-from vard_http.ctl.session import Session, pass_session
+from vard_http.ctl.session import Options, Session, pass_session
+from vard_http.dial.validity import first_to_expire
+from vard_http.monitoring.diagnosis.metrics import CertificateStatus
 from vard_http.monitoring.diagnosis.poll import observe_cluster
 from vard_http.monitoring.diagnosis.rules import (
     Finding,
     Level,
+    expiry_problems,
     findings_to_json,
     run_checks,
     worst_level,
@@ -40,12 +44,20 @@ def check(session: Session, output: str | None) -> int:
             session, lambda prober: observe_cluster(prober, session.endpoints)
         )
     findings = run_checks(observation)
+    findings += expiry_problems(_own_certificates(session.options), "this client")
     if session.wants_json(output):
         echo_json(findings_to_json(findings), indent=2)
     else:
         for line in format_findings(findings):
             console().print(line)
     return int(worst_level(findings))
+
+
+def _own_certificates(options: Options) -> Iterator[CertificateStatus]:
+    for path, is_bundle in ((options.cert_file, False), (options.ca_file, True)):
+        content = Path(path).read_bytes() if Path(path).is_file() else b""
+        if validity := first_to_expire(content, is_bundle=is_bundle):
+            yield CertificateStatus(path, validity.subject, validity.remaining_seconds())
 
 
 def format_findings(findings: Sequence[Finding]) -> Iterator[Text]:
