@@ -18,6 +18,7 @@ from vard_http.client.v3.messages import (
     COMPACTED,
     PERMISSION_DENIED,
     UNKNOWN,
+    CommonNameRejected,
     LineSplitter,
     read_stream_message,
     rpc_call,
@@ -44,7 +45,7 @@ _QUOTA_ADVICE: Final = (
 
 
 class V3Server:
-    """Calls one server's JSON gateway, and adds the server's URL to errors."""
+    """Calls one server's v3 API, and adds the server's URL to errors."""
 
     def __init__(self, client: Client) -> None:
         """Probes the server. Raises V3Missing, or Refused if it denies the client access."""
@@ -79,8 +80,16 @@ class V3Server:
 
     @property
     def is_authenticated(self) -> bool:
-        """Returns whether the server has authentication enabled and the client has logged in."""
-        return bool(self._client.api.token)
+        """Returns whether the server has authentication enabled and knows the client's user."""
+        if self._client.api.token:
+            return True
+        # Only with auth enabled does the JSON gateway reject a certificate that names a user.
+        call = rpc_call("maintenance/status", {})
+        try:
+            self._client.call(replace(call, request=replace(call.request, json_only=True)))
+        except Refused as error:
+            return isinstance(error, CommonNameRejected)
+        return False
 
     @cached_property
     def accepts_password_hashes(self) -> bool:

@@ -33,7 +33,8 @@ class Request:
     twice is harmless, as for reads and idempotent writes. `hold` makes it a long poll: once the
     headers have arrived, the executor waits that many seconds for the body to end, and otherwise
     leaves the response open. `streamed` delivers each piece of the body as it arrives. A v3 `token`
-    replaces the client's name and password, and an empty one sends no credentials.
+    replaces the client's name and password, and an empty one sends no credentials. A v3 request is
+    repeated over gRPC if the JSON gateway rejects the certificate, unless it is `json_only`.
     """
 
     method: str
@@ -44,6 +45,7 @@ class Request:
     hold: float | None = None
     streamed: bool = False
     token: str | None = None
+    json_only: bool = False
 
 
 @dataclass(frozen=True, slots=True)

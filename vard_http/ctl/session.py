@@ -7,6 +7,7 @@ from collections.abc import Callable, Container, Iterator
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Final, TypeVar
+from urllib.parse import urlsplit
 
 import click
 
@@ -121,7 +122,9 @@ class Session:
     @cached_property
     def cluster(self) -> Client:
         """Returns the v2 client after syncing its endpoints with the member list, like etcdctl."""
-        if not self.options.no_sync:
+        # Members advertise their own listeners, not the application in which they are mounted.
+        is_mounted = any(urlsplit(endpoint).path for endpoint in self.client.endpoints)
+        if not (self.options.no_sync or is_mounted):
             try:
                 self.client.sync()
             except ClusterUnavailable as error:

@@ -11,6 +11,7 @@ import contextlib
 import math
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import replace
 from heapq import heappop, heappush
 from itertools import count
 from typing import Any, Final, NamedTuple
@@ -303,10 +304,13 @@ class UpstreamWatcher:
         return False
 
     async def _rejects_anonymous_clients(self) -> bool:
+        key = v3.to_base64(self.prefix + SYNC_KEY)
+        call = v3.rpc_call("kv/range", {"key": key, "serializable": True}, "")
         try:
-            await self.call(
-                "kv/range", "", key=v3.to_base64(self.prefix + SYNC_KEY), serializable=True
-            )
+            # Over gRPC the gateway's certificate would name a user, and auth would seem disabled.
+            await self._client.call(replace(call, request=replace(call.request, json_only=True)))
+        except v3.CommonNameRejected:
+            return True
         except v3.Refused as error:
             if "user name is empty" not in str(error):
                 raise

@@ -1,4 +1,4 @@
-"""Performs the steps of the client's operations (see exchange.py) with the HTTP client."""
+"""Performs the steps of the client's operations (see exchange.py) over HTTP or gRPC."""
 
 from __future__ import annotations
 
@@ -7,7 +7,8 @@ import ssl
 from collections.abc import Callable
 from dataclasses import dataclass
 from http import HTTPStatus
-from typing import TypeVar
+from typing import TYPE_CHECKING, Final, TypeVar
+from urllib.parse import urlsplit
 
 from vard_http.client.compat import renamed_keywords
 from vard_http.client.model import Response
@@ -23,15 +24,22 @@ from vard_http.client.transport.exchange import (
 from vard_http.dial import http
 from vard_http.dial.errors import describe_error
 from vard_http.dial.http.connection import Connection
+from vard_http.dial.reloading_context import ReloadingContext
 from vard_http.dial.tls import SYSTEM_TLS
 
+if TYPE_CHECKING:
+    from vard_http.client.transport.transcoding import TranscodedResponse, Transcoder
+
 T = TypeVar("T")
+
+COMMON_NAME_REJECTION: Final = b"CommonName of client sending a request against gateway"
+"""While auth is enabled, the JSON gateway responds so to a certificate with a common name."""
 
 
 class IncomingResponse:
     """Collects a response's body over several steps."""
 
-    def __init__(self, response: http.Response) -> None:
+    def __init__(self, response: http.Response | TranscodedResponse) -> None:
         self.status = response.status
         self.headers = response.headers
         self._response = response
@@ -64,6 +72,16 @@ class IncomingResponse:
             raise
         return self.response()
 
+    async def rejects_common_name(self, seconds: float) -> bool:
+        """Returns whether this is COMMON_NAME_REJECTION. The body can still be read afterwards."""
+        if self.status != HTTPStatus.BAD_REQUEST:
+            return False
+        outcome = await self.read_for(seconds)
+        if not isinstance(outcome, Response):
+            return False
+        self._pieces = [outcome.body]
+        return outcome.body.startswith(COMMON_NAME_REJECTION)
+
     def close(self) -> None:
         """Abandons the rest of the body by closing the connection."""
         self._response.close()
@@ -82,8 +100,10 @@ class Connections:
 
     def __post_init__(self) -> None:
         self._reachable: dict[str, bool] = {}
+        self._grpc_endpoints: set[str] = set()
+        self._transcoder: Transcoder | None = None
         self._http = http.HttpClient(
-            lambda: self.context or SYSTEM_TLS.context(),
+            self._tls_context,
             http.Timeouts(connect=self.connect_timeout),
             unix_socket=self.unix_socket,
         )
@@ -94,9 +114,8 @@ class Connections:
 
     async def send(self, attempt: Attempt) -> IncomingResponse | Failure:
         """Sends the request and returns the response as soon as its headers have arrived."""
-        request = _http_request(attempt, self.authorization)
         try:
-            response = await self._http.send(request, self.timeout_for(attempt))
+            response = await self._send(attempt)
         except http.RequestFailed as error:
             self._record_reachability(attempt.endpoint, False)
             return Failure(str(error), error.sent)
@@ -105,11 +124,40 @@ class Connections:
         except BaseException:  # from the user's `on_connection`
             response.close()
             raise
-        return IncomingResponse(response)
+        return response
 
     async def close(self) -> None:
         """Closes the idle connections."""
         await self._http.aclose()
+        transcoder, self._transcoder = self._transcoder, None
+        if transcoder is not None and transcoder.loop is asyncio.get_running_loop():
+            await transcoder.aclose()
+
+    async def _send(self, attempt: Attempt) -> IncomingResponse:
+        """Uses gRPC for v3 once the endpoint's JSON gateway has rejected the certificate."""
+        request = _http_request(attempt, self.authorization)
+        timeout = self.timeout_for(attempt)
+        # gRPC has no path prefixes, so the target of a mounted API does not match.
+        can_use_grpc = request.target.startswith("/v3/") and not attempt.request.json_only
+        if not (can_use_grpc and attempt.endpoint in self._grpc_endpoints):
+            response = IncomingResponse(await self._http.send(request, timeout))
+            if not (can_use_grpc and await response.rejects_common_name(timeout)):
+                return response
+            self._grpc_endpoints.add(attempt.endpoint)
+        return IncomingResponse(await self._current_transcoder().send(request, timeout))
+
+    def _current_transcoder(self) -> Transcoder:
+        """Replaces that of another event loop, which may be that of a fork's parent."""
+        # Importing h2 and the messages would slow down every run of vardctl.
+        from vard_http.client.transport.transcoding import Transcoder
+
+        if self._transcoder is None or self._transcoder.loop is not asyncio.get_running_loop():
+            self._transcoder = Transcoder(self._tls_context(), self.connect_timeout)
+        return self._transcoder
+
+    def _tls_context(self) -> ssl.SSLContext:
+        context = self.context or SYSTEM_TLS.context()
+        return ReloadingContext(lambda: context)
 
     def _record_reachability(self, endpoint: str, reachable: bool) -> None:
         was_reachable = self._reachable.get(endpoint, False)
@@ -211,7 +259,7 @@ def _http_request(attempt: Attempt, authorization: str | None) -> http.Request:
     return http.Request(
         request.method,
         attempt.endpoint,
-        request.target,
+        urlsplit(attempt.endpoint).path + request.target,
         [(name, value) for name, value in headers.items() if value],
         request.body,
         request.repeatable,

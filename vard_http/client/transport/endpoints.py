@@ -1,7 +1,7 @@
 """Tracks the client URLs of the members and the order in which to try them."""
 
 from collections.abc import Sequence
-from urllib.parse import urlsplit
+from urllib.parse import quote, urlsplit
 
 DEFAULT_ENDPOINTS = ("http://127.0.0.1:2379",)
 
@@ -13,7 +13,7 @@ class Endpoints:
     """Holds the client URLs of members. The one that responded last is tried first.
 
     `host:port` stands for an https URL if `tls` is true, and otherwise for an http URL. Anything
-    else that is not `http(s)://host[:port]` raises ValueError.
+    else that is not `http(s)://host[:port][/path]` raises ValueError.
     """
 
     def __init__(self, urls: str | Sequence[str], *, tls: bool = False) -> None:
@@ -56,17 +56,19 @@ def normalize_endpoint(url: str, *, tls: bool = False) -> str:
     """Returns `url` with a scheme and without a trailing slash. Raises ValueError.
 
     As in etcdctl, `host:port` gets the scheme https if the client has TLS options, or else http.
+    A path is where the API is mounted in another application.
     """
     text = url.strip().rstrip("/")
-    if "://" not in text and text.rpartition(":")[2].isdigit() and ":" in text:
+    _, colon, port = text.partition("/")[0].rpartition(":")
+    if "://" not in text and colon and port.isdigit():
         text = f"{'https' if tls else 'http'}://{text}"
     parts = urlsplit(text)
     if parts.scheme not in ("http", "https") or not parts.hostname:
         raise ValueError(f"an endpoint is host:port or http(s)://host:port, not {url!r}")
-    if parts.path or parts.query or parts.fragment or "@" in parts.netloc:
-        raise ValueError(f"an endpoint has no path, query or user: {url!r}")
+    if "?" in text or "#" in text or "@" in parts.netloc:
+        raise ValueError(f"an endpoint has no query, fragment or user: {url!r}")
     _ = parts.port  # raises ValueError for an invalid port
-    return text
+    return text.removesuffix(parts.path) + quote(parts.path, safe="/%:@!$&'()*+,;=")
 
 
 # Earlier releases used these names, and programs may still import them.

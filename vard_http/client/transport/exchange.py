@@ -213,8 +213,11 @@ def _redirected(attempt: Attempt, location: str, endpoints: Endpoints) -> Attemp
     parts = urlsplit(urljoin(attempt.endpoint + attempt.request.target, location))
     origin = f"{parts.scheme}://{parts.netloc}"
     target = parts._replace(scheme="", netloc="", fragment="").geturl() or "/"
-    request = replace(attempt.request, target=target)
-    return replace(attempt, endpoint=origin, request=request, trusted=origin in endpoints.urls)
+    url = origin + target
+    known = [endpoint for endpoint in endpoints.urls if url.startswith(f"{endpoint}/")]
+    endpoint = max(known, key=len, default=origin)
+    request = replace(attempt.request, target=url.removeprefix(endpoint))
+    return replace(attempt, endpoint=endpoint, request=request, trusted=bool(known))
 
 
 # Earlier releases used these names, and programs may still import them.

@@ -13,6 +13,7 @@ from typing import Any, NamedTuple, TypeVar
 from vard_http.client.errors import ApiError, ClientError, InvalidAnswer
 from vard_http.client.model import Response
 from vard_http.client.requests import Call, Request, json_request
+from vard_http.client.transport.connections import COMMON_NAME_REJECTION
 from vard_http.client.transport.endpoints import Endpoints
 from vard_http.client.transport.exchange import BodyReader, Operation, exchange
 
@@ -48,6 +49,10 @@ class Refused(ClientError):
     def is_transient(self) -> bool:
         """Returns whether the error is about the member's state, so that a retry may succeed."""
         return self.code in _TRANSIENT_CODES
+
+
+class CommonNameRejected(Refused):
+    """The JSON gateway has rejected the certificate, and the request could not use gRPC."""
 
 
 class V3Missing(ClientError):
@@ -95,6 +100,9 @@ def read_response(response: Response) -> Mapping[str, Any]:
     # etcd also uses 404 for a lease that does not exist, but then with a JSON body.
     if not_found and not response.body.startswith(b"{"):
         raise V3Missing("there is no v3 API")
+    if response.body.startswith(COMMON_NAME_REJECTION):
+        text = "a certificate with a common name needs gRPC: use a member's own client URL"
+        raise CommonNameRejected(text, INVALID_ARGUMENT)
     message = _decode_first_message(response.body)
     error = read_error(message)
     if error is None and response.status != HTTPStatus.OK:
@@ -237,9 +245,11 @@ class Api:
 
     def is_stale_token(self, error: ClientError) -> bool:
         """Returns whether logging in again may resolve the error."""
-        return self._login is not None and any(
-            message in str(error) for message in _STALE_TOKEN_MESSAGES
-        )
+        if self._login is None:
+            return False
+        if self.token == "" and "permission denied" in str(error):
+            return True  # Auth was enabled after the login, and the certificate names another user.
+        return any(message in str(error) for message in _STALE_TOKEN_MESSAGES)
 
     def log_in(self) -> Operation[None]:
         """Obtains a new token, which is empty if the cluster has authentication disabled."""

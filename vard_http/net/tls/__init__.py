@@ -4,7 +4,7 @@ A member has two `TlsContexts`, one for clients and one for peers, each built fr
 """
 
 from vard_http.config.model import TlsSettings as TlsSettings
-from vard_http.net.tls.contexts import ReloadingContext as ReloadingContext
+from vard_http.dial.reloading_context import ReloadingContext as ReloadingContext
 from vard_http.net.tls.contexts import TlsError as TlsError
 from vard_http.net.tls.names import peer_common_names as peer_common_names
 from vard_http.net.tls.security import TlsContexts as TlsContexts

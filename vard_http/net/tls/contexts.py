@@ -3,7 +3,7 @@
 import contextlib
 import ssl
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any, Final, Self, cast
+from typing import Any, Final, cast
 
 from vard_http.config.model import TlsSettings
 from vard_http.config.setting import CIPHERS
@@ -80,23 +80,6 @@ class DialingContext(Context, ClientContext):
         except ssl.SSLError as error:
             raise HandshakeFailed(describe_tls_error(error, self.files)) from error
         Context.verify_peer(self, session)
-
-
-class ReloadingContext(ssl.SSLContext):
-    """Uses the result of `current` for each connection, where an API takes only one context."""
-
-    _current: Callable[[], ssl.SSLContext]
-
-    def __new__(cls, current: Callable[[], ssl.SSLContext]) -> Self:
-        context = super().__new__(cls, current().protocol)
-        context._current = current
-        return context
-
-    def wrap_bio(self, *args: Any, **kwargs: Any) -> ssl.SSLObject:
-        return self._current().wrap_bio(*args, **kwargs)
-
-    def wrap_socket(self, *args: Any, **kwargs: Any) -> ssl.SSLSocket:
-        return self._current().wrap_socket(*args, **kwargs)
 
 
 def server_context(
