@@ -7,6 +7,7 @@ import base64
 import contextlib
 import json
 import re
+import ssl
 from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
 from typing import Any
@@ -31,6 +32,7 @@ from vard_http.replica import ServerReplica
 from vard_http.server.routes import ui_routes
 from vard_http.ui import WebUi
 from vard_http.ui import events as events_module
+from vard_http.ui.peer_relay import PeerRelay
 from vard_http.ui.static_files import FILES
 
 CSRF_HEADERS = {"X-Vard-UI": "1"}
@@ -65,7 +67,9 @@ class Member:
 
 
 def mount_ui(service: Service) -> None:
-    ui = WebUi(service, None, ApiStatistics(service, {}, 0))
+    ui = WebUi(
+        service, None, ApiStatistics(service, {}, 0), PeerRelay(service, ssl.create_default_context)
+    )
     ui.sampler.start(service)
     service.mount(*ui_routes(ui))
 

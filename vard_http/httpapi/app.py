@@ -171,6 +171,8 @@ async def allow_origins(request: web.Request, handler: Handler) -> web.StreamRes
         return await respond(request, BAD_REQUEST)
     if preflight := routing.check_preflight(service, method, call.path):
         return await respond(request, preflight)
+    if request.secure and (rejection := routing.check_site(service, call.path, call.headers)):
+        return await respond(request, rejection)
     return await handler(request)
 
 

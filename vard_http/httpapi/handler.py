@@ -62,6 +62,8 @@ class ClientHandler(RequestHandler):
             match = self._resolve(self._service, head.method, head.target, host)
         except UrlError as error:
             raise BadRequest("400 Bad Request") from error
+        if secure and type(match) is Match:
+            match = routing.check_site(self._service, match.path, head.fields.headers) or match
         if type(match) is Match and match.route.handler is keys:
             return parse_keys_head(head.method, match.path, match.query, head.fields.content_type)
         return match

@@ -110,6 +110,25 @@ def check_host(service: Service, host: bytes) -> Response | None:
     return without_cors(plain_error(421, _MISDIRECTED % quoted_host))
 
 
+def check_site(service: Service, path: bytes, headers: Mapping[bytes, bytes]) -> Response | None:
+    """Rejects a request over mutual TLS from another site's page, unless --cors names that site.
+
+    A browser presents its certificate whichever page causes the request, and a form or a WebSocket
+    needs no preflight. Links may lead to the web UI, which has its own rules.
+    """
+    if not service.requires_client_cert or path in (b"/", b"/ui") or path.startswith(b"/ui/"):
+        return None
+    origin = headers.get(b"origin")
+    if site := headers.get(b"sec-fetch-site"):
+        is_own = site in (b"none", b"same-origin")
+    else:  # an older browser, a WebSocket, or no browser
+        is_own = origin in (None, b"https://" + headers.get(b"host", b""))
+    if is_own or (origin and service.cors.names(origin)):
+        return None
+    text = "Another site's page may not use a client certificate, unless --cors names its origin"
+    return without_cors(message_response(403, text))
+
+
 def check_target(method: bytes, target: bytes) -> Response | None:
     """Responds to the targets that are not paths: the asterisk, and the host of a CONNECT."""
     if target == b"*":

@@ -36,6 +36,7 @@ class Service(V2Service):
         host_whitelist: Iterable[str],
         v2: bool,
         client_cert_auth: bool,
+        requires_client_cert: bool = False,
         limits: ClientLimits = NO_LIMITS,
         memory: MemoryBudget | None = None,
         accounting: Accounting | None = None,
@@ -61,6 +62,7 @@ class Service(V2Service):
         self.hosts = frozenset(host.encode() for host in host_whitelist)
         self.v2 = v2
         self.client_cert_auth = client_cert_auth
+        self.requires_client_cert = requires_client_cert
         self.routes = RouteTable()
         """Holds the routes that clients can reach."""
         self.internal_routes = RouteTable()

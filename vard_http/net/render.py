@@ -43,6 +43,10 @@ class Cors:
         self._origins = frozenset(origin.encode() for origin in origins)
         self._all = _CORS % b"*" if b"*" in self._origins else None
 
+    def names(self, origin: bytes) -> bool:
+        """Returns whether `origin` is listed itself, rather than allowed by the wildcard."""
+        return origin in self._origins
+
     def header_lines(self, origin: bytes) -> bytes:
         """Returns the header lines for a request's Origin, which is empty if it has none."""
         if self._all is not None:

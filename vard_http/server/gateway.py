@@ -109,6 +109,7 @@ async def serve(
         host_whitelist=config.host_whitelist,
         v2=True,
         client_cert_auth=client_tls.settings.client_cert_auth,
+        requires_client_cert=client_tls.settings.requires_client_cert,
         limits=ClientLimits(connections=connections, watchers=config.max_watchers),
         memory=memory_budget(config),
     )

@@ -64,6 +64,8 @@ from vard_http.standby.startup import (
 from vard_http.storage import Identity, exists
 from vard_http.storage.errors import is_damage
 from vard_http.ui import WebUi
+from vard_http.ui.peer_relay import PATH as UI_RELAY_PATH
+from vard_http.ui.peer_relay import PeerRelay
 from vard_http.util.logger import Logger
 from vard_http.util.units import NANOSECONDS_PER_SECOND
 from vard_http.v2.backend import MemberBackend
@@ -437,7 +439,10 @@ class Member:
 
         ui = None
         if self.config.enable_ui:
-            ui = WebUi(self.service, self.client_tls, statistics)
+            relay = PeerRelay(self.service, self.peer_tls.client_context)
+            self._cleanup.push_async_callback(relay.aclose)
+            self.peers.mount(UI_RELAY_PATH, relay.handle)
+            ui = WebUi(self.service, self.client_tls, statistics, relay)
             ui.sampler.start(self.service)
             self.on_stop(ui.sampler.stop)
         self.service.mount(*member_routes(self.service, self.v3, self.eraser, insight, ui))
@@ -601,6 +606,7 @@ def _make_service(
         host_whitelist=config.host_whitelist,
         v2=config.enable_v2,
         client_cert_auth=tls.settings.client_cert_auth,
+        requires_client_cert=tls.settings.requires_client_cert,
         caller_of_token=tokens.caller,
         limits=ClientLimits(
             form_bytes=form_bytes,

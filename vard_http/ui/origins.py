@@ -1,6 +1,6 @@
 """Decides which web origins may use /ui, to prevent CSRF and DNS rebinding.
 
-The UI of one member reads from the other members, which are different origins to the browser. Only
+If its member fails, the UI turns to the others, which are different origins to the browser. Only
 those origins are allowed. etcd's own API follows --cors instead, which allows all by default.
 """
 

@@ -1,7 +1,7 @@
 """Serves /ui/status and /ui/check, for which a member queries the other members.
 
-It contacts only their advertised client URLs, over HTTP like any client. Results are cached, so
-there is one poll at a time and about one per second, however many browsers are open.
+It contacts only their advertised URLs. Results are cached, so there is one poll at a time, and
+their rate does not depend on how many browsers are open.
 """
 
 import asyncio
@@ -23,20 +23,27 @@ from vard_http.monitoring.diagnosis.poll import CLUSTER_ID_HEADER, Observer, Pro
 from vard_http.monitoring.diagnosis.rules import findings_to_json, run_checks
 from vard_http.monitoring.reports.statistics import ApiStatistics
 from vard_http.net.tls import TlsContexts
-from vard_http.ui.access import uncached_json
+from vard_http.ui.access import key_of, uncached_json
+from vard_http.ui.peer_relay import PeerRelay, read_locally
 from vard_http.ui.status import status
 from vard_http.web.request import Request, Response, message_response
 
 PEER_TIMEOUT_SECONDS: Final = 2.0
 CACHE_SECONDS: Final = 0.9
+RELAY_CACHE_SECONDS: Final = 0.2
+"""During an election, a page polls four times a second."""
+
+_ROUTE_TIMEOUT_SECONDS: Final = 1.5
+"""Leaves time to try a member's other port before the page gives up."""
 
 _STATUS_PATH: Final = "/ui/status"
 
 
 class CachedResponse:
-    """Shares one computation among all callers for CACHE_SECONDS."""
+    """Shares one computation among all callers for `seconds`."""
 
-    def __init__(self) -> None:
+    def __init__(self, seconds: float = CACHE_SECONDS) -> None:
+        self._seconds = seconds
         self._task: asyncio.Task[Response] | None = None
         self._finished_at = 0.0
 
@@ -45,7 +52,7 @@ class CachedResponse:
 
         Its exception is cached too.
         """
-        is_stale = time.monotonic() - self._finished_at >= CACHE_SECONDS
+        is_stale = time.monotonic() - self._finished_at >= self._seconds
         if self._task is None or (self._task.done() and is_stale):
             self._task = asyncio.create_task(self._make(make))
         return await asyncio.shield(self._task)
@@ -64,13 +71,16 @@ class PeerPoller:
     """
 
     def __init__(
-        self, service: Service, tls: TlsContexts | None, statistics: ApiStatistics
+        self, service: Service, tls: TlsContexts | None, statistics: ApiStatistics, peers: PeerRelay
     ) -> None:
+        self._peers = peers
         self._statistics = statistics
         self._tls = tls
-        self._statuses: defaultdict[int, CachedResponse] = defaultdict(CachedResponse)
+        self._relayed: defaultdict[tuple[int, str], CachedResponse] = defaultdict(
+            lambda: CachedResponse(RELAY_CACHE_SECONDS)
+        )
         self._findings = CachedResponse()
-        self._requester = MemberRequester(service, self._make_client)
+        self._requester = MemberRequester(service, self._make_client, peers)
         self._observer = Observer(Prober(self._requester, PEER_TIMEOUT_SECONDS), ["this member"])
 
     def _make_client(self) -> AsyncClient:
@@ -81,28 +91,42 @@ class PeerPoller:
     async def status(self, service: Service, request: Request) -> Response:
         """Handles GET /ui/status for this member, and GET /ui/status/ID for another one.
 
-        A page needs the second form for a member that joined after it was loaded, because its
-        content security policy forbids a direct request. Returns 502 if that member is unreachable.
+        The first form also names the caller's certificate. The second returns 502 if that member
+        is unreachable.
         """
-        requested_id = request.path[len(_STATUS_PATH) + 1 :].decode("latin-1")
-        if not requested_id:
-            return uncached_json(status(service, self._statistics))
+        if key_of(request) != b"/":
+            return await self._relay(service, request, _STATUS_PATH)
+        report = status(service, self._statistics)
+        if request.peer_names:
+            report["certificate"] = request.peer_names[0].decode(errors="replace")
+        return uncached_json(report)
+
+    async def figures(self, service: Service, request: Request) -> Response:
+        """Handles GET /ui/figures-of/ID, which is /ui/figures of another member."""
+        return await self._relay(service, request, "/ui/figures")
+
+    async def _relay(self, service: Service, request: Request, path: str) -> Response:
         for id, member in service.backend.cluster.members.items():
-            if format_id(id) == requested_id:
-                fetch = functools.partial(self._fetch_status, member.client_urls)
-                return await self._statuses[id].get(fetch)
+            if key_of(request) == f"/{format_id(id)}".encode():
+                fetch = functools.partial(self._fetch, id, member.client_urls, path)
+                return await self._relayed[id, path].get(fetch)
         return message_response(404, "No such member")
 
-    async def _fetch_status(self, urls: Sequence[str]) -> Response:
-        async with self._make_client() as client:
-            for url in urls:
-                try:
-                    response = await client.request("GET", _STATUS_PATH, endpoint=url.rstrip("/"))
-                except (ClientError, OSError, ValueError):  # ValueError: an unsupported scheme
-                    continue
-                if response.status == 200:
-                    return uncached_json(msgspec.Raw(response.body))
+    async def _fetch(self, id: int, urls: Sequence[str], path: str) -> Response:
+        routes = [functools.partial(self._read_client_port, url, path) for url in urls]
+        by_peer_port = functools.partial(_read_peer_port, self._peers, id, path)
+        routes.insert(0 if any(map(_prefers_peer_port, urls)) else len(routes), by_peer_port)
+        for read in routes:
+            response = await read()
+            if response is not None and response.status == 200:
+                return uncached_json(msgspec.Raw(response.body))
         return message_response(502, "The member does not respond")
+
+    async def _read_client_port(self, url: str, path: str) -> ClientResponse | None:
+        with contextlib.suppress(ClientError, OSError, ValueError):  # or an unsupported scheme
+            async with self._make_client() as client, asyncio.timeout(_ROUTE_TIMEOUT_SECONDS):
+                return await client.request("GET", path, endpoint=url.rstrip("/"))
+        return None
 
     async def check(self, service: Service, _: Request) -> Response:
         """Handles GET /ui/check. Returns the findings of `vardctl check` on this member."""
@@ -122,7 +146,10 @@ class MemberRequester:
     directly.
     """
 
-    def __init__(self, service: Service, make_client: Callable[[], AsyncClient]) -> None:
+    def __init__(
+        self, service: Service, make_client: Callable[[], AsyncClient], peers: PeerRelay
+    ) -> None:
+        self._peers = peers
         self._service = service
         self._make_client = make_client
         self._client: AsyncClient | None = None
@@ -139,17 +166,33 @@ class MemberRequester:
     ) -> ClientResponse:
         """Sends a request without a body and returns the response."""
         replica = self._service.replica
-        members = replica.cluster.members
-        other_urls = (member.client_urls for id, member in members.items() if id != replica.me)
-        if any(url.rstrip("/") == endpoint for urls in other_urls for url in urls):
-            assert self._client is not None
-            return await self._client.request(method, path, endpoint=endpoint)
-        local = self._service.internal_routes.find(method.encode(), path.encode())
-        assert local is not None
-        request = Request(method.encode(), path.encode(), b"", {}, b"")
-        response = await local.call(self._service, request)
+        for id, member in replica.cluster.members.items():
+            urls = [url.rstrip("/") for url in member.client_urls]
+            if id != replica.me and endpoint is not None and endpoint in urls:
+                return await self._request_from(id, endpoint, method, path)
+        response = await read_locally(self._service, path)
         headers = {
             CLUSTER_ID_HEADER: format_id(replica.cluster_id),
             "date": formatdate(usegmt=True),
         }
         return ClientResponse(response.status, headers, bytes(response.body))
+
+    async def _request_from(self, id: int, url: str, method: str, path: str) -> ClientResponse:
+        if _prefers_peer_port(url) and (response := await _read_peer_port(self._peers, id, path)):
+            return response
+        assert self._client is not None
+        return await self._client.request(method, path, endpoint=url)
+
+
+def _prefers_peer_port(client_url: str) -> bool:
+    """This member's certificates may not suit that port, which would log each failed handshake."""
+    return client_url.startswith("https:")
+
+
+async def _read_peer_port(peers: PeerRelay, id: int, path: str) -> ClientResponse | None:
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(_ROUTE_TIMEOUT_SECONDS):
+            if reply := await peers.query(id, path):
+                response, body = reply
+                return ClientResponse(response.status, response.headers, body)
+    return None

@@ -1,28 +1,30 @@
 """Checks the host and origin of requests below /ui. server/routes.py lists them."""
 
+import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from vard_http.config.identity import format_id
 from vard_http.httpapi.routing import check_body
 from vard_http.httpapi.service import Service
 from vard_http.monitoring.reports.statistics import ApiStatistics
 from vard_http.net.tls import TlsContexts
 from vard_http.net.urls import escape_path
-from vard_http.ui.access import uncached_json
+from vard_http.replica import ReplicaError
 from vard_http.ui.origins import CSRF_HEADER, OriginPolicy
+from vard_http.ui.peer_relay import LEADER_PATH, PeerRelay, transfer_leadership
 from vard_http.ui.static_files import FILES, index_page
 from vard_http.ui.status import MetricsSampler
-from vard_http.util.logger import Logger
 from vard_http.v2.admin_access import require_administrator
 from vard_http.v2.keys import MAX_FORM_BYTES
 from vard_http.v2.keys import PREFIX as KEYS
 from vard_http.v2.members import PREFIX as MEMBERS
 from vard_http.v3.services.interceptors import ACCEPT_STALE
 from vard_http.web.request import (
+    CONTENT_JSON,
     Request,
     Response,
     message_response,
@@ -33,11 +35,11 @@ from vard_http.web.route_table import Handler, Route
 if TYPE_CHECKING:
     from vard_http.ui.peer_poller import PeerPoller
 
-log = Logger("ui")
-
 PREFIX: Final = b"/ui"
 
 _PolicyHandler = Callable[[Service, Request, OriginPolicy], Awaitable[Response]]
+
+_FORWARD_TIMEOUT_SECONDS: Final = 10.0
 
 _READ_METHODS: Final = (b"GET", b"HEAD")
 
@@ -54,8 +56,9 @@ class WebUi:
     """
 
     def __init__(
-        self, service: Service, tls: TlsContexts | None, statistics: ApiStatistics
+        self, service: Service, tls: TlsContexts | None, statistics: ApiStatistics, peers: PeerRelay
     ) -> None:
+        self.peers = peers
         self._hosts = frozenset(service.hosts)
         self._service = service
         self._tls = tls
@@ -67,7 +70,7 @@ class WebUi:
         """Returns the poller. It is imported on first use, because it loads the whole client."""
         from vard_http.ui.peer_poller import PeerPoller
 
-        return PeerPoller(self._service, self._tls, self._statistics)
+        return PeerPoller(self._service, self._tls, self._statistics, self.peers)
 
     def route(self, methods: str, path: str, handler: Handler, *, v2: bool = False) -> Route:
         """Returns a route to `handler` that only the UI's own pages and non-browsers can use."""
@@ -137,8 +140,7 @@ async def relay(service: Service, request: Request) -> Response:
     """Handles /ui/v2/... and /ui/v3/... like the same path without /ui, except for v2 watches.
 
     /ui/v2/members also works while v2 is disabled, because the page changes members through it.
-    Client certificates are not passed to v3, because its JSON gateway rejects a request that has
-    both a certificate and a token.
+    Unlike the JSON gateway, /ui/v3 accepts the user that a client certificate names.
     """
     path = request.path[len(PREFIX) :]
     relayed = msgspec.structs.replace(request, path=path)
@@ -151,19 +153,23 @@ async def relay(service: Service, request: Request) -> Response:
     route = service.internal_routes.find(request.method, path) if is_relayed else None
     if route is None:
         return not_found()
+    if rejection := check_body(route, request.method, request.body):
+        return rejection
     if path.startswith(b"/v3/"):
         headers = {**request.headers, b"grpc-metadata-" + ACCEPT_STALE: b"true"}
-        relayed = msgspec.structs.replace(relayed, peer_names=(), headers=headers)
-    return check_body(route, request.method, request.body) or await route.call(service, relayed)
+        return await route.handler(service, msgspec.structs.replace(relayed, headers=headers))
+    return await route.call(service, relayed)
 
 
 class MoveLeaderRequest(msgspec.Struct, forbid_unknown_fields=True):
     """`to` is the new leader's ID in hexadecimal, or None for the most up-to-date follower."""
 
     to: str | None = None
+    forward: bool = False
+    """Makes a follower pass the request on to the leader."""
 
 
-async def move_leader(service: Service, request: Request) -> Response:
+async def move_leader(peers: PeerRelay, service: Service, request: Request) -> Response:
     """Handles POST /ui/leader, which needs the same permission as a membership change.
 
     Returns 200 with the new leader, 409 if this member is not the leader, and 503 on a timeout.
@@ -172,16 +178,20 @@ async def move_leader(service: Service, request: Request) -> Response:
         return rejection
     replica = service.replica
     try:
-        given = msgspec.json.decode(request.body or b"{}", type=MoveLeaderRequest).to
-        to = None if given is None else int(given, 16)
+        move = msgspec.json.decode(request.body or b"{}", type=MoveLeaderRequest)
+        to = None if move.to is None else int(move.to, 16)
     except (msgspec.DecodeError, ValueError):
         return message_response(400, 'The body must be JSON: {"to": "ID IN HEXADECIMAL"}')
     if to is not None and to not in replica.cluster.members:
-        return message_response(404, f"No such member: {given}")
-    if not replica.is_leader:
-        return message_response(409, "This member is not the leader")
-    if to != replica.me and not await replica.transfer_leadership(to):
-        return message_response(503, "The leadership transfer timed out")
-    leader = format_id(replica.leader)
-    log.info("leadership transferred at a client's request", to=leader)
-    return uncached_json({"leader": leader})
+        return message_response(404, f"No such member: {move.to}")
+    if replica.is_leader or not move.forward:
+        return await transfer_leadership(replica, to)
+    with suppress(TimeoutError, ReplicaError):
+        async with asyncio.timeout(_FORWARD_TIMEOUT_SECONDS):
+            await replica.read_barrier()  # A follower may not know of a revoked role yet.
+            if rejection := await require_administrator(service, request):
+                return rejection
+            if reply := await peers.query(replica.leader, LEADER_PATH, to):
+                response, body = reply
+                return Response(response.status, (CONTENT_JSON,), body)
+    return message_response(503, "The leader does not respond: open its own web UI")

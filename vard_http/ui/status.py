@@ -18,7 +18,8 @@ from vard_http.pb.messages import AlarmType
 from vard_http.raft import NOBODY
 from vard_http.replica import REQUEST_BUCKETS_SECONDS
 from vard_http.statemachine.mvcc.log.apply import V3Applier
-from vard_http.ui.access import uncached_json
+from vard_http.statemachine.v2 import Directory
+from vard_http.ui.access import store_path, uncached_json
 from vard_http.web.request import Request, Response
 
 SAMPLE_INTERVAL_SECONDS: Final = 10
@@ -85,6 +86,7 @@ def status(service: Service, statistics: ApiStatistics) -> dict[str, object]:
     replica = service.replica
     state = replica.raft.state
     store = replica.store
+    root = service.store.peek(store_path(b"/"))
     metrics = replica.metrics
     now = replica.raft_time_ms()
     counts = {method.decode(): histogram.counts for method, histogram in service.durations.items()}
@@ -127,6 +129,7 @@ def status(service: Service, statistics: ApiStatistics) -> dict[str, object]:
             "bytes": store.size,
             "quota": replica.quota.limit,
             "watchers": store.watchers,
+            "has_keys": isinstance(root, Directory) and bool(root.children),
         },
         "store_v3": _v3_store_status(replica.v3, statistics.v3_quota_bytes),
         "auth": service.authorizer.accounts.enabled_uncounted,

@@ -214,7 +214,10 @@ class V3Api:
         return None
 
     async def handle(self, _: object, request: Request) -> Response:
-        """Serves a JSON gateway request under one of PREFIXES."""
+        """Serves a JSON gateway request under one of PREFIXES.
+
+        The web UI and the key history call it without `authorize`, as the certificate's user.
+        """
         if request.path == b"/v3":
             return redirect(request.method, request.prefix + b"/v3/", b"")
         claim = self._member.claim
@@ -233,6 +236,7 @@ class V3Api:
             request.headers,
             request.body,
             peer,
+            request.peer_names,
             memory=self._memory,
             claim=claim,
             counters=self.counters[path],

@@ -61,8 +61,7 @@ export async function moveLeader(cluster, member) {
     await attempt(cluster, `Moving the leader to ${member.label}`, () =>
       administer(cluster, "/ui/leader", {
         method: "POST",
-        body: { to: member.id },
-        member: cluster.leader ?? leader,
+        body: { to: member.id, forward: true },
       }),
     );
 }
@@ -77,13 +76,12 @@ export async function removeMember(cluster, member) {
   ];
   if (member.status?.role === "Leader" && member.responding)
     texts.push("It is the leader: another is elected first.");
+  if (member.id === cluster.home)
+    texts.push("It serves this page, which you may then have to open on another member.");
   const confirmed = await confirm(`Remove ${member.label}?`, texts, `Remove ${member.label}`);
-  const other = cluster.respondingMembers.find(
-    (candidate) => candidate !== member && candidate.status.leader,
-  );
   if (confirmed)
     await attempt(cluster, `Removing ${member.label}`, () =>
-      administer(cluster, `/ui/v2/members/${member.id}`, { method: "DELETE", member: other }),
+      administer(cluster, `/ui/v2/members/${member.id}`, { method: "DELETE" }),
     );
 }
 
@@ -130,8 +128,44 @@ export async function addMember(cluster) {
     );
 }
 
+// Session storage belongs to one tab and origin. v2 has no tokens, so it must hold the password.
+const SESSION_KEY = `vard-session ${new URL(".", import.meta.url).pathname}`;
+
+function saveSession({ user, password }) {
+  try {
+    if (user) sessionStorage.setItem(SESSION_KEY, JSON.stringify({ user, password }));
+    else sessionStorage.removeItem(SESSION_KEY);
+  } catch {
+    /* The browser forbids it, so a reload signs out. */
+  }
+}
+
+// Logs in to every API that has auth enabled. `open` lists those that accept the password.
+async function authenticate(cluster, given) {
+  const authorization = basic(given.user, given.password);
+  const { v2, v3 } = cluster.auth;
+  const responses = {
+    v2: v2 || !v3 ? await cluster.request("/ui/account", { authorization }) : null,
+    v3: v3 ? await logIn(cluster, given) : null,
+  };
+  const open = Object.keys(responses).filter((apiName) => responses[apiName]?.ok);
+  return { responses, open, authorization: responses.v2?.ok ? authorization : null };
+}
+
+// Signs in again after a reload, if the password is still valid.
+export async function resumeSession(cluster) {
+  try {
+    const saved = JSON.parse(sessionStorage.getItem(SESSION_KEY));
+    if (!saved) return;
+    const { open, authorization } = await authenticate(cluster, saved);
+    if (open.length) Object.assign(cluster, saved, { authorization });
+  } catch {
+    /* The user can still sign in. */
+  }
+}
+
 // Prompts for a user name and password and logs in to every API that has auth enabled, because v2
-// and v3 have separate users. The credentials are held in memory only. Returns whether `api` ("v2"
+// and v3 have separate users. The credentials last as long as the tab. Returns whether `api` ("v2"
 // or "v3") accepted them or, without `api`, whether any API did.
 export async function signIn(cluster, api) {
   const given = await dialog("Sign in", (close) => {
@@ -150,17 +184,11 @@ export async function signIn(cluster, api) {
     const message = h("p", { class: "message bad", role: "alert" });
     const submit = async (event) => {
       event.preventDefault();
-      const authorization = basic(user.value, password.value);
       const given = { user: user.value, password: password.value };
-      const { v2, v3 } = cluster.auth;
       try {
-        const responses = {
-          v2: v2 || !v3 ? await cluster.request("/ui/account", { authorization }) : null,
-          v3: v3 ? await logIn(cluster, given) : null,
-        };
-        const open = Object.keys(responses).filter((apiName) => responses[apiName]?.ok);
+        const { responses, open, authorization } = await authenticate(cluster, given);
         if (open.length && open.includes(api ?? open[0]))
-          close({ ...given, open, authorization: responses.v2?.ok ? authorization : null });
+          close({ ...given, open, authorization });
         else setText(message, reason(responses[api] ?? responses.v2 ?? responses.v3));
       } catch (error) {
         setText(message, error.message);
@@ -177,7 +205,7 @@ export async function signIn(cluster, api) {
       h(
         "p",
         { class: "dim" },
-        "Credentials are held until this page is closed, and sent only to this cluster.",
+        "Credentials are held until this tab is closed, and sent only to this cluster.",
       ),
       buttons(
         close,
@@ -199,6 +227,7 @@ export async function signIn(cluster, api) {
   if (!given) return false;
   const { user, password, authorization, open } = given;
   Object.assign(cluster, { user, password, authorization });
+  saveSession(given);
   if (!open.includes("v3")) cluster.token = null;
   notice(
     "action",

@@ -1,7 +1,7 @@
 // The entry point of the web UI. It switches between the views and handles the colour
 // theme, the keyboard shortcuts and the health indicator.
 
-import { signIn } from "./actions.js";
+import { resumeSession, signIn } from "./actions.js";
 import { Cluster } from "./cluster.js";
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { $, dialog, h, notice, setText } from "./dom.js";
@@ -280,7 +280,7 @@ function renderClusterState() {
   setText(state, text);
   state.className = `pill ${kind}`;
   $("sign-in").hidden = !cluster.auth.v2 && !cluster.auth.v3;
-  setText($("sign-in"), cluster.user || "Sign in");
+  setText($("sign-in"), cluster.user || cluster.certificate || "Sign in");
   document.title = `${leader ? leader.label : "no leader"} · vard_http`;
 }
 
@@ -289,7 +289,7 @@ cluster.addEventListener("credentials", renderClusterState);
 cluster.addEventListener("credentials", watch);
 cluster.addEventListener("lost", ({ detail: member }) => {
   if (member.id !== cluster.home) return;
-  const other = cluster.respondingMembers.find((candidate) => candidate.url);
+  const other = cluster.respondingMembers.find((candidate) => candidate.direct);
   notice(
     "home",
     `${member.label}, which served this page, does not respond. ${other ? `The page now uses ${other.label}; if you reload, open ${other.url}/ui` : "No other member responds either; it keeps trying."}`,
@@ -304,10 +304,15 @@ setTheme(stored("theme"));
 setReadOnly(stored("read-only") === "true");
 choose("v2");
 followHash();
-cluster.start();
+cluster.start(() => resumeSession(cluster));
 cluster.ready.then(() => {
-  if (cluster.view.status.v2) return;
-  document.documentElement.classList.add("without-v2");
+  const { used } = cluster;
+  const servesV2 = cluster.view.status.v2;
+  document.documentElement.classList.toggle("without-v2", !servesV2);
+  const linksToV2Key = location.hash.startsWith("#keys/");
+  if (keys === views.v3 || (servesV2 && (used.v2 || !used.v3 || linksToV2Key))) return;
   choose("v3");
-  if (current === "keys") keys.shown();
+  if (current !== "keys") return;
+  keys.shown();
+  history.replaceState(null, "", `#${tag(current)}`);
 });

@@ -1,5 +1,5 @@
-// Tracks the state of the cluster. It polls the status of every member, and it sends
-// the UI's requests to a member that responds, failing over to another when necessary.
+// Tracks the state of the cluster. Everything goes through the member that served the page, which
+// may be the only one that the browser can reach. Only while that fails are the others tried.
 
 import { Samples } from "./samples.js";
 
@@ -29,7 +29,8 @@ export class Unreachable extends Error {
 
 // A Member holds the last status of one member and the state of its polling. `missedAt` is when it
 // began to miss polls, or 0. `lostAt` is set to the same time once it counts as lost. `offset` is
-// how many milliseconds the browser's clock is ahead of the member's.
+// how many milliseconds the browser's clock is ahead of the member's. `direct` is true if the last
+// poll of its own URL succeeded.
 class Member {
   constructor(id) {
     Object.assign(this, {
@@ -44,6 +45,7 @@ class Member {
       lostAt: 0,
       offset: 0,
       urlIndex: 0,
+      direct: false,
       polling: false,
       samples: new Samples(),
     });
@@ -82,6 +84,8 @@ export class Cluster extends EventTarget {
     this.authorization = null;
     // This auth token is sent with v3 requests.
     this.token = null;
+    // The common name of the browser's certificate, which is the user until one signs in.
+    this.certificate = "";
     // The user sets this with the "Read only" button.
     this.readOnly = false;
     // Holds the findings of `vardctl check`, as one of the members reports them.
@@ -146,15 +150,27 @@ export class Cluster extends EventTarget {
     return { v2: Boolean(this.view?.status.auth), v3: Boolean(this.view?.status.auth_v3) };
   }
 
-  async start() {
+  // Returns which APIs hold data. In a new cluster, neither does.
+  get used() {
+    const statuses = this.respondingMembers.map(({ status }) => status);
+    return {
+      v2: statuses.some(({ v2, store }) => v2 && (store.has_keys ?? true)),
+      v3: statuses.some(({ store_v3: store }) => store?.keys > 0 || store?.leases > 0),
+    };
+  }
+
+  // `prepare` runs once the first status is known, and before the views send requests.
+  async start(prepare) {
     for (;;) {
       try {
         const status = await this.#fetch(location.origin, "/ui/status", {}, STATUS_TIMEOUT_MS).then(
           (response) => response.json(),
         );
         this.home = this.current = status.id;
+        this.certificate = status.certificate ?? "";
         const member = this.#member(status.id);
         member.urls = [location.origin];
+        member.direct = true;
         this.#recordStatus(member, status);
         break;
       } catch {
@@ -162,6 +178,7 @@ export class Cluster extends EventTarget {
         await new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL_MS));
       }
     }
+    await prepare();
     this.#resolveReady();
     this.#pollAll();
     this.#pollHealth();
@@ -198,27 +215,41 @@ export class Cluster extends EventTarget {
     }
   }
 
-  // Polls one member. The content security policy forbids connections to a member that joined
-  // after the page was loaded, so another member relays its status.
   async #poll(member) {
-    const source = member.url ? member : this.members.get(this.current);
     const now = Date.now();
     if (member.polling && now - member.polledAt > POLL_INTERVAL_MS / 2) member.missedAt ||= now;
     if (member.polling || !(member.url || member.clientURLs.length)) return;
     Object.assign(member, { polling: true, polledAt: now });
     try {
-      const response = await this.#fetch(
-        source.url,
-        source === member ? "/ui/status" : `/ui/status/${member.id}`,
-        {},
-        STATUS_TIMEOUT_MS,
-      );
-      if (response.ok) this.#recordStatus(member, await response.json());
-      else this.#recordMiss(member);
+      const attempts = this.#sourcesOf(member).map((source) => this.#readStatus(member, source));
+      this.#recordStatus(member, await Promise.any(attempts));
     } catch {
       this.#recordMiss(member);
     }
     member.polling = false;
+  }
+
+  // Returns the members to ask for a member's status. The content security policy forbids
+  // connections to one that joined after the page was loaded, so that has no `url`.
+  #sourcesOf(member) {
+    const home = this.members.get(this.home);
+    if (member === home) return [home];
+    const isCutOff = !home?.status.leader && this.leader;
+    if (home && !home.missedAt && !isCutOff) return [home];
+    const other = member.url ? member : this.members.get(this.current);
+    return [...new Set([home, other])].filter(Boolean);
+  }
+
+  async #readStatus(member, source) {
+    const path = source === member ? "/ui/status" : `/ui/status/${member.id}`;
+    const status = await this.#fetch(source.url, path, {}, STATUS_TIMEOUT_MS)
+      .then((response) => response.json())
+      .catch(() => null);
+    // Through a tunnel, an advertised URL such as 127.0.0.1:2379 may lead to another member.
+    const isValid = status?.id === member.id;
+    if (source === member) member.direct = isValid;
+    if (!isValid) throw new Unreachable(false);
+    return status;
   }
 
   #recordMiss(member) {
@@ -244,14 +275,17 @@ export class Cluster extends EventTarget {
       member.samples.add(status, this.pollStartedAt ?? now);
     const isNew = !member.status;
     Object.assign(member, { status, offset: now - status.now });
-    if (isNew && member.url) this.#loadSamples(member);
+    if (isNew) this.#loadSamples(member);
     const view = this.view;
     if (view === member) this.#updateMembers(status.members);
   }
 
   // Loads the samples that a member has recorded in the last hour, so the charts start filled.
   async #loadSamples(member) {
-    const samples = await this.#fetch(member.url, "/ui/figures", {}, READ_TIMEOUT_MS)
+    const [url, path] = member.direct
+      ? [member.url, "/ui/figures"]
+      : [location.origin, `/ui/figures-of/${member.id}`];
+    const samples = await this.#fetch(url, path, {}, READ_TIMEOUT_MS)
       .then((response) => (response.ok ? response.json() : []))
       .catch(() => []);
     member.samples.begin(samples, member.offset);
@@ -291,7 +325,6 @@ export class Cluster extends EventTarget {
       write = method !== "GET",
       body,
       form,
-      member,
       signal,
       timeout,
       authorization = this.authorization,
@@ -311,7 +344,7 @@ export class Cluster extends EventTarget {
       options.body = JSON.stringify(body);
     }
     if (write && this.readOnly) throw new Error("This page is set to read only.");
-    const candidates = member ? [member] : this.#candidates();
+    const candidates = this.#candidates();
     for (const candidate of write ? candidates.slice(0, 1) : candidates) {
       try {
         const response = await this.#fetch(
@@ -328,7 +361,7 @@ export class Cluster extends EventTarget {
           candidate !== candidates[candidates.length - 1]
         )
           continue;
-        if (!member) this.current = candidate.id;
+        this.current = candidate.id;
         return {
           status: response.status,
           ok: response.ok,
@@ -372,14 +405,17 @@ export class Cluster extends EventTarget {
     }
   }
 
-  // Orders the members for a request. Those that respond and know a leader come first, and among
-  // them the one that served the last request.
+  // Orders the members that the browser has reached. Those that respond and know a leader come
+  // first, and among them the one that served the page, or else the last request.
   #candidates() {
     const score = (member) =>
-      (member.responding ? 4 : 0) +
-      (member.status?.leader ? 2 : 0) +
+      (member.responding ? 8 : 0) +
+      (member.status?.leader ? 4 : 0) +
+      (member.id === this.home && !member.missedAt ? 2 : 0) +
       (member.id === this.current ? 1 : 0);
-    return this.list.filter((member) => member.url).sort((a, b) => score(b) - score(a));
+    return this.list
+      .filter((member) => member.url && (member.direct || member.id === this.home))
+      .sort((a, b) => score(b) - score(a));
   }
 
   #fetch(base, path, options, timeout) {

@@ -88,8 +88,14 @@ export class Overview {
     };
     this.findings = h("ul", { class: "findings" });
     this.by = h("span", { class: "dim" });
-    for (const element of [this.tiles.v2.element, this.charts.v2Rate.root, this.charts.v2Time.root])
-      element.classList.add("of-v2");
+    this.root = root;
+    // An API stays in here once it has had data, so that its tiles do not flicker.
+    this.used = new Set();
+    for (const api of APIS) {
+      const charts = [this.charts[`${api}Rate`].root, this.charts[`${api}Time`].root];
+      for (const element of [this.tiles[api].element, ...charts])
+        element.classList.add(`of-${api}`);
+    }
     root.append(
       h(
         "div",
@@ -138,11 +144,19 @@ export class Overview {
   draw() {
     const members = this.cluster.list;
     for (const member of members) this.colour(member);
+    this.#hideUnusedApi();
     this.#drawTiles(members);
     this.#drawFindings();
     this.#drawMembers(members);
     this.timeline.update(members);
     this.#drawCharts(members);
+  }
+
+  #hideUnusedApi() {
+    const { used } = this.cluster;
+    for (const api of APIS) if (used[api]) this.used.add(api);
+    for (const api of APIS)
+      this.root.classList.toggle(`unused-${api}`, this.used.size > 0 && !this.used.has(api));
   }
 
   #drawTiles(members) {

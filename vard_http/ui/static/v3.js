@@ -188,7 +188,8 @@ export class V3Keys {
   // that the range is unbounded.
   async readable() {
     const found = [];
-    const user = await this.call("auth/user/get", { name: this.cluster.user ?? "" });
+    const name = this.cluster.token ? this.cluster.user : this.cluster.certificate;
+    const user = await this.call("auth/user/get", { name });
     for (const role of (user.ok && user.value.roles) || []) {
       const { perm = [] } = (await this.call("auth/role/get", { role })).value;
       for (const { permType = "READ", key = "", range_end: end = "" } of perm)

@@ -1,0 +1,101 @@
+"""Reaches the other members for the web UI through their peer ports.
+
+A member may lack a certificate that their client ports accept, but it can always reach its peers.
+
+    POST /vard/ui   PeerQuery as JSON  ->  the response to that path on the client port
+
+No credentials are passed on, so only paths that need none can be read. A leadership transfer is
+authorized by the member that the browser has called. Status 404 comes from a version before 0.8.0.
+"""
+
+import contextlib
+from collections.abc import Callable
+from http import HTTPStatus
+from ssl import SSLContext
+from typing import Final
+
+import msgspec
+
+from vard_http.config.identity import format_id
+from vard_http.dial import http
+from vard_http.httpapi.service import Service
+from vard_http.replica import ServerReplica
+from vard_http.ui.access import uncached_json
+from vard_http.util.logger import Logger
+from vard_http.v3.peer_http import PeerHttpClient
+from vard_http.web.request import Request, Response, message_response, not_found
+
+log = Logger("ui")
+
+PATH: Final = b"/vard/ui"
+LEADER_PATH: Final = "/ui/leader"
+
+_READABLE: Final = frozenset(
+    {"/ui/status", "/ui/figures", "/debug/vars", "/metrics", "/health", "/v2/members"}
+)
+_MAX_RESPONSE_BYTES: Final = 4 << 20
+
+
+class PeerQuery(msgspec.Struct, frozen=True):
+    cluster: int
+    member: int
+    path: str
+    new_leader: int | None = None
+
+
+class PeerRelay:
+    def __init__(self, service: Service, make_context: Callable[[], SSLContext]) -> None:
+        self._service = service
+        self._client = PeerHttpClient(make_context, service.replica.connect_reverse)
+
+    async def aclose(self) -> None:
+        await self._client.aclose()
+
+    async def query(
+        self, member_id: int, path: str, new_leader: int | None = None
+    ) -> tuple[http.Response, bytes] | None:
+        """Returns a member's response and its body, or None. The caller limits the time."""
+        replica = self._service.replica
+        member = replica.cluster.members.get(member_id)
+        body = msgspec.json.encode(PeerQuery(replica.cluster_id, member_id, path, new_leader))
+        for url in () if member is None else member.peer_urls:
+            with contextlib.suppress(OSError):
+                request = http.Request("POST", url, PATH.decode(), body=body, repeatable=True)
+                response = await self._client.send(request)
+                content = await response.read(_MAX_RESPONSE_BYTES)
+                if response.status != HTTPStatus.NOT_FOUND:
+                    return response, content
+        return None
+
+    async def handle(self, body: bytes) -> Response:
+        """Serves a query that was posted to PATH."""
+        try:
+            query = msgspec.json.decode(body, type=PeerQuery)
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+            return message_response(400, "Bad Request")
+        replica = self._service.replica
+        if (query.cluster, query.member) != (replica.cluster_id, replica.me):
+            return not_found()
+        if query.path == LEADER_PATH:
+            return await transfer_leadership(replica, query.new_leader)
+        if query.path not in _READABLE:
+            return not_found()
+        return await read_locally(self._service, query.path)
+
+
+async def read_locally(service: Service, path: str) -> Response:
+    """Returns this member's response to a GET without credentials."""
+    route = service.internal_routes.find(b"GET", path.encode())
+    assert route is not None
+    return await route.call(service, Request(b"GET", path.encode(), b"", {}, b""))
+
+
+async def transfer_leadership(replica: ServerReplica, to: int | None) -> Response:
+    """Returns 200 with the new leader, 409 if this member is not the leader, 503 on a timeout."""
+    if not replica.is_leader:
+        return message_response(409, "This member is not the leader")
+    if to != replica.me and not await replica.transfer_leadership(to):
+        return message_response(503, "The leadership transfer timed out")
+    leader = format_id(replica.leader)
+    log.info("leadership transferred at a client's request", to=leader)
+    return uncached_json({"leader": leader})
