@@ -65,6 +65,9 @@ _REFERENCE: Final = struct.Struct("<QI")
 
 _SCAN_BATCHES: Final = 128
 
+_SCATTERED_BATCHES: Final = 8
+"""A read of this many batches is likely part of a list, which will need their other rows too."""
+
 _DISCARD_BYTES: Final = 4 << 20
 """One step of `delete_slice` frees about this much, in at most twice STEP_BATCHES."""
 
@@ -186,11 +189,16 @@ class RowTable:
         highest: int = self._database.read(sql, self._bounds)[0][0]
         return highest + 1
 
-    def get(self, numbers: Sequence[int]) -> list[StoredRow]:
-        """Returns the rows with these numbers, in the same order."""
+    def get(self, numbers: Sequence[int], neighbors: ValueCache | None = None) -> list[StoredRow]:
+        """Returns the rows with these numbers, in the same order.
+
+        The other small rows of their batches may be added to `neighbors`.
+        """
         found = self._get_old(numbers) if self.has_old_rows else {}
         wanted = [number for number in numbers if number not in found]
         batches = self._select(self._database.read, _BATCHES_OF_ROWS, (id_list(wanted),))
+        if neighbors is not None and len(batches) >= _SCATTERED_BATCHES:
+            _cache_small_rows(batches, neighbors)
         ids = [id for id, _ in batches]
         for number in wanted:
             position = bisect_left(ids, number)
@@ -224,7 +232,7 @@ class RowTable:
         references = {number: reference for number, reference in cached if reference}
         kvs = {}
         if len(references) < len(numbers):
-            rows = self.get([number for number in numbers if number not in references])
+            rows = self.get([number for number in numbers if number not in references], small_rows)
             kvs = {row.number: row.kv for row in rows if not row.value_id}
             small_rows.add(kvs.items())
             read = _references_of(rows)
@@ -408,6 +416,20 @@ class RowTable:
                 connection.execute("DELETE FROM change WHERE number >= ?", (rows[0].number,))
                 self.insert(connection, rows)
         self.has_old_rows = old_rows.exist(database.query)
+
+
+def _cache_small_rows(batches: Sequence[tuple[int, list[StoredRow]]], cache: ValueCache) -> None:
+    """Saves a list of keys that were written in random order from reading a batch for each key.
+
+    That only pays if the cache can hold all rows from the first batch to the last.
+    """
+    first_id, _ = batches[0]
+    last_id, _ = batches[-1]
+    row_bytes = sum([len(batch[0].kv) for _, batch in batches]) // len(batches)
+    if cache.could_hold(last_id - first_id, row_bytes):
+        cache.add(
+            [(row.number, row.kv) for _, batch in batches for row in batch if not row.value_id]
+        )
 
 
 def _references_of(rows: Sequence[StoredRow]) -> list[tuple[int, bytes]]:

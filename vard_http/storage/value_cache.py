@@ -38,6 +38,10 @@ class ValueCache:
         old = self._old
         return [young.get(number) or old.get(number) for number in numbers]
 
+    def could_hold(self, count: int, entry_bytes: int) -> bool:
+        """Returns whether so many entries of this size would evict none of each other."""
+        return count * (entry_bytes + _ENTRY_OVERHEAD_BYTES) <= self._generation_bytes
+
     def add(self, entries: Iterable[tuple[int, bytes]]) -> None:
         """Caches pairs of a row's number and its entry."""
         for number, kv in entries:

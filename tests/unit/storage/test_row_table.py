@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import contextlib
 import random
+from unittest.mock import Mock
 
 import pytest
 
 from tests.unit.storage.builders import CACHE_BYTES, row, write
 from vard_http.statemachine.mvcc.keys.rows import Row
-from vard_http.storage import StorageError, revisions
+from vard_http.storage import StorageError, revisions, row_table
 from vard_http.storage.database import Database
 from vard_http.storage.drafts import PAGE_SIZE
 from vard_http.storage.revisions import SqliteRevisions
@@ -145,3 +146,22 @@ def test_damage_is_detected(opened, damage, message):
         connection.execute(damage)
     with pytest.raises(StorageError, match=message):
         stored.kv(1)
+
+
+@pytest.mark.parametrize("fits", [True, False])
+def test_a_scattered_list_reads_each_batch_once_if_the_cache_can_hold_them(
+    opened, monkeypatch, fits
+):
+    rows = [row(n, n + 1, size=20) for n in range(1, 3000)]
+    stored_with(opened, rows)
+    stored = SqliteRevisions(opened, 4 << 20 if fits else 256 << 10)
+    decode = Mock(wraps=row_table._decode)
+    monkeypatch.setattr(row_table, "_decode", decode)
+    random.Random(1).shuffle(rows)
+    stored.cache(9999, b"in regular use")
+    pages = [rows[start : start + 256] for start in range(0, len(rows) if fits else 1, 256)]
+    for page in pages:
+        assert stored.kvs([item.number for item in page]) == [item.kv for item in page]
+    ((batches,),) = opened.query("SELECT count(*) FROM row_batch")
+    assert decode.call_count < 2 * batches
+    assert stored.cached(9999) == b"in regular use"
