@@ -244,3 +244,20 @@ async def test_a_leaders_pause_counts_as_a_late_heartbeat_for_each_follower(tmp_
     for replica in reversed(replicas):
         replica.leadership.transfer = partial(asyncio.sleep, 0)
         await replica.stop()
+
+
+@pytest.mark.parametrize(
+    "close",
+    [
+        lambda reads: list(reads.contexts_to_request(1.0, 0.0)),
+        lambda reads: reads.record_new_leader(),
+        lambda reads: list(reads.pop_expired(1.0)),
+    ],
+)
+def test_no_read_joins_one_that_is_sent_old_or_failed(close) -> None:
+    reads = LinearizableReads(0)
+    reads.add(print, 1.0, fail_on_leader_change=True)
+    assert reads.can_join(print, 1.001)
+    assert not reads.can_join(print, 2.0)
+    close(reads)
+    assert not reads.can_join(print, 1.001)

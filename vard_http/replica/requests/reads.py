@@ -70,9 +70,20 @@ class LinearizableReads:
         now: float,
         needs_apply: bool = True,
         fail_on_leader_change: bool = False,
-    ) -> None:
-        """Queues a read for the next batch."""
+    ) -> bool:
+        """Queues a read for the next batch, and returns whether that is `due`."""
         self._new.append(PendingRead(done, now, needs_apply, fail_on_leader_change))
+        return now >= self._batch_until
+
+    def can_join(self, done: ReadCallback, now: float) -> bool:
+        """Returns whether a read that arrives `now` may share the outcome of the one with `done`.
+
+        That one's ReadIndex request must still be unsent, and its timeout nearly the same.
+        """
+        if not self._new:
+            return False
+        last = self._new[-1]
+        return last.done is done and not last.has_failed and now - last.started < READ_BATCH_SECONDS
 
     def record_new_leader(self) -> None:
         for read in chain(self._new, *(batch.reads for batch in self._batches.values())):
@@ -110,13 +121,14 @@ class LinearizableReads:
         if batch is not None and batch.index is None:
             batch.index = state.index
 
-    def pop_ready(self, applied: int) -> Iterator[PendingRead]:
-        """Removes and yields the reads that may be served at the applied index `applied`."""
+    def pop_ready(self, applied: int) -> list[PendingRead]:
+        """Removes and returns the reads that may be served at the applied index `applied`."""
+        ready: list[PendingRead] = []
         for context, batch in list(self._batches.items()):
             if batch.index is None:
                 continue
             if batch.index <= applied:
-                yield from self._batches.pop(context).reads
+                ready += self._batches.pop(context).reads
             elif not batch.all_need_apply:
                 # The batch is confirmed but not applied: release the reads that need no more.
                 reads = batch.reads
@@ -124,7 +136,8 @@ class LinearizableReads:
                 batch.reads = [read for read in reads if read.needs_apply]
                 if not batch.reads:
                     del self._batches[context]
-                yield from (read for read in reads if not read.needs_apply)
+                ready += [read for read in reads if not read.needs_apply]
+        return ready
 
     def pop_expired(self, before: float) -> Iterator[PendingRead]:
         """Removes and yields the reads that started no later than `before`."""

@@ -36,9 +36,7 @@ class WaitingRequests:
         A read is safe across an election. `fail_on_leader_change` exists because etcd fails v3
         reads then.
         """
-        now = self._clock.monotonic()
-        self.reads.add(done, now, fail_on_leader_change=fail_on_leader_change)
-        if self.reads.due(now):
+        if self.reads.add(done, self._clock.monotonic(), True, fail_on_leader_change):
             self._schedule()
 
     def confirm_quorum(self, done: ReadCallback) -> None:
@@ -47,9 +45,7 @@ class WaitingRequests:
         If this member is the leader of the same term before and after, then a quorum has confirmed
         its leadership in between.
         """
-        now = self._clock.monotonic()
-        self.reads.add(done, now, needs_apply=False)
-        if self.reads.due(now):
+        if self.reads.add(done, self._clock.monotonic(), needs_apply=False):
             self._schedule()
 
     async def read_barrier(self) -> None:
@@ -58,8 +54,7 @@ class WaitingRequests:
 
     def serve_reads(self, applied: int) -> None:
         """Serves the reads that are confirmed for an index up to `applied`."""
-        # A callback may add a read, so the batches are not iterated while it runs.
-        for read in list(self.reads.pop_ready(applied)):
+        for read in self.reads.pop_ready(applied):
             run_callback(read.done, LeaderChanged() if read.has_failed else None)
 
     def expire(self, now: float) -> None:

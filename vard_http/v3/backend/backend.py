@@ -14,6 +14,7 @@ from vard_http.net.memory import MemoryBudget
 from vard_http.pb.messages import ResponseHeader
 from vard_http.raft import NOBODY
 from vard_http.replica import ReplicaError, ServerReplica, await_callback
+from vard_http.replica.callbacks import run_callback
 from vard_http.statemachine.mvcc import errors
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.statemachine.mvcc.log.commands import Outcome
@@ -36,6 +37,19 @@ TICK_INTERVAL_SECONDS: Final = 0.5
 ReadCallback = Callable[[StatusError | None], None]
 
 
+class _ReadGroup(list[ReadCallback]):
+    """Reads that wait in the replica as one, which saves a tenth of the cost of a Range."""
+
+    def __call__(self, error: ReplicaError | None) -> None:
+        callbacks = self.copy()
+        self.clear()  # The backend keeps the last group, which must not keep its calls.
+        for done in callbacks:
+            status = (
+                None if error is None else StatusError(errors.UNAVAILABLE, error.cause.decode())
+            )
+            run_callback(done, status)
+
+
 class V3Backend:
     """Provides what the v3 services need from the local member."""
 
@@ -46,6 +60,8 @@ class V3Backend:
         self._replica = replica
         self._loop = asyncio.get_running_loop()
         self.applier = replica.v3
+        self._starts_as_standby = replica.settings.starts_as_standby
+        self._read_group = _ReadGroup()
         self.claim = replica.settings.claim
         self.slices = replica.slices
 
@@ -87,8 +103,12 @@ class V3Backend:
 
     def is_learner(self) -> bool:
         """Returns whether clients see a learner, as they do in every member of a standby."""
-        me = self._replica.cluster.members.get(self._replica.me)
-        return (me is not None and me.learner) or self._replica.is_standby
+        replica = self._replica
+        me = replica.cluster.members.get(replica.me)
+        if me is not None and me.learner:
+            return True
+        may_be_standby = self._starts_as_standby or self.applier.store.is_standby
+        return may_be_standby and replica.is_standby
 
     # Reads.
 
@@ -97,7 +117,12 @@ class V3Backend:
 
         As in etcd, a read fails if the leader changes meanwhile, and the client has to retry.
         """
-        self._replica.read(partial(_finish_read, done), fail_on_leader_change=True)
+        replica = self._replica
+        if replica.reads.can_join(self._read_group, replica.clock.monotonic()):
+            self._read_group.append(done)
+        else:
+            self._read_group = _ReadGroup([done])
+            replica.read(self._read_group, fail_on_leader_change=True)
 
     # Responses.
 
@@ -153,7 +178,3 @@ class V3Backend:
         self._compactor.wake()  # A read that was blocking compaction may have finished.
         self._quota.check_growth()
         self._quota.disarm_if_possible()
-
-
-def _finish_read(done: ReadCallback, error: ReplicaError | None) -> None:
-    done(None if error is None else StatusError(errors.UNAVAILABLE, error.cause.decode()))
