@@ -28,6 +28,7 @@ class IncomingStream:
         self.offset = 0
         self.connection: asyncio.Transport | None = None
         self._acknowledged = 0
+        self._loop = asyncio.get_running_loop()
         self._timer: asyncio.TimerHandle | None = None
 
     def record_received(self, size: int) -> None:
@@ -37,8 +38,7 @@ class IncomingStream:
         if self.frames.is_within_frame and self.offset - self._acknowledged >= ACKNOWLEDGE_BYTES:
             self._acknowledge()
         elif self._timer is None:
-            loop = asyncio.get_running_loop()
-            self._timer = loop.call_later(ACKNOWLEDGE_DELAY_SECONDS, self._acknowledge)
+            self._timer = self._loop.call_later(ACKNOWLEDGE_DELAY_SECONDS, self._acknowledge)
 
     def _acknowledge(self) -> None:
         if self._timer is not None:

@@ -78,6 +78,8 @@ class HttpClient:
             message = request.encode(server, self._proxy)
             async with asyncio.timeout(timeout):
                 while True:
+                    if not request.repeatable:
+                        await _notice_closed_connections()
                     connection = await self._acquire(request.origin, server)
                     try:
                         return await self._exchange(connection, request.method, message)
@@ -139,10 +141,6 @@ class HttpClient:
 
     async def _acquire(self, origin: str, server: SplitResult) -> Connection:
         self._adopt_running_loop()
-        # Let the loop read what has arrived, so that no write goes out on a connection that the
-        # server has closed: the write would be lost, and its outcome unknown.
-        await asyncio.sleep(0)  # the loop polls the sockets
-        await asyncio.sleep(0)  # the loop runs the read callbacks
         pool = self._idle.get(origin, {})
         while pool:
             connection, expiry = pool.popitem()
@@ -192,3 +190,9 @@ class HttpClient:
             raise
         inner.connection_made(transport)
         return inner
+
+
+async def _notice_closed_connections() -> None:
+    """A request on a connection that the server has closed would have an unknown outcome."""
+    await asyncio.sleep(0)  # the loop polls the sockets
+    await asyncio.sleep(0)  # the loop runs the read callbacks

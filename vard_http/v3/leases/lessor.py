@@ -127,20 +127,24 @@ class Lessor:
             return
 
         def confirmed(is_leader: bool) -> None:
-            done([self._resolve_one(term, query) for query in queries] if is_leader else None)
+            done(self._resolve_all(term, queries) if is_leader else None)
 
         self._confirm(term, confirmed)
 
-    def _resolve_one(self, term: _Term, query: LeaseQuery) -> int:
+    def _resolve_all(self, term: _Term, queries: Sequence[LeaseQuery]) -> list[int]:
+        now = term.clock.read(self._monotonic_ns())
+        has_changes = not term.unapplied.is_empty()
+        return [self._resolve_one(term, query, now, has_changes) for query in queries]
+
+    def _resolve_one(self, term: _Term, query: LeaseQuery, now: int, has_changes: bool) -> int:
         store = self._replica.mvcc
         lease = store.leases.get(query.lease)
         if lease is None:
             if term.unapplied.grants(query.lease):
                 return UNDECIDED
             return 0 if query.renew else TTL_NOT_FOUND
-        now = term.clock.read(self._monotonic_ns())
         if query.renew:
-            if not self._may_renew(query):
+            if store.auth.enabled and not self._may_renew(query):
                 # A committed entry that is not applied yet may grant the permission.
                 is_lagging = self._replica.applied < self._replica.commit_index
                 return UNDECIDED if is_lagging else DENIED
@@ -148,7 +152,7 @@ class Lessor:
             term.deadlines.renew(lease, now)
             if not term.checkpointer.confirm_renewal(lease):
                 return UNDECIDED
-        if term.unapplied.revokes(lease.id):
+        if has_changes and term.unapplied.revokes(lease.id):
             return UNDECIDED
         if query.renew:
             store.counters.renewed += 1
@@ -158,7 +162,7 @@ class Lessor:
     def _may_renew(self, query: LeaseQuery) -> bool:
         """Checks permissions on the leader, because a follower may not know the latest keys."""
         store = self._replica.mvcc
-        if query.user is None or not store.auth.enabled:
+        if query.user is None:
             return True
         user = query.user.decode("utf-8", "surrogateescape")
         try:

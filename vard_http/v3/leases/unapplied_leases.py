@@ -36,6 +36,10 @@ class UnappliedLeaseChanges:
         self._in_order: deque[tuple[int, _Change]] = deque()
         self._last_index: dict[_Change, int] = {}
 
+    def is_empty(self) -> bool:
+        self._update()
+        return not self._last_index
+
     def grants(self, lease: int) -> bool:
         """Returns whether an unapplied entry would grant this lease."""
         self._update()

@@ -78,7 +78,7 @@ async def test_a_checkpoint_that_is_not_applied_yet_delays_a_keepalive(tmp_path)
         leader.age_leases(6000)
         write_checkpoints(leader)
         assert checkpoint_of(leader) == 0
-        assert leader.lessor._resolve_one(leader.lessor._current_term(), RENEW) == UNDECIDED
+        assert leader.lessor._resolve_all(leader.lessor._current_term(), [RENEW]) == [UNDECIDED]
         assert (await leader.keep_alive(7)).TTL == TTL
         assert checkpoint_of(leader) == 0
 

@@ -38,7 +38,7 @@ def renew_without_a_quorum(patch: pytest.MonkeyPatch) -> None:
 
     def resolve(self, requests, done):
         term = self._current_term()
-        done(None if term is None else [self._resolve_one(term, request) for request in requests])
+        done(None if term is None else self._resolve_all(term, requests))
 
     patch.setattr(Lessor, "resolve", resolve)
 
