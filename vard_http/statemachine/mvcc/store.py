@@ -32,7 +32,7 @@ from vard_http.statemachine.mvcc.keys.revisions import (
     Revisions,
 )
 from vard_http.statemachine.mvcc.keys.rows import Row, Rows
-from vard_http.statemachine.mvcc.keys.stamps import count_fitting, size_of
+from vard_http.statemachine.mvcc.keys.stamps import count_fitting, number_of, size_of
 from vard_http.statemachine.mvcc.lease.checkpoints import Checkpoint
 from vard_http.statemachine.mvcc.lease.leases import Lease, Leases
 from vard_http.statemachine.mvcc.reads.deferred import DeferredValues
@@ -51,7 +51,7 @@ from vard_http.statemachine.mvcc.standby.state import (
     decode_state,
     encode_state,
 )
-from vard_http.statemachine.mvcc.transactions import ChosenBranch, Evaluation
+from vard_http.statemachine.mvcc.transactions import ChosenBranch, Evaluation, decide_simple
 from vard_http.statemachine.mvcc.validation import count_operations
 
 # One slice of a write deletes at most this many keys, and bytes of keys. That takes about 20 ms.
@@ -302,7 +302,7 @@ class MvccStore:
         if item is None:
             return response
         response.count = 1
-        kv = revisions.cached(item.last)
+        kv = revisions.rows.cached(number_of(item.last))
         if kv is None:
             return UncachedKey(revisions, item.last, response)
         response.kvs = (kv,)
@@ -346,7 +346,23 @@ class MvccStore:
 
     def txn(self, request: pb.TxnRequest) -> pb.TxnResponse | PendingResponse:
         """Executes a Txn in one step, so the caller must have bounded its work."""
-        return run_all(self.txn_in_slices(request))
+        revisions = self.revisions
+        succeeded = decide_simple(revisions, self.leases, request)
+        if succeeded is None:
+            return run_all(self.txn_in_slices(request))
+        pending = PendingResponse(revisions, revisions.revision)
+        responses = []
+        for operation in request.success if succeeded else request.failure:
+            if (put := operation.request_put) is not None:
+                response = pb.ResponseOp(response_put=self._put(put, pending))
+            elif (read := operation.request_range) is not None:
+                response = pb.ResponseOp(response_range=self._range(read, pending))
+            else:
+                assert operation.request_delete_range is not None
+                deleted = self._delete_key(operation.request_delete_range, pending)
+                response = pb.ResponseOp(response_delete_range=deleted)
+            responses.append(response)
+        return self._commit_txn(pb.TxnResponse(succeeded=succeeded, responses=responses), pending)
 
     def txn_in_slices(
         self, request: pb.TxnRequest, operations: int = 0
@@ -361,11 +377,16 @@ class MvccStore:
         branch = yield from Evaluation(revisions, self.leases, budget).choose_branch(request)
         pending = PendingResponse(revisions, revisions.revision, operations)
         response = yield from self._execute_branch(branch, pending, budget)
+        return self._commit_txn(response, pending)
+
+    def _commit_txn(
+        self, response: pb.TxnResponse, pending: PendingResponse
+    ) -> pb.TxnResponse | PendingResponse:
         # etcd's metric counts only transactions with several operations.
         if len(response.responses) > 1:
             self.counters.txns += 1
-        response.header = self._header()
-        self.changes = revisions.commit()
+        self.changes = self.revisions.commit()
+        response.header = pb.ResponseHeader(revision=self.revisions.revision)
         return pending.wrap(response)
 
     def read_only_txn(self, request: pb.TxnRequest) -> PendingResponse:
@@ -503,6 +524,20 @@ class MvccStore:
         if is_single_key_read(request):
             return pending.add_key(request.key, revisions.current)
         return pending.add_range(request, revisions.end, revisions.current)
+
+    def _delete_key(
+        self, request: pb.DeleteRangeRequest, pending: PendingResponse
+    ) -> pb.DeleteRangeResponse:
+        """Works like `_delete_range` for a request without a `range_end`."""
+        self.counters.deletes += 1
+        response = pb.DeleteRangeResponse()
+        if (item := self.revisions.get_live(request.key)) is not None:
+            if request.prev_kv:
+                pending.defer(response, "prev_kvs", DeferredValues((item.last,)))
+            self._delete((item,))
+            response.deleted = 1
+        response.header = self._header()
+        return response
 
     def _delete_range(
         self, request: pb.DeleteRangeRequest, pending: PendingResponse, budget: SliceBudget

@@ -48,6 +48,33 @@ class ChosenBranch(msgspec.Struct, gc=False):
     nested: "dict[int, ChosenBranch]"
 
 
+def decide_simple(revisions: Revisions, leases: Leases, request: pb.TxnRequest) -> bool | None:
+    """The fast path of `Evaluation`: returns whether the comparisons hold, or None to decline.
+
+    It takes Txns like those of Kubernetes and of locks, which the index alone decides and whose
+    chosen branch is flat, deletes only single keys and cannot fail. No write may be in progress.
+    """
+    succeeded = True
+    for compare in request.compare:
+        if compare.range_end or compare.target == VALUE_TARGET:
+            return None
+        if not _compare_item(revisions.get_live(compare.key) or _MISSING, b"", compare):
+            succeeded = False
+            break
+    for operation in request.success if succeeded else request.failure:
+        if (put := operation.request_put) is not None:
+            if put.ignore_value or put.ignore_lease:
+                return None
+            if put.lease and leases.get(put.lease) is None:
+                return None
+        elif (read := operation.request_range) is not None:
+            if read.revision:
+                return None
+        elif (delete := operation.request_delete_range) is None or delete.range_end:
+            return None
+    return succeeded
+
+
 class Evaluation:
     """Decides a Txn against the revision that was the last committed one at its construction.
 

@@ -104,10 +104,22 @@ def check_txn(request: pb.TxnRequest, limit: int = MAX_TXN_OPERATIONS) -> int:
     """
     count = check_txn_fields(request, limit)
     for branch in (request.success, request.failure):
-        # A single operation cannot conflict with itself, unless it is a nested Txn.
-        if len(branch) > 1 or (branch and branch[0].request_txn is not None):
+        if branch and _may_conflict(branch):
             _collect_writes(branch)
     return count
+
+
+def _may_conflict(branch: Sequence[pb.RequestOp]) -> bool:
+    """Returns False if the branch writes only single keys, each once, as most do."""
+    keys = []
+    for operation in branch:
+        if (put := operation.request_put) is not None:
+            keys.append(put.key)
+        elif (delete := operation.request_delete_range) is not None and not delete.range_end:
+            keys.append(delete.key)
+        elif operation.request_range is None:
+            return True
+    return len(keys) > 1 and len(set(keys)) < len(keys)
 
 
 def check_txn_fields(request: pb.TxnRequest, limit: int, depth: int = _MAX_TXN_DEPTH) -> int:

@@ -33,7 +33,8 @@ ABSENT: Final = DELETION
 
 def stamp_of(revision: int, number: int, size: int = 0, deleted: bool = False) -> int:
     """Packs a stamp. Without a size, the result is the lowest stamp that the row can have."""
-    return revision << REVISION_SHIFT | number << NUMBER_SHIFT | size << _SIZE_SHIFT | deleted
+    # Joining the low parts first keeps the intermediate integers short.
+    return revision << REVISION_SHIFT | (number << NUMBER_SHIFT | (size << _SIZE_SHIFT | deleted))
 
 
 def stamps_of(

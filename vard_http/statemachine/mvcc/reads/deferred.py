@@ -44,7 +44,8 @@ class DeferredValues(Deferred):
     def __init__(self, stamps: Sequence[int] = ()) -> None:
         self.stamps: list[int] = []
         self._sizes: list[int] = []
-        self.extend(stamps)
+        if stamps:
+            self.extend(stamps)
 
     def extend(self, stamps: Sequence[int]) -> None:
         sizes = sizes_of(stamps)

@@ -111,6 +111,8 @@ class WatchHub:
             self.postpone_all(revision)
             return True
         events_by_watcher, _ = self._collect_events(self._synced, changes)
+        if not events_by_watcher:
+            return False
         cost = 0
         for watchers, events in _group_watchers(events_by_watcher):
             cost += 1 + len(watchers) // GROUPED_WATCHERS_PER_SEND
@@ -270,6 +272,10 @@ def _group_watchers(
     events_by_watcher: _EventsByWatcher,
 ) -> Iterator[tuple[list[RangeWatcher], list[bytes]]]:
     """Yields groups of watchers that share a stream and get the same events, with those events."""
+    if len(events_by_watcher) == 1:
+        ((watcher, events),) = events_by_watcher.items()
+        yield [watcher], events
+        return
     groups: dict[tuple[object, ...], list[RangeWatcher]] = {}
     for watcher, events in events_by_watcher.items():
         # The fragments of different watchers must not interleave, so these get a group each.
