@@ -120,6 +120,7 @@ class Replica(Generic[M]):
         self.confirm_quorum = requests.confirm_quorum
         self.when_free = writer.when_free
         self.read_rows = disk.read_rows
+        self.offload_read = disk.offload
         self.submit_storage_job = disk.submit_job
         self.run_storage_job = disk.run_job
         self.snapshot_transfers = partial(disk.snapshotter.sender.progress, raft)

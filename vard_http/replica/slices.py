@@ -4,7 +4,8 @@ A long read is a generator that yields a `Pause` after each slice of work. All s
 queue and one time budget, so together they delay other requests no more than a single one does.
 
 A read that needs rows from the disk yields a `Fetch`. The scheduler passes the rows of all waiting
-reads to another thread together, and resumes the reads when it has them.
+reads to another thread together, and resumes the reads when it has them. An `Offload` runs in that
+thread by itself.
 """
 
 import asyncio
@@ -13,7 +14,7 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Final, TypeVar
 
-from vard_http.statemachine.mvcc.keys.readers import Fetch, Pause
+from vard_http.statemachine.mvcc.keys.readers import Fetch, Offload, Pause
 from vard_http.util.logger import Logger
 
 log = Logger("v3")
@@ -28,14 +29,21 @@ ReadRows = Callable[[Sequence[int], Callable[[list[bytes] | None], None]], None]
 """ReadRows reads the KeyValues of rows in the background. It calls back with None if that fails."""
 
 Step = Callable[[], object]
+
+RunInBackground = Callable[[Callable[[], None], Step], None]
+"""Runs a job in another thread, and then the step in the event loop, even after an error."""
+
 T = TypeVar("T")
 
 
 class SliceScheduler:
     """Runs slices in the order in which they were scheduled."""
 
-    def __init__(self, read_rows: ReadRows, clock: Callable[[], float]) -> None:
+    def __init__(
+        self, read_rows: ReadRows, clock: Callable[[], float], offload: RunInBackground
+    ) -> None:
         """`clock` returns seconds."""
+        self._offload = offload
         self._read_rows = read_rows
         self._clock = clock
         self._loop = asyncio.get_running_loop()
@@ -53,6 +61,8 @@ class SliceScheduler:
                 self._fetching = True
                 # Requests that have arrived together can still join.
                 self._loop.call_soon(self._fetch)
+        elif isinstance(pause, Offload):
+            self._offload(pause.run, partial(self.schedule, step))
         else:
             self._ready.append(step)
             self._run_soon()

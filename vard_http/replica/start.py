@@ -95,7 +95,7 @@ class ServerReplica(Replica[ServerMachine]):
     @cached_property
     def slices(self) -> SliceScheduler:
         """Runs all long reads of the v3 store, whichever API has asked for them."""
-        return SliceScheduler(self.read_rows, self.clock.monotonic)
+        return SliceScheduler(self.read_rows, self.clock.monotonic, self.offload_read)
 
 
 def start_replica(

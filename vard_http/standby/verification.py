@@ -2,7 +2,6 @@
 
 import asyncio
 import time
-from collections.abc import Iterator
 from typing import Final
 
 from vard_http.pb import administration as admin
@@ -16,7 +15,7 @@ from vard_http.statemachine.mvcc.keys.stamps import count_fitting, numbers_of, s
 from vard_http.statemachine.mvcc.standby import commands
 from vard_http.statemachine.mvcc.standby.state import Phase
 from vard_http.util.units import NANOSECONDS_PER_SECOND
-from vard_http.web.scans import pinned, scan
+from vard_http.web.scans import pinned, scan, timed
 
 MIN_INTERVAL_SECONDS: Final = 5.0
 
@@ -65,7 +64,7 @@ async def verify(
         await local.until(lambda: local.revision >= revision)
         checksum = 0
         slices = hash_kv(local.revisions, revision, theirs.compact_revision)
-        async for running, seconds in scan(local.replica, _timed(slices)):
+        async for running, seconds in scan(local.replica, timed(slices, time.monotonic)):
             checksum = running
             await asyncio.sleep(seconds * rest_factor)
         if checksum != theirs.hash:
@@ -78,13 +77,6 @@ async def verify(
         await local.propose(commands.Compact(theirs.compact_revision))
     if is_current and revision >= local.state.verified_revision:
         await local.update(Phase.FOLLOWING, verified_revision=revision, verified_at_ns=started_ns)
-
-
-def _timed(slices: Iterator[int]) -> Iterator[tuple[int, float]]:
-    started = time.monotonic()
-    for checksum in slices:
-        yield checksum, time.monotonic() - started
-        started = time.monotonic()
 
 
 async def compare_keys(local: LocalCopy, connection: Connection, revision: int) -> None:

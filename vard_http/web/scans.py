@@ -6,13 +6,16 @@ Snapshots, backups, hashes and history queries use it. A scan sees the state at 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import closing, contextmanager
+from functools import partial
 from typing import Final, TypeVar
 
 from vard_http.replica import ServerReplica, await_callback
 from vard_http.statemachine.mvcc.errors import UNAVAILABLE, Status
+from vard_http.statemachine.mvcc.keys.readers import Offload, Pause
 from vard_http.statemachine.mvcc.store import MvccStore
 
 T = TypeVar("T")
+R = TypeVar("R")
 
 REPLACED: Final = Status(UNAVAILABLE, "the leader has replaced this member's data")
 
@@ -54,11 +57,34 @@ def unless_replaced(replica: ServerReplica, slices: Iterator[T]) -> Iterator[T]:
     return iter(step, None)
 
 
-async def scan(replica: ServerReplica, slices: Iterator[T]) -> AsyncIterator[T]:
+async def scan(replica: ServerReplica, slices: Iterator[T | Pause]) -> AsyncIterator[T]:
     """Yields `unless_replaced(replica, slices)`, in turn with the other long reads."""
     items = unless_replaced(replica, slices)
     while (item := await replica.slices.next_part(items)) is not None:
         yield item
+
+
+def timed(
+    slices: Iterator[T | Pause], clock: Callable[[], float]
+) -> Iterator[tuple[T, float] | Pause]:
+    """Pairs each item with the seconds of work that it took in any thread, without the waits."""
+    seconds = 0.0
+
+    def measure(work: Callable[[], R]) -> R:
+        nonlocal seconds
+        began = clock()
+        result = work()
+        seconds += clock() - began
+        return result
+
+    while (item := measure(lambda: next(slices, None))) is not None:
+        if isinstance(item, Offload):
+            yield Offload(partial(measure, item.run))
+        elif isinstance(item, Pause):
+            yield item
+        else:
+            yield item, seconds
+            seconds = 0.0
 
 
 async def flush_history(replica: ServerReplica) -> None:

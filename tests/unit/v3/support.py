@@ -41,7 +41,7 @@ class FakeMember(V3Backend):
         self.applier = V3Applier(MemoryRows())
         self.applier.set_work_listener(self.catch_up)
         self._loop = asyncio.get_running_loop()
-        self.slices = SliceScheduler(self.read_rows, time.monotonic)
+        self.slices = SliceScheduler(self.read_rows, time.monotonic, self.offload)
         self._index = 0
 
     def identify(self, header):
@@ -66,6 +66,10 @@ class FakeMember(V3Backend):
 
     def read_rows(self, numbers, done):
         self._loop.call_soon(done, self.store.revisions.rows.kvs(numbers))
+
+    def offload(self, read, then):
+        read()
+        self._loop.call_soon(then)
 
     def when_free(self, callback):
         self._loop.call_soon(callback, None)

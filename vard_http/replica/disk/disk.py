@@ -48,6 +48,10 @@ class Disk:
             lambda error: self._call_in_loop(done, kvs if error is None else None),
         )
 
+    def offload(self, read: Callable[[], None], then: Callable[[], object]) -> None:
+        """Runs `read` in the reader thread, and `then` in the event loop, even after an error."""
+        self.storage.reader.run(read, partial(self._call_in_loop, lambda _: then()))
+
     def submit_job(self, job: Callable[[], object], done: Callable[[object], None]) -> None:
         """Runs `job` in the storage thread between two cycles.
 
@@ -66,6 +70,6 @@ class Disk:
         self.snapshotter.requested_index = index
         self._schedule()
 
-    def _call_in_loop(self, done: Callable[[T], None], result: T) -> None:
+    def _call_in_loop(self, done: Callable[[T], object], result: T) -> None:
         with contextlib.suppress(RuntimeError):  # The event loop may have been closed.
             self._loop.call_soon_threadsafe(done, result)

@@ -12,6 +12,7 @@ A row is the stored form of one change of one v3 key (mvcc/keys/rows.py).
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from vard_http.replica import ServerReplica
@@ -54,16 +55,29 @@ class Compactor:
     def close(self) -> None:
         self._closed = True
 
-    def _work(self, _: None = None) -> None:
+    def _work(self) -> None:
+        """Starts a slice. Its search of the disk, if one is due, runs in the reader thread."""
+        if self._closed:
+            return
+        now = self._replica.clock.time_ns()
+        revisions = self._applier.store.revisions
+        rules = self._applier.history_rules
+        if revisions.is_age_check_due(rules, now):
+            search = partial(revisions.check_age, rules, now)
+            self._replica.offload_read(search, partial(self._sweep, now))
+        else:
+            self._sweep(now)
+
+    def _sweep(self, now: int, _: None = None) -> None:
         """Sweeps one slice, then schedules the next step or notifies the waiting callbacks."""
         if self._closed:
             return
         replica = self._replica
         if replica.is_writing:
-            replica.when_free(self._work)
+            replica.when_free(partial(self._sweep, now))
             return
         self._end_slow_readers()
-        if self._applier.sweep(replica.clock.time_ns()):
+        if self._applier.sweep(now):
             self._loop.call_soon(self._work)
             return
         self._notify()

@@ -9,7 +9,7 @@ without this endpoint.
 """
 
 import asyncio
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import aclosing, closing
 from http import HTTPStatus
 from ssl import SSLContext
@@ -22,7 +22,7 @@ from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.statemachine.mvcc.keys.etcd_rows import checksums, stored_pairs
 from vard_http.v3.peer_http import PeerHttpClient
 from vard_http.web.request import CONTENT_JSON, Response, plain_error
-from vard_http.web.scans import scan
+from vard_http.web.scans import scan, timed
 
 PATH: Final = b"/vard/hash"
 
@@ -147,20 +147,11 @@ class PeerHashes:
         reader = revisions.readers.open(query.compacted)
         # Version 0.7 ignores the row of a bump, and its snapshots do not pass it on.
         pairs = stored_pairs(revisions, query.revision, query.compacted, with_bump=False)
-        running = checksums(pairs)
-
-        def timed_slices() -> Iterator[tuple[int, float]]:
-            while True:
-                reader.check()
-                began = clock.monotonic()
-                crc = next(running, None)
-                if crc is None:
-                    return
-                yield crc, clock.monotonic() - began
-
+        slices = timed(checksums(pairs), clock.monotonic)
         checksum = 0
         with closing(reader):
-            async for crc, seconds in scan(self._replica, timed_slices()):
+            async for crc, seconds in scan(self._replica, slices):
+                reader.check()
                 checksum = crc
                 # A newer compaction has to wait for this hash, so it then runs at full speed.
                 if revisions.compacted <= query.compacted:

@@ -15,6 +15,7 @@ from vard_http.pb.messages import AlarmMember
 from vard_http.pb.protobuf import Message, encode
 from vard_http.statemachine import Cluster, Member
 from vard_http.statemachine.mvcc.keys.etcd_rows import Pair, checksums, revision_key, stored_pairs
+from vard_http.statemachine.mvcc.keys.readers import Pause
 from vard_http.statemachine.mvcc.store import MvccStore
 
 _LEASES_PER_SLICE: Final = 1000
@@ -64,47 +65,57 @@ class EtcdDatabase:
         self.size = 0
         """The file's size in bytes. It is set once `file` yields a non-empty part."""
 
-    def checksums(self) -> Iterator[int]:
+    def checksums(self) -> Iterator[int | Pause]:
         """Yields a running checksum after each slice. The last one is the result of etcd's Hash."""
         crc = 0
         for name, slices in self._buckets():
-            # etcd leaves the consistent index out of its hash.
-            hashed = ([pair for pair in pairs if pair[0] != _CONSISTENT_INDEX] for pairs in slices)
-            running = checksums(hashed, name, crc)
-            for crc in running:
-                yield crc
+            if name == b"meta":
+                # etcd leaves the consistent index out of its hash.
+                pairs = sorted(self._small_buckets[name].items())
+                slices = iter([[pair for pair in pairs if pair[0] != _CONSISTENT_INDEX]])
+            running = checksums(slices, name, crc)
+            for item in running:
+                if not isinstance(item, Pause):
+                    crc = item
+                yield item
 
-    def file(self) -> Iterator[bytes]:
+    def file(self) -> Iterator[bytes | Pause]:
         """Yields the file in parts of bounded size.
 
         The file starts with meta pages that depend on everything after them. A first pass therefore
         only computes the layout, and yields empty parts.
         """
         layout = DatabaseWriter()
-        for _ in self._fill(layout):
-            yield b""
+        for pause in self._fill(layout):
+            yield pause or b""
         meta_pages = layout.finish()
         self.size = layout.size
         pages = [meta_pages]
         writer = DatabaseWriter(pages.append)
-        for _ in self._fill(writer):
+        for pause in self._fill(writer):
+            if pause is not None:
+                yield pause
+                continue
             yield b"".join(pages)
             pages.clear()
         if writer.finish() != meta_pages:
             raise AssertionError("the store has changed between the two passes of a snapshot")
         yield b"".join(pages)
 
-    def _fill(self, writer: DatabaseWriter) -> Iterator[None]:
-        """Writes all buckets, yielding after each slice."""
+    def _fill(self, writer: DatabaseWriter) -> Iterator[Pause | None]:
+        """Writes all buckets. It yields the pauses of their reads, and None after each slice."""
         for name, slices in self._buckets():
             for pairs in slices:
-                writer.put(pairs)
-                yield
+                if isinstance(pairs, Pause):
+                    yield pairs
+                else:
+                    writer.put(pairs)
+                    yield None
             writer.end_bucket(name)
 
-    def _buckets(self) -> list[tuple[bytes, Iterator[list[Pair]]]]:
+    def _buckets(self) -> list[tuple[bytes, Iterator[list[Pair] | Pause]]]:
         """Returns all buckets in byte order, each with at least one slice of its sorted pairs."""
-        buckets = {
+        buckets: dict[bytes, Iterator[list[Pair] | Pause]] = {
             name: iter([sorted(pairs.items())]) for name, pairs in self._small_buckets.items()
         }
         buckets[b"key"] = stored_pairs(self._revisions, self._revision, self._compacted)

@@ -25,6 +25,7 @@ from vard_http.replica.maintenance.free_space import shrink_file
 from vard_http.statemachine.mvcc import errors
 from vard_http.statemachine.mvcc.errors import UNAVAILABLE, Status, StatusError
 from vard_http.statemachine.mvcc.keys.etcd_rows import hash_kv
+from vard_http.statemachine.mvcc.keys.readers import Pause
 from vard_http.storage import StorageError
 from vard_http.v3.backend.authorizer import Authorizer
 from vard_http.v3.backend.backend import V3Backend
@@ -220,7 +221,7 @@ class MaintenanceService(RpcService):
             checksum = await self._final_checksum(hash_kv(revisions, revision, compacted))
         return KeysHash(checksum, compacted)
 
-    async def _final_checksum(self, checksums: Iterator[int]) -> int:
+    async def _final_checksum(self, checksums: Iterator[int | Pause]) -> int:
         """Computes a running checksum slice by slice, and returns its last value."""
         return [crc async for crc in scan(self._replica, checksums)][-1]
 

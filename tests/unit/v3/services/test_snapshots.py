@@ -31,6 +31,7 @@ from vard_http.backup import endpoint as backup_route
 from vard_http.backup.archive import ArchiveReader
 from vard_http.backup.etcd.bbolt import DatabaseReader
 from vard_http.httpapi.peers import PeerHandler
+from vard_http.net.memory import MemoryBudget
 from vard_http.pb import administration as admin
 from vard_http.pb import messages as pb
 from vard_http.pb.protobuf import decode
@@ -41,7 +42,9 @@ from vard_http.statemachine.mvcc.keys.etcd_rows import read_revision_key
 from vard_http.statemachine.mvcc.log.apply import V3Applier
 from vard_http.statemachine.mvcc.log.commands import KIND_V3
 from vard_http.statemachine.mvcc.store import MvccStore
+from vard_http.storage.read_pool import ReadPool
 from vard_http.storage.value_cache import ValueCache
+from vard_http.v3.backend.backend import V3Backend
 from vard_http.v3.backend.compaction_hash import CompactionHasher
 from vard_http.v3.rpc.calls import LocalCall, ServerStream
 from vard_http.v3.services import maintenance
@@ -325,3 +328,24 @@ async def test_the_digest_can_be_read_while_a_write_hangs(
     disk_works.set()
     assert await hanging
     await replica.stop()
+
+
+async def test_compactions_hashes_and_snapshots_read_no_row_in_the_event_loop(replica, monkeypatch):
+    threads = set()
+    query = ReadPool.query
+
+    def recording_query(*arguments):
+        threads.add(threading.current_thread())
+        return query(*arguments)
+
+    member = V3Backend(replica, 1 << 20, 1 << 30, MemoryBudget())
+    revision = await put(replica, b"k00", b"new")
+    monkeypatch.setattr(ReadPool, "query", recording_query)
+    await write(replica, pb.CompactionRequest(revision=revision))
+    await member.wait_until_compacted()
+    member.close()
+    service = service_of(replica)
+    await service.hash_kv(LocalCall({}, ""), admin.HashKVRequest())
+    assert len(changes(await Download(service).file())) == KEYS
+    assert threads
+    assert threading.main_thread() not in threads

@@ -8,11 +8,14 @@ A row is the stored form of one change of one v3 key (rows.py).
 
 import struct
 from collections.abc import Generator, Iterator
+from functools import partial
 from typing import Final
 
 from google_crc32c import extend
 
+from vard_http.statemachine.mvcc.keys.readers import Offload, Pause
 from vard_http.statemachine.mvcc.keys.revisions import Revisions
+from vard_http.statemachine.mvcc.keys.rows import Row, Rows
 
 SLICE_BYTES: Final = 1 << 20
 """A slice ends with the row that reaches this size."""
@@ -55,7 +58,7 @@ def stored_pairs(
     *,
     surviving: bool = False,
     with_bump: bool = True,
-) -> Iterator[list[Pair]]:
+) -> Iterator[list[Pair] | Pause]:
     """Yields, in slices, the changes up to `revision` that a compaction at `compacted` leaves.
 
     They come in order, as pairs of bucket key and KeyValue. With `surviving`, a change at or before
@@ -71,11 +74,11 @@ def stored_pairs(
     bump = [(revision_key(revisions.bumped_to), b"")] if has_bump else []
     number = 0
     while True:
+        reading = Offload(partial(_read_slice, revisions.rows, number, revision))
+        yield reading
+        rows, is_last = reading.take()
         pairs: list[Pair] = []
-        cost = 0
-        for row in revisions.rows.read(number):
-            if row.revision > revision:
-                break
+        for row in rows:
             if bump and row.revision > revisions.bumped_to:
                 pairs.append(bump.pop())
             if row.revision > compacted or is_current(row, current_at):
@@ -84,24 +87,40 @@ def stored_pairs(
                     key += _TOMBSTONE
                 pairs.append((key, row.kv))
             number = row.number + 1
-            cost += len(row.kv) + _ROW_COST_BYTES
-            if cost >= SLICE_BYTES:
-                break
-        if cost < SLICE_BYTES:
+        if is_last:
             yield pairs + bump
             return
         yield pairs
 
 
-def checksums(slices: Iterator[list[Pair]], bucket: bytes = b"key", crc: int = 0) -> Iterator[int]:
+def _read_slice(stored: Rows, number: int, revision: int) -> tuple[list[Row], bool]:
+    """Returns rows from `number` on, and whether they are the last ones up to `revision`."""
+    rows = []
+    cost = 0
+    for row in stored.read(number):
+        if row.revision > revision:
+            break
+        rows.append(row)
+        cost += len(row.kv) + _ROW_COST_BYTES
+        if cost >= SLICE_BYTES:
+            break
+    return rows, cost < SLICE_BYTES
+
+
+def checksums(
+    slices: Iterator[list[Pair] | Pause], bucket: bytes = b"key", crc: int = 0
+) -> Iterator[int | Pause]:
     """Yields etcd's running CRC-32C of a bucket after each slice, continuing from `crc`."""
     crc = extend(crc, bucket)
     for pairs in slices:
+        if isinstance(pairs, Pause):
+            yield pairs
+            continue
         crc = extend(crc, b"".join([part for pair in pairs for part in pair]))
         yield crc
 
 
-def hash_kv(revisions: Revisions, revision: int, compacted: int) -> Iterator[int]:
+def hash_kv(revisions: Revisions, revision: int, compacted: int) -> Iterator[int | Pause]:
     """Computes etcd's HashKV at `revision` in slices. The last number yielded is the hash.
 
     Of the compacted changes, etcd hashes only those that are current at `revision`, unless no key

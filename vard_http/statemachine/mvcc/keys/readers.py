@@ -4,8 +4,8 @@ Such a read runs in slices: short steps, between which the event loop runs and w
 The module also limits the total memory that these reads hold.
 """
 
-from collections.abc import Sequence
-from typing import ClassVar, Final
+from collections.abc import Callable, Sequence
+from typing import ClassVar, Final, Generic, TypeVar
 from weakref import WeakSet
 
 from vard_http.statemachine.mvcc.errors import REVISION_GONE, TOO_MANY_REQUESTS
@@ -15,6 +15,9 @@ MAX_MEMORY_BYTES: Final = 256 << 20
 
 GUARANTEED_MEMORY_BYTES: Final = 1 << 20
 """A reader may always hold this much."""
+
+
+T = TypeVar("T")
 
 
 class Pause:
@@ -41,6 +44,23 @@ class Fetch(Pause):
         self.numbers = numbers
         self.size = size
         self.kvs: list[bytes] | None = None
+
+
+class Offload(Pause, Generic[T]):
+    """Works like Fetch for any `read` of rows, which must not use the key index."""
+
+    __slots__ = ("_read", "_results")
+
+    def __init__(self, read: Callable[[], T]) -> None:
+        self._read = read
+        self._results: list[T] = []
+
+    def run(self) -> None:
+        self._results.append(self._read())
+
+    def take(self) -> T:
+        """Returns the result. If the other thread has failed or never ran, it reads here."""
+        return self._results.pop() if self._results else self._read()
 
 
 class Reader:

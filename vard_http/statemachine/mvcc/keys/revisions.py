@@ -33,6 +33,7 @@ from vard_http.statemachine.mvcc.keys.rows import Row, Rows, RowSummary
 from vard_http.statemachine.mvcc.keys.stamps import (
     ABSENT,
     DELETION,
+    REVISION_SHIFT,
     is_deletion,
     number_of,
     revision_of,
@@ -69,6 +70,8 @@ _MAX_PRELOADED_BYTES: Final = 2 << 10
 _COMMIT_SLICE_ROWS: Final = 2000
 _DISCARD_SLICE_ROWS: Final = 256
 
+_GUESS_DISTANCES: Final = (0, 1, 16, 256)
+
 LeaseMove = Callable[[bytes, int, int], None]
 """Receives a key, the lease that it had, and the one that it has."""
 
@@ -79,7 +82,7 @@ class WriteInProgress(Exception):
 
 def mod_revision_of(item: Item) -> int:
     """Returns the revision of a key's last change."""
-    return revision_of(item.last)
+    return item.last >> REVISION_SHIFT
 
 
 def _readable_stamps(item: Item, compacted: int, end: int) -> list[int]:
@@ -326,7 +329,8 @@ class Revisions:
     def exists(self, row: Row, revision: int) -> bool:
         """Returns whether `row` is its key's value at `revision`, which must not precede it."""
         item = self._index.get(row.key)
-        assert item is not None
+        if item is None:
+            return False  # The row has been swept since it was read.
         return not row.deleted and item.before(start_of(revision + 1)) == row.stamp
 
     def fingerprint(self, into: "hashlib._Hash") -> Iterator[None]:
@@ -485,13 +489,25 @@ class Revisions:
         """Returns the last revision that is too old for the history."""
         if not rules.max_row_bytes:
             return self.compacted
+        if self.is_age_check_due(rules, now):
+            self.check_age(rules, now)
+        _, expired = self._expiry
+        return expired
+
+    def is_age_check_due(self, rules: HistoryRules, now: int) -> bool:
         searched_at, expired = self._expiry
+        if not rules.max_row_bytes or expired >= self.compacted:
+            return False
         interval = min(rules.max_age_ns // _AGE_CHECKS_PER_RETENTION, _MAX_AGE_CHECK_INTERVAL_NS)
         # The clock may also have been set back.
-        if expired < self.compacted and abs(now - searched_at) > interval:
-            expired = self.revision_at(now - rules.max_age_ns)
-            self._expiry = (now, expired)
-        return expired
+        return abs(now - searched_at) > interval
+
+    def check_age(self, rules: HistoryRules, now: int) -> None:
+        """Searches the disk for what is too old for the history, so that `sweep` does not have to.
+
+        It does not use the index, so another thread may run it between two sweeps.
+        """
+        self._expiry = (now, self.revision_at(now - rules.max_age_ns))
 
     def is_hidden(self, row: Row, compacted: int, rules: HistoryRules) -> bool:
         """Returns whether a row is freed by a compaction and has excluded or purged history."""
@@ -534,7 +550,9 @@ class Revisions:
 
     def since(self, revision: int) -> Iterator[Row]:
         """Returns the rows of `revision` and later, in order."""
-        rows = self.rows.read(self._first_row(lambda row: row.revision >= revision))
+        # Most revisions have one row, and most watches start at a recent one.
+        guess = self.next_number - (self.revision - revision + 1)
+        rows = self.rows.read(self._first_row(lambda row: row.revision >= revision, guess))
         return takewhile(lambda row: row.number < self.next_number, rows) if self.staged else rows
 
     def changes(self, key: bytes, before: int) -> Iterator[Row]:
@@ -569,12 +587,16 @@ class Revisions:
             return FIRST_REVISION
         return min(self.revision, next(self.rows.summaries(end - 1)).revision)
 
-    def _first_row(self, is_late: Callable[[RowSummary], bool]) -> int:
-        """Returns the number after the last row that is not late, or 0. Late rows must be last."""
+    def _first_row(self, is_late: Callable[[RowSummary], bool], guess: int = 0) -> int:
+        """Returns the number after the last row that is not late, or 0. Late rows must be last.
+
+        Each probe may read from the disk, so the first ones are at and shortly before `guess`.
+        """
         low = 0
         high = self.next_number
+        guesses = (guess - distance for distance in _GUESS_DISTANCES)
         while low < high:
-            middle = (low + high) // 2
+            middle = next((each for each in guesses if low <= each < high), (low + high) // 2)
             row = next(self.rows.summaries(middle), None)
             if row is None or is_late(row):
                 high = middle
