@@ -8,6 +8,7 @@ from vard_http.ctl.api import api_flags, pass_backend
 from vard_http.ctl.apis.accounts import Accounts
 from vard_http.ctl.apis.v2.accounts import V2Accounts
 from vard_http.ctl.apis.v3.accounts import V3Accounts
+from vard_http.ctl.commands.cluster.auth_setup import setup
 from vard_http.ctl.goflags import GoGroup
 from vard_http.ctl.options import exact_arguments, no_arguments, positional
 from vard_http.ctl.output.console import CommandError, ExitCode, echo, prompt_password
@@ -32,6 +33,7 @@ _readwrite_option = click.option(
 auth = api_flags(GoGroup("auth", help="Enable or disable authentication."))
 user = api_flags(GoGroup("user", help="Add, show, change and remove users."))
 role = api_flags(GoGroup("role", help="Add, show, change and remove roles."))
+auth.add_command(setup)
 
 
 @auth.command("enable")

@@ -1,0 +1,43 @@
+"""Tests that `vardctl auth setup` ends in the same state from any beginning."""
+
+import pytest
+
+from tests.ctl.in_process import run_with_environment
+from vard_http.embed import Server
+
+
+def run(server, command, stdin=b""):
+    return run_with_environment(["--endpoints", server.endpoint, *command.split()], {}, stdin=stdin)
+
+
+@pytest.mark.parametrize(
+    ("settings", "earlier"),
+    [
+        ({}, []),
+        ({}, ["user add root:old", "user add --v3 root:old"]),
+        ({}, ["user add root:pw", "auth enable"]),
+        ({}, ["user add --v3 root:pw", "auth enable --v3"]),
+        ({"enable_v2": False}, []),
+        ({"v2_data": "v3:/v2"}, ["role add --v3 guest", "role grant --v3 guest --path /* --rw"]),
+    ],
+)
+def test_only_users_have_access(settings, earlier):
+    with Server(bcrypt_cost=4, **settings) as server:
+        for command in (*earlier, *["-u root:pw auth setup --grant shop=/shop/*"] * 2):
+            result = run(server, command)
+            assert result.status == 0, result
+        for api in ("--v2", "--v3"):
+            assert run(server, f"{api} put /shop/k v").status != 0
+        for api in ("--v3",) if settings else ("--v2", "--v3"):
+            assert run(server, f"{api} -u root:pw user passwd shop", b"own\n").status == 0
+            assert run(server, f"{api} -u shop:own put /shop/k v").status == 0
+            assert run(server, f"{api} -u shop:own put /other v").status != 0
+            assert run(server, f"{api} get /shop/k").status != 0
+
+
+def test_bad_input_changes_nothing():
+    with Server() as server:
+        assert "needs a password" in run(server, "auth setup").err
+        for grant in ("shop", "guest=/*", "shop=/a//b"):
+            assert run(server, f"auth setup --grant {grant}", b"pw\n").status == 1
+        assert run(server, "user list").out == run(server, "user list --v3").out == ""
