@@ -66,6 +66,10 @@ def main(argv: Sequence[str] | None = None) -> int:
             from vard_http.server.commands import move
 
             return run_command(move, arguments)
+        case ["init" | "issue" | "add-member" | "renew" | "install", *_]:
+            from vard_http.deploy import commands as deploy
+
+            return deploy.main(argv)
         case ["dev", *_]:
             from vard_http.dev import cli as dev
 

@@ -1,7 +1,7 @@
 """Runs the cluster of docs/deploy.md on this machine, by typing the manual's commands.
 
 Each of the three machines is a directory with ports of its own, and child processes stand in for
-systemd's services.
+systemd's services. machines.py is closer to the real thing, but needs root.
 """
 
 import os
@@ -15,11 +15,12 @@ from pathlib import Path
 from tests.harness.ports import lease_port
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.packaging.distributions import ROOT
+from vard_http.deploy.bundle import read_bundle
 
 MACHINES = (1, 2, 3)
 _PORTS = (2379, 2380, 2381, 2479, 2480, 2481)
 _DIRECTORIES = ("/etc/vard-http", "/var/lib/vard-http", "/var/backups/vard-http")
-_DEFINITION = re.compile(r"(?m)^export .*\n|^\w+\(\) \{.*\n(?: .*\n)*\}\n")
+_DEFINITION = re.compile(r"(?m)^(?:export|\.) .*\n")
 
 
 def section(page, heading):
@@ -60,11 +61,12 @@ class Deployment(ExitStack):
             self.callback(self.stop, machine)
 
     def type(self, commands: str, machine: int = 1) -> str:
-        """Runs commands on a machine, and returns their output. Exports and functions persist."""
+        """Runs commands on a machine, and returns their output. Variables persist."""
         script = self.localize(commands, machine)
-        script = re.sub(r"(?m)^systemctl .*\n", "", script).replace("-g vard-http ", "")
+        script = re.sub(r"(?m)^systemctl .*\n", "", script)
         # These commands would prompt for a password.
         script = re.sub(r"(user add (?:--v3 )?\w+|ETCDCTL_USER=\w+)", r"\1:secret", script)
+        script = script.replace("vardctl auth setup", "echo secret | vardctl auth setup")
         result = subprocess.run(
             ["bash", "-ec", self._definitions + script],
             cwd=self.directory,
@@ -74,9 +76,20 @@ class Deployment(ExitStack):
         )
         assert result.returncode == 0, script + result.stdout + result.stderr
         self._definitions += "".join(re.findall(_DEFINITION, script))
-        if re.search(r"(?m)^systemctl (start|enable --now) ", commands):
+        if re.search(r"(?m)^systemctl start ", commands):
             self.start(machine)
         return result.stdout
+
+    def create_site(self) -> str:
+        """Puts each member's certificates on its machine, and returns node1's settings."""
+        self.type(*command_blocks("deploy.md", "Create certificates"))
+        site = self.directory / "site"
+        env = site / "admin" / "env"
+        env.write_text(self.localize(env.read_text(), 1))
+        for machine in MACHINES:
+            for name, content in read_bundle(site / f"node{machine}").files.items():
+                self._config_file(machine).with_name(name).write_bytes(content)
+        return read_bundle(site / "node1").text
 
     def configure(self, machine: int, settings: str) -> None:
         """Writes a machine's configuration file, given the one for node1."""
@@ -111,7 +124,7 @@ class Deployment(ExitStack):
             text = text.replace(documented, local)
         for path in _DIRECTORIES:
             text = text.replace(path, f"{self.directory}/machine{machine}{path}")
-        return text.replace("IP:10.0.0.$n", "IP:127.0.0.1")
+        return text
 
 
 def as_machine(text: str, machine: int) -> str:

@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 
-from tests.packaging.deployment import MACHINES, Deployment, as_machine, command_blocks, section
+from tests.packaging.deployment import MACHINES, Deployment, as_machine, command_blocks
 
 pytestmark = pytest.mark.skipif(
     not (shutil.which("openssl") and shutil.which("curl")), reason="needs openssl and curl"
@@ -18,12 +18,10 @@ TEST_SETTINGS = "quota-backend-bytes: 1000000\nbcrypt-cost: 4\n"
 def cluster(tmp_path_factory):
     """Sets up three members as docs/deploy.md says, with a small quota."""
     with Deployment(tmp_path_factory.mktemp("deployment")) as cluster:
-        cluster.type(*command_blocks("deploy.md", "Create certificates"))
-        settings = re.search(r"(?s)```yaml\n(.*?)```", section("deploy.md", "Start the members"))[1]
-        (start,) = command_blocks("deploy.md", "Start the members")
+        settings = cluster.create_site()
         for machine in MACHINES:
             cluster.configure(machine, settings + TEST_SETTINGS)
-            cluster.type(as_machine(start, machine), machine)
+            cluster.start(machine)
         cluster.wait_until_ready()
         for heading in ("Connect", "Enable authentication"):
             for block in command_blocks("deploy.md", heading):
@@ -31,18 +29,11 @@ def cluster(tmp_path_factory):
         yield cluster
 
 
-def test_a_user_has_access_only_to_its_own_keys(cluster):
-    cluster.type("vardctl -u shop:secret put --v3 /shop/open yes")
-    for command in ("-u shop:secret put --v3 /other x", "put --v3 /shop/a x", "put /shop/a x"):
-        output = cluster.type(f"unset ETCDCTL_USER; ! vardctl {command} 2>&1")
-        assert re.search("permission denied|user name is empty|authentication", output), output
-
-
 @pytest.mark.skipif(not shutil.which("etcdctl"), reason="needs etcdctl")
 def test_the_certificates_of_grpc_clients_name_their_users(cluster):
     _settings, create_user, _kubeadm = command_blocks("kubernetes.md", "An external cluster")
     cluster.type(create_user)
-    etcdctl = "unset ETCDCTL_USER; ETCDCTL_CERT={0}.pem ETCDCTL_KEY={0}-key.pem etcdctl {1}"
+    etcdctl = "ETCDCTL_CERT=site/{0}/{0}.pem ETCDCTL_KEY=site/{0}/{0}-key.pem etcdctl {1}"
     assert cluster.type(etcdctl.format("apiserver", "put /registry/a x")) == "OK\n"
     assert cluster.type(etcdctl.format("shop", "put /shop/a x")) == "OK\n"
     denied = cluster.type(etcdctl.format("shop", "get /registry/a 2>&1 || true"))

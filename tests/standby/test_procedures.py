@@ -1,7 +1,6 @@
 """Types the procedures of docs/standby.md, with three members on each side, TLS and auth."""
 
 import re
-import shutil
 import subprocess
 
 import pytest
@@ -9,11 +8,9 @@ import yaml
 
 from tests.packaging.deployment import MACHINES, Deployment, as_machine, command_blocks, section
 from tests.standby.support import eventually
+from vard_http.deploy.bundle import read_bundle
 
-pytestmark = [
-    pytest.mark.etcd,
-    pytest.mark.skipif(not shutil.which("openssl"), reason="needs openssl"),
-]
+pytestmark = pytest.mark.etcd
 
 MOVE = "Move from etcd without an outage"
 ETCDCTL = "ETCDCTL_ENDPOINTS=https://10.0.0.1:2379 etcdctl"
@@ -25,7 +22,7 @@ def settings_in(page, heading):
 
 def start_etcd(shell, directory):
     for machine in MACHINES:
-        text = as_machine(settings_in("deploy.md", "Start the members"), machine)
+        text = read_bundle(shell.directory / "site" / f"node{machine}").text
         settings = yaml.safe_load(shell.localize(text, machine))
         shared = re.compile("name|initial-cluster|.*-(urls|file|auth)")
         flags = [f"--{name}={value}" for name, value in settings.items() if shared.fullmatch(name)]
@@ -39,16 +36,12 @@ def start_etcd(shell, directory):
 @pytest.fixture
 def shell(tmp_path):
     with Deployment(tmp_path) as shell:
-        shell.type(*command_blocks("deploy.md", "Create certificates"))
-        own = re.sub(r":23(\d\d)", r":24\1", settings_in("deploy.md", "Start the members"))
-        (start,) = command_blocks("deploy.md", "Start the members")
+        own = re.sub(r":23(\d\d)", r":24\1", shell.create_site())
         for machine in MACHINES:
             shell.configure(machine, own + settings_in("standby.md", MOVE))
-            shell.type(as_machine(start, machine), machine)
+            shell.start(machine)
         start_etcd(shell, "first")
-        shell.type(
-            "export ETCDCTL_CACERT=ca.pem ETCDCTL_CERT=admin.pem ETCDCTL_KEY=admin-key.pem\n"
-        )
+        shell.type("vard-http issue operator --no-user\n. site/operator/env\n")
         for command in ("put k before", "user add root", "auth enable"):
             shell.type(f"{ETCDCTL} {command}")
         # This stands in for ssh and systemd.

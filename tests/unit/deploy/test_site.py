@@ -1,0 +1,132 @@
+"""Tests `vard-http init`, `issue`, `add-member` and `renew` by the files that they write."""
+
+import itertools
+import shutil
+import ssl
+import subprocess
+from pathlib import Path
+
+import pytest
+import trustme
+
+from tests.unit.net.tls.support import handshake
+from vard_http.cli import main
+from vard_http.deploy.bundle import read_bundle
+from vard_http.dial.validity import first_to_expire
+
+SITE = Path("site")
+HOSTS = {"a": "10.0.0.1", "no": "fd00::", "010": "db.example"}
+"""YAML would read two of these names as a Boolean and a number."""
+
+
+@pytest.fixture(autouse=True)
+def site(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    members = [f"--member={name}={host},lb.example" for name, host in HOSTS.items()]
+    assert main(["init", *members, "--days=5"]) == 0
+    assert main(["issue", "shop"]) == 0
+
+
+def files():
+    return {path: path.is_file() and path.read_bytes() for path in Path().rglob("*")}
+
+
+def strict(purpose, stem, ca):
+    context = ssl.create_default_context(purpose, cafile=Path(stem).with_name(ca))
+    context.verify_mode = ssl.CERT_REQUIRED
+    context.verify_flags |= ssl.VERIFY_X509_STRICT
+    context.load_cert_chain(f"{stem}.pem", f"{stem}-key.pem")
+    return context
+
+
+def connect(server, client, host, ca="ca.pem"):
+    handshake(
+        strict(ssl.Purpose.CLIENT_AUTH, server, ca),
+        strict(ssl.Purpose.SERVER_AUTH, client, ca),
+        host,
+    )
+
+
+def test_old_and_renewed_certificates_pass_strict_checks_in_any_combination():
+    shutil.copytree(SITE, "old")
+    before = files()
+    assert main(["renew"]) == 0
+    for path in SITE.rglob("*.p*"):
+        assert (path.read_bytes() == before[path]) == path.name.endswith("-key.pem")
+    assert first_to_expire((SITE / "a/a.pem").read_bytes()).remaining_seconds() > 364 * 86_400
+    for one, other, name in itertools.product(("old", "site"), ("old", "site"), HOSTS):
+        connect(f"{one}/{name}/{name}-peer", f"{other}/a/a-peer", HOSTS[name], "peer-ca.pem")
+        for host in (HOSTS[name], "lb.example", "localhost"):
+            connect(f"{one}/{name}/{name}", f"{other}/shop/shop", host)
+
+
+def test_a_clients_certificate_is_not_a_peers():
+    shutil.copy(SITE / "ca/peer-ca.pem", SITE / "admin")
+    with pytest.raises(ssl.SSLCertVerificationError):
+        connect("site/a/a-peer", "site/admin/admin", HOSTS["a"], "peer-ca.pem")
+
+
+def test_only_the_owner_has_access_and_the_keys_of_the_cas_are_in_one_folder():
+    assert {path.stat().st_mode & 0o777 for path in files()} == {0o600, 0o700}
+    for key in SITE.glob("ca/*-key.pem"):
+        assert list(files().values()).count(key.read_bytes()) == 1
+
+
+def test_a_new_member_is_listed_everywhere_and_edits_stay():
+    with (SITE / "a/vard-http.yaml").open("a") as file:
+        file.write("bcrypt-cost: 5\n")
+    assert main(["add-member", "d=[::1]:3000"]) == 0
+    for name in (*HOSTS, "d"):
+        config = read_bundle(SITE / name).config
+        assert config.name == name
+        assert list(config.initial_cluster["d"]) == ["https://[::1]:3001"]
+        assert config.initial_cluster_state == ("existing" if name == "d" else "new")
+    assert read_bundle(SITE / "a").config.bcrypt_cost == 5
+    assert "https://[::1]:3000" in (SITE / "shop/env").read_text()
+
+
+def test_renewal_keeps_added_cas_and_names_missing_folders(capsys):
+    bundle = SITE / "a/ca.pem"
+    other = trustme.CA().cert_pem
+    other.write_to_path(bundle, append=True)
+    shutil.rmtree(SITE / "shop")
+    assert main(["renew"]) == 0
+    assert bundle.read_bytes() == (SITE / "ca/ca.pem").read_bytes() + other.bytes()
+    assert "site/shop is missing" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(("shell", "folder"), [("sh", "site/admin"), ("bash", "it's $moved")])
+def test_env_names_the_files_beside_it(shell, folder):
+    (SITE / "admin").rename(folder)
+    command = [shell, "-euc", '. "$1/env"; cd /; cat "$ETCDCTL_CERT"', shell, folder]
+    assert subprocess.check_output(command) == Path(folder, "admin.pem").read_bytes()
+
+
+def test_bad_input_is_named_and_changes_nothing(capsys):
+    names = ("../x", "a b", "", "é", "x" * 65, "CA", "admin", "root", "x\n")
+    hosts = ("", "0.0.0.0", "10.0.0.256", "h:0", "h:65534", "https://h", "h\r", "h,y=i", "::1%lo")
+    members = [*(f"{name}=h" for name in names), *(f"x={host}" for host in hosts)]
+    commands = [
+        *(["init", "--out=new", "--member", member] for member in members),
+        *(["add-member", each] for each in (*members, "a=h", "shop=h", "x=10.0.0.1:2381")),
+        *(["issue", name] for name in (*names, "shop", "A")),
+        ["init", "--member=x=h"],
+        ["renew", "--site=site/a"],
+        ["renew"],
+    ]
+    (SITE / "shop/shop-key.pem").write_text("damaged")
+    before = files()
+    for command in commands:
+        assert main(command) == 1, command
+        (line,) = capsys.readouterr().err.splitlines()
+        assert line.startswith(f"vard-http {command[0]}: ")
+    assert files() == before
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_files_may_be_saved_on_windows(encoding):
+    expected = read_bundle(SITE / "a").text.splitlines()
+    for path in (*SITE.glob("ca/*"), *SITE.glob("a/*"), SITE / "admin/p12-password"):
+        path.write_text(path.read_text(), encoding, newline="\r\n")
+    assert main(["renew"]) == 0
+    assert read_bundle(SITE / "a").text.splitlines() == expected
