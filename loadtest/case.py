@@ -11,7 +11,7 @@ from loadtest.cluster import Cluster
 from loadtest.results import Failure, Measurement
 from loadtest.servers import VARD, Server
 
-Suite = Literal["v3", "v2", "locust", "startup"]
+Suite = Literal["v3", "json", "v2", "locust", "startup"]
 
 RATE = "ops/s"
 NODES = "nodes"

@@ -99,9 +99,9 @@ def _references(suite: Suite, options: argparse.Namespace) -> list[Server]:
     """Returns the servers with which a suite compares vard_http. Raises ServerMissing."""
     if options.no_reference:
         return []
-    if suite in ("v2", "locust"):
-        return [servers.reference(options.v2_reference)]
-    references = [servers.reference(command) for command in options.reference]
+    needs_v2 = suite in ("v2", "locust")
+    commands = (options.v2_reference or ["etcd"]) if needs_v2 else options.reference
+    references = [servers.reference(command) for command in commands]
     if len({each.name for each in references}) < len(references):
         raise ServerMissing("two references have the same version, which names them in the report")
     return references or [servers.newest_etcd()]
@@ -110,7 +110,7 @@ def _references(suite: Suite, options: argparse.Namespace) -> list[Server]:
 def _prepare_tools(suites: set[Suite]) -> None:
     """Raises a RuntimeError at once if a load generator is missing, and not late in the run."""
     raise_file_limit()
-    if "v2" in suites:
+    if suites & {"v2", "json"}:
         wrk.require()
     if "locust" in suites:
         require_locust()
@@ -225,9 +225,9 @@ def _parser() -> argparse.ArgumentParser:
     )
     add(
         "--v2-reference",
-        default="etcd",
+        action="append",
         metavar="COMMAND",
-        help="the server to compare v2 and Locust with; default: %(default)s",
+        help="a server to compare v2 and Locust with; can be repeated; default: etcd",
     )
     add("--no-reference", action="store_true", help="measure only vard_http")
     add("--out", default="benchmarks.vard", type=Path, help="default: %(default)s")

@@ -23,6 +23,7 @@ RESULTS_FILE = "results.json"
 _CHART = Path("images/speed.svg")
 _TITLES: Mapping[Suite, str] = {
     "v3": "The v3 API",
+    "json": "The JSON gateway of v3",
     "v2": "The v2 API",
     "locust": "Simulated users",
     "startup": "Start-up",

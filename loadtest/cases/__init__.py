@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from loadtest.case import Group, Row, Suite
-from loadtest.cases import backup, large, mix, nodes, standby, startup, v2, v3
+from loadtest.cases import backup, json_gateway, large, mix, nodes, standby, startup, v2, v3
 
 GROUPS: tuple[Group, ...] = (
     *v3.GROUPS,
@@ -14,6 +14,7 @@ GROUPS: tuple[Group, ...] = (
     *backup.GROUPS,
     *large.GROUPS,
     *standby.GROUPS,
+    *json_gateway.GROUPS,
     *v2.GROUPS,
     *mix.GROUPS,
     *startup.GROUPS,

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 import socket
 import time
 from collections.abc import Iterator, Sequence
@@ -10,13 +9,12 @@ from dataclasses import dataclass
 
 from loadtest import procfs, wrk
 from loadtest.case import Bench, Group, Row
+from loadtest.cases.throughput import KEYS, VALUE_BYTES, Script, saturate
 from loadtest.client import FORM, request_ok
 from loadtest.cluster import V2_FLAGS, Cluster
 from loadtest.results import Measurement
 from loadtest.watchers import open_watchers
 
-KEYS = 1000
-VALUE_BYTES = 100
 WATCHERS = 10_000
 
 
@@ -46,26 +44,8 @@ def _throughput_group(
 
 def _saturate(bench: Bench, cluster: Cluster, load: Load) -> Measurement:
     member = cluster.follower() if load.through_follower else cluster.leader()
-    cpu_before = _cpu_seconds(cluster)
-    result = wrk.run(
-        member.port,
-        load.script,
-        (KEYS, load.argument),
-        connections=load.connections,
-        seconds=math.ceil(bench.seconds),
-    )
-    if not result.requests:
-        raise wrk.WrkFailed("no request completed")
-    measurement = bench.measurement(load.name, result.rate)
-    measurement.p50_ms = result.p50_ms
-    measurement.p99_ms = result.p99_ms
-    measurement.cpu_us = (_cpu_seconds(cluster) - cpu_before) * 1e6 / result.requests
-    measurement.errors = result.errors
-    return measurement
-
-
-def _cpu_seconds(cluster: Cluster) -> float:
-    return sum(procfs.cpu_seconds(member.pid) for member in cluster.members)
+    script = Script(load.script, (KEYS, load.argument), load.connections)
+    return saturate(bench, load.name, cluster, member, script)
 
 
 def _watchers(bench: Bench, rows: Sequence[str]) -> Iterator[Measurement]:

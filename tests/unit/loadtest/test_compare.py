@@ -71,6 +71,12 @@ def test_servers_alternate_and_change_their_order_each_round(tmp_path, fakes, ru
     assert stored(tmp_path) == fakes.measured
 
 
+def test_v2_can_have_several_references(fakes, run):
+    run("--rows=v2-put-1", "--v2-reference=a", "--v2-reference=b")
+
+    assert [server for _, server, _ in fakes.measured] == ["a", "b", "vard_http"]
+
+
 def test_v3_uses_all_references_and_v2_only_the_v2_reference(fakes, run):
     run("--rows=k8s,v2-put-1", "--reference=a", "--reference=b", "--v2-reference=c")
 

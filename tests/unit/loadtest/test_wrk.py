@@ -67,6 +67,17 @@ needs_wrk = pytest.mark.skipif(shutil.which("wrk") is None, reason="needs Debian
 
 
 @needs_wrk
+def test_the_post_script_sends_each_line_as_a_body(tmp_path) -> None:
+    bodies = tmp_path / "bodies"
+    bodies.write_text('{"key": "YQ=="}\n' * 2)
+    with start_server("vard") as server:
+        result = wrk.run(server.port, "post.lua", ("/v3/kv/put", bodies), connections=1, seconds=1)
+
+    assert result.errors == 0
+    assert result.requests > 0
+
+
+@needs_wrk
 def test_the_get_script_reads_only_keys_that_were_written() -> None:
     with start_server("vard") as server:
         wrk.write_keys(server.port, 20, 8)
