@@ -232,12 +232,7 @@ def _mismatch(value: object, kind: str) -> GoJsonError:
 
 def to_json(message: Message) -> bytes:
     """Encodes a message as compact JSON. Fields with default values are omitted."""
-    parts = []
-    for name, template, optional, convert in _writers(type(message)):
-        value = getattr(message, name)
-        if value or (optional and value is not None):
-            parts.append(template % (value if convert is None else convert(value)))
-    return b"{%b}" % b",".join(parts)
+    return _encoder(type(message))(message)
 
 
 _Convert = Callable[[Any], bytes] | None
@@ -245,22 +240,34 @@ _Convert = Callable[[Any], bytes] | None
 
 
 @functools.cache
-def _writers(message: type[Message]) -> Sequence[tuple[str, bytes, bool, _Convert]]:
-    """Returns each field's name, its template, whether it is optional, and its conversion."""
-    writers = []
+def _encoder(message: type[Message]) -> Callable[[Message], bytes]:
+    """Compiles an encoder, which needs no loop over the fields. For a field `key` it reads:
+
+    if value := message.key:
+        members.append(TEMPLATE % convert_key(value))
+    """
+    namespace: dict[str, Any] = {}
+    lines = ["def generated(message):", "    members = []"]
     for field in fields(message):
         template, convert = _value_writer(field.kind)
         if field.repeated:
             convert = functools.partial(_join_values, template, convert)
             template = b"[%b]"
         named = b'"%b":%b' % (field.name.encode(), template)
-        writers.append((field.name, named, field.optional, convert))
-    return writers
+        namespace[f"convert_{field.name}"] = convert
+        value = "value" if convert is None else f"convert_{field.name}(value)"
+        is_present = " is not None" if field.optional else ""
+        lines.append(f"    if (value := message.{field.name}){is_present}:")
+        lines.append(f"        members.append({named!r} % {value})")
+    lines.append("    return b'{%b}' % b','.join(members)")
+    exec("\n".join(lines), namespace)
+    encoder: Callable[[Message], bytes] = namespace["generated"]
+    return encoder
 
 
 def _join_values(template: bytes, convert: _Convert, values: Sequence[Any]) -> bytes:
     converted = values if convert is None else map(convert, values)
-    return b",".join([template % value for value in converted])
+    return b",".join(map(template.__mod__, converted))
 
 
 def _value_writer(kind: Any) -> tuple[bytes, _Convert]:
@@ -271,7 +278,7 @@ def _value_writer(kind: Any) -> tuple[bytes, _Convert]:
     if is_message(kind):
         return b"%b", to_json
     if kind is bytes:
-        return b'"%b"', functools.partial(b2a_base64, newline=False)
+        return b'"%b"', lambda data: b2a_base64(data, newline=False)
     if kind is str:
         return b"%b", lambda text: json_string(text.encode("utf-8", "surrogateescape"))
     if kind is bool:

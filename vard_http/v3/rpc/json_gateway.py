@@ -19,7 +19,7 @@ from vard_http.gocompat.gojson import GoJsonError
 from vard_http.net.http1_writer import MAX_UNCHECKED_CHUNK_BYTES
 from vard_http.net.memory import CALL_OVERHEAD_BYTES, LARGE_CALL_BYTES, MemoryBudget, Reservation
 from vard_http.net.responses import Response, SuccessResponse, header_block
-from vard_http.pb import jsonpb, protojson
+from vard_http.pb import jsonpb, plain_json, protojson
 from vard_http.pb.jsonpb import skip_whitespace, to_json
 from vard_http.pb.protobuf import Message, decode, encode
 from vard_http.statemachine.mvcc import errors
@@ -267,7 +267,7 @@ def parse_request(
 ) -> tuple[Message, int]:
     """Parses the request at `start`, and returns it with its end. Raises GoJsonError."""
     parse = protojson.parse if claim.parses_json_as_protojson else jsonpb.parse
-    return parse(request_type, text, start)
+    return plain_json.parse(request_type, text, start) or parse(request_type, text, start)
 
 
 class JsonStream:
