@@ -189,7 +189,7 @@ NEW_PATHS: Final = {
     "v2.api.service": "httpapi.service",
     "v2.on_v3": "gateway",
     "v2.on_v3.backend": "gateway.backend",
-    "v2.on_v3.changes": "gateway.changes",
+    "v2.on_v3.changes": "gateway.remote",
     "v2.on_v3.layout": "gateway.layout",
     "v2.on_v3.leases": "gateway.leases",
     "v2.on_v3.mirror": "gateway.mirror",

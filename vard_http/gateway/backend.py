@@ -93,6 +93,8 @@ class GatewayBackend:
         A directory needs permission for its whole subtree. For a missing path, permission for
         either the key or the subtree is enough.
         """
+        if self._permissions is None:
+            return
         key = path.removeprefix(KEYS_ROOT)
         found = self._mirror.peek(path)
         subtree_allowed = self._allows(key + b"/", subtree_end(key), write)
@@ -119,7 +121,7 @@ class GatewayBackend:
 
     @property
     def cluster_id(self) -> int:
-        return int(self.upstream.header.get("cluster_id", 0))
+        return self.upstream.header.cluster_id
 
     def propose(self, command: Command, callback: OutcomeCallback, by: str = "") -> None:
         """Executes a command in the background and passes its outcome to `callback`."""
@@ -157,7 +159,7 @@ class GatewayBackend:
 
     def raft_position(self) -> tuple[int, int]:
         """Returns the revision and the Raft term. v3 headers do not carry the Raft index."""
-        return self._mirror.index, int(self.upstream.header.get("raft_term", 0))
+        return self._mirror.index, self.upstream.header.raft_term
 
     @property
     def leader(self) -> int:
@@ -231,7 +233,7 @@ class GatewayBackend:
         if planned.leased_put is None:
             return await self.upstream.write(planned.transaction.message())
         leases = self.upstream.leases
-        lease = planned.leased_put["lease"] = await leases.grant(planned.expires)
+        lease = planned.leased_put.lease = await leases.grant(planned.expires)
         unused = UnusedLease(lease, planned.path.removeprefix(KEYS_ROOT))
         try:
             revision, event = await self.upstream.write(planned.transaction.message())

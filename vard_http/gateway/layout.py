@@ -12,9 +12,10 @@ If a key is both a file and a prefix of other keys, v2 shows the file and hides 
 """
 
 import re
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
-from vard_http.client.v3.messages import KeyValue, to_base64
+from vard_http.client.v3.messages import KeyValue
+from vard_http.pb import messages as pb
 from vard_http.statemachine.v2 import StoreError, errors, event
 from vard_http.v2.keys import MAX_KEY_SEGMENTS
 
@@ -44,7 +45,12 @@ _NANOSECONDS_PER_MILLISECOND: Final = 1_000_000
 MAX_COMPARED_BYTES: Final = 1 << 20
 """Limits the keys in a transaction's compares. A new file needs one for each ancestor."""
 
-Message: TypeAlias = dict[str, Any]
+# Messages hold enums as plain numbers.
+_CREATE: Final = pb.CompareTarget.CREATE.value
+_MOD: Final = pb.CompareTarget.MOD.value
+_VALUE: Final = pb.CompareTarget.VALUE.value
+_GREATER: Final = pb.CompareResult.GREATER.value
+_LESS: Final = pb.CompareResult.LESS.value
 
 
 class ActionRecord(NamedTuple):
@@ -120,26 +126,25 @@ class Transaction:
 
     def __init__(self, prefix: bytes) -> None:
         self._prefix = prefix
-        self.compare: list[Message] = []
+        self.compare: list[pb.Compare] = []
         self._compared = 0
-        self.success: list[Message] = []
+        self.success: list[pb.RequestOp] = []
         self.written: list[tuple[bytes, bytes]] = []
         """Lists the changed ranges as (key, end). A directory's range covers its whole subtree."""
 
-    def message(self) -> Message:
-        """Returns the JSON body for `kv/txn`."""
-        return {"compare": self.compare, "success": self.success}
+    def message(self) -> pb.TxnRequest:
+        return pb.TxnRequest(compare=self.compare, success=self.success)
 
     def if_exists(self, key: bytes, revision: int = 0) -> None:
         """Requires that `key` exists and, if `revision` is given, was last modified at it."""
         if revision:
-            self._compare(key, target="MOD", mod_revision=revision)
+            self._compare(key, pb.Compare(target=_MOD, mod_revision=revision))
         else:
-            self._compare(key, target="CREATE", result="GREATER", create_revision=0)
+            self._compare(key, pb.Compare(target=_CREATE, result=_GREATER, create_revision=0))
 
     def if_absent(self, key: bytes, end: bytes = b"") -> None:
         """Requires that `key`, or every key in the range up to `end`, does not exist."""
-        self._compare(key, end, target="CREATE", create_revision=0)
+        self._compare(key, pb.Compare(target=_CREATE, create_revision=0), end)
 
     def if_no_directory(self, path: bytes) -> None:
         """Requires that no key exists below `path`, not even the directory's own key."""
@@ -151,29 +156,28 @@ class Transaction:
         `newest` is 0 if there is none.
         """
         if newest:
-            self._compare(IN_ORDER_NAME_KEY, target="VALUE", result="LESS", value=to_base64(name))
+            self._compare(IN_ORDER_NAME_KEY, pb.Compare(target=_VALUE, result=_LESS, value=name))
         else:
             self.if_absent(IN_ORDER_NAME_KEY)
 
-    def put(self, key: bytes, value: bytes) -> Message:
+    def put(self, key: bytes, value: bytes) -> pb.PutRequest:
         """Adds a put and returns its request, to which the caller may add fields."""
-        put = self._range(key) | {"value": to_base64(value)}
-        self.success.append({"request_put": put})
+        put = pb.PutRequest(key=self._prefix + key, value=value)
+        self.success.append(pb.RequestOp(request_put=put))
         self.written.append((key, subtree_end(key[:-1]) if key.endswith(b"/") else b""))
         return put
 
     def delete(self, key: bytes) -> None:
         """Adds a delete of `key`. If it ends with a slash, the keys below it are deleted too."""
         end = subtree_end(key[:-1]) if key.endswith(b"/") else b""
-        self.success.append({"request_delete_range": self._range(key, end)})
+        delete = pb.DeleteRangeRequest(key=self._prefix + key, range_end=end and self._prefix + end)
+        self.success.append(pb.RequestOp(request_delete_range=delete))
         self.written.append((key, end))
 
-    def _range(self, key: bytes, end: bytes = b"") -> Message:
-        bounds = {"key": key, "range_end": end}
-        return {name: to_base64(self._prefix + bound) for name, bound in bounds.items() if bound}
-
-    def _compare(self, key: bytes, end: bytes = b"", **fields: Any) -> None:
+    def _compare(self, key: bytes, compare: pb.Compare, end: bytes = b"") -> None:
         self._compared += len(key)
         if self._compared > MAX_COMPARED_BYTES:
             raise StoreError(errors.INVALID_FIELD, b"the key has too many long names", 0)
-        self.compare.append(self._range(key, end) | fields)
+        compare.key = self._prefix + key
+        compare.range_end = end and self._prefix + end
+        self.compare.append(compare)

@@ -17,9 +17,9 @@ from typing import Final, NamedTuple
 from vard_http.client import ClientError
 from vard_http.client.v3 import keys, leases
 from vard_http.client.v3.messages import KeyValue, Refused, rpc_call
-from vard_http.gateway.changes import V3Client
 from vard_http.gateway.layout import lease_expiry, lease_id
 from vard_http.gateway.mirror import KeyChange
+from vard_http.gateway.protocol import Upstream
 from vard_http.util.units import NANOSECONDS_PER_SECOND
 
 MAX_CONCURRENT_REVOCATIONS: Final = 32
@@ -39,7 +39,7 @@ class UnusedLease(NamedTuple):
 class FileLeases:
     """Grants leases, knows which file has which, and revokes the unused ones."""
 
-    def __init__(self, client: V3Client, prefix: bytes) -> None:
+    def __init__(self, client: Upstream, prefix: bytes) -> None:
         self._client = client
         self._prefix = prefix
         self._numbers = count(secrets.randbelow(_LEASE_IDS_PER_MILLISECOND))

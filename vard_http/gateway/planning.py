@@ -9,6 +9,7 @@ The mirror (mirror.py) is a copy in memory of the v2 keys that the v3 store hold
 
 from vard_http.gateway import layout
 from vard_http.gateway.layout import ActionRecord, Transaction
+from vard_http.pb.messages import PutRequest
 from vard_http.statemachine.v2 import Directory, Event, Node, Store, event
 
 
@@ -19,7 +20,7 @@ class PlannedWrite(Event, kw_only=True, gc=False):
     """
 
     transaction: Transaction
-    leased_put: layout.Message | None = None
+    leased_put: PutRequest | None = None
     expires: int = 0
 
 
@@ -95,7 +96,7 @@ class PlanningStore(Store):
         transaction.if_exists(key, prev.modified if action == event.COMPARE_AND_SWAP else 0)
         put = transaction.put(key, b"" if refresh else value)
         if refresh:
-            put["ignore_value"] = True
+            put.ignore_value = True
         return self._finish_plan(
             ActionRecord(action, path, refresh), transaction, prev, now, expires, put
         )
@@ -147,7 +148,7 @@ class PlanningStore(Store):
         prev: Node | None,
         now: int,
         expires: int | None = None,
-        put: layout.Message | None = None,
+        put: PutRequest | None = None,
     ) -> PlannedWrite:
         """Adds the steps that all writes share: preserving the parent and recording the action."""
         action, path, refresh = record

@@ -14,24 +14,20 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from heapq import heappop, heappush
 from itertools import count
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
+
+import msgspec
 
 from vard_http.client import ClientError
 from vard_http.client.v3 import messages as v3
 from vard_http.client.v3.keys import read_page
 from vard_http.client.v3.limits import PageSizer
-from vard_http.gateway.changes import (
-    Changes,
-    Unavailable,
-    V3Client,
-    WatchCompacted,
-    decode_changes,
-    first_change,
-    open_watch,
-)
 from vard_http.gateway.layout import LAST_ACTION_KEY, SYNC_KEY, subtree_end
 from vard_http.gateway.leases import FileLeases, UnusedLease
 from vard_http.gateway.mirror import ReloadRequired, TreeMirror, build_content
+from vard_http.gateway.protocol import Changes, Unavailable, Upstream, WatchCompacted
+from vard_http.gateway.remote import read_header
+from vard_http.pb.messages import ResponseHeader, TxnRequest
 from vard_http.statemachine.v2 import Event
 from vard_http.util.logger import Logger
 
@@ -58,11 +54,9 @@ RETRY_INTERVAL_SECONDS: Final = 0.3
 _HEALTH_WAIT_SECONDS: Final = 0.2
 _MAX_EXTRA_SILENCE_SECONDS: Final = 60
 _CHANGES_PER_SLICE: Final = 2000
-_LARGE_RESPONSE_BYTES: Final = 1 << 17
-"""A larger watch response is decoded in a thread and applied in slices."""
 
 
-class _Effect(NamedTuple):
+class _Effect(msgspec.Struct, gc=False):
     """Holds what the writer of a revision needs to know once the mirror has it."""
 
     event: Event | None = None
@@ -78,7 +72,7 @@ class UpstreamWatcher:
 
     def __init__(
         self,
-        client: V3Client,
+        client: Upstream,
         prefix: bytes,
         *,
         can_fail_over: bool = True,
@@ -88,7 +82,7 @@ class UpstreamWatcher:
         self.mirror = TreeMirror(prefix)
         self.leases = FileLeases(client, prefix)
         self.ready = asyncio.Event()
-        self.header: Mapping[str, str] = {}
+        self.header = ResponseHeader()
         self._auth_enabled = False
         self.requires_auth = requires_auth or (lambda: self._auth_enabled)
         """Returns whether v2 clients must authenticate. By default, `probe` finds that out."""
@@ -114,14 +108,15 @@ class UpstreamWatcher:
         """Holds the effect of each revision since the oldest pending write began."""
 
     async def call(
-        self, path: str, token: str | None = None, /, *, repeatable: bool = True, **message: Any
+        self, path: str, token: str | None = None, /, **message: Any
     ) -> Mapping[str, Any]:
         """Calls a v3 method with `token`, or as the gateway if it is None. Raises ClientError."""
-        response = await self._client.call(v3.rpc_call(path, message, token, repeatable=repeatable))
-        self.header = response.get("header", self.header)
+        response = await self._client.call(v3.rpc_call(path, message, token))
+        if "header" in response:
+            self.header = read_header(response)
         return response
 
-    async def write(self, message: Mapping[str, Any]) -> tuple[int, Event | None]:
+    async def write(self, request: TxnRequest) -> tuple[int, Event | None]:
         """Sends a transaction and returns its revision and, if known, its v2 event.
 
         The revision is 0 if a compare failed. On return the mirror contains either the write or the
@@ -130,13 +125,15 @@ class UpstreamWatcher:
         number = next(self._ids)
         self._writes_in_flight[number] = self.mirror.index
         try:
-            response = await self.call("kv/txn", repeatable=False, **message)
-            revision = int(response["header"]["revision"])
-            if not response.get("succeeded"):
+            response = await self._client.txn(request)
+            assert response.header is not None
+            self.header = response.header
+            revision = response.header.revision
+            if not response.succeeded:
                 await self.wait_for_revision(revision)
                 return 0, None
             await self._await_mirror(revision, CATCH_UP_TIMEOUT_SECONDS)
-            effect = self._effects.get(revision, _Effect())
+            effect = self._effects.get(revision) or _Effect()
             self.leases.release(effect.unused_leases)
             return revision, effect.event
         finally:
@@ -288,9 +285,18 @@ class UpstreamWatcher:
         if newest > after:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(WATCH_SILENCE_SECONDS):
-                    self._expected_revision = await first_change(self._client, self.prefix, after)
+                    self._expected_revision = await self._first_change(after)
             self._checked_revision = newest
         await self._await_mirror(self._expected_revision, CATCH_UP_TIMEOUT_SECONDS)
+
+    async def _first_change(self, after: int) -> int:
+        """Waits for the first change after a revision, and returns the revision of that change."""
+        updates = self._client.watch(self.prefix, after, on_data=lambda: None)
+        async with contextlib.aclosing(updates):
+            async for changes, _ in updates:
+                if changes:
+                    return min(changes)
+        raise Unavailable("the connection was closed")
 
     async def _is_compacted(self) -> bool:
         """Returns whether a new watch could not continue where the mirror is."""
@@ -353,17 +359,19 @@ class UpstreamWatcher:
 
     async def _watch_changes(self) -> None:
         """Opens a watch and applies its changes. Raises ClientError, ReloadRequired."""
-        lines = v3.LineSplitter()
         loop = asyncio.get_running_loop()
         self._last_received = min(self._last_received, loop.time())
-        async for piece in open_watch(self._client, self.prefix, self.mirror.index):
+
+        def on_data() -> None:
             self._last_received = loop.time()
-            for line in lines.feed(piece):
-                if len(line) > _LARGE_RESPONSE_BYTES:
-                    changes = await asyncio.to_thread(decode_changes, line, self.prefix)
+
+        updates = self._client.watch(self.prefix, self.mirror.index, on_data)
+        async with contextlib.aclosing(updates):
+            async for changes, is_large in updates:
+                if is_large:
                     await self._apply_in_slices(changes)
                 else:
-                    self._apply(decode_changes(line, self.prefix))
+                    self._apply(changes)
                 self.ready.set()
         raise Unavailable("the connection was closed")
 

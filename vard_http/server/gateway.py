@@ -13,6 +13,7 @@ from vard_http.client.v3 import AsyncClient
 from vard_http.config import Config
 from vard_http.config.identity import format_id, member_id
 from vard_http.gateway.backend import GatewayBackend
+from vard_http.gateway.remote import RemoteUpstream
 from vard_http.gateway.upstream import UpstreamWatcher
 from vard_http.gateway.users import GatewayService
 from vard_http.httpapi.handler import serve_clients
@@ -72,7 +73,8 @@ async def run_gateway(config: Config, upstream_config: UpstreamConfig) -> signal
             password=upstream_config.password,
             tls=tls,
         )
-        upstream = UpstreamWatcher(await stack.enter_async_context(client), upstream_config.prefix)
+        remote = RemoteUpstream(await stack.enter_async_context(client))
+        upstream = UpstreamWatcher(remote, upstream_config.prefix)
         notify("STATUS=waiting for the upstream etcd")
         await unless_stopped(serve(stack, upstream, config, listening))
         stack.callback(asyncio.ensure_future(run_watchdog()).cancel)

@@ -339,9 +339,10 @@ class Member:
         self._v2_on_v3 = None
         if config.v2_data.startswith("v3:"):
             # The import is late, because it loads the whole client.
-            from vard_http.server.v2_on_v3 import LocalV3Client, V2OnV3
+            from vard_http.server.local_upstream import LocalUpstream
+            from vard_http.server.v2_on_v3 import V2OnV3
 
-            self._v2_on_v3 = V2OnV3(replica, config.v2_data, LocalV3Client(lambda: self.v3))
+            self._v2_on_v3 = V2OnV3(replica, config.v2_data, LocalUpstream(lambda: self.v3))
         self.service = _make_service(
             config,
             replica,

@@ -19,6 +19,7 @@ from vard_http.client import Client, ClientError, OutcomeUnknown, v3
 from vard_http.client.runtime.sync import wait_for
 from vard_http.config import load
 from vard_http.gateway.layout import Transaction
+from vard_http.gateway.remote import RemoteUpstream
 from vard_http.gateway.upstream import UpstreamWatcher
 from vard_http.net import BoundSocket
 from vard_http.server.gateway import serve
@@ -45,7 +46,7 @@ def move_keys(
     """
     url = etcd.endpoints[0]
     # Only this user can reach the gateway's socket, so the gateway needs no authentication.
-    upstream = UpstreamWatcher(etcd, prefix, requires_auth=lambda: False)
+    upstream = UpstreamWatcher(RemoteUpstream(etcd), prefix, requires_auth=lambda: False)
     wait_for(upstream.current_revision())  # fails early on a wrong address or password
     with TemporaryDirectory() as directory, ExitStack() as stack:
         serving = AsyncExitStack()

@@ -1,50 +1,15 @@
 """Lets a member serve v2 from its own v3 store, for `--v2-data=v3:PREFIX`."""
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
-from typing import Any, TypeVar
+from typing import Any
 
-from vard_http.client import ClientError
-from vard_http.client.model import Response as ClientResponse
-from vard_http.client.requests import Call, Request
 from vard_http.gateway.backend import GatewayBackend
+from vard_http.gateway.protocol import Upstream
 from vard_http.gateway.upstream import UpstreamWatcher
 from vard_http.gateway.users import GatewayService
-from vard_http.net.responses import Response
 from vard_http.replica import ServerReplica
 from vard_http.statemachine.v2 import Command
 from vard_http.v2.backend import MemberBackend, OutcomeCallback
-from vard_http.v3.assembly import V3Api
-
-T = TypeVar("T")
-
-
-class LocalV3Client:
-    """A V3Client that calls this member's JSON gateway in process.
-
-    `get_api` is called for each request. The v3 API cannot be passed directly, because it shares
-    the password checker of the v2 service, which is built on this client.
-    """
-
-    def __init__(self, get_api: Callable[[], V3Api]) -> None:
-        self._get_api = get_api
-
-    async def call(self, call: Call[T]) -> T:
-        """Executes a call and returns its result, or raises its error."""
-        response = await self._send(call.request)
-        return call.read(ClientResponse(response.status, {}, bytes(response.body)))
-
-    async def stream(self, request: Request) -> AsyncIterator[bytes]:
-        """Yields the lines of a streaming response. Raises ClientError."""
-        response = await self._send(request)
-        if response.lines is None:
-            raise ClientError(response.body.decode())
-        async for line in response.lines:
-            yield line
-
-    async def _send(self, request: Request) -> Response:
-        path = request.target.removeprefix("/v3/")
-        return await self._get_api().call_in_process(path, request.body or b"", request.token or "")
 
 
 class _MirroredMemberBackend(MemberBackend):
@@ -68,7 +33,7 @@ class _MirroredMemberBackend(MemberBackend):
 class V2OnV3:
     """Runs the mirror of a member that was started with `--v2-data=v3:PREFIX`."""
 
-    def __init__(self, replica: ServerReplica, setting: str, v3: LocalV3Client) -> None:
+    def __init__(self, replica: ServerReplica, setting: str, v3: Upstream) -> None:
         self._upstream = UpstreamWatcher(
             v3,
             setting.removeprefix("v3:").encode(),

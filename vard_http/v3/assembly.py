@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from ssl import SSLContext
 from typing import TYPE_CHECKING, Final
 
@@ -22,6 +22,7 @@ from vard_http.net.handler import RequestHandler
 from vard_http.net.limits import ConnectionLimiter, UpgradedProtocol, limits_streams
 from vard_http.net.memory import MemoryBudget
 from vard_http.net.websocket import WebSocket
+from vard_http.pb.messages import TxnRequest, TxnResponse, WatchCreateRequest, WatchRequest
 from vard_http.replica import ServerReplica
 from vard_http.statemachine.mvcc.auth.auth_store import ROOT
 from vard_http.statemachine.mvcc.keys.retention import (
@@ -43,10 +44,11 @@ from vard_http.v3.leases.lease_forwarding import (
 )
 from vard_http.v3.leases.lessor import Lessor
 from vard_http.v3.rpc import json_errors, json_gateway, json_websocket
-from vard_http.v3.rpc.calls import Methods, Streaming
+from vard_http.v3.rpc.calls import LocalCall, Methods, Streaming, Unary
 from vard_http.v3.rpc.grpc import GrpcLimits, GrpcServer
 from vard_http.v3.rpc.grpc_connection import GrpcConnection
 from vard_http.v3.rpc.json_limit import GatewayLimit
+from vard_http.v3.rpc.local_stream import LocalStream
 from vard_http.v3.rpc.metering import CallMeter
 from vard_http.v3.rpc.metrics import call_metrics, duration_metrics, store_metrics
 from vard_http.v3.services.auth import AuthService
@@ -75,6 +77,9 @@ DEFAULT_QUOTA_BYTES: Final = 2 << 30
 
 _MIN_TTL_ELECTION_TIMEOUTS: Final = 1.5
 """As in etcd, a lease lasts at least this many election timeouts."""
+
+_AS_ROOT: Final = (ROOT.encode(),)
+"""A call with these certificate names has all permissions."""
 
 _COMMON_NAME_ERROR: Final = (
     b"CommonName of client sending a request against gateway will be ignored"
@@ -268,7 +273,19 @@ class V3Api:
         """
         headers = {b"authorization": token.encode()} if token else {}
         method = self._methods[f"/{PATHS[path]}".encode()]
-        return await json_gateway.handle_request(method, headers, body, "", (ROOT.encode(),))
+        return await json_gateway.handle_request(method, headers, body, "", _AS_ROOT)
+
+    def txn_as_root(self, request: TxnRequest) -> Awaitable[TxnResponse]:
+        """Executes a Txn for a caller in this process. Raises StatusError."""
+        method = self._methods[b"/etcdserverpb.KV/Txn"]
+        assert isinstance(method, Unary)
+        return LocalCall({}, "", _AS_ROOT).run(method.handle, request)
+
+    def watch_as_root(self, request: WatchCreateRequest) -> LocalStream:
+        """Opens a watch for a caller in this process, who must close it. Raises StatusError."""
+        method = self._methods[b"/etcdserverpb.Watch/Watch"]
+        assert isinstance(method, Streaming)
+        return LocalStream(method, WatchRequest(create_request=request), _AS_ROOT)
 
     async def handle_lease_queries(self, body: bytes) -> Response:
         """Serves the lease queries that another member has forwarded (see `lease_forwarding`)."""

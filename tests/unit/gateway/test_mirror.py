@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import json
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from itertools import count
-from typing import Any
 
 import msgspec
 import pytest
@@ -15,12 +13,12 @@ from hypothesis import strategies as st
 from tests.unit.statemachine.mvcc.outcomes import finished
 from tests.unit.statemachine.mvcc.rows import MemoryRows
 from tests.unit.statemachine.v2.support import NOW, SECOND, commands
-from vard_http.client.v3.messages import KeyValue, to_base64
+from vard_http.client.v3.messages import KeyValue
 from vard_http.gateway.layout import Transaction, lease_id
 from vard_http.gateway.mirror import KeyChange, ReloadRequired, TreeMirror, build_content
 from vard_http.gateway.planning import PlannedWrite
 from vard_http.pb import messages
-from vard_http.pb.jsonpb import from_json, read_value
+from vard_http.pb.jsonpb import from_json, read_value, to_json
 from vard_http.pb.protobuf import decode
 from vard_http.statemachine.mvcc.log import old_limits
 from vard_http.statemachine.mvcc.store import MvccStore as V3Store
@@ -49,9 +47,9 @@ class FakeEtcd:
         self.store = V3Store(MemoryRows())
         self.numbers = count()
 
-    def run(self, message: Mapping[str, Any]) -> Sequence[KeyChange] | None:
+    def run(self, message: messages.TxnRequest) -> Sequence[KeyChange] | None:
         """Executes a transaction and returns its changes, or None if a compare fails."""
-        request = from_json(messages.TxnRequest, read_value(json.dumps(message))[0])
+        request = from_json(messages.TxnRequest, read_value(to_json(message).decode())[0])
         # The upstream may be a vard_http before 0.8.
         old_limits.check_ranges(self.store.revisions, request, old_limits.MAX_KEYS)
         if not finished(self.store.txn(request)).succeeded:
@@ -100,7 +98,7 @@ class Gateway:
         if isinstance(command, Create) and command.in_order:
             self.mirror.name_in_order(planned)
         if planned.leased_put is not None:
-            lease = planned.leased_put["lease"] = lease_id(planned.expires, next(self.etcd.numbers))
+            lease = planned.leased_put.lease = lease_id(planned.expires, next(self.etcd.numbers))
             self.etcd.store.grant(messages.LeaseGrantRequest(ID=lease, TTL=60))
         return planned
 
@@ -214,8 +212,8 @@ def test_all_gateways_show_the_same_tree_after_any_v3_writes(
         transaction = Transaction(PREFIX)
         for key, deleted in keys.items():
             if deleted:
-                removal = {"request_delete_range": {"key": to_base64(PREFIX + key)}}
-                transaction.success.append(removal)
+                removal = messages.DeleteRangeRequest(key=PREFIX + key)
+                transaction.success.append(messages.RequestOp(request_delete_range=removal))
             else:
                 transaction.put(key, b"v")
         if changes := etcd.run(transaction.message()):

@@ -5,19 +5,20 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import AsyncIterator, Mapping
-from typing import Any, cast
+from typing import Any
 
 import pytest
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from vard_http.client import AsyncClient, ClientError
+from vard_http.client import ClientError
 from vard_http.client.model import Response
 from vard_http.client.requests import Call, Request
 from vard_http.client.v3.messages import Refused, to_base64
 from vard_http.gateway import upstream
-from vard_http.gateway.changes import decode_changes
 from vard_http.gateway.layout import Transaction
+from vard_http.gateway.remote import RemoteUpstream, decode_changes
 from vard_http.gateway.upstream import REPLAYED_REVISIONS, UpstreamWatcher
+from vard_http.pb.messages import TxnRequest
 
 
 @pytest.fixture(autouse=True)
@@ -56,7 +57,7 @@ async def test_the_watch_fails_over_from_a_silent_member(monkeypatch: pytest.Mon
     monkeypatch.setattr(upstream, "WATCH_SILENCE_SECONDS", 0.01)
     monkeypatch.setattr(upstream, "RETRY_INTERVAL_SECONDS", 0.0)
     etcd = FakeEtcd()
-    watcher = UpstreamWatcher(cast(AsyncClient, etcd), b"/p")
+    watcher = UpstreamWatcher(RemoteUpstream(etcd), b"/p")
     running = asyncio.create_task(watcher.run())
     await watcher.ready.wait()
     transaction = Transaction(b"/p")
@@ -90,7 +91,7 @@ async def test_writes_elsewhere_cause_no_write_of_an_idle_gateway(
 ) -> None:
     monkeypatch.setattr(upstream, "WATCH_SILENCE_SECONDS", 0.0)
     etcd = BusyElsewhereEtcd()
-    watcher = UpstreamWatcher(cast(AsyncClient, etcd), b"/p", can_fail_over=False)
+    watcher = UpstreamWatcher(RemoteUpstream(etcd), b"/p", can_fail_over=False)
     running = asyncio.create_task(watcher.run())
     await watcher.ready.wait()
     for _ in range(2):
@@ -107,7 +108,7 @@ async def test_an_idle_gateway_notices_a_change_that_its_watch_has_missed(
     monkeypatch.setattr(upstream, "WATCH_SILENCE_SECONDS", 0.2)
     monkeypatch.setattr(upstream, "RETRY_INTERVAL_SECONDS", 0.0)
     etcd = FakeEtcd()
-    watcher = UpstreamWatcher(cast(AsyncClient, etcd), b"/p")
+    watcher = UpstreamWatcher(RemoteUpstream(etcd), b"/p")
     running = asyncio.create_task(watcher.run())
     await watcher.ready.wait()
     etcd.revision = 2
@@ -155,7 +156,7 @@ async def test_an_upstream_restored_from_a_backup_is_reloaded(
 ) -> None:
     monkeypatch.setattr(upstream, "RETRY_INTERVAL_SECONDS", 0.0)
     etcd = RestoredEtcd()
-    watcher = UpstreamWatcher(cast(AsyncClient, etcd), b"/p")
+    watcher = UpstreamWatcher(RemoteUpstream(etcd), b"/p")
     running = asyncio.create_task(watcher.run())
     await asyncio.wait_for(etcd.watched_again.wait(), TIMEOUT_SECONDS)
     running.cancel()
@@ -176,11 +177,11 @@ async def test_a_slow_change_arrives_despite_repeated_failovers(
 ) -> None:
     monkeypatch.setattr(upstream, "WATCH_SILENCE_SECONDS", 0.01)
     monkeypatch.setattr(upstream, "RETRY_INTERVAL_SECONDS", 0.0)
-    watcher = UpstreamWatcher(cast(AsyncClient, SlowEtcd()), b"/p")
+    watcher = UpstreamWatcher(RemoteUpstream(SlowEtcd()), b"/p")
     running = asyncio.create_task(watcher.run())
     await watcher.ready.wait()
     async with asyncio.TaskGroup() as writers:
         while watcher.mirror.index < 2:
-            await asyncio.wait([writers.create_task(watcher.write({}))], timeout=0.005)
+            await asyncio.wait([writers.create_task(watcher.write(TxnRequest()))], timeout=0.005)
     running.cancel()
     assert watcher.mirror.peek(b"/1/a") is not None

@@ -231,6 +231,18 @@ class LocalCall:
             # The original's traceback may refer to this call, which would make a cycle.
             self.response.set_exception(error.status.error())
 
+    async def run(self, handle: Callable[[Call, Any], None], request: Message) -> Any:
+        """Runs a unary handler and returns its whole response. Raises StatusError."""
+        handle(self, request)
+        try:
+            response = await self.response
+        except asyncio.CancelledError:
+            self.abandon()
+            raise
+        finally:
+            del self  # Its exception refers to this frame, so keeping it would make a cycle.
+        return await response.read_all() if isinstance(response, LargeResponse) else response
+
     def abandon(self) -> None:
         """Releases an outcome that arrived just before the caller was cancelled."""
         response = self.response
@@ -240,22 +252,13 @@ class LocalCall:
             result.close()
 
 
-async def call_locally(call: Call, handle: Callable[[Call, Any], None], request: Message) -> Any:
-    """Runs a unary handler with the credentials of `call` and returns its response.
-
-    Raises StatusError if the handler fails.
-    """
+def call_locally(
+    call: Call, handle: Callable[[Call, Any], None], request: Message
+) -> Coroutine[Any, Any, Any]:
+    """Does `LocalCall.run` with the credentials of `call`."""
     local_call = LocalCall(call.metadata, call.peer, call.certificate_names)
     local_call.trace = call.trace
-    handle(local_call, request)
-    try:
-        response = await local_call.response
-    except asyncio.CancelledError:
-        local_call.abandon()
-        raise
-    finally:
-        del local_call  # Its exception refers to this frame, so keeping it would make a cycle.
-    return await response.read_all() if isinstance(response, LargeResponse) else response
+    return local_call.run(handle, request)
 
 
 def task_handler(
