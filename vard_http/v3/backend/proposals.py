@@ -86,7 +86,11 @@ class Proposer:
         permission. Raises StatusError if the request must not enter the log. The caller checks the
         size of a large Txn, because that takes too long for the event loop.
         """
-        if not (peer and type(request) in batches.WRITE_TYPES and self._supports_batches()):
+        # Of the cluster's own requests, only the Txns of --v2-data are frequent.
+        fits_batch = (
+            type(request) in batches.WRITE_TYPES if peer else type(request) is pb.TxnRequest
+        )
+        if not (fits_batch and self._supports_batches()):
             self._propose_alone(request, peer, done, user)
             return
         record = batches.encode_write(request, peer, user)
@@ -160,8 +164,12 @@ class Proposer:
             exceeds_old_limit = (
                 type(result) is StatusError and result.status == errors.TOO_MANY_KEYS
             )
+            # A batch checks alarms and permissions, which do not hold for the cluster's own writes.
+            # An error of the whole batch is final, because its writes may have been applied.
+            may_be_exempt = not peer and type(result) is StatusError and result is not outcome
             if not (
                 isinstance(result, batches.TooCostly)
+                or may_be_exempt
                 or (exceeds_old_limit and self._supports(KIND_TXN))
             ):
                 run_callback(done, result)

@@ -9,6 +9,7 @@ from tests.unit.v3.services.support import drop_batch_support
 from vard_http.net.memory import MemoryBudget
 from vard_http.pb import messages as pb
 from vard_http.pb.protobuf import encode
+from vard_http.replica import ReplicaError
 from vard_http.statemachine import REQUEST_NUMBER_BYTES, appliers
 from vard_http.statemachine.mvcc.errors import (
     LEASE_NOT_FOUND,
@@ -46,9 +47,9 @@ class Writer:
         self._proposed = 0
         self._outcomes = []
 
-    def propose(self, *requests):
+    def propose(self, *requests, peer="client"):
         for request in requests:
-            self._proposer.propose(request, "client", self._outcomes.append)
+            self._proposer.propose(request, peer, self._outcomes.append)
             self._proposed += 1
 
     async def outcomes(self):
@@ -157,3 +158,39 @@ async def test_a_request_that_an_older_member_could_not_receive_is_rejected(writ
     drop_batch_support(writer.replica)
     with pytest.raises(StatusError, match=TOO_LARGE.text):
         writer.propose(LARGE_PUT)
+
+
+OWN_TXN = pb.TxnRequest(success=[pb.RequestOp(request_put=SMALL_PUT)])
+
+
+async def test_the_clusters_own_txns_share_a_batch(writer):
+    writer.propose(OWN_TXN, OWN_TXN, peer="")
+
+    assert [outcome.header.revision for outcome in await writer.outcomes()] == [2, 3]
+    assert writer.kinds() == [KIND_BATCH]
+
+
+async def test_the_clusters_own_txn_is_applied_once_despite_an_alarm(writer):
+    writer.propose(pb.AlarmRequest(action=1, memberID=1, alarm=pb.AlarmType.CORRUPT.value))
+    await writer.outcomes()
+    writer.propose(OWN_TXN)
+    writer.propose(OWN_TXN, peer="")
+
+    _, of_client, own = await writer.outcomes()
+    assert isinstance(of_client, StatusError)
+    assert own.header.revision == 2
+
+
+async def test_the_clusters_own_txn_is_not_repeated_if_its_outcome_is_unknown(writer):
+    writer.propose(OWN_TXN, peer="")
+    ((_, complete),) = writer._proposer._take_batches()
+    complete(ReplicaError(b"etcdserver: request timed out"))
+
+    assert isinstance((await writer.outcomes())[0], StatusError)
+
+
+async def test_the_clusters_own_txn_has_the_size_limit_of_requests(writer):
+    put = pb.PutRequest(key=b"k", value=bytes(MAX_REQUEST_BYTES))
+
+    with pytest.raises(StatusError, match=TOO_LARGE.text):
+        writer.propose(pb.TxnRequest(success=[pb.RequestOp(request_put=put)]), peer="")
