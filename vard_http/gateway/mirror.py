@@ -12,7 +12,16 @@ from vard_http.gateway.planning import PlannedWrite, PlanningStore
 from vard_http.statemachine.v2 import Directory, Event, Node, Store
 from vard_http.statemachine.v2.event import DELETE, EXPIRE, SET, UPDATE
 from vard_http.statemachine.v2.snapshot import DecodedStoreSnapshot
-from vard_http.statemachine.v2.tree import Tree, expiry, join, locate, new_root, node_size, split
+from vard_http.statemachine.v2.tree import (
+    Tree,
+    expiry,
+    find,
+    join,
+    locate,
+    new_root,
+    node_size,
+    split,
+)
 from vard_http.statemachine.v2.ttl import TTLIndex
 
 _NO_RECORD: Final = layout.ActionRecord("", b"", False)
@@ -72,6 +81,8 @@ class TreeMirror(PlanningStore):
         delete is a `delete`, or an `expire` if the file had a TTL. Raises ReloadRequired, in which
         case the revision may be applied only in part.
         """
+        if len(changes) == 1 and (overwritten := self._try_overwrite(revision, changes[0], now)):
+            return overwritten
         event: Event | None = None
         record = _NO_RECORD
         for kv, deleted in changes:
@@ -110,6 +121,17 @@ class TreeMirror(PlanningStore):
         self.index = revision
         self.stats.expire_count += event is not None and event.action == EXPIRE
         return event
+
+    def _try_overwrite(self, revision: int, change: KeyChange, now: int) -> Event | None:
+        """Applies the most common revision, a lone put of a known file, or else returns None."""
+        kv, deleted = change
+        path = layout.KEYS_ROOT + kv.key
+        found = find(self._tree.root, path)
+        if deleted or type(found) is not Node:
+            return None
+        self.index = revision - 1
+        expires = layout.lease_expiry(kv.lease)
+        return Store._update_file(self, SET, path, found, kv.value, expires, False, now)
 
     def plan_expiries(self, now: int) -> Iterator[PlannedWrite]:
         """Yields a planned delete for each expired node. It stops at one that was not deleted.
