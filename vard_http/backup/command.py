@@ -2,6 +2,7 @@
 
 import getpass
 import json
+import sys
 import time
 from collections.abc import Sequence
 from functools import partial
@@ -66,6 +67,7 @@ def run_command(command: click.Command, arguments: Sequence[str]) -> int:
     """
     name = f"vard-http {command.name}"
     try:
+        options.check_arguments(arguments)
         # Command.main would turn Ctrl-C into click.Abort and print an extra line.
         with command.make_context(name, list(arguments)) as context:
             command.invoke(context)
@@ -129,6 +131,8 @@ def backup(
         password = getpass.getpass("New password for root: ")
         if not password:
             raise TransferError("the new password of root is empty")
+        if sys.stdin.isatty() and getpass.getpass("Repeat the new password: ") != password:
+            raise TransferError("the passwords differ")
     if data_dir is not None:
         content = read_member(data_dir, password.encode())
         parts = archive.write_archive(content.header, content.chunks())

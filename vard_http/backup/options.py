@@ -2,7 +2,7 @@
 
 import functools
 import getpass
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeVar
@@ -12,6 +12,7 @@ import click
 from vard_http.backup.errors import TransferError
 from vard_http.client import Tls
 from vard_http.gocompat.govalues import parse_bool
+from vard_http.util.invisible import describe_invisible
 
 ClientT = TypeVar("ClientT")
 CommandFunction = Callable[..., None]
@@ -65,6 +66,13 @@ cluster_option: Final = click.option(
 def ignored_option(*names: str, **settings: Any) -> Callable[[CommandFunction], CommandFunction]:
     """Adds an option that exists only so that the command lines of etcd's tools are accepted."""
     return click.option(*names, expose_value=False, help="No effect.", **settings)
+
+
+def check_arguments(arguments: Sequence[str]) -> None:
+    """Raises UsageError for an invisible character. It quotes nothing, because of passwords."""
+    for number, argument in enumerate(arguments, 1):
+        if character := describe_invisible(argument):
+            raise click.UsageError(f"argument {number} has {character}")
 
 
 class GoFlagsCommand(click.Command):

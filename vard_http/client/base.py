@@ -27,6 +27,7 @@ from vard_http.client.transport.connections import Connections
 from vard_http.client.transport.endpoints import DEFAULT_ENDPOINTS, DEFAULT_TLS_ENDPOINT, Endpoints
 from vard_http.client.transport.exchange import BodyReader, Operation, exchange
 from vard_http.dial.tls import Tls
+from vard_http.util.invisible import clean_variables
 
 T = TypeVar("T")
 
@@ -184,7 +185,8 @@ class AsyncBaseClient(Asynchronous, BaseClient):
 
 def _etcdctl_variable(*names: str) -> str | None:
     """Returns the first of the variables ETCDCTL_<name> that is set and not empty."""
-    values = (os.environ.get(f"ETCDCTL_{name}") for name in names)
+    variables = clean_variables(os.environ, ("ETCDCTL_",))
+    values = (variables.get(f"ETCDCTL_{name}") for name in names)
     return next(filter(None, values), None)
 
 

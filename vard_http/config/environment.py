@@ -6,6 +6,7 @@ from typing import Final
 
 from vard_http.config import table
 from vard_http.config.setting import ConfigError, RawValue, verification_error
+from vard_http.util.invisible import INVISIBLE, describe_invisible
 
 PREFIXES: Final = ("ETCD_", "VARD_")
 
@@ -35,7 +36,14 @@ _REMOVED_CA_SUFFIXES: Final = {"CA_FILE": "trusted-ca-file", "PEER_CA_FILE": "pe
 
 
 def select_variables(environ: Mapping[str, str]) -> dict[str, str]:
-    """Returns the variables that are meant for this server, sorted by name."""
+    """Returns the variables that are meant for this server, sorted by name.
+
+    Raises ConfigError for one that an invisible character would hide.
+    """
+    for variable in environ:
+        visible = variable.strip(INVISIBLE)
+        if visible.startswith(PREFIXES) and (character := describe_invisible(variable)):
+            raise verification_error(f"the name of the variable {visible} has {character}")
     return {
         variable: environ[variable]
         for variable in sorted(environ)

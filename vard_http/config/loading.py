@@ -21,6 +21,7 @@ from vard_http.config.setting import (
     InformationRequested,
     RawValue,
     Setting,
+    check_visible,
     parse_value,
     verification_error,
 )
@@ -90,6 +91,7 @@ def _read_file(file: RawValue) -> tuple[dict[str, RawValue], list[str]]:
     # Imported late, so that a server without a file starts sooner.
     from vard_http.config.config_file import read_config_file
 
+    check_visible(file)
     return read_config_file(file)
 
 

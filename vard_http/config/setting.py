@@ -17,6 +17,7 @@ from vard_http.gocompat.govalues import (
     parse_unsigned,
     quote,
 )
+from vard_http.util.invisible import describe_invisible
 
 T = TypeVar("T")
 
@@ -300,8 +301,24 @@ class RawValue:
     items: tuple[str, ...] = ()
 
 
+def check_visible(raw: RawValue, *, is_directory: bool = False) -> None:
+    """Raises ConfigError for an invisible character around a value, which may be a password.
+
+    Removing it instead would abandon a data directory that was created with it in its name.
+    """
+    problem = describe_invisible(raw.text)
+    if is_directory and raw.text != raw.text.strip():
+        problem = problem or "white space at its start or end: remove it"
+    if problem is None:
+        return
+    if is_directory:
+        problem += f"; if the directory {quote(raw.text)} exists, rename it too"
+    raise verification_error(f"the value of {raw.source} has {problem}")
+
+
 def parse_value(setting: Setting, raw: RawValue, *, by_flag_parser: bool = False) -> object:
     """Returns the typed value. Raises ConfigError, which names the source and the valid values."""
+    check_visible(raw, is_directory=setting.name.endswith(("-dir", "dbpath")))
     if setting.kind.empty_is_default and not raw.text:
         return setting.kind.parse(setting.default)
     try:

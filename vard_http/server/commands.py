@@ -14,6 +14,7 @@ from vard_http.client import Client, v3
 from vard_http.client.transport.endpoints import Endpoints
 from vard_http.server.gateway import UpstreamConfig, parse_prefix
 from vard_http.server.moving import move_keys
+from vard_http.util.invisible import password_in
 
 
 class _PassThroughCommand(click.Command):
@@ -77,10 +78,17 @@ def gateway(
         raise click.UsageError("--user needs --password-file, and the other way round")
     try:
         Endpoints(endpoints)  # The scheme of `host:port` depends on flags that are read later.
-        password = password_file.read_text().rstrip("\n") if password_file else user
+        password = _read_password(password_file) if password_file else user
     except (ValueError, OSError) as error:
         raise click.UsageError(str(error)) from error
     return UpstreamConfig(endpoints.split(","), parse_prefix(prefix), user, password), list(flags)
+
+
+def _read_password(file: Path) -> str:
+    try:
+        return password_in(file.read_bytes())
+    except ValueError as error:
+        raise ValueError(f"--password-file {file}: {error}") from None
 
 
 def read_gateway_options(arguments: Sequence[str]) -> tuple[UpstreamConfig, Sequence[str]]:
@@ -89,6 +97,7 @@ def read_gateway_options(arguments: Sequence[str]) -> tuple[UpstreamConfig, Sequ
     Raises SystemExit after it has printed the help or a usage error.
     """
     try:
+        options.check_arguments(arguments)
         with gateway.make_context("vard-http gateway", list(arguments)) as context:
             parsed: tuple[UpstreamConfig, Sequence[str]] = gateway.invoke(context)
     except click.exceptions.Exit as finished:
