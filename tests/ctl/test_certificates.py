@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 
 import pytest
@@ -43,7 +44,9 @@ def test_tls_flags_match_etcdctl(
 
 def _comparable(outcome: Outcome) -> tuple[int, tuple[str, ...], tuple[str, ...]]:
     """Drops the message of a failed handshake, which OpenSSL and Go word differently."""
-    handshake = any("is unavailable" in line or "[SSL" in line for line in outcome.stderr)
+    handshake = any(
+        re.search("is unavailable|TLS alert|verify failed", line) for line in outcome.stderr
+    )
     return outcome.status, outcome.stdout, () if handshake else outcome.stderr
 
 

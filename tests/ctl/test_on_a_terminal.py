@@ -53,7 +53,7 @@ def test_misspelt_command_gets_a_suggestion(server: Server) -> None:
     with PtyProcess(server, "user", "ad") as terminal:
         terminal.wait_for_line(r"Did you mean add\?")
     with vardctl(server, "comletion") as process:
-        assert process.end() == (3, "No help topic for 'comletion'\n")
+        assert process.end() == (3, "No help topic for 'comletion'\nDid you mean completion?\n")
 
 
 @pytest.mark.parametrize("command", ["check", "dump", "dump --v3", "load {file}"])
@@ -74,4 +74,16 @@ def test_password_prompts_name_their_user(server: Server) -> None:
     with PtyProcess(server, "--user", "root", "user", "add", "shop") as terminal:
         assert terminal.wait_for_line(".*: ") == "New password for shop: "
         terminal.type("secret\n")
+        terminal.wait_for_line("Repeat the new password for shop: ")
+        terminal.type("secret\n")
         terminal.wait_for_line("Password for root: ")
+
+
+@pytest.mark.parametrize("verb", ["add", "passwd"])
+def test_a_mistyped_new_password_is_rejected(server: Server, verb: str) -> None:
+    with PtyProcess(server, "user", verb, "typist") as terminal:
+        terminal.wait_for_line("New password for typist: ")
+        terminal.type("secret\n")
+        terminal.wait_for_line("Repeat the new password for typist: ")
+        terminal.type("secert\n")
+        terminal.wait_for_line("Error:  the passwords differ, so nothing was changed")

@@ -8,6 +8,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+from tests.ctl.in_process import run_with_environment
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.wire import FORM, Connection
 from tests.packaging.distributions import ROOT
@@ -19,12 +20,18 @@ def test_the_example_serves_its_page_and_the_api(tmp_path: Path) -> None:
     command = [sys.executable, "-c", source, "0"]
     with subprocess.Popen(command, cwd=tmp_path, stdout=subprocess.PIPE, text=True) as program:
         try:
-            with Connection(int(program.stdout.readline().rpartition(":")[2])) as connection:
+            port = int(program.stdout.readline().rpartition(":")[2])
+            with Connection(port) as connection:
                 assert connection.request("GET", "/").body == b"The web UI is at /etcd/ui"
                 assert b'src="/etcd/ui/app.js"' in connection.request("GET", "/etcd/ui").body
                 form = {"Content-Type": FORM}
                 created = connection.request("PUT", "/etcd/v2/keys/colour", form, b"value=red")
                 assert created.status == 201
+            environ = {"ETCDCTL_ENDPOINTS": f"127.0.0.1:{port}/etcd/"}
+            for line in ("get colour", "put --v3 k red", "history --v3 k", "find red"):
+                assert "red" in run_with_environment(line.split(), environ).out
+            for line in ("status", "du", f"backup {tmp_path}/all.backup"):
+                assert run_with_environment(line.split(), environ).status == 0
             program.send_signal(signal.SIGINT)
             program.wait(TIMEOUT_SECONDS)
         finally:

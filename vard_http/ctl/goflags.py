@@ -9,12 +9,12 @@ The arguments are rewritten as `--flag=value ... -- argument ...` and then passe
 """
 
 import difflib
-import sys
 from collections.abc import Callable
 from typing import Any, TypeVar
 
 import click
 
+from vard_http.ctl.etcdctl_forms import equivalent_of
 from vard_http.ctl.output.console import CommandError, echo
 from vard_http.gocompat.govalues import parse_bool, parse_duration, parse_signed, quote
 from vard_http.util.units import NANOSECONDS_PER_SECOND
@@ -56,7 +56,7 @@ class GoGroup(GoCommand, click.Group):
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         if self.get_command(ctx, args[0]) is None and not ctx.resilient_parsing:
-            raise _no_help_topic(args[0], self, ctx)
+            raise _no_help_topic(args, self, ctx)
         return super().resolve_command(ctx, args)
 
 
@@ -71,15 +71,18 @@ def _help(ctx: click.Context, topic: tuple[str, ...]) -> None:
         group = context.command
         command = group.get_command(context, name) if isinstance(group, click.Group) else None
         if command is None:
-            raise _no_help_topic(name, group, context)
+            raise _no_help_topic([name], group, context)
         context = click.Context(command, info_name=name, parent=context)
     echo(context.get_help())
 
 
-def _no_help_topic(name: str, group: click.Command, ctx: click.Context) -> CommandError:
-    """Returns the error for an unknown command. On a terminal, it suggests a similar one."""
+def _no_help_topic(args: list[str], group: click.Command, ctx: click.Context) -> CommandError:
+    """Returns the error for an unknown command, with what the user may have meant."""
+    name = args[0]
     message = f"No help topic for '{name}'"
-    if isinstance(group, click.Group) and sys.stderr.isatty():
+    if equivalent := equivalent_of([*ctx.command_path.split()[1:], *args]):
+        message += f"\nDid you mean `{equivalent}`?"
+    elif isinstance(group, click.Group):
         matches = difflib.get_close_matches(name, group.list_commands(ctx), n=1)
         message += f"\nDid you mean {matches[0]}?" if matches else ""
     return CommandError(_NO_HELP_TOPIC_EXIT_CODE, message)

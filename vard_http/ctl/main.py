@@ -21,9 +21,12 @@ from vard_http import __version__
 from vard_http.client import ClientError
 from vard_http.ctl.api import api_flags
 from vard_http.ctl.contexts import resolve_options
+from vard_http.ctl.etcdctl_forms import json_alternative
+from vard_http.ctl.global_options import split_global_options
 from vard_http.ctl.goflags import GO_DURATION, GoCommand, GoGroup
 from vard_http.ctl.output.console import CommandError, ExitCode, echo, echo_error, from_client_error
 from vard_http.ctl.session import DEFAULT_ENDPOINTS, V2, V3, Options, Session
+from vard_http.util.invisible import clean_variables
 
 _INTERRUPTED_EXIT_CODE: Final = 130  # 128 + SIGINT, as shells report it
 _SHORT_HELP_COLUMNS: Final = 100
@@ -98,6 +101,14 @@ _COMMAND_LOCATIONS: Final[Mapping[str, str]] = {
 
 class LazyGroup(GoGroup):
     """Imports the commands in `SECTIONS` on demand, and lists them by section in the help page."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        if ctx.resilient_parsing:  # shell completion passes unfinished lines
+            return super().parse_args(ctx, args)
+        options, command = split_global_options(ctx, args)
+        if alternative := json_alternative(options, command):
+            echo_error(f"This command prints no JSON: use `{alternative}`")
+        return super().parse_args(ctx, options + command)
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(_COMMAND_LOCATIONS)
@@ -297,6 +308,7 @@ def vardctl(ctx: click.Context, /, **_: Any) -> None:
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Runs one command line, given without the program name, and returns the exit status."""
+    os.environ.update(clean_variables(os.environ, ("VARDCTL_", "ETCDCTL_", "VARD_CLUSTER")))
     try:
         return _run(argv)
     except (click.Abort, KeyboardInterrupt):

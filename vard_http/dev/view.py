@@ -196,7 +196,7 @@ def welcome(plan: Plan, processes: Sequence[int]) -> list[str]:
         f"Look at it in a browser: {urls[0]}/ui",
         "Try it:",
         f"  curl -X PUT {urls[0]}/v2/keys/message -d value=hello",
-        f"  export ETCDCTL_API=2 ETCDCTL_ENDPOINTS={','.join(urls)}",
+        f"  export ETCDCTL_ENDPOINTS={','.join(urls)}",
         f"  export VARD_CLUSTER={','.join(hosts)}",
         f"  vard's own clients: {','.join(f'127.0.0.1:{e.vard_port}' for e in endpoints)}",
     ]

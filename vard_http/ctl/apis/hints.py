@@ -1,16 +1,19 @@
-"""Builds the hints for a key or lock that exists only in the other API.
+"""Builds the hints for a key, lock or account that exists only in the other API.
 
 A hint is optional, so any error while looking for the key just means that there is no hint.
 """
 
 import shlex
 from contextlib import suppress
+from typing import Literal
 
 from vard_http.backup.tree import path_of, printable_path, text_of
 from vard_http.client import ClientError
 from vard_http.client.requests import raw
+from vard_http.client.v3 import accounts
 from vard_http.client.v3.keys import read_page
 from vard_http.ctl.apis.v3.ranges import KeyRange
+from vard_http.ctl.output.console import echo_error
 from vard_http.ctl.session import Session
 
 
@@ -34,6 +37,29 @@ def v3_lock_hint(session: Session, name: str) -> str:
         if _v3_has_keys(session, *KeyRange.of_prefix(spelling + b"/")):
             return f"In v3, the lock {_quoted(spelling)} is held: use --v3"
     return ""
+
+
+def v3_account_hint(session: Session, kind: Literal["user", "role"], name: str = "") -> str:
+    """Returns a hint if v3 has this user or role, or without `name` any, or an empty string."""
+    with suppress(ClientError):
+        names = session.v3.call(accounts.users() if kind == "user" else accounts.roles())
+        if name in names:
+            return f"v3 has the {kind} {_quoted(raw(name))}: use --v3"
+        if names and not name:
+            return f"v3 has {kind}s: use --v3"
+    return ""
+
+
+def v3_auth_hint(session: Session) -> str:
+    with suppress(ClientError):
+        if session.v3.call(accounts.auth_enabled()):
+            return "v3 has authentication enabled: use --v3"
+    return ""
+
+
+def print_hint(hint: str) -> None:
+    if hint:
+        echo_error(hint)
 
 
 def v2_key_hint(session: Session, key: str) -> str:

@@ -1,6 +1,5 @@
 """`Keyspace`, through which vardctl's commands use the keys of either API."""
 
-import sys
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -98,8 +97,8 @@ class Keyspace(ABC):
         """Returns a line, after a line break, if the other API has the key, or an empty string."""
 
     def explain_empty_result(self, key: str) -> None:
-        """Says on a terminal if the other API has keys where this one has listed none."""
-        if sys.stderr.isatty() and (hint := self.miss_hint(key)):
+        """Says on standard error if the other API has keys where this one has listed none."""
+        if hint := self.miss_hint(key):
             echo_error(f"There are no keys here in {self.name}{hint}")
 
     @abstractmethod

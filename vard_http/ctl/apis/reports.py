@@ -57,7 +57,7 @@ def fetch_report(session: Session, name: str, query: Query, report_type: type[R]
         hint = (
             "wrong name or password"
             if session.credentials
-            else "give --user NAME before the command"
+            else "give --user NAME, or the certificate of a user"
         )
         raise ReportUnavailable(f"Insufficient credentials: {hint}") from error
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from vard_http.client import ApiError, ClientError, ClusterUnavailable, RaftInternal, v3
+from vard_http.util.invisible import INVISIBLE
 from vard_http.util.terminal import escape_controls, write
 
 if TYPE_CHECKING:
@@ -75,7 +76,7 @@ def explain(error: ClientError) -> str:
     elif isinstance(error, v3.Refused) and "space exceeded" in reason:
         reason += ": `vardctl alarm list` says how to make v3 accept writes again"
     elif isinstance(error, v3.Refused) and "user name is empty" in reason:
-        reason += ": v3 has authentication enabled, so give --user NAME before the command"
+        reason += ": v3 has authentication enabled, so give --user NAME"
     elif is_v2_disabled(error):
         reason += ": if the members run with --enable-v2=false, use --v3"
     return reason
@@ -109,8 +110,16 @@ def prompt_password(label: str, user: str) -> str:
     if sys.stdin.isatty():
         return getpass.getpass(escape_controls(f"{label} for {user}: "))
     echo(f"{label}: ", end="")
-    password = sys.stdin.readline().removesuffix("\n").removesuffix("\r")
+    password = sys.stdin.readline().removesuffix("\n").strip(INVISIBLE)
     echo()
+    return password
+
+
+def prompt_new_password(user: str) -> str:
+    """Asks twice on a terminal, where a typing error cannot be seen. Raises CommandError."""
+    password = prompt_password("New password", user)
+    if sys.stdin.isatty() and prompt_password("Repeat the new password", user) != password:
+        raise command_error(ExitCode.BAD_ARGUMENTS, "the passwords differ, so nothing was changed")
     return password
 
 

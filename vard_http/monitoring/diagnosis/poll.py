@@ -9,6 +9,7 @@ from http import HTTPStatus
 from typing import Final, Protocol
 
 from vard_http.client import ClientError, ClusterUnavailable, Health, Member, Response, cluster
+from vard_http.client.v3 import maintenance
 from vard_http.monitoring.diagnosis.clock import ClockOffset
 from vard_http.monitoring.diagnosis.metrics import Exposition, RaftStatus, build_member_metrics
 from vard_http.monitoring.diagnosis.snapshot import (
@@ -101,7 +102,21 @@ class Prober:
         if raft is None:
             return PollFailure("still starting")
         member_metrics = build_member_metrics(exposition, raft)
-        return Sample(time.time(), address, member_metrics, _parse_member_list(members))
+        member_list = _parse_member_list(members)
+        if members.status == HTTPStatus.NOT_FOUND:
+            member_list = await self._v3_member_list(address)
+        return Sample(time.time(), address, member_metrics, member_list)
+
+    async def _v3_member_list(self, address: str) -> MemberList | None:
+        """Returns the members of an etcd without the v2 API, if it lists them without a token."""
+        call = maintenance.members()
+        try:
+            async with asyncio.timeout(self.timeout):
+                response = await self.client.request("POST", call.request.target, endpoint=address)
+            cluster_id = int(response.json()["header"]["cluster_id"])
+            return _sorted_member_list(f"{cluster_id:x}", call.read(response))
+        except (ClientError, OSError, KeyError, TypeError, ValueError):
+            return None
 
 
 def _parse_member_list(response: Response) -> MemberList | None:
@@ -109,13 +124,17 @@ def _parse_member_list(response: Response) -> MemberList | None:
         listed = cluster.members().read(response)
     except ClientError:
         return None
+    return _sorted_member_list(response.headers.get(CLUSTER_ID_HEADER, ""), listed)
+
+
+def _sorted_member_list(cluster_id: str, listed: Iterable[Member]) -> MemberList:
     members = [
         replace(member, client_urls=tuple(url.rstrip("/") for url in member.client_urls))
         for member in listed
     ]
     # The server sorts by ID. Sort by name instead, with unnamed members last.
     members.sort(key=lambda member: (not member.name, member.name, member.id))
-    return MemberList(response.headers.get(CLUSTER_ID_HEADER, ""), tuple(members))
+    return MemberList(cluster_id, tuple(members))
 
 
 class Observer:

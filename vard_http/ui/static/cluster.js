@@ -178,7 +178,7 @@ export class Cluster extends EventTarget {
         await new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL_MS));
       }
     }
-    await prepare();
+    await prepare?.();
     this.#resolveReady();
     this.#pollAll();
     this.#pollHealth();

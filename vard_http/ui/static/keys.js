@@ -371,7 +371,7 @@ export class Keys {
     const text = {
       more: "more…",
       before: "Previous keys…",
-      empty: row.of === "/" ? "No keys yet." : "empty",
+      empty: row.of === "/" ? noKeysText(this.api, this.cluster.used) : "empty",
       problem: row.text,
     }[kind];
     if (text !== undefined) {
@@ -529,4 +529,8 @@ export class Keys {
       buttons(close, h("button", { class: "primary" }, "Create")),
     );
   }
+}
+
+function noKeysText(api, used) {
+  return api.isV2 && used.v3 ? "No keys in v2. Choose v3 above to see its keys." : "No keys yet.";
 }

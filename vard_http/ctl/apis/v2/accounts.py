@@ -2,13 +2,17 @@
 
 from collections.abc import Callable, Sequence
 from http import HTTPStatus
+from typing import Literal, TypeVar
 
 from vard_http.backup.tree import path_of, text_of
-from vard_http.client import Response, Role, accounts
+from vard_http.client import ApiError, Response, Role, accounts
 from vard_http.client.model import raise_for_status
 from vard_http.client.requests import Call
 from vard_http.ctl.apis.accounts import Accounts, Grant
+from vard_http.ctl.apis.hints import print_hint, v3_account_hint, v3_auth_hint
 from vard_http.ctl.output.console import CommandError, ExitCode
+
+T = TypeVar("T")
 
 
 class V2Accounts(Accounts):
@@ -17,7 +21,10 @@ class V2Accounts(Accounts):
     name = "v2"
 
     def is_enabled(self) -> bool:
-        return self._session.admin_call(accounts.auth_enabled())
+        enabled = self._session.admin_call(accounts.auth_enabled())
+        if not enabled:
+            print_hint(v3_auth_hint(self._session))
+        return enabled
 
     def enable(self) -> None:
         self._session.admin_call(accounts.enable_auth())
@@ -26,16 +33,19 @@ class V2Accounts(Accounts):
         self._session.admin_call(accounts.disable_auth())
 
     def users(self) -> Sequence[str]:
-        return [user.name for user in self._session.admin_call(accounts.users())]
+        listed = self._session.admin_call(accounts.users())
+        if not listed:
+            print_hint(v3_account_hint(self._session, "user"))
+        return [user.name for user in listed]
 
     def roles_of(self, user: str) -> Sequence[str]:
-        return self._session.admin_call(accounts.user(user)).roles
+        return self._call_about("user", user, accounts.user(user)).roles
 
     def add_user(self, name: str, password: str) -> None:
         self._session.admin_call(accounts.add_user(name, password))
 
     def remove_user(self, name: str) -> None:
-        self._session.admin_call(accounts.remove_user(name))
+        self._call_about("user", name, accounts.remove_user(name))
 
     def change_password(self, name: str, password: str) -> None:
         request = accounts.change_password(name, password).request
@@ -44,17 +54,19 @@ class V2Accounts(Accounts):
             raise CommandError(ExitCode.BAD_ARGUMENTS, "")
 
     def grant_roles(self, user: str, roles: Sequence[str]) -> None:
-        self._session.admin_call(accounts.grant_roles(user, roles))
+        self._call_about("user", user, accounts.grant_roles(user, roles))
 
     def revoke_roles(self, user: str, roles: Sequence[str]) -> None:
-        self._session.admin_call(accounts.revoke_roles(user, roles))
+        self._call_about("user", user, accounts.revoke_roles(user, roles))
 
     def roles(self) -> Sequence[str]:
         listed = self._session.admin_call(accounts.roles(), detailed_statuses=())
+        if all(role.name == "root" for role in listed):  # v2 has this role built in
+            print_hint(v3_account_hint(self._session, "role"))
         return [role.name for role in listed]
 
     def role(self, name: str) -> Role:
-        return self._session.admin_call(accounts.role(name))
+        return self._call_about("role", name, accounts.role(name))
 
     def add_role(self, name: str) -> None:
         if any(existing.name == name for existing in self._session.admin_call(accounts.roles())):
@@ -62,7 +74,18 @@ class V2Accounts(Accounts):
         self._session.admin_call(accounts.add_role(name))
 
     def remove_role(self, name: str) -> None:
-        self._session.admin_call(accounts.remove_role(name))
+        self._call_about("role", name, accounts.remove_role(name))
+
+    def _call_about(self, kind: Literal["user", "role"], name: str, call: Call[T]) -> T:
+        """Adds a hint to the error for a user or role that only v3 has."""
+        try:
+            return self._session.admin_call(call)
+        except CommandError as error:
+            cause = error.__cause__
+            is_missing = isinstance(cause, ApiError) and cause.status == HTTPStatus.NOT_FOUND
+            if is_missing and (hint := v3_account_hint(self._session, kind, name)):
+                error.message = f"{error.message}\n{hint}"
+            raise
 
     def check_pattern(self, pattern: str) -> None:
         canonical = text_of(path_of(pattern))

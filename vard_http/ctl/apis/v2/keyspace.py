@@ -18,6 +18,7 @@ from vard_http.ctl.output.console import (
     CommandError,
     ExitCode,
     command_error,
+    echo_error,
     explain,
     from_client_error,
 )
@@ -137,6 +138,8 @@ class V2Keyspace(Keyspace):
     def watch(self, key: str, scope: Scope, after_index: int) -> Iterator[KeyEvent]:
         index = max(after_index, 0)
         recursive = _is_recursive(scope)
+        if (hint := self.miss_hint(key)) and self._has_nothing_at(key):
+            echo_error(f"There are no keys here in v2{hint}")
         while True:
             next_index = index + 1 if index else None
             query = {"wait": True, "waitIndex": next_index, "recursive": recursive or None}
@@ -148,6 +151,13 @@ class V2Keyspace(Keyspace):
                 continue
             yield event
             index = event.node["modifiedIndex"]
+
+    def _has_nothing_at(self, key: str) -> bool:
+        try:
+            node = self._session.client.get(self.normalize(key)).node
+        except ClientError as error:
+            return isinstance(error, KeyNotFound)
+        return node.dir and not node.nodes
 
     def read(self, key: str) -> KeyState:
         read_at = time.monotonic()

@@ -2,9 +2,9 @@
 
 from vard_http.client import ApiError, Election, Lock
 from vard_http.ctl.api import needs_api
-from vard_http.ctl.apis.hints import v3_lock_hint
+from vard_http.ctl.apis.hints import print_hint, v3_lock_hint
 from vard_http.ctl.apis.lock_api import Locks
-from vard_http.ctl.output.console import ExitCode, command_error, echo, echo_error
+from vard_http.ctl.output.console import ExitCode, command_error, echo
 from vard_http.ctl.session import V3
 
 
@@ -21,18 +21,14 @@ class V2Locks(Locks):
         try:
             holder = self.lock(name, ttl=1).holder()  # the TTL is unused, as nothing is written
         except ApiError:  # the server may have no v2 API
-            self._print_hint(name)
+            print_hint(v3_lock_hint(self._session, name))
             raise
         echo(holder.value if holder else "-")
         if holder is None:
-            self._print_hint(name)
+            print_hint(v3_lock_hint(self._session, name))
 
     def revoke(self, name: str, *, confirmed: bool) -> None:
         raise needs_api(V3, "--revoke")
-
-    def _print_hint(self, name: str) -> None:
-        if hint := v3_lock_hint(self._session, name):
-            echo_error(hint)
 
 
 def _normalize_name(name: str) -> str:

@@ -11,7 +11,7 @@ from vard_http.ctl.apis.v3.accounts import V3Accounts
 from vard_http.ctl.commands.cluster.auth_setup import setup
 from vard_http.ctl.goflags import GoGroup
 from vard_http.ctl.options import exact_arguments, no_arguments, positional
-from vard_http.ctl.output.console import CommandError, ExitCode, echo, prompt_password
+from vard_http.ctl.output.console import CommandError, ExitCode, echo, prompt_new_password
 from vard_http.util.terminal import escape_name
 
 _pass_accounts = pass_backend(V2Accounts, V3Accounts)
@@ -87,7 +87,7 @@ def add_user(accounts: Accounts, credentials: str) -> None:
     """Add a user. Prompts for the password if it is omitted."""
     name, colon, password = credentials.partition(":")
     if not colon:
-        password = prompt_password("New password", name)
+        password = prompt_new_password(name)
     accounts.add_user(name, password)
     echo(f"User {name} created")
 
@@ -106,7 +106,7 @@ def remove_user(accounts: Accounts, name: str) -> None:
 @_pass_accounts
 def change_password(accounts: Accounts, name: str) -> None:
     """Prompt for a user's new password and set it."""
-    accounts.change_password(name, prompt_password("New password", name))
+    accounts.change_password(name, prompt_new_password(name))
     echo("Password updated")
 
 

@@ -66,7 +66,8 @@ def find(session: Session, text: str, under: str) -> int:
         return ExitCode.SUCCESS
     if len(failures) == len(keyspaces):
         raise failures[0]  # nothing was searched, so "nothing found" would be misleading
-    raise CommandError(ExitCode.SERVER_ERROR, "nothing found")
+    hint = keyspaces[0].miss_hint(under) if len(keyspaces) == 1 else ""
+    raise CommandError(ExitCode.SERVER_ERROR, f"nothing found{hint}")
 
 
 def _fold_case(text: str) -> bytes:

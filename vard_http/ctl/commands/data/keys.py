@@ -92,7 +92,10 @@ def ls(
     keyspace.check_arguments(arguments, 1)
     key = arguments[0] if arguments else ""
     if session.options.output != "simple":
-        print_event(session, keyspace.listing(key, recursive=recursive, sort=sort, quorum=quorum))
+        event = keyspace.listing(key, recursive=recursive, sort=sort, quorum=quorum)
+        print_event(session, event)
+        if event.node.get("dir") and not event.node.get("nodes"):
+            keyspace.explain_empty_result(key)
         return
     is_empty = True
     names = keyspace.list_names(key, recursive=recursive, sort=sort, quorum=quorum, slash=slash)
