@@ -7,6 +7,7 @@ from typing import Final, TypeVar
 from vard_http.replica import ReplicaError
 from vard_http.statemachine.v2 import StoreError, auth_json, auth_model, errors, json_string
 from vard_http.v2.admin_access import require_v2_root
+from vard_http.v2.backend import STANDBY
 from vard_http.v2.form import Form
 from vard_http.v2.service import V2Service
 from vard_http.web.request import (
@@ -81,7 +82,9 @@ async def _build_response(service: V2Service, handling: Awaitable[_StatusAndBody
     except auth_model.AuthError as error:
         return message_response(error.status, error.message, service.cluster_id)
     except (StoreError, ReplicaError) as error:
-        if isinstance(error, StoreError) and error.code != errors.RAFT_INTERNAL:
+        if isinstance(error, StoreError) and (
+            error.code != errors.RAFT_INTERNAL or error.cause == STANDBY
+        ):
             return service.error_response(error)
         return message_response(500, _INTERNAL, service.cluster_id)
     return Response(status, (CONTENT_JSON, service.cluster_id), body)

@@ -36,7 +36,7 @@ log = Logger("api")
 HEALTH_TIMEOUT_SECONDS: Final = 1.0
 
 _NO_SPACE: Final = b"etcdserver: mvcc: database space exceeded"
-_STANDBY: Final = b"etcdserver: a standby accepts no writes"
+STANDBY: Final = b"etcdserver: a standby accepts no writes"
 
 Outcome = Event | StoreError | ReplicaError
 OutcomeCallback = Callable[[Outcome], None]
@@ -144,7 +144,7 @@ class MemberBackend:
 
     def propose(self, command: Command, callback: OutcomeCallback, by: str = "") -> None:
         if self._replica.is_standby:
-            callback(StoreError(errors.RAFT_INTERNAL, _STANDBY, 0))
+            callback(StoreError(errors.RAFT_INTERNAL, STANDBY, 0))
         elif self._replica.quota.rejects(added_bytes(command)):
             callback(StoreError(errors.RAFT_INTERNAL, _NO_SPACE, 0))
         else:
