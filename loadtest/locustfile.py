@@ -14,6 +14,7 @@ Without it:
 from __future__ import annotations
 
 import json
+import logging
 import random
 import time
 from base64 import b64decode, b64encode
@@ -23,6 +24,7 @@ from typing import Any
 import gevent
 import requests
 from locust import HttpUser, between, constant, events, task
+from locust.stats import CSV_STATS_INTERVAL_SEC
 from urllib3.exceptions import ReadTimeoutError
 
 APPLICATIONS = 20
@@ -32,10 +34,52 @@ LOCKS = 20
 SERVICE_TTL_SECONDS = 15
 LOCK_TTL_SECONDS = 30
 WATCH_SECONDS = 10.0
+SETUP_TIMEOUT_SECONDS = 60
 
 _KEYS = "/v2/keys/locust"
 _V3_PREFIX = "/locust"
 _numbers = count(1)
+
+
+@events.init_command_line_parser.add_listener
+def add_options(parser: Any) -> None:
+    parser.add_argument(
+        "--measure-seconds",
+        type=int,
+        default=0,
+        help="Quit this long after the first response. Unlike -t, it does not count the setup.",
+    )
+
+
+@events.init.add_listener
+def limit_measurement(environment: Any, **_: Any) -> None:
+    """On a loaded machine, the setup alone can outlast a short -t, which leaves no statistics."""
+    if seconds := environment.parsed_options.measure_seconds:
+        events.spawning_complete.add_listener(
+            lambda **_: gevent.spawn(_quit_after, environment, seconds)
+        )
+
+
+def _quit_after(environment: Any, seconds: int) -> None:
+    with gevent.Timeout(SETUP_TIMEOUT_SECONDS, False):
+        while not environment.stats.total.num_requests:
+            gevent.sleep(0.1)
+    # Locust writes its CSV files periodically, and not when it quits.
+    gevent.sleep(max(seconds, 2 * CSV_STATS_INTERVAL_SEC))
+    environment.runner.quit()
+
+
+@events.test_start.add_listener
+def leave_out_v2_if_disabled(environment: Any, **_: Any) -> None:
+    response = requests.get(f"{environment.host}/v2/keys", timeout=SETUP_TIMEOUT_SECONDS)
+    if response.status_code != 404:
+        return
+    logging.getLogger(__name__).warning(
+        "The v2 API is off at %s, so only the v3 users can run. etcd 3.4 and 3.5 need --enable-v2.",
+        environment.host,
+    )
+    if v3_users := [user for user in environment.user_classes if user.__name__.startswith("V3")]:
+        environment.user_classes[:] = v3_users
 
 
 @events.test_start.add_listener
@@ -52,10 +96,14 @@ def _write_application(host: str, application: int) -> None:
     now = str(time.time())
     with requests.Session() as session:
         for setting in range(SETTINGS):
-            session.put(f"{host}{_setting(application, setting)}", data={"value": now}, timeout=10)
+            session.put(
+                f"{host}{_setting(application, setting)}",
+                data={"value": now},
+                timeout=SETUP_TIMEOUT_SECONDS,
+            )
         keys = (_v3_object(application, number) for number in range(SETTINGS))
         puts = [{"request_put": {"key": key, "value": _base64(now)}} for key in keys]
-        session.post(f"{host}/v3/kv/txn", json={"success": puts}, timeout=10)
+        session.post(f"{host}/v3/kv/txn", json={"success": puts}, timeout=SETUP_TIMEOUT_SECONDS)
 
 
 class ConfigReader(HttpUser):

@@ -64,7 +64,7 @@ def run_locust(port: int, users: int, seconds: int, prefix: Path) -> dict[str, s
         "--host": f"http://127.0.0.1:{port}",
         "-u": str(users),
         "-r": str(users),
-        "-t": f"{seconds}s",
+        "--measure-seconds": str(seconds),
         "--csv": str(prefix),
         "--html": f"{prefix}.html",
     }
