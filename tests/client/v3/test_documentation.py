@@ -19,19 +19,20 @@ from vard_http.client.v3 import Client
 
 PAGE = (Path(__file__).parents[3] / "docs" / "python-client.md").read_text()
 BLOCKS = re.findall(r"```python\n(.*?)```", PAGE.partition("\n## v2\n")[0], re.DOTALL)
-CONFIGURATION, WORKER, REGISTRY = BLOCKS[3:]
+CONFIGURATION, WORKER, REGISTRY = BLOCKS[4:]
 
 REQUEST_TIMEOUT_SECONDS = 15.0
 """A member may drop a request that it forwarded to the killed leader; the client then retries."""
 
 OUTPUT = [
     r"/colours/sky blue b'/colours/sky' b'blue'\n/colours/sky grey\n",
-    r"2 apple\n",
+    r"/orders/17 apple\n",
     r"/colours/grass green False\n",
+    r"/jobs/1 build\n",
 ]
 
 
-@pytest.mark.parametrize(("block", "output"), list(zip(BLOCKS[:3], OUTPUT, strict=True)))
+@pytest.mark.parametrize(("block", "output"), list(zip(BLOCKS[:4], OUTPUT, strict=True)))
 def test_the_example_prints_the_expected_output(
     block: str, output: str, server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:

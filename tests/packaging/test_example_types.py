@@ -1,0 +1,23 @@
+"""Type-checks the Python examples in the README and the manual."""
+
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).parents[2]
+
+
+@pytest.mark.timeout(300)  # mypy may have no cache yet
+def test_the_examples_pass_mypy(tmp_path):
+    files = []
+    for page in (ROOT / "README.md", *ROOT.glob("docs/*.md")):
+        for number, block in enumerate(re.findall(r"```python\n(.*?)```", page.read_text(), re.S)):
+            files.append(tmp_path / f"{page.stem.replace('-', '_')}_{number}.py")
+            files[-1].write_text(block)
+    assert files
+    command = [sys.executable, "-m", "mypy", *files]
+    result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert result.returncode == 0, result.stdout + result.stderr
