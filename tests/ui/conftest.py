@@ -9,6 +9,7 @@ from playwright.sync_api import Browser, Page, expect
 
 from tests.harness.cluster import Cluster, running_cluster
 from tests.ui.browser import TIMEOUT_MS, open_page, running_browser
+from tests.ui.steps import put
 
 expect.set_options(timeout=TIMEOUT_MS)
 
@@ -24,6 +25,7 @@ def browser() -> Iterator[Browser]:
 def cluster() -> Iterator[Cluster]:
     """Starts the cluster that all tests share. A test that stops a member must restart it."""
     with running_cluster("vard", 3) as running:
+        put(running.leader(), "/_used", "")  # The UI then opens on v2, whichever test ran before.
         yield running
 
 
