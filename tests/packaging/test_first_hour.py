@@ -142,6 +142,7 @@ def open_the_web_ui(machines):
         browser.set_default_timeout(TIMEOUT_MS)
         (page,) = browser.pages
         page.goto(f"{origin}/ui")
-        for text in ("node1", "node2", "node3"):
-            expect(page.locator("body")).to_contain_text(text, timeout=TIMEOUT_MS)
+        expect(page.locator(".members .state.follower")).to_have_count(2, timeout=TIMEOUT_MS)
+        expect(page.locator("#sign-in")).to_have_text("root", timeout=TIMEOUT_MS)
+        expect(page.locator(".tiles.of-v3")).to_be_visible(timeout=TIMEOUT_MS)
         browser.close()

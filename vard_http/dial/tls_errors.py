@@ -20,7 +20,11 @@ _VERIFY_REMEDIES: Final = {
     9: "check the clocks of this machine and of the one that issued the certificate",
     10: "renew the other side's certificate, or its CA's in {ca}, or correct this machine's clock",
     26: "issue the other side's certificate with the key usages serverAuth and clientAuth",
-    **dict.fromkeys((62, 64), "connect to one of its names, or issue it again with this one"),
+    **dict.fromkeys(
+        (62, 64),
+        "connect to one of its names, or issue that server's --cert-file or --peer-cert-file again"
+        " with this one",
+    ),
 }
 """The keys are OpenSSL's X509_V_ERR codes."""
 
@@ -50,7 +54,7 @@ _PHRASES: Final = {
     **dict.fromkeys(
         ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED"),
         "the private key does not belong to the certificate; use the key that it was issued for,"
-        " and put it first if the file has a chain",
+        " and in a chain put that certificate first",
     ),
     "EE_KEY_TOO_SMALL": "the key is too small; issue a certificate for an RSA key of 2048 bits",
     "CA_MD_TOO_WEAK": "the signature is too weak; issue the certificate again with SHA-256",

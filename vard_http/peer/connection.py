@@ -71,7 +71,8 @@ class Connection(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         if not self.accepted.done():
-            self.accepted.set_exception(exc or ConnectionError("closed during the handshake"))
+            reason = "closed during the handshake; if that repeats, the peer's log has the cause"
+            self.accepted.set_exception(exc or ConnectionError(reason))
         self._end()
 
     def pass_to(self, protocol: asyncio.Protocol) -> None:

@@ -1,8 +1,10 @@
 """Tests that expiry is logged, and that TLS errors name the file, the cause and the remedy."""
 
+import asyncio
 import ssl
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from unittest import mock
 
 import pytest
 import trustme
@@ -16,7 +18,7 @@ from vard_http.dial import pem
 from vard_http.dial.errors import describe_error
 from vard_http.dial.tls import Tls
 from vard_http.dial.validity import Validity, first_to_expire
-from vard_http.net.tls import TlsContexts, TlsError, TlsSettings, expiry
+from vard_http.net.tls import TlsContexts, TlsError, TlsSettings, expiry, security
 from vard_http.net.tls.contexts import HandshakeFailed
 
 MISTAKES = {
@@ -129,3 +131,14 @@ def test_the_warning_begins_30_days_before_and_repeats_daily(monkeypatch):
             monkeypatch.setattr(expiry.time, "time", lambda hours=hours: hours * 3600)
             log.check(files)
     assert [(line["log_level"], line["path"]) for line in lines] == [("warning", "29")] * 2
+
+
+async def test_the_warning_needs_no_handshake_or_restart(pair, monkeypatch):
+    contexts = as_member("", pair.cert_file, pair.key_file)
+    monkeypatch.setattr(security, "EXPIRY_CHECK_SECONDS", 0)
+    monkeypatch.setattr(Validity, "remaining_seconds", lambda _: 86_400)
+    logged = asyncio.Queue()
+    monkeypatch.setattr(expiry, "log", mock.Mock(warning=lambda text, **_: logged.put_nowait(text)))
+    watch = asyncio.create_task(contexts.watch_expiry())
+    assert "expires in 1.0 days" in await logged.get()
+    watch.cancel()

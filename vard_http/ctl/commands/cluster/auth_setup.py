@@ -7,6 +7,7 @@ because until then it needs no credentials.
 import functools
 import secrets
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from http import HTTPStatus
 from typing import Final, NamedTuple
 
@@ -29,6 +30,8 @@ from vard_http.ctl.session import Session, pass_session
 
 _ROOT: Final = "root"
 _GUEST: Final = "guest"
+_MIN_TIMEOUT_SECONDS: Final = 15.0
+"""Hashing a password can take a busy member longer than the default timeout."""
 
 
 class _Grant(NamedTuple):
@@ -53,6 +56,9 @@ def setup(session: Session, texts: Sequence[str]) -> None:
     or with a password after `user passwd`. Repeat the command to add more users.
     """
     grants = [_parse_grant(text) for text in texts]
+    timeout = max(session.options.timeout, _MIN_TIMEOUT_SECONDS)
+    total = max(session.options.total_timeout, timeout * len(session.endpoints))
+    session.options = replace(session.options, timeout=timeout, total_timeout=total)
     v2 = V2Accounts(session)
     v3 = V3Accounts(session)
     v2_grants = [grant for grant in grants if grant.pattern.startswith("/")]  # as all v2 keys do
