@@ -33,6 +33,7 @@ _FLAGS = (f"--quota-backend-bytes={8 << 30}",)
 _VALUE_BYTES = 20_000
 _TIMEOUT_SECONDS = 900.0
 _POLL_SECONDS = 0.02
+_MAX_OVERRUN = 1.05
 
 _KEY = b64encode(b"probe").decode()
 _PUT = json.dumps({"key": _KEY})
@@ -54,6 +55,8 @@ def _run_load(cell: str, source: Cluster, seconds: float, flags: Sequence[str] =
     result = workloads().run(cell, source, seconds, flags)
     if result.errors:
         raise WorkloadFailed(result.first_error)
+    if cell == "k8s-standby" and result.seconds > seconds * _MAX_OVERRUN:
+        raise WorkloadFailed("the source did not keep up with 1,000 writes a second")
 
 
 @contextmanager
