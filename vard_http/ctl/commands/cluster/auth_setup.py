@@ -24,7 +24,7 @@ from vard_http.ctl.output.console import (
     command_error,
     echo,
     is_v2_disabled,
-    prompt_password,
+    prompt_new_password,
 )
 from vard_http.ctl.session import Session, pass_session
 
@@ -95,7 +95,7 @@ def _parse_grant(text: str) -> _Grant:
 def _root_password(session: Session) -> str:
     name, password = session.credentials or ("", "")
     if name != _ROOT:
-        password = prompt_password("New password", _ROOT)
+        password = prompt_new_password(_ROOT)
     if not password:
         reason = "root needs a password: type it, pipe it in, or use --user root:PASSWORD"
         raise command_error(ExitCode.BAD_ARGUMENTS, reason)
