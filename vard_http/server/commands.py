@@ -86,9 +86,13 @@ def gateway(
 
 def _read_password(file: Path) -> str:
     try:
-        return password_in(file.read_bytes())
+        password = password_in(file.read_bytes())
     except ValueError as error:
         raise ValueError(f"--password-file {file}: {error}") from None
+    if not password or password != password.strip():
+        problem = "begins or ends with white space" if password else "is empty"
+        click.echo(f"Warning: the password in {file} {problem}", err=True)
+    return password
 
 
 def read_gateway_options(arguments: Sequence[str]) -> tuple[UpstreamConfig, Sequence[str]]:

@@ -27,9 +27,10 @@ def clean_variables(environ: Mapping[str, str], prefixes: tuple[str, ...]) -> di
 def password_in(content: bytes) -> str:
     """Returns the one line of a password file. Spaces belong to it. Raises ValueError."""
     try:
-        password = to_utf8(content).decode().strip(INVISIBLE + "\n")
+        lines = [line.strip(INVISIBLE) for line in to_utf8(content).decode().split("\n")]
     except UnicodeError:
         raise ValueError("it is not text in UTF-8 or UTF-16") from None
+    password = "\n".join(line for line in lines if line.strip())
     if any(character < " " and character != "\t" for character in password):
         raise ValueError("it has several lines or a control character, not just the password")
     return password

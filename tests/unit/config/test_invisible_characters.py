@@ -31,9 +31,10 @@ def test_no_other_directory_is_used_silently(flags, environ, cause):
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-@pytest.mark.parametrize("end", ["", "\n", "\r\n", "\r\n\r\n"])
-def test_a_password_file_gives_the_password(tmp_path, encoding, end):
+@pytest.mark.parametrize("end", ["", "\n", "\r\n", "\r\n \r\n"])
+def test_a_password_file_gives_the_password(tmp_path, capsys, encoding, end):
     file = tmp_path / "password"
     file.write_bytes(f"sé cret {end}".encode(encoding))
     upstream, _ = read_gateway_options(["--endpoints=a:1", "--user=u", f"--password-file={file}"])
     assert upstream.password == "sé cret "
+    assert "ends with white space" in capsys.readouterr().err
