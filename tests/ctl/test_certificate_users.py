@@ -15,6 +15,7 @@ from tests.harness.gateway import Gateway
 from tests.harness.processes import start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.v3 import enable_auth
+from vard_http import cli
 from vard_http.client import Client, ClientError, Tls, v3
 from vard_http.client.transport.grpc_methods import METHODS
 from vard_http.v3.services.catalog import PATHS
@@ -27,8 +28,9 @@ COMMANDS = (
     *("lease grant 60", "lease list", "alarm list", "alarm disarm", "defrag", "member list"),
     *("user list", "user get u", "role add ops", "role get r", "role remove ops", "auth status"),
     *("status", "cluster-health", "why a --user u", "bench -n 20 --keys 5", "compact --yes"),
+    "backup all.backup",
 )
-OUR_COMMANDS = ("top --once", "slow", "watchers", "du", "history app/a", "backup all.backup")
+OUR_COMMANDS = ("top --once", "slow", "watchers", "du", "history app/a")
 
 
 @pytest.fixture(scope="module")
@@ -65,6 +67,8 @@ def test_commands_run_as_the_user_of_the_certificate(server, authority, tmp_path
     results = {line: vardctl(server, root, line) for line in lines}
     assert {line: result.err for line, result in results.items() if result.status} == {}
     assert "Enabled" in results["auth status"].out
+
+    assert cli.main(["restore", "all.backup", "--data-dir", "restored"]) == 0
 
     user = tls_of(authority, "u")
     assert vardctl(server, user, "put a mine").status == 0

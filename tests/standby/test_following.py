@@ -4,7 +4,7 @@ import pytest
 
 from tests.backups.support import restored, wait_until_shipped
 from tests.cluster.transfers import run
-from tests.ctl import in_process
+from tests.ctl.in_process import run_with_environment
 from tests.harness.v3 import post_v3, put, to_base64
 from tests.monitoring.support import send
 from tests.standby.support import (
@@ -40,7 +40,8 @@ def test_clients_see_a_learner_with_a_history(etcd):
             assert b"not supported for learner" in send(standby, "POST", f"/v3/{path}", read)[1]
         assert b"standby" in send(standby, "PUT", "/v2/keys/k?value=v")[1]
         for line in ("user add ann:pw", "role add ops"):
-            assert "a standby accepts no writes" in in_process.run(standby, *line.split()).err
+            result = run_with_environment(line.split(), {"ETCDCTL_ENDPOINTS": standby.endpoint})
+            assert "a standby accepts no writes" in result.err
         assert send(standby, "GET", "/readyz")[0] == 503
         for path, body in (("/v3", b'{"key": "aw==", "serializable": true}'), ("/ui/v3", read)):
             _, found = send(standby, "POST", f"{path}/kv/range", body, headers={"X-Vard-UI": "1"})

@@ -13,6 +13,14 @@ from vard_http.client.requests import get_request
 T = TypeVar("T")
 
 
+class NoBackupEndpoint(TransferError):
+    """A server, such as etcd, does not know the path of the backup."""
+
+    def __init__(self, reason: str, endpoint: str) -> None:
+        super().__init__(reason)
+        self.endpoint = endpoint
+
+
 def back_up_member(client: Client, path: Path, progress: Progress) -> Header:
     """Downloads a backup to a local file. Raises TransferError and OSError."""
     return download_backup(client, lambda parts: save_verified(path, parts, progress))
@@ -21,14 +29,18 @@ def back_up_member(client: Client, path: Path, progress: Progress) -> Header:
 def download_backup(client: Client, save: Callable[[Iterable[bytes]], T]) -> T:
     """Downloads a backup from the first working endpoint. Raises TransferError, OSError."""
     reasons = []
+    statuses = {}
     for endpoint in client.endpoints:
         try:
             parts = client.stream(get_request("/vard/backup"), endpoint)
             return save(parts)
         except ApiError as error:
+            statuses[endpoint] = error.status
             reasons.append(f"{endpoint} responded {error.status}: {error.message}{_advice(error)}")
         except ClientError as error:
             reasons.append(str(error))
+    if set(statuses.values()) == {HTTPStatus.NOT_FOUND}:
+        raise NoBackupEndpoint("; ".join(reasons), next(iter(statuses)))
     raise TransferError("; ".join(reasons))
 
 

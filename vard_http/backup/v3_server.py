@@ -99,7 +99,7 @@ class V3Server:
     def download(self, file: BinaryIO) -> None:
         """Writes the server's database to `file`, as `etcdctl snapshot save` does."""
         try:
-            self._download(file)
+            file.writelines(self.snapshot())
         except Refused as error:
             # Up to etcd 3.5, a stream can report a token that has ended with status 200.
             if not self._client.api.is_stale_token(error):
@@ -107,13 +107,14 @@ class V3Server:
             self.revision()  # This logs in again.
             file.seek(0)
             file.truncate()
-            self._download(file)
+            file.writelines(self.snapshot())
 
-    def _download(self, file: BinaryIO) -> None:
+    def snapshot(self, endpoint: str | None = None) -> Iterator[bytes]:
+        """Yields the server's database in pieces, followed by its SHA-256."""
         request = json_request("POST", "/v3/maintenance/snapshot", {})
         try:
-            for line in _lines(self._client.stream(request, self.url)):
-                file.write(b64decode(read_stream_message(line).get("blob", "")))
+            for line in _lines(self._client.stream(request, endpoint or self.url)):
+                yield b64decode(read_stream_message(line).get("blob", ""))
         except Refused as error:
             raise self._explain(error) from None
         except ApiError as error:

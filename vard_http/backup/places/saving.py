@@ -1,5 +1,6 @@
 """Saves a backup where a command was told to: in a file, a directory or a bucket."""
 
+import hashlib
 import time
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
@@ -7,6 +8,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from vard_http.backup.archive import SUFFIX, ArchiveReader, Header, save_verified
+from vard_http.backup.errors import TransferError
 from vard_http.backup.places.address import is_url, open_place, split_address
 from vard_http.backup.places.encryption import Recipients
 from vard_http.backup.places.streams import as_file
@@ -76,3 +78,29 @@ def save_backup(address: str, recipients: Recipients, parts: Iterable[bytes]) ->
         else:
             save_verified(path, verified(), lambda size: None)
     return Saved(address, reader.header, path.stat().st_size)
+
+
+def save_etcd_snapshot(address: str, recipients: Recipients, parts: Iterable[bytes]) -> int:
+    """Stores the file only if its checksum is right, and returns its size. Raises as above."""
+    verified = _ending_with_sha256(parts)
+    if is_url(address):
+        place, name = split_address(address)
+        return Destination(place, recipients).store(name, verified)
+    with atomic_write(Path(address)) as file:
+        if recipients.suffix:
+            recipients.encrypt(verified, file.write)
+        else:
+            file.writelines(verified)
+        return file.tell()
+
+
+def _ending_with_sha256(parts: Iterable[bytes]) -> Iterator[bytes]:
+    digest = hashlib.sha256()
+    tail = b""
+    for part in parts:
+        tail += part
+        digest.update(tail[: -digest.digest_size])
+        tail = tail[-digest.digest_size :]
+        yield part
+    if tail != digest.digest():
+        raise TransferError("the received snapshot is incomplete or damaged")

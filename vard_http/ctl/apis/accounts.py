@@ -2,7 +2,7 @@
 
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
-from typing import ClassVar, NamedTuple
+from typing import ClassVar, Literal, NamedTuple
 
 from vard_http.client import Role
 from vard_http.ctl.session import Session
@@ -29,6 +29,10 @@ class Accounts(ABC):
 
     def __init__(self, session: Session) -> None:
         self._session = session
+
+    def absence_hint(self, kind: Literal["user", "role", "auth"]) -> str:
+        """Returns a hint if the other API has what this one lacks, or an empty string."""
+        return ""
 
     @abstractmethod
     def is_enabled(self) -> bool: ...

@@ -9,7 +9,7 @@ from vard_http.client import ApiError, Response, Role, accounts
 from vard_http.client.model import raise_for_status
 from vard_http.client.requests import Call
 from vard_http.ctl.apis.accounts import Accounts, Grant
-from vard_http.ctl.apis.hints import print_hint, v3_account_hint, v3_auth_hint
+from vard_http.ctl.apis.hints import v3_account_hint, v3_auth_hint
 from vard_http.ctl.output.console import CommandError, ExitCode
 
 T = TypeVar("T")
@@ -21,10 +21,12 @@ class V2Accounts(Accounts):
     name = "v2"
 
     def is_enabled(self) -> bool:
-        enabled = self._session.admin_call(accounts.auth_enabled())
-        if not enabled:
-            print_hint(v3_auth_hint(self._session))
-        return enabled
+        return self._session.admin_call(accounts.auth_enabled())
+
+    def absence_hint(self, kind: Literal["user", "role", "auth"]) -> str:
+        if kind == "auth":
+            return v3_auth_hint(self._session)
+        return v3_account_hint(self._session, kind)
 
     def enable(self) -> None:
         self._session.admin_call(accounts.enable_auth())
@@ -33,10 +35,7 @@ class V2Accounts(Accounts):
         self._session.admin_call(accounts.disable_auth())
 
     def users(self) -> Sequence[str]:
-        listed = self._session.admin_call(accounts.users())
-        if not listed:
-            print_hint(v3_account_hint(self._session, "user"))
-        return [user.name for user in listed]
+        return [user.name for user in self._session.admin_call(accounts.users())]
 
     def roles_of(self, user: str) -> Sequence[str]:
         return self._call_about("user", user, accounts.user(user)).roles
@@ -61,8 +60,6 @@ class V2Accounts(Accounts):
 
     def roles(self) -> Sequence[str]:
         listed = self._session.admin_call(accounts.roles(), detailed_statuses=())
-        if all(role.name == "root" for role in listed):  # v2 has this role built in
-            print_hint(v3_account_hint(self._session, "role"))
         return [role.name for role in listed]
 
     def role(self, name: str) -> Role:

@@ -6,6 +6,7 @@ import click
 
 from vard_http.ctl.api import api_flags, pass_backend
 from vard_http.ctl.apis.accounts import Accounts
+from vard_http.ctl.apis.hints import print_hint
 from vard_http.ctl.apis.v2.accounts import V2Accounts
 from vard_http.ctl.apis.v3.accounts import V3Accounts
 from vard_http.ctl.commands.cluster.auth_setup import setup
@@ -59,7 +60,11 @@ def disable_auth(accounts: Accounts) -> None:
 @_pass_accounts
 def auth_status(accounts: Accounts) -> None:
     """Show whether authentication is enabled."""
-    echo("Authentication Enabled" if accounts.is_enabled() else "Authentication Disabled")
+    if accounts.is_enabled():
+        echo("Authentication Enabled")
+    else:
+        echo("Authentication Disabled")
+        print_hint(accounts.absence_hint("auth"))
 
 
 @user.command("list")
@@ -67,7 +72,10 @@ def auth_status(accounts: Accounts) -> None:
 @_pass_accounts
 def list_users(accounts: Accounts) -> None:
     """List the users."""
-    for name in accounts.users():
+    names = accounts.users()
+    if not names:
+        print_hint(accounts.absence_hint("user"))
+    for name in names:
         echo(escape_name(name))
 
 
@@ -144,7 +152,10 @@ def _change_roles(
 @_pass_accounts
 def list_roles(accounts: Accounts) -> None:
     """List the roles."""
-    for name in accounts.roles():
+    names = accounts.roles()
+    if set(names) <= {"root"}:  # v2 has this role built in
+        print_hint(accounts.absence_hint("role"))
+    for name in names:
         echo(escape_name(name))
 
 

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import click
 
+from vard_http.client import v3
 from vard_http.ctl.goflags import GoCommand
 from vard_http.ctl.options import positional
 from vard_http.ctl.output.console import CommandError, ExitCode, command_error, echo_error
@@ -45,30 +46,25 @@ def backup(
 
     With FILE, a running member sends all data of both APIs: keys, leases, users, roles and the key
     history. `vard-http restore` creates a new cluster from FILE. FILE may be s3://BUCKET/KEY. In a
-    directory, or below s3://BUCKET/PREFIX/, it gets a new name.
+    directory, or below s3://BUCKET/PREFIX/, it gets a new name. Of an etcd, it saves a v3 snapshot,
+    as `etcdctl snapshot save` does.
 
     With --data-dir and --backup-dir, the copy is made offline, as with etcdctl. It starts a new
     one-member cluster. The data of both APIs is in one file, and there is no separate WAL.
     """
     # These import the server's code, which would slow down `vardctl --help`.
     from vard_http.backup import TransferError
-    from vard_http.backup.download import download_backup
     from vard_http.backup.new_cluster import copy_directory
     from vard_http.backup.places.address import is_url
-    from vard_http.backup.places.encryption import Recipients
-    from vard_http.backup.places.saving import file_address, save_backup
 
     if backup_wal_dir:
         reason = "--backup-wal-dir is not supported: vard_http has no separate WAL directory"
         raise CommandError(ExitCode.BAD_ARGUMENTS, reason)
     if arguments and not data_dir and not backup_dir:
         try:
-            recipients = Recipients(recipient_keys)
-            save = partial(save_backup, file_address(arguments[0], recipients), recipients)
-            saved = download_backup(session.client, save)
+            echo_error(_download(session, arguments[0], recipient_keys))
         except (TransferError, OSError) as error:
             raise command_error(ExitCode.SERVER_ERROR, error) from error
-        echo_error(str(saved))
     elif data_dir and backup_dir and not arguments:
         if recipient_keys or is_url(backup_dir):
             raise CommandError(
@@ -84,3 +80,26 @@ def backup(
             raise CommandError(ExitCode.BAD_ARGUMENTS, str(error)) from error
     else:
         raise CommandError(ExitCode.BAD_ARGUMENTS, "Give a FILE, or --data-dir and --backup-dir")
+
+
+def _download(session: Session, file: str, recipient_keys: Sequence[str]) -> str:
+    """Returns a description of the saved file. Raises TransferError, OSError and ClientError."""
+    from vard_http.backup.download import NoBackupEndpoint, download_backup
+    from vard_http.backup.places.encryption import Recipients
+    from vard_http.backup.places.saving import file_address, save_backup, save_etcd_snapshot
+    from vard_http.backup.v3_server import V3Server
+
+    recipients = Recipients(recipient_keys)
+    address = file_address(file, recipients)
+    try:
+        return str(download_backup(session.client, partial(save_backup, address, recipients)))
+    except NoBackupEndpoint as error:
+        if address != file:  # A generated name would pass the snapshot off as one of our backups.
+            reason = f"{error} A snapshot of etcd needs a file name."
+            raise command_error(ExitCode.SERVER_ERROR, reason) from error
+        try:
+            snapshot = V3Server(session.v3).snapshot(error.endpoint)
+        except v3.V3Missing:
+            raise error from None
+    size = save_etcd_snapshot(address, recipients, snapshot)
+    return f"{address}: a snapshot of etcd, {size} bytes; it has no v2 data"
