@@ -7,6 +7,7 @@ from typing import Final
 
 import click
 
+from vard_http.backup.options import check_arguments
 from vard_http.deploy.certificates import CA_DAYS
 from vard_http.deploy.plan import Application, DeployError, Member
 from vard_http.deploy.service import Installer
@@ -35,6 +36,7 @@ _site_option: Final = click.option(
 def main(argv: Sequence[str]) -> int:
     """Runs the command that `argv` begins with, and returns its exit status."""
     try:
+        check_arguments(argv[1:])
         with _commands.make_context("vard-http", list(argv)) as context:
             _commands.invoke(context)
     except click.exceptions.Exit as finished:

@@ -45,7 +45,9 @@ def test_a_miss_in_v2_says_that_v3_has_the_key(vardctl, client, command):
 def test_an_empty_v2_says_that_v3_has_keys(vardctl, server, client):
     client.put("greeting", "hello")
     assert vardctl("dump").err.endswith("\nv3 has keys: use --v3\n")
-    assert vardctl("ls") == RunResult(0, "", "")  # a script gets the output of etcdctl
+    assert vardctl("ls") == RunResult(
+        0, "", "There are no keys here in v2\nv3 has keys: use --v3\n"
+    )
     with PtyProcess(server, "ls") as process:
         process.wait_for_line("v3 has keys: use --v3")
 

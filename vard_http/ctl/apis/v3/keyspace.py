@@ -49,7 +49,7 @@ class V3Keyspace(Keyspace):
         if len(arguments) > count:
             reason = f"unexpected argument {arguments[count]}"
             if arguments[count].startswith("-"):
-                reason += "; global options go before the command"
+                reason += "; there is no such option"
             raise command_error(ExitCode.BAD_ARGUMENTS, reason)
 
     def normalize(self, key: str) -> str:
