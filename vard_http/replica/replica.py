@@ -116,6 +116,7 @@ class Replica(Generic[M]):
         self.on_leader_change = self.leadership.add_observer
         self.transfer_leadership = self.leadership.transfer
         self.read = requests.read
+        self.can_join_read = requests.reads.can_join
         self.read_barrier = requests.read_barrier
         self.confirm_quorum = requests.confirm_quorum
         self.when_free = writer.when_free

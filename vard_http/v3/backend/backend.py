@@ -118,7 +118,7 @@ class V3Backend:
         As in etcd, a read fails if the leader changes meanwhile, and the client has to retry.
         """
         replica = self._replica
-        if replica.reads.can_join(self._read_group, replica.clock.monotonic()):
+        if replica.can_join_read(self._read_group, replica.clock.monotonic()):
             self._read_group.append(done)
         else:
             self._read_group = _ReadGroup([done])
