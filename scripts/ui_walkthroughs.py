@@ -1,4 +1,4 @@
-"""Records the walkthroughs of tests/ui/jobs.py as the animated docs/images/page-*.png.
+"""Records the walkthroughs of tests/ui/jobs.py as animated pictures in docs/images.
 
 Run it with `python -m scripts.ui_walkthroughs`. Each step becomes one frame with a caption.
 """
@@ -33,7 +33,7 @@ def record(name: str, steps: jobs.Steps) -> None:
         ImageDraw.Draw(frame).text((16, 11), f"{number}. {caption}", font_size=22)
         frames.append(frame)
     first, *rest = frames
-    path = IMAGES / f"page-{name}.png"
+    path = IMAGES / f"ui-{name}.png"
     first.save(path, save_all=True, append_images=rest, duration=FRAME_DURATION_MS)
 
 
@@ -41,10 +41,10 @@ def main() -> None:
     """Records all walkthroughs."""
     expect.set_options(timeout=TIMEOUT_MS)
     with running_browser() as browser:
-        record("change", jobs.change_value(browser))
-        record("who", jobs.undo_change(browser))
+        record("edit", jobs.change_value(browser))
+        record("undo", jobs.undo_change(browser))
         with running_cluster("vard", 3) as cluster:
-            record("well", jobs.check_health(browser, cluster))
+            record("member-down", jobs.check_health(browser, cluster))
 
 
 if __name__ == "__main__":

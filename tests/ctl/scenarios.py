@@ -23,13 +23,13 @@ from vard_http.client import Client
 TERMINAL_COLUMNS: Final = 100
 
 SCENARIOS: Final = {
-    "well": ("vardctl status", "vardctl check"),
-    "change": (
+    "check": ("vardctl status", "vardctl check"),
+    "edit": (
         "vardctl find timeout",
         "vardctl edit /shop/web/timeout",
         "vardctl get /shop/web/timeout",
     ),
-    "who": (
+    "history": (
         "vardctl histroy /shop/web/timeout",
         "vardctl history /shop/web/timeout",
         "vardctl restore /shop/web/timeout@{index} --yes",
@@ -122,7 +122,7 @@ def cluster_with_dead_follower() -> Iterator[tuple[Server, int]]:
 def run_scenario(name: str) -> Iterator[tuple[Terminal, list[str]]]:
     """Types a scenario as the user ann, and yields the terminal and each command's output."""
     with (
-        cluster_with_dead_follower() if name == "well" else shop() as (server, index),
+        cluster_with_dead_follower() if name == "check" else shop() as (server, index),
         tempfile.TemporaryDirectory() as folder,
         contextlib.closing(Terminal(server, Path(folder))) as terminal,
     ):

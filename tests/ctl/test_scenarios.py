@@ -16,7 +16,7 @@ pytestmark = pytest.mark.skipif(
 
 
 def test_dead_member_is_named_with_advice() -> None:
-    with run_scenario("well") as (terminal, (status, checked)):
+    with run_scenario("check") as (terminal, (status, checked)):
         (dead,) = set(re.findall(r"(n\d)\b.*unreachable", status))
         output = " ".join(checked.split())
         assert re.search(f"{dead}:? unreachable", output)
@@ -26,7 +26,7 @@ def test_dead_member_is_named_with_advice() -> None:
 
 
 def test_setting_is_found_and_changed() -> None:
-    with run_scenario("change") as (_, (found, edited, now)):
+    with run_scenario("edit") as (_, (found, edited, now)):
         assert found.splitlines() == [
             "v2  /shop/web/limits.yaml = timeout_ms: 800",
             "v2  /shop/web/timeout = 5",
@@ -36,7 +36,7 @@ def test_setting_is_found_and_changed() -> None:
 
 
 def test_author_of_a_change_is_shown_and_the_old_value_restored() -> None:
-    with run_scenario("who") as (terminal, (misspelt, history, restored)):
+    with run_scenario("history") as (terminal, (misspelt, history, restored)):
         assert "Did you mean history?" in misspelt
         _, bobs, anns = history.splitlines()
         assert re.search(r" bob@\S+ +set +5$", bobs)
