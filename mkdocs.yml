@@ -43,35 +43,49 @@ validation:
 
 nav:
   - Home: index.md
-  - Quick start: quickstart.md
-  - Set up:
+  - Getting started:
+      - Quick start: quickstart.md
       - Deployment: deploy.md
-      - Kubernetes: kubernetes.md
-      - Sizing: sizing.md
-      - Networking: networking.md
-      - Security: security.md
-      - Migration: migration.md
-      - The v2 gateway: gateway.md
-  - Operate:
+  - How-to:
       - Operations: operations.md
-      - Backups: backups.md
-      - A standby: standby.md
-      - Upgrade and rollback: upgrade.md
       - Monitoring: monitoring.md
-      - Command-line tools: tools.md
+      - History and undo: history.md
+      - Backup and restore: backups.md
+      - Upgrade and rollback: upgrade.md
+      - A standby: standby.md
+      - Migration: migration.md
+      - Kubernetes: kubernetes.md
+      - The v2 gateway: gateway.md
+      - Reverse proxies: proxies.md
       - The web UI: ui.md
-  - Develop:
-      - The APIs: api.md
       - Python client: python-client.md
       - Embedding and pytest: embedding.md
-      - HTTP servers and aiohttp: http-servers.md
+  - Troubleshooting: troubleshooting.md
   - Reference:
       - Configuration: configuration.md
-      - Metrics: metrics.md
       - Limits: limits.md
+      - Sizing: sizing.md
+      - Security: security.md
+      - Networking: networking.md
       - Compatibility with etcd: compatibility.md
-      - Python classes: reference.md
+      - The APIs: api.md
+      - HTTP servers and aiohttp: http-servers.md
+      - Command-line tools: tools.md
+      - Metrics: metrics.md
       - Benchmarks: benchmarks.md
+      - Python classes: reference.md
+      - Features in detail:
+          - Members and recovery: members-reference.md
+          - Checks, reports and probes: monitoring-reference.md
+          - Backups: backups-reference.md
+          - Upgrade notes by version: upgrade-reference.md
+          - The standby: standby-reference.md
+          - Imports: migration-reference.md
+          - Kubernetes: kubernetes-reference.md
+          - The v2 gateway: gateway-reference.md
+          - The web UI: ui-reference.md
+          - Python client: python-client-reference.md
+          - Embedded servers: embedding-reference.md
   - Internals:
       - Architecture: internals/architecture.md
       - A tour of the Raft code: internals/raft-tour.md
@@ -81,6 +95,6 @@ nav:
       - Verification: internals/verification.md
       - Dependencies: internals/dependencies.md
       - The v3 contract: internals/etcd-v3-contract.md
-      - The contract of etcd 3.5 to 3.7: internals/etcd-today-contract.md
+      - The 3.5–3.7 contract: internals/etcd-today-contract.md
       - The v2 contract: internals/etcd-v2-contract.md
       - vard's wire protocol: internals/vard-protocol.md

@@ -19,6 +19,7 @@ _HEAD = """\
 A member serves these metrics at `/metrics`, besides the `process_*` and `python_*` metrics of
 Prometheus's Python client. [Monitoring](monitoring.md) describes the alerts and the dashboard.
 
+- Metrics with the label `api` measure v2 and v3 in the same terms.
 - `vard_backup_*` need `--backup-dir`, and `grpc_server_handling_seconds` needs
   `--metrics=extensive`. Only a v2 proxy serves `etcd_proxy_*`.
 - `vard_standby_*` exist on a [standby](standby.md), where every member reports its leader's values.

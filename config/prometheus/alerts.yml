@@ -1,5 +1,5 @@
-# These alerts adapt etcd's monitoring mixin to the metrics of vard_http. docs/monitoring.md says
-# how to respond to each one, under the alert's name.
+# These alerts adapt etcd's monitoring mixin to the metrics of vard_http. The annotation `runbook`
+# names the section of the manual that says how to respond.
 groups:
   - name: vard-http
     rules:
@@ -8,6 +8,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
+          runbook: docs/troubleshooting.md#a-member-is-down
           summary: "{{ $value }} of the cluster's members cannot be scraped."
 
       - alert: VardInsufficientMembers
@@ -17,6 +18,7 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
+          runbook: docs/troubleshooting.md#no-leader-or-no-quorum
           summary: "Only {{ $value }} members are up: no quorum, so no write succeeds."
 
       - alert: VardNoLeader
@@ -24,6 +26,7 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
+          runbook: docs/troubleshooting.md#no-leader-or-no-quorum
           summary: "{{ $labels.instance }} has no leader."
 
       - alert: VardManyLeaderChanges
@@ -33,6 +36,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
+          runbook: docs/troubleshooting.md#frequent-elections
           summary: "{{ $value }} leader changes within 15 minutes."
 
       - alert: VardSlowPeers
@@ -42,6 +46,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
+          runbook: docs/troubleshooting.md#members-cannot-reach-each-other
           summary: "The p99 round-trip time to {{ $labels.To }} is {{ $value | humanizeDuration }}."
 
       - alert: VardLostMessages
@@ -49,6 +54,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
+          runbook: docs/troubleshooting.md#members-cannot-reach-each-other
           summary: "{{ $labels.instance }} cannot send to {{ $labels.To }}."
 
       - alert: VardLagging
@@ -58,6 +64,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
+          runbook: docs/troubleshooting.md#a-member-lags
           summary: "{{ $labels.instance }} is {{ $value }} entries behind the commit index."
 
       - alert: VardFailedProposals
@@ -65,6 +72,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
+          runbook: docs/troubleshooting.md#frequent-elections
           summary: "Proposals fail on {{ $labels.instance }}: {{ $value }} per second."
 
       - alert: VardPendingProposals
@@ -74,6 +82,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
+          runbook: docs/troubleshooting.md#requests-are-slow-or-fail
           summary: "{{ $value }} writes are pending on {{ $labels.instance }}."
 
       - alert: VardSlowFsync
@@ -83,6 +92,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
+          runbook: docs/troubleshooting.md#a-slow-disk
           summary: "The p99 fsync latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}."
 
       - alert: VardVerySlowFsync
@@ -92,6 +102,7 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
+          runbook: docs/troubleshooting.md#a-slow-disk
           summary: "The p99 fsync latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}."
 
       - alert: VardSlowCheckpoints
@@ -101,6 +112,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
+          runbook: docs/troubleshooting.md#a-slow-disk
           summary: "The p99 database checkpoint time on {{ $labels.instance }} is {{ $value | humanizeDuration }}."
 
       - alert: VardFailedRequests
@@ -110,6 +122,7 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
+          runbook: docs/troubleshooting.md#requests-are-slow-or-fail
           summary: "{{ $value | humanizePercentage }} of the {{ $labels.api }} requests to {{ $labels.instance }} fail."
 
       - alert: VardSlowRequests
@@ -119,6 +132,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
+          runbook: docs/troubleshooting.md#requests-are-slow-or-fail
           summary: "The p99 latency of {{ $labels.api }} on {{ $labels.instance }} is {{ $value | humanizeDuration }}."
 
       - alert: VardNoSpace
@@ -127,12 +141,14 @@ groups:
             or ignoring (cause) vard_nospace_alarm{job="vard-http"} == 1
         labels: {severity: critical}
         annotations:
+          runbook: docs/troubleshooting.md#out-of-space
           summary: "{{ $labels.instance }} rejects writes for lack of space{{ with $labels.cause }} ({{ . }}){{ end }}."
 
       - alert: VardCorrupt
         expr: max by (member) (vard_corrupt_alarm{job="vard-http"}) == 1
         labels: {severity: critical}
         annotations:
+          runbook: docs/troubleshooting.md#members-whose-data-differ
           summary: "The v3 data of member {{ $labels.member }} differs from the others': v3 writes are rejected."
 
       - alert: VardQuotaLow
@@ -140,6 +156,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
+          runbook: docs/troubleshooting.md#out-of-space
           summary: "{{ $labels.instance }} holds {{ $value | humanize1024 }}B in {{ $labels.api }}, over 90% of its quota."
 
       - alert: VardDiskLow
@@ -149,6 +166,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
+          runbook: docs/troubleshooting.md#out-of-space
           summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B of disk left."
 
       - alert: VardBackupOverdue
@@ -158,6 +176,7 @@ groups:
         for: 15m
         labels: {severity: critical}
         annotations:
+          runbook: docs/troubleshooting.md#backups-fail
           summary: "{{ $labels.instance }} has no good backup from the last two backup intervals."
 
       - alert: VardBackupBehind
@@ -167,6 +186,7 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
+          runbook: docs/troubleshooting.md#backups-fail
           summary: "The continuous backup of {{ $labels.instance }} is {{ $value | humanizeDuration }} behind."
 
       - alert: VardBackupFailing
@@ -174,12 +194,14 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
+          runbook: docs/troubleshooting.md#backups-fail
           summary: "The scheduled backups of {{ $labels.instance }} fail."
 
       - alert: VardStandbyStopped
         expr: vard_standby_state{job="vard-http", state="stopped"} == 1
         labels: {severity: critical}
         annotations:
+          runbook: docs/troubleshooting.md#a-standby-does-not-follow
           summary: "The standby {{ $labels.instance }} differs from its source, and has stopped following."
 
       - alert: VardStandbyFailing
@@ -187,6 +209,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
+          runbook: docs/troubleshooting.md#a-standby-does-not-follow
           summary: "The standby {{ $labels.instance }} lags, is not verified, or cannot reach its source."
 
       - alert: VardTakeoverUnfinished
@@ -194,6 +217,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
+          runbook: docs/troubleshooting.md#a-standby-does-not-follow
           summary: "The source of {{ $labels.instance }} is fenced, and rejects writes."
 
       - alert: VardMemoryGrows
@@ -203,6 +227,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
+          runbook: docs/troubleshooting.md#memory-or-open-files-run-out
           summary: "The memory of {{ $labels.instance }} grew by half within an hour."
 
       - alert: VardFewFileDescriptors
@@ -210,6 +235,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
+          runbook: docs/troubleshooting.md#memory-or-open-files-run-out
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its open file limit."
 
       - alert: VardMixedVersions
@@ -217,6 +243,7 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
+          runbook: docs/troubleshooting.md#versions-differ
           summary: "The members run {{ $value }} versions of vard_http."
 
       - alert: VardCertificateExpiresSoon
@@ -224,6 +251,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
+          runbook: docs/troubleshooting.md#certificate-errors
           summary: "The certificate {{ $labels.file }} of {{ $labels.instance }} has less than 30 days left."
 
       - alert: VardCertificateExpiresVerySoon
@@ -231,4 +259,5 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
+          runbook: docs/troubleshooting.md#certificate-errors
           summary: "The certificate {{ $labels.file }} of {{ $labels.instance }} has less than 7 days left."

@@ -1,16 +1,16 @@
-"""Extracts the example commands from docs/migration.md."""
+"""Extracts the example commands from the pages on migration."""
 
 from __future__ import annotations
 
 import re
 from pathlib import Path
 
-GUIDE = Path(__file__).parents[2] / "docs" / "migration.md"
+DOCS = Path(__file__).parents[2] / "docs"
 
 
-def guide_commands(heading: str) -> list[str]:
+def guide_commands(heading: str, page: str = "migration.md") -> list[str]:
     """Returns the commands in the section with that heading, with continuation lines joined."""
-    text = GUIDE.read_text(encoding="utf-8")
+    text = (DOCS / page).read_text(encoding="utf-8")
     section = text.partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
     typed = re.sub(r"\\\n", "", "".join(re.findall(r"^    +(.*\n)", section, re.MULTILINE)))
     return typed.splitlines()

@@ -24,7 +24,7 @@ from tests.harness.v3 import get, put
 
 pytestmark = needs_curl
 
-MANUAL = Path(__file__).parents[2] / "docs" / "networking.md"
+MANUAL = Path(__file__).parents[2] / "docs" / "proxies.md"
 
 NGINX_MAIN = """
 daemon off;

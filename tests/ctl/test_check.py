@@ -25,8 +25,10 @@ def test_each_finding_is_followed_by_its_advice() -> None:
         "ok    health  all 3 members are healthy",
         "WARN  quorum  the next failure stops all writes",
         "              Add members.",
+        "              See docs/troubleshooting.md#no-leader-or-no-quorum",
         "FAIL  health  n3: no response",
         "              Start it.",
+        "              See docs/troubleshooting.md#a-member-is-down",
         "1 failed, 1 warned, 1 ok",
     ]
 
@@ -40,6 +42,7 @@ def test_json_has_the_fields_of_each_finding() -> None:
         "member": "n3",
         "finding": "no response",
         "advice": "Start it.",
+        "runbook": "docs/troubleshooting.md#a-member-is-down",
     }
 
 

@@ -44,8 +44,8 @@ def test_history_lists_changes_newest_first(server: Server, client: Client) -> N
 
 
 def test_documented_examples_match_the_output() -> None:
-    text = (ROOT / "docs/tools.md").read_text()
-    section = text.partition("\n### history, diff, restore\n")[2].partition("\n## ")[0]
+    text = (ROOT / "docs/history.md").read_text()
+    section = text.partition("\n## Undo a change\n")[2].partition("\n## ")[0]
     examples = re.findall(r"^    \$ vardctl (.*)\n((?:    [^$].*\n)*)", section, re.MULTILINE)
     assert len(examples) == 5
     timestamp = re.compile(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d")

@@ -63,13 +63,6 @@ def test_only_the_documented_endpoints_are_open_without_credentials() -> None:
     )
 
 
-def test_the_python_example_of_the_readme_runs() -> None:
-    (source,) = re.findall(r"(?s)```python\n(.*?)```", (ROOT / "README.md").read_text())
-    variables = {}
-    exec(compile(source, "README.md", "exec"), variables)
-    assert not variables["etcd"].is_running
-
-
 def _without_a_user(server: Server, path: str) -> int:
     method, body = ("PUT", b'{"Level":"INFO"}') if path == "/config/local/log" else ("GET", None)
     with server.connect() as connection:
@@ -103,21 +96,6 @@ def _is_defined(path: str, dotted_name: str) -> bool:
 
 
 @pytest.mark.smoke
-@pytest.mark.parametrize(
-    "page", ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "RELEASING.md", "SECURITY.md"]
-)
-def test_the_links_of_top_level_pages_lead_to_files_and_headings(page: str) -> None:
-    links = re.findall(r"\]\((?!https?:)([^)#]+)#?([^)]*)", (ROOT / page).read_text())
-    assert [path for path, _ in links if not (ROOT / path).exists()] == []
-    assert [(path, name) for path, name in links if name and name not in _anchors(path)] == []
-
-
-def _anchors(page: str) -> set[str]:
-    headings = re.findall(r"^#+ (.*)", (ROOT / page).read_text(), re.MULTILINE)
-    return {re.sub(r"[^\w -]", "", heading).lower().replace(" ", "-") for heading in headings}
-
-
-@pytest.mark.smoke
 def test_the_pages_that_the_product_names_exist() -> None:
     files = [
         file
@@ -126,6 +104,6 @@ def test_the_pages_that_the_product_names_exist() -> None:
         if file.suffix in (".py", ".toml", ".txt", ".js", ".yaml", ".yml", ".service")
     ]
     named = {page for file in files for page in re.findall(r"docs/[\w/-]+\.md", file.read_text())}
-    assert "docs/operations.md" in named
+    assert "docs/troubleshooting.md" in named
     # `make docs` generates the reference.
     assert {page for page in named if not (ROOT / page).exists()} <= {"docs/reference.md"}

@@ -1,5 +1,4 @@
-"""Checks that the alerts and the dashboard query existing metrics, and that alerts have
-runbooks."""
+"""Checks that the alerts and the dashboard query existing metrics."""
 
 from __future__ import annotations
 
@@ -82,12 +81,6 @@ def test_each_panel_uses_the_provisioned_data_source() -> None:
     panels = [panel for panel in json.loads(DASHBOARD.read_text())["panels"] if "targets" in panel]
     assert {panel["datasource"]["uid"] for panel in panels} == {source["uid"]}
     assert len({panel["id"] for panel in panels}) == len(panels)
-
-
-def test_each_alert_has_a_runbook_and_each_runbook_an_alert() -> None:
-    text = (ROOT / "docs" / "monitoring.md").read_text()
-    headings = re.findall(r"^### (Vard\w+)$", text, re.MULTILINE)
-    assert headings == [rule["alert"] for rule in alerts()]
 
 
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="needs Debian's prometheus")

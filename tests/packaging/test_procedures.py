@@ -51,7 +51,7 @@ def test_the_cluster_recovers_from_nospace(cluster):
     cluster.type(fill.format("first"))
     assert "database space exceeded" in cluster.type("! " + fill.format("second"))
     assert "NOSPACE" in cluster.type("vardctl alarm list")
-    cluster.type(*command_blocks("operations.md", "The NOSPACE alarm"))
+    cluster.type(*command_blocks("troubleshooting.md", "The NOSPACE alarm"))
     cluster.type(fill.format("second"))
 
 
@@ -73,9 +73,9 @@ def test_a_member_is_replaced(cluster):
 
 def test_a_backup_is_restored(cluster):
     cluster.type("vardctl put --v3 /shop/state saved")
-    cluster.type(*command_blocks("operations.md", "Backup"))
+    cluster.type(*command_blocks("backups.md", "Backup"))
     cluster.type("vardctl put --v3 /shop/state lost")
-    (restore,) = command_blocks("operations.md", "Restore")
+    (restore,) = command_blocks("backups.md", "Restore")
     for machine in MACHINES:
         cluster.stop(machine)
     for machine in MACHINES:

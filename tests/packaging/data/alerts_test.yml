@@ -15,7 +15,9 @@ tests:
         eval_time: 5m
         exp_alerts:
           - exp_labels: {job: vard-http, severity: warning}
-            exp_annotations: {summary: 1 of the cluster's members cannot be scraped.}
+            exp_annotations:
+              runbook: docs/troubleshooting.md#a-member-is-down
+              summary: 1 of the cluster's members cannot be scraped.
       - {alertname: VardInsufficientMembers, eval_time: 8m, exp_alerts: []}
 
   - name: two of three members down
@@ -30,12 +32,16 @@ tests:
         eval_time: 5m
         exp_alerts:
           - exp_labels: {job: vard-http, severity: critical}
-            exp_annotations: {summary: "Only 1 members are up: no quorum, so no write succeeds."}
+            exp_annotations:
+              runbook: docs/troubleshooting.md#no-leader-or-no-quorum
+              summary: "Only 1 members are up: no quorum, so no write succeeds."
       - alertname: VardNoLeader
         eval_time: 5m
         exp_alerts:
           - exp_labels: {job: vard-http, instance: n1, severity: critical}
-            exp_annotations: {summary: n1 has no leader.}
+            exp_annotations:
+              runbook: docs/troubleshooting.md#no-leader-or-no-quorum
+              summary: n1 has no leader.
 
   - name: a leader a minute
     interval: 1m
@@ -48,7 +54,9 @@ tests:
         eval_time: 25m
         exp_alerts:
           - exp_labels: {job: vard-http, severity: warning}
-            exp_annotations: {summary: "15 leader changes within 15 minutes."}
+            exp_annotations:
+              runbook: docs/troubleshooting.md#frequent-elections
+              summary: "15 leader changes within 15 minutes."
 
   - name: a disk whose syncs take between one and two seconds
     interval: 1m
@@ -66,6 +74,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: vard-http, instance: n1, severity: critical}
             exp_annotations:
+              runbook: docs/troubleshooting.md#a-slow-disk
               summary: "The p99 fsync latency on n1 is 2.038s."
 
   - name: one quota is nearly reached, the other one has no limit
@@ -79,7 +88,9 @@ tests:
         eval_time: 8m
         exp_alerts:
           - exp_labels: {job: vard-http, instance: n1, api: v3, severity: warning}
-            exp_annotations: {summary: "n1 holds 950B in v3, over 90% of its quota."}
+            exp_annotations:
+              runbook: docs/troubleshooting.md#out-of-space
+              summary: "n1 holds 950B in v3, over 90% of its quota."
 
   - name: a member is left behind
     interval: 1m
@@ -93,7 +104,9 @@ tests:
         eval_time: 3m
         exp_alerts:
           - exp_labels: {job: vard-http, instance: n2, severity: warning}
-            exp_annotations: {summary: n2 is 30000 entries behind the commit index.}
+            exp_annotations:
+              runbook: docs/troubleshooting.md#a-member-lags
+              summary: n2 is 30000 entries behind the commit index.
 
   - name: one v3 request in five fails, which a busy v2 does not hide
     interval: 1m
@@ -107,7 +120,9 @@ tests:
         eval_time: 15m
         exp_alerts:
           - exp_labels: {job: vard-http, instance: n1, api: v3, severity: critical}
-            exp_annotations: {summary: 20% of the v3 requests to n1 fail.}
+            exp_annotations:
+              runbook: docs/troubleshooting.md#requests-are-slow-or-fail
+              summary: 20% of the v3 requests to n1 fail.
 
   - name: the backups of one member stop, and another member never had one
     interval: 1m
@@ -123,7 +138,9 @@ tests:
         eval_time: 10m
         exp_alerts:
           - exp_labels: {job: vard-http, instance: n2, severity: warning}
-            exp_annotations: {summary: The scheduled backups of n2 fail.}
+            exp_annotations:
+              runbook: docs/troubleshooting.md#backups-fail
+              summary: The scheduled backups of n2 fail.
     promql_expr_test:
       - expr: count(ALERTS{alertname="VardBackupOverdue", alertstate="firing"})
         eval_time: 90m

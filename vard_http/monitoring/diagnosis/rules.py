@@ -22,6 +22,7 @@ from vard_http.monitoring.diagnosis.metrics import (
     MemberMetrics,
     p99_between,
 )
+from vard_http.monitoring.diagnosis.runbooks import runbook
 from vard_http.monitoring.diagnosis.snapshot import (
     NOT_SERVING,
     ClusterSnapshot,
@@ -152,6 +153,7 @@ def findings_to_json(findings: Sequence[Finding]) -> dict[str, Any]:
                 "member": finding.member,
                 "finding": finding.text,
                 "advice": finding.advice,
+                "runbook": runbook(finding.check),
             }
             for finding in findings
         ],

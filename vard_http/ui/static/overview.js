@@ -220,6 +220,7 @@ export class Overview {
           h("span", { class: `pill ${result.level === "fail" ? "bad" : "warn"}` }, result.check),
           h("span", {}, result.member ? h("b", {}, `${result.member}: `) : null, result.finding),
           h("span", { class: "dim" }, result.advice),
+          result.runbook ? h("span", { class: "dim" }, `See ${result.runbook}`) : null,
         ),
       ),
     );

@@ -50,7 +50,7 @@ class Timeline(NamedTuple):
 
 
 class Phases(msgspec.Struct, frozen=True):
-    """Divides the duration of a request, in seconds. docs/monitoring.md describes the phases."""
+    """Divides the duration of a request, in seconds (docs/monitoring-reference.md)."""
 
     queue: float
     consensus: float

@@ -24,6 +24,7 @@ from vard_http.monitoring.diagnosis.rules import (
     run_checks,
     worst_level,
 )
+from vard_http.monitoring.diagnosis.runbooks import runbook
 
 _LEVEL_STYLES: Final = {Level.OK: "green", Level.WARN: "bold yellow", Level.FAIL: "bold red"}
 
@@ -70,6 +71,7 @@ def format_findings(findings: Sequence[Finding]) -> Iterator[Text]:
         yield Text.assemble((margin, _LEVEL_STYLES[finding.level]), member, finding.text)
         if finding.advice:
             yield Text(" " * len(margin) + finding.advice, style="dim")
+            yield Text(" " * len(margin) + f"See {runbook(finding.check)}", style="dim")
     counts = Counter(finding.level for finding in findings)
     summary = f"{counts[Level.FAIL]} failed, {counts[Level.WARN]} warned, {counts[Level.OK]} ok"
     yield Text(summary, style=_LEVEL_STYLES[worst_level(findings)])

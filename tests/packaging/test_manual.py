@@ -1,0 +1,81 @@
+"""Checks the manual's structure: short how-to pages, and links that lead somewhere."""
+
+import re
+import tomllib
+
+import pytest
+import yaml
+
+from tests.packaging.distributions import ROOT
+from vard_http.monitoring.diagnosis.runbooks import runbook
+
+pytestmark = pytest.mark.smoke
+
+MAX_WORDS = 850
+"""The aim is about 800, including commands and their output."""
+
+DOCS = ROOT / "docs"
+PAGES = sorted([*ROOT.glob("*.md"), *DOCS.rglob("*.md")])
+NAVIGATION = yaml.safe_load((ROOT / "mkdocs.yml").read_text())["nav"]
+SHORT_PAGES = [
+    page
+    for part in NAVIGATION
+    for title in ("Getting started", "How-to")
+    for entry in part.get(title, ())
+    for page in entry.values()
+]
+
+
+def sections(path):
+    """Maps each heading's anchor to the text up to the next heading."""
+    found = re.findall(r"(?ms)^#+ ([^\n]*)(.*?)(?=^#+ |\Z)", path.read_text())
+    return {re.sub(r"[^\w -]", "", title).lower().replace(" ", "-"): text for title, text in found}
+
+
+def linked_section(link):
+    page, anchor = link.split("#")
+    return sections(ROOT / page)[anchor]
+
+
+def links(page):
+    for path, anchor in re.findall(r"\]\((?!https?:)([\w./-]*)#?([\w-]*)\)", page.read_text()):
+        yield (page.parent / path).resolve() if path else page, anchor
+
+
+@pytest.mark.parametrize("page", ["../README.md", *SHORT_PAGES])
+def test_a_page_where_people_start_is_short(page):
+    words = [word for word in (DOCS / page).read_text().split() if re.search(r"\w", word)]
+    assert len(words) <= MAX_WORDS, "move the exceptions to the reference"
+
+
+def test_the_readme_lists_the_short_pages():
+    assert {"quickstart.md", "operations.md"} <= set(SHORT_PAGES)
+    listed = linked_section("README.md#documentation")
+    assert [page for page in SHORT_PAGES if f"(docs/{page})" not in listed] == []
+
+
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
+def test_links_lead_to_files_and_headings(page):
+    for path, anchor in links(page):
+        assert path.exists()
+        assert not anchor or anchor in sections(path), path
+
+
+def test_every_picture_is_shown():
+    linked = {path for page in PAGES for path, _ in links(page)}
+    assert set((DOCS / "images").resolve().iterdir()) - linked == set()
+
+
+def test_every_check_links_to_a_section():
+    findings = ROOT / "vard_http/monitoring/diagnosis/findings.toml"
+    for check in tomllib.loads(findings.read_text()):
+        assert linked_section(runbook(check)).strip()
+
+
+def test_every_alert_links_to_the_section_that_explains_it():
+    groups = yaml.safe_load((ROOT / "config/prometheus/alerts.yml").read_text())["groups"]
+    rules = [rule for group in groups for rule in group["rules"]]
+    for rule in rules:
+        assert f"**{rule['alert']}" in linked_section(rule["annotations"]["runbook"])
+    explained = re.findall(r"\*\*(Vard\w+)", (DOCS / "troubleshooting.md").read_text())
+    assert sorted(explained) == sorted(rule["alert"] for rule in rules)
