@@ -2,6 +2,7 @@
 
 It applies the same rules (routing.py) and calls the same handlers as the aiohttp application in
 app.py. Requests for /v2/keys take a fast path that needs no task, because they are frequent.
+So do those that a route's `shortcut` accepts.
 """
 
 from collections.abc import Iterable
@@ -102,26 +103,47 @@ class ClientHandler(RequestHandler):
             )
         else:
             data = body if isinstance(body, bytes) else b""
-            self.spawn(self._call_endpoint(head, match, data, writer), writer)
+            self._serve_endpoint(head, match, data, writer)
 
-    async def _call_endpoint(
+    def _serve_endpoint(
         self, head: Head, match: Match, body: bytes, writer: ResponseWriter
     ) -> None:
-        """Calls the route's handler and sends its response, or a 500 if it raises."""
         route = match.route
         headers = head.fields.headers
         request = Request(
             head.method, match.path, match.query, headers, body, writer.peer_names, writer.address
         )
         if (
+            route.shortcut is not None
+            and len(body) <= route.max_body
+            and (cancel := route.shortcut(request, partial(self._send, writer)))
+        ):
+            writer.on_disconnect = cancel
+        else:
+            self.spawn(self._call_endpoint(head, route, request, writer), writer)
+
+    def _send(self, writer: ResponseWriter, response: Response) -> None:
+        """Sends the response of a shortcut."""
+        if is_streamed(response):
+            self.spawn(send_stream(self._service, response, writer), writer)
+            # A task that is cancelled before its start would not release the body's source.
+            writer.on_disconnect = None
+        else:
+            writer.respond(response)
+
+    async def _call_endpoint(
+        self, head: Head, route: Route, request: Request, writer: ResponseWriter
+    ) -> None:
+        """Calls the route's handler and sends its response, or a 500 if it raises."""
+        if (
             route.websocket is not None
-            and wants_websocket(head.method, headers)
+            and wants_websocket(head.method, request.headers)
             and isinstance(writer, Http1Connection)  # HTTP/2 has no upgrades.
         ):
             await self._serve_websocket(route, request, writer, head.memory_bytes)
             return
         try:
-            rejection = routing.check_body(route, head.method, body)
+            rejection = routing.check_body(route, head.method, request.body)
             response = rejection or await route.call(self._service, request)
         except Exception:
             log.exception("a request failed")

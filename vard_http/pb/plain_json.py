@@ -15,7 +15,7 @@ from vard_http.pb.protobuf import Message, fields
 
 M = TypeVar("M", bound=Message)
 
-_MAX_CHARACTERS: Final = 4096
+MAX_CHARACTERS: Final = 4096
 """For longer values, the pattern costs more than it saves."""
 
 _SPACE: Final = r"[ \t\r\n]*+"
@@ -29,7 +29,7 @@ _VALUE_PATTERNS: Final = {
 
 def parse(message: type[M], text: str, start: int = 0) -> tuple[M, int] | None:
     """Returns the message at `start` with its end, or None unless it is plain and valid."""
-    if len(text) - start > _MAX_CHARACTERS:
+    if len(text) - start > MAX_CHARACTERS:
         return None
     pattern, decoder = _parser(message)
     match = pattern.match(text, start)

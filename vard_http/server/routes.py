@@ -79,7 +79,7 @@ def v3_routes(v3: V3Api) -> list[Route]:
             if v3.is_streaming(path):
                 routes.append(route("POST,GET", f"{prefix}/{path}", websocket=v3.serve_websocket))
             else:
-                routes.append(route("POST", f"{prefix}/{path}"))
+                routes.append(route("POST", f"{prefix}/{path}", shortcut=v3.shortcut(path)))
         # The gateway has its own responses to unknown paths and methods.
         routes.append(gateway(ANY_METHOD, f"{prefix}/*"))
     return routes

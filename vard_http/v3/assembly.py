@@ -48,6 +48,7 @@ from vard_http.v3.rpc.calls import LocalCall, Methods, Streaming, Unary
 from vard_http.v3.rpc.grpc import GrpcLimits, GrpcServer
 from vard_http.v3.rpc.grpc_connection import GrpcConnection
 from vard_http.v3.rpc.json_limit import GatewayLimit
+from vard_http.v3.rpc.json_shortcut import SHORTCUT_PATHS, JsonShortcut
 from vard_http.v3.rpc.local_stream import LocalStream
 from vard_http.v3.rpc.metering import CallMeter
 from vard_http.v3.rpc.metrics import call_metrics, duration_metrics, store_metrics
@@ -65,6 +66,7 @@ from vard_http.v3.services.watch import WatchService
 from vard_http.web.accounting.recorder import Accounting
 from vard_http.web.passwords import PasswordChecker
 from vard_http.web.request import JSON, Request, Response, not_found, plain_error
+from vard_http.web.route_table import Shortcut
 
 if TYPE_CHECKING:
     from prometheus_client import Metric
@@ -214,9 +216,22 @@ class V3Api:
 
     async def authorize(self, _: object, request: Request) -> Response | None:
         """Guards the gateway, which as in etcd identifies users by tokens, not by certificates."""
-        if request.peer_names and self._member.store.auth.enabled:
-            return plain_error(400, _COMMON_NAME_ERROR)
-        return None
+        return None if self._is_allowed(request) else plain_error(400, _COMMON_NAME_ERROR)
+
+    def _is_allowed(self, request: Request) -> bool:
+        return not (request.peer_names and self._member.store.auth.enabled)
+
+    def shortcut(self, path: str) -> Shortcut | None:
+        """Returns the faster way to serve a path of the gateway, if it has one."""
+        if path not in SHORTCUT_PATHS or self._gateway_limit is not None:
+            return None
+        name = f"/{PATHS[path]}".encode()
+        method = self._methods[name]
+        assert isinstance(method, Unary)
+        claim = self._member.claim
+        return JsonShortcut(
+            method, self.counters[name], self._memory, claim, self._is_allowed
+        ).start
 
     async def handle(self, _: object, request: Request) -> Response:
         """Serves a JSON gateway request under one of PREFIXES.

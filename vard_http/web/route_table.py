@@ -20,6 +20,15 @@ Guard = Callable[[Any, Request], Awaitable[Response | None]]
 WebSocketHandler = Callable[[Request, WebSocket], Awaitable[None]]
 """Serves a connection after its upgrade. The server closes the connection when it returns."""
 
+Respond = Callable[[Response], None]
+
+Shortcut = Callable[[Request, Respond], Callable[[], object] | None]
+"""Does the work of a route's guard and handler without a task, or returns None to leave it to them.
+
+It returns a function that cancels the request, and responds only after it has returned. A streamed
+response must be `finite`.
+"""
+
 ANY_METHOD: Final = "*"
 
 DEFAULT_MAX_BODY_BYTES: Final = 64 << 10
@@ -41,6 +50,8 @@ class Route:
     """Limits the bytes of a request body, or of a WebSocket message."""
     websocket: WebSocketHandler | None = None
     """Serves a GET that requests an upgrade to a WebSocket."""
+    shortcut: Shortcut | None = None
+    """A server may try this first."""
     cors: bool = True
     """If this is false, --cors does not apply, and OPTIONS is routed like any other method."""
     v2: bool = False

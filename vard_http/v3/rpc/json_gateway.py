@@ -137,11 +137,9 @@ async def handle_request(
         code = OK_CODE
         trace.responded_at = monotonic()
         if isinstance(message, LargeResponse):
-            trace.response_bytes = message.size
             if memory is not None:
                 is_streamed = True
-                lines = _stream_and_record(call, message, memory, counters)
-                return Response(200, SUCCESS_HEADERS, lines=lines, finite=True)
+                return streamed_response(call, message, memory, counters)
             response_body = await asyncio.to_thread(to_json, await message.read_all())
         else:
             response_body = to_json(message)
@@ -164,13 +162,21 @@ async def handle_request(
         if code != OK_CODE:
             call.abandon()
             if memory is not None:
-                _charge_abandoned(call, memory, len(body) + expansion)
+                charge_abandoned(call, memory, len(body) + expansion)
     return SuccessResponse(200, SUCCESS_HEADERS, response_body)
 
 
-def _charge_abandoned(call: Call, memory: MemoryBudget, request_bytes: int) -> None:
+def charge_abandoned(call: Call, memory: MemoryBudget, request_bytes: int) -> None:
     size = CALL_OVERHEAD_BYTES + metadata_size(call.metadata) + request_bytes
     call.trace.charge = memory.abandoned.add(size)
+
+
+def streamed_response(
+    call: LocalCall, response: LargeResponse, memory: MemoryBudget, counters: CallCounters
+) -> Response:
+    call.trace.response_bytes = response.size
+    lines = _stream_and_record(call, response, memory, counters)
+    return Response(200, SUCCESS_HEADERS, lines=lines, finite=True)
 
 
 async def _stream_and_record(
@@ -471,7 +477,7 @@ class JsonStream:
         self._handler.close()
         del self._handler  # It refers back to this call.
         self._release()
-        _charge_abandoned(self, self._memory, self._request_bytes)
+        charge_abandoned(self, self._memory, self._request_bytes)
 
     def _release(self) -> None:
         self._memory.release(self)

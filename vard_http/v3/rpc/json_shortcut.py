@@ -1,0 +1,93 @@
+"""Serves the JSON gateway's plain Puts and Ranges through callbacks, which cost less than a task.
+
+The responses and metrics are those of `json_gateway.handle_request`, which serves all others.
+"""
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from time import monotonic
+from typing import Any, Final
+
+from vard_http.config.claim import Claim
+from vard_http.net.memory import MemoryBudget
+from vard_http.net.responses import Response, SuccessResponse
+from vard_http.pb import plain_json
+from vard_http.pb.jsonpb import to_json
+from vard_http.statemachine.mvcc.errors import CANCELED, StatusError
+from vard_http.v3.rpc.calls import LocalCall, Unary, status_of
+from vard_http.v3.rpc.grpc_wire import OK_CODE
+from vard_http.v3.rpc.json_errors import method_error
+from vard_http.v3.rpc.json_gateway import (
+    SUCCESS_HEADERS,
+    charge_abandoned,
+    metadata_of,
+    streamed_response,
+)
+from vard_http.v3.rpc.large_response import LargeResponse
+from vard_http.v3.rpc.metrics import CallCounters
+from vard_http.web.request import Request
+from vard_http.web.route_table import Respond
+
+SHORTCUT_PATHS: Final = ("kv/put", "kv/range")
+"""These methods are frequent, set no `on_close`, and have requests that do not grow when parsed."""
+
+
+@dataclass
+class JsonShortcut:
+    method: Unary
+    counters: CallCounters
+    memory: MemoryBudget
+    claim: Claim
+    is_allowed: Callable[[Request], bool]
+
+    def start(self, request: Request, respond: Respond) -> Callable[[], object] | None:
+        """Implements `route_table.Shortcut`."""
+        body = request.body
+        if (
+            len(body) > plain_json.MAX_CHARACTERS
+            or b"grpc-timeout" in request.headers
+            or not self.is_allowed(request)
+        ):
+            return None
+        # Decoding Latin-1 cannot fail, and a plain request is ASCII.
+        parsed = plain_json.parse(self.method.request_type, body.decode("latin-1"))
+        if parsed is None:
+            return None
+        message, _ = parsed
+        call = LocalCall(metadata_of(request.headers), request.address or "unix")
+        self.counters.record_start(call.metadata)
+        trace = call.trace
+        trace.started_at = trace.received_at
+        trace.request = message
+        trace.request_bytes = len(body)
+        trace.certificate_names = request.peer_names
+        call.response.add_done_callback(partial(self._finish, call, respond))
+        try:
+            self.method.handle(call, message)
+        except Exception as error:
+            call.end(status_of(error))
+        return call.response.cancel
+
+    def _finish(self, call: LocalCall, respond: Respond, outcome: asyncio.Future[Any]) -> None:
+        if outcome.cancelled():
+            self._record_failure(call, CANCELED)
+        elif isinstance(error := outcome.exception(), StatusError):
+            self._record_failure(call, error.code)
+            respond(method_error(self.claim, error))
+        else:
+            respond(self._success(call, outcome.result()))
+
+    def _success(self, call: LocalCall, message: Any) -> Response:
+        call.trace.responded_at = monotonic()
+        if isinstance(message, LargeResponse):
+            return streamed_response(call, message, self.memory, self.counters)
+        body = to_json(message)
+        call.trace.response_bytes = len(body)
+        self.counters.record_end(call, OK_CODE)
+        return SuccessResponse(200, SUCCESS_HEADERS, body)
+
+    def _record_failure(self, call: LocalCall, code: int) -> None:
+        self.counters.record_end(call, code)
+        charge_abandoned(call, self.memory, call.trace.request_bytes)
