@@ -63,6 +63,9 @@ class KeysService:
             self._error_headers.replace(b"%", b"%%")
             + b"X-Etcd-Index: %d\r\nX-Raft-Index: %d\r\nX-Raft-Term: %d\r\n"
         )
+        self._headers_position: tuple[int, int, int] | None = None
+        self._success_headers = b""
+        """All reads between two writes have the same headers."""
 
     def handle_keys(
         self,
@@ -227,7 +230,11 @@ class KeysService:
     def success_headers(self, index: int) -> bytes:
         """Returns the headers of every successful /v2/keys response (v2 contract 3)."""
         commit, term = self.backend.raft_position()
-        return self._success_headers_template % (index, commit, term)
+        position = (index, commit, term)
+        if position != self._headers_position:
+            self._headers_position = position
+            self._success_headers = self._success_headers_template % position
+        return self._success_headers
 
     def watch_error_response(self, error: StoreError) -> Response:
         """Returns the response to a rejected watch. Watches are counted only when they fail."""

@@ -23,6 +23,10 @@ EXPIRE: Final = "expire"
 _BRIEF_ACTIONS: Final = frozenset({SET, CREATE, UPDATE, COMPARE_AND_SWAP})
 """With noValueOnSuccess, the response to these actions contains only the action."""
 
+_FILE: Final = b'{"key":"%b","value":"%b","modifiedIndex":%d,"createdIndex":%d}'
+_FILE_EVENT: Final = b'{"action":"%b","node":' + _FILE + b"}\n"
+_OVERWRITE_EVENT: Final = b'{"action":"%b","node":' + _FILE + b',"prevNode":' + _FILE + b"}\n"
+
 
 class Event(msgspec.Struct, gc=False):
     """The result of one operation. The client and all watchers receive the same object.
@@ -68,15 +72,23 @@ class Event(msgspec.Struct, gc=False):
     def _render(self) -> bytes:
         key = escape(self.path.removeprefix(KEYS_PREFIX))
         prev = self.prev
-        if self.node is not None:
-            node = render_node(key, self.node, self.now)
+        action = self.action.encode()
+        if (new := self.node) is not None:
+            # Fast paths: an event of files without a TTL needs only one template.
+            if new.value is not None and not new.expires:
+                first = (action, key, escape(new.value), new.modified, new.created)
+                if prev is None:
+                    return _FILE_EVENT % first
+                if prev.value is not None and not prev.expires:
+                    second = (key, escape(prev.value), prev.modified, prev.created)
+                    return _OVERWRITE_EVENT % (first + second)
+            node = render_node(key, new, self.now)
         else:
             # A removed node is shown without its value and TTL.
             assert prev is not None
             dir_field = b'"dir":true,' if prev.value is None else b""
             fields = (key, dir_field, self.index, prev.created)
             node = b'{"key":"%b",%b"modifiedIndex":%d,"createdIndex":%d}' % fields
-        action = self.action.encode()
         if prev is None:
             return b'{"action":"%b","node":%b}\n' % (action, node)
         before = render_node(key, prev, self.now)
