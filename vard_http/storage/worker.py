@@ -55,3 +55,4 @@ class Worker:
                 failure = error
             self._completed += 1
             callback(failure)
+            del task, job, callback, failure  # An idle thread must not keep its last job's data.
