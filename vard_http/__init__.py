@@ -3,7 +3,7 @@
 It replicates with a Raft implementation that follows Verdi's, stores its data in SQLite, and uses
 aiohttp.
 
-Comments cite "v2 contract N", "v3 contract N" and "today's contract N". These are sections of
+Comments cite "v2 contract N", "v3 contract N" and "3.5-3.7 contract N". These are sections of
 etcd-v2-contract.md, etcd-v3-contract.md and etcd-today-contract.md in docs/internals/, which
 specify the behaviour of etcd that this server reproduces.
 "vard" is the key-value store of the Verdi project, whose wire protocol is served too.

@@ -1,4 +1,4 @@
-"""Checks which behaviours each value of --claim-version selects (today's contract 5 and 6).
+"""Checks which behaviours each value of --claim-version selects (3.5-3.7 contract 5 and 6).
 
 The golden files cover all of 3.4 and 3.7. These tests fix the version at which each one changes.
 """

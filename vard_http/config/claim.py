@@ -1,6 +1,6 @@
 """The table of behaviours that depend on --claim-version.
 
-etcd's minor versions respond differently to some requests (today's contract 5 and 6). Each such
+etcd's minor versions respond differently to some requests (3.5-3.7 contract 5 and 6). Each such
 difference is an attribute of `Claim`, and no other module compares versions.
 
 A claim belongs to one member, and members with different claims must reach the same state. It is

@@ -1,4 +1,4 @@
-"""Serves the health probes /livez, /readyz and /health (today's contract 2).
+"""Serves the health probes /livez, /readyz and /health (3.5-3.7 contract 2).
 
 They need no credentials, and are served on the client and on the metrics listeners.
 """

@@ -1,4 +1,4 @@
-"""Parses JSON requests as the gateway of etcd 3.6 and later does (today's contract 6).
+"""Parses JSON requests as the gateway of etcd 3.6 and later does (3.5-3.7 contract 6).
 
 That gateway uses Go's protojson, where earlier ones use jsonpb (see jsonpb.py). It accepts more
 spellings of bytes and integers and ignores unknown enum names, but it rejects a field that is given

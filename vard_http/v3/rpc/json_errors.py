@@ -1,6 +1,6 @@
 """Renders the errors of the JSON gateway, in the form of the claimed etcd version.
 
-The forms are specified in v3 contract 7 and today's contract 6.
+The forms are specified in v3 contract 7 and 3.5-3.7 contract 6.
 """
 
 from http import HTTPStatus

@@ -1,4 +1,4 @@
-"""Implements KV/RangeStream, which sends a Range in pieces (today's contract 4).
+"""Implements KV/RangeStream, which sends a Range in pieces (3.5-3.7 contract 4).
 
 The keys are selected once, as for a Range, so all pieces show the same revision. Their values are
 read one batch at a time, and only while the client keeps up. A stream that waits holds no values.
