@@ -552,7 +552,8 @@ class Revisions:
         """Returns the rows of `revision` and later, in order."""
         # Most revisions have one row, and most watches start at a recent one.
         guess = self.next_number - (self.revision - revision + 1)
-        rows = self.rows.read(self._first_row(lambda row: row.revision >= revision, guess))
+        guesses = [guess - distance for distance in _GUESS_DISTANCES]
+        rows = self.rows.read(self._first_row(lambda row: row.revision >= revision, guesses))
         return takewhile(lambda row: row.number < self.next_number, rows) if self.staged else rows
 
     def changes(self, key: bytes, before: int) -> Iterator[Row]:
@@ -587,14 +588,13 @@ class Revisions:
             return FIRST_REVISION
         return min(self.revision, next(self.rows.summaries(end - 1)).revision)
 
-    def _first_row(self, is_late: Callable[[RowSummary], bool], guess: int = 0) -> int:
+    def _first_row(self, is_late: Callable[[RowSummary], bool], guesses: Sequence[int] = ()) -> int:
         """Returns the number after the last row that is not late, or 0. Late rows must be last.
 
-        Each probe may read from the disk, so the first ones are at and shortly before `guess`.
+        Each probe may read from the disk, so the first ones are at the `guesses`.
         """
         low = 0
         high = self.next_number
-        guesses = (guess - distance for distance in _GUESS_DISTANCES)
         while low < high:
             middle = next((each for each in guesses if low <= each < high), (low + high) // 2)
             row = next(self.rows.summaries(middle), None)
