@@ -10,7 +10,7 @@
 # This second image replaces etcd's image in an existing manifest. See docs/kubernetes.md.
 
 # The digest keeps the base the very same; a newer one is for --build-arg BASE=...
-ARG BASE=python:3.11.14-slim-bookworm@sha256:65a93d69fa75478d554f4ad27c85c1e69fa184956261b4301ebaf6dbb0a3543d
+ARG BASE=python:3.14.8-slim-bookworm@sha256:48b13b003dda20b16f9442b8475aa05fe21bf6579a8c881db92ffb4d8fd20f83
 
 FROM $BASE AS build
 WORKDIR /src
