@@ -47,6 +47,8 @@ class PeerHandler(RequestHandler):
     def find_route(self, head: Head, *, secure: bool) -> Response | bytes:
         path = head.target.partition(b"?")[0]
         if path in self._post_handlers:
+            if head.fields.get(b"origin"):  # Any page can make a browser send a POST.
+                return plain_error(403, b"the peer port does not serve web pages")
             return path if head.method == b"POST" else method_not_allowed(b"POST")
         if path not in self._get_handlers:
             return not_found()

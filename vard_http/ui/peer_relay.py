@@ -5,9 +5,11 @@ A member may lack a certificate that their client ports accept, but it can alway
     POST /vard/ui   PeerQuery as JSON  ->  the response to that path on the client port
 
 No credentials are passed on, so only paths that need none can be read. A leadership transfer is
-authorized by the member that the browser has called. Status 404 comes from a version before 0.8.0.
+authorized by the member that the browser has called. The peer port may be open to clients, so the
+leader asks that member to confirm it. Status 404 comes from a version before 0.8.0.
 """
 
+import asyncio
 import contextlib
 from collections.abc import Callable
 from http import HTTPStatus
@@ -30,6 +32,8 @@ log = Logger("ui")
 PATH: Final = b"/vard/ui"
 LEADER_PATH: Final = "/ui/leader"
 
+_CONFIRM_PATH: Final = "/ui/leader/confirm"
+_CONFIRM_TIMEOUT_SECONDS: Final = 5.0
 _READABLE: Final = frozenset(
     {"/ui/status", "/ui/figures", "/debug/vars", "/metrics", "/health", "/v2/members"}
 )
@@ -41,12 +45,15 @@ class PeerQuery(msgspec.Struct, frozen=True):
     member: int
     path: str
     new_leader: int | None = None
+    sender: int = 0
 
 
 class PeerRelay:
     def __init__(self, service: Service, make_context: Callable[[], SSLContext]) -> None:
         self._service = service
         self._client = PeerHttpClient(make_context, service.replica.connect_reverse)
+        self._forwarded: list[int | None] = []
+        """Holds the new leader of each transfer that this member is waiting for."""
 
     async def aclose(self) -> None:
         await self._client.aclose()
@@ -57,7 +64,8 @@ class PeerRelay:
         """Returns a member's response and its body, or None. The caller limits the time."""
         replica = self._service.replica
         member = replica.cluster.members.get(member_id)
-        body = msgspec.json.encode(PeerQuery(replica.cluster_id, member_id, path, new_leader))
+        query = PeerQuery(replica.cluster_id, member_id, path, new_leader, replica.me)
+        body = msgspec.json.encode(query)
         for url in () if member is None else member.peer_urls:
             with contextlib.suppress(OSError):
                 request = http.Request("POST", url, PATH.decode(), body=body, repeatable=True)
@@ -66,6 +74,14 @@ class PeerRelay:
                 if response.status != HTTPStatus.NOT_FOUND:
                     return response, content
         return None
+
+    async def forward_transfer(self, to: int | None) -> tuple[http.Response, bytes] | None:
+        """Queries the leader for a transfer that the caller has authorized."""
+        self._forwarded.append(to)
+        try:
+            return await self.query(self._service.replica.leader, LEADER_PATH, to)
+        finally:
+            self._forwarded.remove(to)
 
     async def handle(self, body: bytes) -> Response:
         """Serves a query that was posted to PATH."""
@@ -76,11 +92,23 @@ class PeerRelay:
         replica = self._service.replica
         if (query.cluster, query.member) != (replica.cluster_id, replica.me):
             return not_found()
+        if query.path == _CONFIRM_PATH:
+            return uncached_json({}) if query.new_leader in self._forwarded else not_found()
         if query.path == LEADER_PATH:
+            if not await self._is_confirmed(query):
+                return message_response(403, "No member has confirmed the leadership transfer")
             return await transfer_leadership(replica, query.new_leader)
         if query.path not in _READABLE:
             return not_found()
         return await read_locally(self._service, query.path)
+
+    async def _is_confirmed(self, query: PeerQuery) -> bool:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(_CONFIRM_TIMEOUT_SECONDS):
+                if reply := await self.query(query.sender, _CONFIRM_PATH, query.new_leader):
+                    response, _ = reply
+                    return response.status == HTTPStatus.OK
+        return False
 
 
 async def read_locally(service: Service, path: str) -> Response:

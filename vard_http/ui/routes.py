@@ -15,7 +15,7 @@ from vard_http.net.tls import TlsContexts
 from vard_http.net.urls import escape_path
 from vard_http.replica import ReplicaError
 from vard_http.ui.origins import CSRF_HEADER, OriginPolicy
-from vard_http.ui.peer_relay import LEADER_PATH, PeerRelay, transfer_leadership
+from vard_http.ui.peer_relay import PeerRelay, transfer_leadership
 from vard_http.ui.static_files import FILES, index_page
 from vard_http.ui.status import MetricsSampler
 from vard_http.v2.admin_access import require_administrator
@@ -191,7 +191,7 @@ async def move_leader(peers: PeerRelay, service: Service, request: Request) -> R
             await replica.read_barrier()  # A follower may not know of a revoked role yet.
             if rejection := await require_administrator(service, request):
                 return rejection
-            if reply := await peers.query(replica.leader, LEADER_PATH, to):
+            if reply := await peers.forward_transfer(to):
                 response, body = reply
                 return Response(response.status, (CONTENT_JSON,), body)
     return message_response(503, "The leader does not respond: open its own web UI")
