@@ -3,15 +3,17 @@
 import shlex
 import subprocess
 import sys
-from contextlib import closing
+from contextlib import ExitStack, closing, contextmanager
 from http.client import HTTPSConnection
 
 import pytest
 
+from tests.cluster.proxy import Proxy
 from tests.cluster.secure import Authority, secure_server
 from tests.compat.https import https_server
 from tests.ctl.in_process import run_with_environment
 from tests.harness.gateway import Gateway
+from tests.harness.ports import lease_port
 from tests.harness.processes import start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.v3 import enable_auth
@@ -121,13 +123,29 @@ def test_an_import_copies_keys_and_enables_auth(server, authority):
             client.get("a")
 
 
-@pytest.mark.parametrize("http_server", ["builtin", "aiohttp"])
-def test_only_a_site_that_cors_names_may_use_a_browsers_certificate(authority, http_server):
+@contextmanager
+def https_port(kind, flags):
+    if kind != "proxy":
+        with secure_server(*flags, f"--http-server={kind}") as server:
+            yield server.tls_port
+        return
+    with start_server("vard") as member, ExitStack() as stack:
+        lease = lease_port()
+        stack.callback(lease.release)
+        proxy = stack.enter_context(Proxy("vard", [member.endpoint.peer_url], "--proxy=on", *flags))
+        urls = f"https://127.0.0.1:{lease.port},{proxy.endpoint.client_url}"
+        proxy.extra_flags += (f"--listen-client-urls={urls}",)
+        proxy.serve()
+        yield lease.port
+
+
+@pytest.mark.parametrize("kind", ["builtin", "aiohttp", "proxy"])
+def test_only_a_site_that_cors_names_may_use_a_browsers_certificate(authority, kind):
     flags = authority.client_flags(authority.issue("server", "127.0.0.1"))
     flags += [f"--trusted-ca-file={authority.ca_file}", "--cors=https://friend.test:8443"]
     context = authority.client(authority.issue("root"))
-    with secure_server(*flags, f"--http-server={http_server}") as server:
-        address = f"127.0.0.1:{server.tls_port}"
+    with https_port(kind, flags) as port:
+        address = f"127.0.0.1:{port}"
 
         def status(request, headers):
             with closing(HTTPSConnection(address, context=context)) as connection:
@@ -140,7 +158,10 @@ def test_only_a_site_that_cors_names_may_use_a_browsers_certificate(authority, h
             {"Sec-Fetch-Site": "same-site"},
         )
         allowed = ({}, {"Origin": f"https://{address}"}, {"Origin": "https://friend.test:8443"})
-        for request in ("POST /v2/keys/q", "POST /v3/lease/leases", "GET /vard/backup"):
+        preflight = "OPTIONS /etcdserverpb.KV/Put"
+        for request in ("POST /v2/keys/q", "POST /v3/lease/leases", "GET /vard/backup", preflight):
             assert {status(request, headers) for headers in foreign} == {403}
             assert {status(request, headers) for headers in allowed} <= {200, 201}
         assert status("GET /ui", {"Sec-Fetch-Site": "cross-site"}) == 200
+        without_tls = {"Origin": f"http://{address}", "Sec-Fetch-Site": "cross-site"}
+        assert status("POST /ui/v3/lease/leases", {**without_tls, "X-Vard-Ui": "1"}) == 403

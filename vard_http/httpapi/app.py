@@ -169,10 +169,11 @@ async def allow_origins(request: web.Request, handler: Handler) -> web.StreamRes
         call = request[REQUEST] = _parse_head(request)
     except UrlError:
         return await respond(request, BAD_REQUEST)
+    is_mutual = request.secure and service.requires_client_cert
+    if is_mutual and (rejection := routing.check_site(service.cors, call.path, call.headers)):
+        return await respond(request, rejection)
     if preflight := routing.check_preflight(service, method, call.path):
         return await respond(request, preflight)
-    if request.secure and (rejection := routing.check_site(service, call.path, call.headers)):
-        return await respond(request, rejection)
     return await handler(request)
 
 

@@ -63,8 +63,9 @@ class ClientHandler(RequestHandler):
             match = self._resolve(self._service, head.method, head.target, host)
         except UrlError as error:
             raise BadRequest("400 Bad Request") from error
-        if secure and type(match) is Match:
-            match = routing.check_site(self._service, match.path, head.fields.headers) or match
+        if secure and self._service.requires_client_cert:
+            path = match.path if type(match) is Match else head.target
+            match = routing.check_site(self._service.cors, path, head.fields.headers) or match
         if type(match) is Match and match.route.handler is keys:
             return parse_keys_head(head.method, match.path, match.query, head.fields.content_type)
         return match

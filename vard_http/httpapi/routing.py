@@ -13,7 +13,7 @@ import msgspec
 
 from vard_http.gocompat.govalues import quote
 from vard_http.httpapi.service import Service
-from vard_http.net import websocket
+from vard_http.net import Cors, websocket
 from vard_http.net.urls import (
     clean_path,
     escape_non_ascii,
@@ -110,20 +110,21 @@ def check_host(service: Service, host: bytes) -> Response | None:
     return without_cors(plain_error(421, _MISDIRECTED % quoted_host))
 
 
-def check_site(service: Service, path: bytes, headers: Mapping[bytes, bytes]) -> Response | None:
+def check_site(cors: Cors, path: bytes, headers: Mapping[bytes, bytes]) -> Response | None:
     """Rejects a request over mutual TLS from another site's page, unless --cors names that site.
 
     A browser presents its certificate whichever page causes the request, and a form or a WebSocket
-    needs no preflight. Links may lead to the web UI, which has its own rules.
+    needs no preflight. Preflights must fail too, because gRPC calls do not pass this check.
+    Links may lead to the web UI, which has its own rules.
     """
-    if not service.requires_client_cert or path in (b"/", b"/ui") or path.startswith(b"/ui/"):
+    if path in (b"/", b"/ui") or path.startswith(b"/ui/"):
         return None
     origin = headers.get(b"origin")
     if site := headers.get(b"sec-fetch-site"):
         is_own = site in (b"none", b"same-origin")
     else:  # an older browser, a WebSocket, or no browser
         is_own = origin in (None, b"https://" + headers.get(b"host", b""))
-    if is_own or (origin and service.cors.names(origin)):
+    if is_own or (origin and cors.names(origin)):
         return None
     text = "Another site's page may not use a client certificate, unless --cors names its origin"
     return without_cors(message_response(403, text))

@@ -91,6 +91,9 @@ class OriginPolicy:
         origin = headers[b"origin"]
         if origin in self._origins:
             return True
+        # Host has no scheme, and anyone on the network can forge http://HOST, the page without TLS.
+        if headers.get(b"sec-fetch-site") in (b"same-site", b"cross-site"):
+            return False
         host = headers.get(b"host", b"").lower()
         return origin.partition(b"://")[2] == host and self._is_trusted_host(without_port(host))
 

@@ -10,9 +10,10 @@ import orjson
 from prometheus_client.core import Metric
 
 from vard_http.config import Config
+from vard_http.config.model import client_tls_settings
 from vard_http.dial.http import HttpClient, Request
 from vard_http.httpapi.metrics import exposition, family
-from vard_http.httpapi.routing import BAD_ASTERISK, GENERAL_OPTIONS, redirect
+from vard_http.httpapi.routing import BAD_ASTERISK, GENERAL_OPTIONS, check_site, redirect
 from vard_http.net import (
     BadRequest,
     BrokenBody,
@@ -83,6 +84,7 @@ class ProxyHandler(RequestHandler):
         self._client = client
         self._metrics = ProxyMetrics()
         self._readonly = config.proxy == "readonly"
+        self._requires_client_cert = client_tls_settings(config).requires_client_cert
 
     def find_route(self, head: Head, *, secure: bool) -> Response | bytes:
         """Returns the request's path, or a response if the proxy handles the request itself."""
@@ -99,6 +101,9 @@ class ProxyHandler(RequestHandler):
         cleaned = clean_path(path)
         if cleaned != path and method != b"CONNECT":
             return without_cors(redirect(method, cleaned, query))
+        is_mutual = secure and self._requires_client_cert
+        if is_mutual and (rejection := check_site(self.cors, path, head.fields.headers)):
+            return rejection
         if path == METRICS_PATH:
             return path
         if self._readonly and method != b"GET":
