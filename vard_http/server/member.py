@@ -281,6 +281,7 @@ class Member:
         ready.result()
         await self._serve_clients()
         await self._serve_vard()
+        _log_readiness(self.client_tls, self.peer_tls)
         _log_listeners(self.sockets)
         return True
 
@@ -668,9 +669,22 @@ def _mount_hash_check(
     return check
 
 
+def _log_readiness(*sides: TlsContexts) -> None:
+    """The line always begins as etcd's does, because some wrapper scripts wait for it forever."""
+    for side in sides:
+        for path, validity in side.validities().items():
+            if problem := validity.problem():
+                log.error(
+                    "ready to serve client requests only where this certificate is not needed:"
+                    f" it {problem}, so TLS connections that use it fail",
+                    path=path,
+                )
+                return
+    log.info("ready to serve client requests")
+
+
 def _log_listeners(sockets: Mapping[str, Sequence[BoundSocket]]) -> None:
     """Logs the client listeners in etcd's wording, which wrapper scripts wait for."""
-    log.info("ready to serve client requests")
     for url in bound_urls([*sockets["client"], *sockets["client-http"]]):
         plain = scheme_of(url) in ("http", "unix")
         insecure = "insecure " if plain else ""

@@ -18,6 +18,7 @@ from vard_http.dial import pem
 from vard_http.dial.errors import describe_error
 from vard_http.dial.tls import Tls
 from vard_http.dial.validity import Validity, first_to_expire
+from vard_http.embed import Server
 from vard_http.net.tls import TlsContexts, TlsError, TlsSettings, expiry, security
 from vard_http.net.tls.contexts import HandshakeFailed
 
@@ -142,3 +143,11 @@ async def test_the_warning_needs_no_handshake_or_restart(pair, monkeypatch):
     watch = asyncio.create_task(contexts.watch_expiry())
     assert "expires in 1.0 days" in await logged.get()
     watch.cancel()
+
+
+def test_the_line_about_readiness_names_an_expired_certificate(ca, tmp_path, caplog):
+    old = issue(ca, tmp_path, "old", expired=True)
+    with caplog.at_level("INFO"), Server(cert_file=old.cert_file, key_file=old.key_file):
+        (line,) = (message for message in caplog.messages if "ready to serve" in message)
+    assert "expired on" in line
+    assert old.cert_file in line
