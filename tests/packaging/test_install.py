@@ -67,3 +67,19 @@ def test_data_in_the_folder_is_not_left_behind(capsys):
     with Server(data_dir=Path("site/a/data").absolute()):
         assert install("site/a") == 1
     assert "without the data in site/a/data" in capsys.readouterr().err
+
+
+def test_a_new_configuration_does_not_separate_a_member_from_its_data(capsys):
+    assert install("site/b") == install("site/a", "--replace-config") == 0
+    assert main(["init", "--member=a=10.0.0.1", "--out=other"]) == 0
+    Path("root/var/lib/vard-http/a").mkdir()
+    assert install("site/a", "--replace-config") == 0
+    Path("root/var/lib/vard-http/a").rename("root/disk")
+    CONFIG.write_text(CONFIG.read_text().replace("/var/lib/vard-http/a", "/disk"))
+    before = installed_files()
+    for folder, cause in {"site/b": "for b", "other/a": "for a", "site/a": "in /disk"}.items():
+        assert install(folder, "--replace-config") == 1
+        assert cause in capsys.readouterr().err
+    assert installed_files() == before
+    CONFIG.write_text("name: [")
+    assert install("site/a", "--replace-config") == 0

@@ -49,6 +49,14 @@ class Authority:
         """Keeps the subject and the key, so either version verifies what the other has issued."""
         return self._self_signed(self.key, self.certificate.subject)
 
+    def is_foreign(self, content: bytes) -> bool:
+        """Returns whether a PEM file begins with a readable certificate from another CA."""
+        try:
+            certificate = x509.load_pem_x509_certificate(pem.certificates(content).encode())
+        except ValueError:
+            return False
+        return certificate.issuer != self.certificate.subject
+
     def issue(self, key: Key, name: str, days: int, hosts: Sequence[str] = ()) -> x509.Certificate:
         """Issues a client's certificate, which with `hosts` is also a server's."""
         if self.certificate.not_valid_after_utc < datetime.now(UTC):

@@ -140,7 +140,8 @@ def renew(path: Path, days: int) -> None:
         if is_renewed:
             write(f"Renewed {path / name} for {days} days.")
         else:
-            write(f"Not renewed: {path / name} is missing. If it is in use, put it back.", err=True)
+            remedy = "If it is in use, put it back, or create it empty for new keys, and repeat."
+            write(f"Not renewed: {path / name} is missing. {remedy}", err=True)
     write("Copy each folder to its machine. For a member, repeat `vard-http install` there.")
 
 

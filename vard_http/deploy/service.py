@@ -49,7 +49,10 @@ class Installer:
         if is_first:
             self._check_data_is_not_left(folder, bundle)
         elif not replace_config:
-            self._check_same_member(folder, bundle)
+            self._check_same_member(folder, bundle, "--replace-config if it has no data")
+        elif self._has_data_to_keep():
+            self._check_same_member(folder, bundle, f"delete {self._config_file} first")
+            self._check_same_data_dir(folder, bundle)
         self._install_system_files()
         directory = self._config_file.parent
         group = directory.stat().st_gid
@@ -70,6 +73,12 @@ class Installer:
         data = DATA_DIRECTORY / read_config(self._config_file).data_dir
         return self._below_root(data).exists()
 
+    def _has_data_to_keep(self) -> bool:
+        try:
+            return self._has_run()
+        except DeployError:  # An invalid configuration must stay replaceable.
+            return False
+
     def _check_data_is_not_left(self, folder: Path, bundle: Bundle) -> None:
         data = Path(bundle.config.data_dir)
         target = self._below_root(bundle.data_dir)
@@ -79,7 +88,16 @@ class Installer:
                 f" and delete the data, or move it to {target} for the user {_SERVICE}"
             )
 
-    def _check_same_member(self, folder: Path, bundle: Bundle) -> None:
+    def _check_same_data_dir(self, folder: Path, bundle: Bundle) -> None:
+        installed = DATA_DIRECTORY / read_config(self._config_file).data_dir
+        given = Path(bundle.config.data_dir)
+        if installed != (given if given.is_absolute() else bundle.data_dir):
+            raise DeployError(
+                f"the service would restart without the data in {installed};"
+                f" set data-dir to that in {folder / CONFIG_FILE}"
+            )
+
+    def _check_same_member(self, folder: Path, bundle: Bundle, remedy: str) -> None:
         installed, given = (
             f"{config.name} of {config.initial_cluster_token}"
             for config in (read_config(self._config_file), bundle.config)
@@ -87,7 +105,7 @@ class Installer:
         if installed != given:
             raise DeployError(
                 f"{self._config_file} is for {installed}, but {folder} is for {given};"
-                " use this machine's folder, or --replace-config"
+                f" use this machine's folder, or {remedy}"
             )
 
     def _install_system_files(self) -> None:

@@ -95,15 +95,19 @@ class Site:
         return is_present
 
     def save(self) -> None:
-        for path, content in self._pending.items():
-            path.parent.mkdir(mode=0o700, exist_ok=True)
-            with atomic_write(path) as file:
-                file.write(content)
-                if path.exists():  # A member that runs in this folder may be another user.
-                    status = path.stat()
-                    os.fchown(file.fileno(), status.st_uid, status.st_gid)
-                    os.fchmod(file.fileno(), status.st_mode)
-        fsync_directory(self._path)
+        """Undoes its changes after an error or Ctrl-C, so that the command can be repeated."""
+        with contextlib.ExitStack() as undo:
+            for path, content in self._pending.items():
+                if not path.parent.exists():
+                    path.parent.mkdir(mode=0o700)
+                    undo.callback(path.parent.rmdir)
+                if path.exists():
+                    undo.callback(_write, path, path.read_bytes())
+                else:
+                    undo.callback(path.unlink, missing_ok=True)
+                _write(path, content)
+            fsync_directory(self._path)
+            undo.pop_all()
 
     def _set_plan(self, plan: Plan) -> None:
         self._plan = plan
@@ -115,9 +119,7 @@ class Site:
         self._certify_member(member)
 
     def _create_application(self, application: Application) -> None:
-        folder = self._new_folder(application.name)
-        text = templates.environment(self._plan, folder)
-        self._pending[folder / templates.ENV_FILE] = os.fsencode(text)
+        self._new_folder(application.name)
         self._certify_application(application)
 
     def _new_folder(self, name: str) -> Path:
@@ -135,6 +137,7 @@ class Site:
             ("ca", member.name, (*hosts, "localhost")),
             ("peer-ca", f"{member.name}-peer", hosts),
         ):
+            self._check_issuer(folder / f"{stem}.pem", ca)
             key = self._key(folder / f"{stem}-key.pem")
             certificate = self._authorities[ca].issue(key, member.name, self._days, names)
             self._pending[folder / f"{stem}.pem"] = encode_certificate(certificate)
@@ -143,6 +146,10 @@ class Site:
     def _certify_application(self, application: Application) -> None:
         name = application.name
         folder = self._path / name
+        if not (folder / templates.ENV_FILE).exists():
+            text = templates.environment(self._plan, folder)
+            self._pending[folder / templates.ENV_FILE] = os.fsencode(text)
+        self._check_issuer(folder / f"{name}.pem", "ca")
         key = self._key(folder / f"{name}-key.pem")
         certificate = self._authorities["ca"].issue(key, application.user, self._days)
         self._pending[folder / f"{name}.pem"] = encode_certificate(certificate)
@@ -151,6 +158,14 @@ class Site:
         self._pending[folder / f"{name}.p12"] = certificates.encode_pkcs12(
             f"{name} of {self._plan.token}", key, certificate, password
         )
+
+    def _check_issuer(self, path: Path, ca: str) -> None:
+        """A cluster on the operator's own CA would reject the replacement."""
+        if path.exists() and self._authorities[ca].is_foreign(path.read_bytes()):
+            raise DeployError(
+                f"{path} is from another CA than {self._path / 'ca' / ca}.pem; renew it there,"
+                " or delete it to change to this CA"
+            )
 
     def _key(self, path: Path) -> Key:
         if path.exists():
@@ -212,6 +227,15 @@ def changing_site(path: Path, days: int) -> Iterator[Site]:
         site = Site(path, plan, authorities, days)
         yield site
         site.save()
+
+
+def _write(path: Path, content: bytes) -> None:
+    with atomic_write(path) as file:
+        file.write(content)
+        if path.exists():  # A member that runs in this folder may be another user.
+            status = path.stat()
+            os.fchown(file.fileno(), status.st_uid, status.st_gid)
+            os.fchmod(file.fileno(), status.st_mode)
 
 
 @contextlib.contextmanager

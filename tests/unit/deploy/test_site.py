@@ -5,6 +5,7 @@ import shutil
 import ssl
 import subprocess
 from pathlib import Path
+from unittest import mock
 
 import pytest
 import trustme
@@ -130,3 +131,34 @@ def test_files_may_be_saved_on_windows(encoding):
         path.write_text(path.read_text(), encoding, newline="\r\n")
     assert main(["renew"]) == 0
     assert read_bundle(SITE / "a").text.splitlines() == expected
+
+
+@pytest.mark.parametrize("name", ["a/a.pem", "a/a-peer.pem", "admin/admin.pem"])
+def test_renewal_keeps_the_certificates_of_another_ca(name, capsys):
+    trustme.CA().issue_cert("a").cert_chain_pems[0].write_to_path(SITE / name)
+    before = files()
+    assert main(["renew"]) == 1
+    assert f"{name} is from another CA" in capsys.readouterr().err
+    assert files() == before
+
+
+def test_renewal_replaces_a_lost_admin_folder():
+    before = set(files())
+    shutil.rmtree(SITE / "admin")
+    (SITE / "admin").mkdir()
+    assert main(["renew"]) == 0
+    assert set(files()) == before
+    connect("site/a/a", "site/admin/admin", "localhost")
+
+
+@pytest.mark.parametrize("command", ["init --out=new --member=x=h", "issue x", "add-member x=h"])
+def test_a_command_can_be_repeated_after_a_failure_at_any_point(command):
+    Path("new").mkdir()
+    before = files()
+    for successes in range(100):
+        outcomes = itertools.chain([None] * successes, [OSError("full")], itertools.repeat(None))
+        with mock.patch("os.fsync", side_effect=outcomes):
+            if main(command.split()) == 0:
+                break
+        assert files() == before
+    assert files() != before
