@@ -34,6 +34,10 @@ class Accounts(ABC):
         """Returns a hint if the other API has what this one lacks, or an empty string."""
         return ""
 
+    def namesake_hint(self, user: str) -> str:
+        """Returns a hint if the other API has a user of this name, or an empty string."""
+        return ""
+
     @abstractmethod
     def is_enabled(self) -> bool: ...
 

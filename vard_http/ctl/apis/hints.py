@@ -9,6 +9,7 @@ from typing import Literal
 
 from vard_http.backup.tree import path_of, printable_path, text_of
 from vard_http.client import ClientError
+from vard_http.client import accounts as v2_accounts
 from vard_http.client.requests import raw
 from vard_http.client.v3 import accounts
 from vard_http.client.v3.keys import read_page
@@ -47,6 +48,14 @@ def v3_account_hint(session: Session, kind: Literal["user", "role"], name: str =
             return f"v3 has the {kind} {_quoted(raw(name))}: use --v3"
         if names and not name:
             return f"v3 has {kind}s: use --v3"
+    return ""
+
+
+def v2_user_hint(session: Session, name: str) -> str:
+    """Returns a hint if v2 has this user, or an empty string."""
+    with suppress(ClientError):
+        session.client.call(v2_accounts.user(name))
+        return f"v2 has the user {_quoted(raw(name))}: use --v2"
     return ""
 
 

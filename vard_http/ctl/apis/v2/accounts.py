@@ -28,6 +28,9 @@ class V2Accounts(Accounts):
             return v3_auth_hint(self._session)
         return v3_account_hint(self._session, kind)
 
+    def namesake_hint(self, user: str) -> str:
+        return v3_account_hint(self._session, "user", user)
+
     def enable(self) -> None:
         self._session.admin_call(accounts.enable_auth())
 

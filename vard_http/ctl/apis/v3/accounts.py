@@ -9,6 +9,7 @@ from vard_http.client.requests import Call, raw
 from vard_http.client.v3 import accounts
 from vard_http.client.v3.accounts import Permission
 from vard_http.ctl.apis.accounts import Accounts, Grant
+from vard_http.ctl.apis.hints import v2_user_hint
 from vard_http.ctl.apis.v3.ranges import KeyRange
 from vard_http.ctl.output.console import CommandError, ExitCode
 
@@ -27,6 +28,9 @@ class V3Accounts(Accounts):
 
     def is_enabled(self) -> bool:
         return self._call(accounts.auth_enabled())
+
+    def namesake_hint(self, user: str) -> str:
+        return v2_user_hint(self._session, user)
 
     def enable(self) -> None:
         """Also grants the role root to the user root, which v2 does by itself."""

@@ -107,6 +107,7 @@ def remove_user(accounts: Accounts, name: str) -> None:
     """Remove a user."""
     accounts.remove_user(name)
     echo(f"User {name} removed")
+    _warn_of_namesake(accounts, name)
 
 
 @user.command("passwd")
@@ -116,6 +117,13 @@ def change_password(accounts: Accounts, name: str) -> None:
     """Prompt for a user's new password and set it."""
     accounts.change_password(name, prompt_new_password(name))
     echo("Password updated")
+    _warn_of_namesake(accounts, name)
+
+
+def _warn_of_namesake(accounts: Accounts, name: str) -> None:
+    """`auth setup` creates each user twice, so a leaked key or password would stay valid."""
+    if hint := accounts.namesake_hint(name):
+        print_hint(f"This changed only {accounts.name}, and {hint} too")
 
 
 @user.command("grant")

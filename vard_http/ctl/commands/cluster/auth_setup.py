@@ -23,6 +23,7 @@ from vard_http.ctl.output.console import (
     ExitCode,
     command_error,
     echo,
+    echo_error,
     is_v2_disabled,
     prompt_new_password,
 )
@@ -65,9 +66,12 @@ def setup(session: Session, texts: Sequence[str]) -> None:
     for grant in v2_grants:
         v2.check_pattern(grant.pattern)
     password = functools.cache(lambda: _root_password(session))
+    # This needs root once v3 is enabled, so a mistyped --user does not become v2's password.
+    _check_roles(v3, grants)
     if not v3.is_enabled():
         password()  # An invalid one must change nothing.
     try:
+        _check_roles(v2, v2_grants)
         _revoke_guest_access(v2)
         _protect(v2, v2_grants, password)
     except CommandError as error:
@@ -81,6 +85,11 @@ def setup(session: Session, texts: Sequence[str]) -> None:
             echo("v2: has the users of v3")
         else:
             raise
+    if _GUEST in v3.roles():
+        echo_error(
+            "Warning: a `vard-http gateway` gives v3's role guest to clients without credentials;"
+            " see `vardctl role remove --v3 guest`"
+        )
     _protect(v3, grants, password)
 
 
@@ -100,6 +109,20 @@ def _root_password(session: Session) -> str:
         reason = "root needs a password: type it, pipe it in, or use --user root:PASSWORD"
         raise command_error(ExitCode.BAD_ARGUMENTS, reason)
     return password
+
+
+def _check_roles(accounts: Accounts, grants: Sequence[_Grant]) -> None:
+    """Rejects a grant that would take over a role with other permissions or other users."""
+    for name in sorted({grant.user for grant in grants}.intersection(accounts.roles())):
+        holders = [user for user in accounts.users() if name in accounts.roles_of(user)]
+        role = accounts.role(name)
+        wanted = {grant.pattern for grant in grants if grant.user == name}
+        if name not in holders and (holders or {*role.read, *role.write} - wanted):
+            reason = (
+                f"{accounts.name} already has a role {name} with other permissions or users;"
+                " choose another name, or use `user add` and `user grant` to share it"
+            )
+            raise command_error(ExitCode.BAD_ARGUMENTS, reason)
 
 
 def _protect(accounts: Accounts, grants: Sequence[_Grant], password: Callable[[], str]) -> None:
