@@ -105,7 +105,7 @@ def test_env_names_the_files_beside_it(shell, folder):
 
 def test_bad_input_is_named_and_changes_nothing(capsys):
     names = ("../x", "a b", "", "é", "x" * 65, "CA", "admin", "root", "x\n")
-    hosts = ("", "0.0.0.0", "10.0.0.256", "h:0", "h:65534", "https://h", "h\r", "h,y=i", "::1%lo")
+    hosts = ("", "0.0.0.0", "10.0.0.256", "h:0", "h:65534", "https://h", "h\t", "h,y=i", "::1%lo")
     members = [*(f"{name}=h" for name in names), *(f"x={host}" for host in hosts)]
     commands = [
         *(["init", "--out=new", "--member", member] for member in members),
