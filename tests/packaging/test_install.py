@@ -83,3 +83,10 @@ def test_a_new_configuration_does_not_separate_a_member_from_its_data(capsys):
     assert installed_files() == before
     CONFIG.write_text("name: [")
     assert install("site/a", "--replace-config") == 0
+
+
+def test_adding_a_member_does_not_advise_discarding_the_installed_settings(capsys):
+    assert main(["add-member", "c=10.0.0.3"]) == 0
+    advice = capsys.readouterr().out
+    assert "initial-cluster" in advice
+    assert "--replace-config" not in advice

@@ -122,7 +122,8 @@ def add_member(text: str, path: Path, days: int) -> None:
     write(
         f"    vardctl member add --learner --promote {member.name} {shlex.quote(member.peer_url)}"
     )
-    write("Finally, install the other members' folders again, with --replace-config.")
+    write("Finally, copy its line initial-cluster to the other members' configuration files.")
+    write("If you have changed their settings, such as for backups, change its settings too.")
 
 
 @_commands.command()
