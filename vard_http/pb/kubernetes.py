@@ -119,7 +119,7 @@ def _describe_json(value: bytes) -> StoredObject | None:
 def _named(encoding: Literal["protobuf", "json"], *names: str) -> StoredObject | None:
     """Returns the object with an API version, a kind, a namespace and a name, if it has a kind."""
     api_version, kind, namespace, name = (text[:_MAX_NAME_CHARACTERS] for text in names)
-    if not kind:
+    if not kind.strip():
         return None
     summary = f"{kind} {namespace}/{name}" if namespace else f"{kind} {name}".rstrip()
     return StoredObject(encoding, summary, api_version, kind, namespace, name)

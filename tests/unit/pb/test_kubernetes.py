@@ -22,6 +22,7 @@ POD = kubernetes_value("Pod", "default", "web-0", b"spec" * 1000)
         (b'{"kind":"Foo"}', None),
         (b'{"a":' * 100_000, None),
         (b"k8s\0", None),
+        (kubernetes_value("\t", "", ""), None),
         (b"text", None),
     ],
     ids=lambda value: value if isinstance(value, str) else "",
