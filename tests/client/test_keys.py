@@ -141,7 +141,7 @@ def test_redirects_are_followed(client: Client) -> None:
         lambda: keys.set("a", None, refresh=True),
         lambda: keys.delete("a", prev_index=0),
         lambda: Client("ftp://127.0.0.1:2379"),
-        lambda: Client("http://127.0.0.1:2379/v2"),
+        lambda: Client("http://127.0.0.1:2379/?a=b"),
         lambda: Client("http://127.0.0.1:port"),
         lambda: Client([]),
         lambda: Client(password="x"),
