@@ -293,6 +293,7 @@ async def faults_while_open(bed, client_type, cases):
                 forget_the_past()
                 await state(client, call)
                 await run_loop(80)
+                await bed.finish_disk_reads()
                 if is_warm:
                     gc.collect()  # This empties the interpreter's free lists.
                 fault = disagreement(bed)

@@ -48,7 +48,20 @@ class Testbed:
             confirmed = asyncio.get_running_loop().create_future()
             self.member.replica.read(confirmed.set_result)
             await confirmed
-        await run_loop(25)
+        await self.finish_disk_reads()
+
+    async def finish_disk_reads(self):
+        """Runs the loop until scans have ended or wait for their clients, not for the disk."""
+        replica = self.member.replica
+        reader = replica.storage.reader
+        while True:
+            idle = asyncio.Event()
+            replica.offload_read(lambda: None, idle.set)
+            submitted = reader._submitted
+            await idle.wait()
+            await run_loop(25)
+            if reader._submitted == submitted:
+                return
 
     async def advance(self, seconds, step=1):
         for _ in range(round(seconds / step)):

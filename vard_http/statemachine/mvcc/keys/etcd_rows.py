@@ -87,6 +87,7 @@ def stored_pairs(
                     key += _TOMBSTONE
                 pairs.append((key, row.kv))
             number = row.number + 1
+        del rows  # The caller may wait long for its client.
         if is_last:
             yield pairs + bump
             return
