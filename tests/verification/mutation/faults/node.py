@@ -106,11 +106,11 @@ def read_before_it_is_applied(patch: pytest.MonkeyPatch) -> None:
 def read_with_an_older_confirmation(patch: pytest.MonkeyPatch) -> None:
     """A read joins a batch whose ReadIndex request was sent before the read arrived."""
 
-    def add(reads: LinearizableReads, done: object, now: float, **options) -> None:
+    def add(reads: LinearizableReads, done: object, now: float, *flags, **options) -> bool:
         if reads._batches:
             next(reversed(reads._batches.values())).reads.append(PendingRead(done, now))  # type: ignore[arg-type]
-        else:
-            original(reads, done, now, **options)  # type: ignore[arg-type]
+            return reads.due(now)
+        return original(reads, done, now, *flags, **options)  # type: ignore[arg-type]
 
     original = LinearizableReads.add
     patch.setattr(LinearizableReads, "add", add)
