@@ -244,8 +244,16 @@ def test_an_older_full_backup_stands_in_for_a_damaged_one(member, place):
         ship(server, "ab")
         wait_until(lambda: any(place.glob("*-full-*-r3-*")))
         ship(server, "c")
+
+    def index_of(file):
+        return int(file.name.split("-")[3])
+
+    shipped = max(map(index_of, place.glob("*.changes")))
     for file in sorted(place.glob("*-full-*"))[1:]:
-        file.write_bytes(file.read_bytes()[:-1])
+        if index_of(file) > shipped:
+            file.unlink()  # Nothing can stand in for a backup that is ahead of all changes.
+        else:
+            file.write_bytes(file.read_bytes()[:-1])
     assert keys(place) == "abc"
     assert inspect(place, status=1)["backups"][0]["revision"] == 4
 
