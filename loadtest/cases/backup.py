@@ -34,8 +34,9 @@ def _with_backup(bench: Bench, row: str) -> Measurement:
     ]
     with running_s3() as s3:
         measurement = _run_mix(bench, row, flags)
-        objects = s3.list_objects_v2(Bucket=BUCKET).get("Contents", [])
-        if not any(".changes" in item["Key"] for item in objects):
+        if not any(
+            "-log-" in item["Key"] for item in s3.list_objects_v2(Bucket=BUCKET)["Contents"]
+        ):
             raise WorkloadFailed("no changes were uploaded")
     return measurement
 
