@@ -5,7 +5,7 @@ Clients' writes of keys and leases that arrive between two Ready cycles share a 
 of its own (`mvcc.log.commands`, or `mvcc.log.sliced_txn` for a Txn) in these cases:
 
 - It is administrative: a compaction, an alarm, or a change of users and roles.
-- It has no client, because the cluster itself makes it.
+- It has no client, because the cluster itself makes it. Such a Txn tries a batch first.
 - It is a Txn with very many operations.
 - It was too costly to be applied in its batch.
 - A member runs a version that cannot apply batches.
