@@ -17,6 +17,7 @@ from tests.cluster.releases import (
     compact,
     current_revision,
     differences,
+    flush_rows,
     now_ms,
     observe,
     old_row_count,
@@ -71,6 +72,7 @@ def test_the_data_of_0_5_reads_the_same_after_an_interrupted_upgrade(release: Pa
         v3.put(server, KEYS[0], "deleted last")
         times.append(now_ms())
         v3.post_v3(server, "kv/deleterange", key=v3.to_base64(KEYS[0]))
+        flush_rows(server)  # Otherwise 0.5 itself misreads its history, as in the next test.
         compact(server, current_revision(server))
         times += change_keys(server, rng, 15)
         v3.enable_auth(server)
@@ -83,6 +85,34 @@ def test_the_data_of_0_5_reads_the_same_after_an_interrupted_upgrade(release: Pa
         assert differences(before, observe(server, times, v3.log_in(server, "root"))) == []
         wait_until(lambda: is_migrated(server), "the old rows are migrated")
         assert differences(before, observe(server, times, v3.log_in(server, "root"))) == []
+
+
+def test_the_history_that_0_5_stored_out_of_order_is_read_in_order(release: Path) -> None:
+    """Its compactions record the rows that are still in memory before the older ones on disk."""
+    rng = random.Random(1)
+    with Server("vard") as server:
+        server.source = release
+        server.start()
+        # An ordered beginning tells the member that the history is complete.
+        v3.put(server, KEYS[0], "first")
+        compact(server, v3.put(server, KEYS[0], "second"))
+        times = change_keys(server, rng, 30)
+        flush_rows(server)
+        for number in range(30):
+            times.append(now_ms())
+            v3.put(server, rng.choice(KEYS), str(number))
+        before = observe(server, times)
+        compact(server, current_revision(server))
+        flush_rows(server)
+        server.terminate()
+        server.source = None
+        server.start()
+        after = observe(server, times)
+    for key in KEYS:
+        _, expected = before["changes", 3, key]
+        _, actual = after["changes", 3, key]
+        assert actual["changes"] == expected["changes"]
+    assert [name for name in differences(before, after) if name[0] in ("then", "at")] == []
 
 
 def test_the_data_of_0_1_reads_the_same_after_an_interrupted_upgrade(tmp_path: Path) -> None:

@@ -9,6 +9,7 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import closing
 from functools import partial
+from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -93,7 +94,11 @@ def key_range(query: HistoryQuery) -> tuple[bytes, bytes]:
 
 
 async def _stored_changes(replica: ServerReplica, query: HistoryQuery) -> AsyncIterator[Change]:
-    """Yields the changes of the query's keys from the history table, newest first."""
+    """Yields the changes of the query's keys from the history table, last stored first.
+
+    Only v2's are in the order of their revisions. The compactions that stored v3's took the rows in
+    memory before the older ones on disk.
+    """
     history = replica.key_history
     directory = query.key.rstrip(b"/") + b"/"
     for span in reversed(await read_when_storage_idle(replica, history.spans)):
@@ -167,7 +172,7 @@ async def _key_states(service: Service, query: HistoryQuery) -> AsyncIterator[Ke
             return  # The table does not continue where the rows end.
         revision = revisions.oldest(query.key)
         already_yielded = revision > 0
-    async for change in _stored_changes(replica, query):
+    async for change in _stored_changes_newest_first(replica, query):
         if change.revision > revision > 0:
             continue  # The change was stored twice: by this member, and from a leader.
         # A value's revision can be newer than its change, because a TTL refresh is not recorded.
@@ -178,6 +183,20 @@ async def _key_states(service: Service, query: HistoryQuery) -> AsyncIterator[Ke
         already_yielded = False
     if value is not None:
         yield KeyState(revision, value)
+
+
+async def _stored_changes_newest_first(
+    replica: ServerReplica, query: HistoryQuery
+) -> AsyncIterator[Change]:
+    changes = _stored_changes(replica, query)
+    if query.api == V2:
+        async for change in changes:
+            yield change
+        return
+    # The changes of one transaction keep their order, because the sort is stable.
+    distinct = dict.fromkeys([change async for change in changes])
+    for change in sorted(distinct, key=attrgetter("revision"), reverse=True):
+        yield change
 
 
 def _read_v3_states(
@@ -237,11 +256,12 @@ async def values_at(
     await _require_history_from(replica, query, time_ns)
 
     values: dict[bytes, bytes | None] = {}
+    first_changed: dict[bytes, int] = {}
     size = 0
     async for change in _stored_changes(replica, query):
         is_later = change.at > time_ns if by_time else change.revision > revision
-        if is_later:
-            # Changes come newest first, so the value before the oldest one remains.
+        if is_later and change.revision <= first_changed.get(change.key, _UNLIMITED):
+            first_changed[change.key] = change.revision
             values[change.key] = change.before
             size += len(change.key) + len(change.before or b"")
         if size > MAX_POINT_IN_TIME_BYTES:
