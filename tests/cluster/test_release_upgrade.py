@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 import random
+from base64 import b64decode
 from contextlib import closing
 from pathlib import Path
 
@@ -113,6 +115,117 @@ def test_the_history_that_0_5_stored_out_of_order_is_read_in_order(release: Path
         _, actual = after["changes", 3, key]
         assert actual["changes"] == expected["changes"]
     assert [name for name in differences(before, after) if name[0] in ("then", "at")] == []
+
+
+class RecordedWrites:
+    """Writes v3 keys, and predicts their history without asking the member."""
+
+    def __init__(self, server):
+        self.server = server
+        self.values = {}
+        self.changes = {}
+        self.moments = []
+
+    def commit(self, *operations):
+        """Runs one transaction of (key, value). None deletes the key and all that follow it."""
+        requests = []
+        changes = []
+        for key, value in operations:
+            request = {"key": v3.to_base64(key)}
+            if value is None:
+                # As in etcd, only a range without an end may overlap a put of the transaction.
+                request["range_end"] = v3.to_base64("\0")
+                requests.append({"request_delete_range": request})
+                changes += [(other, None) for other in self.values if other >= key]
+                self.values = {other: kept for other, kept in self.values.items() if other < key}
+            else:
+                requests.append({"request_put": request | {"value": v3.to_base64(value)}})
+                changes.append((key, value))
+                self.values = self.values | {key: value}
+        revision = int(v3.post_v3(self.server, "kv/txn", success=requests)["header"]["revision"])
+        for key, value in changes:
+            self.changes.setdefault(key, []).insert(0, (revision, value))
+        self.moments += [({"then": revision}, self.values), ({"at": now_ms()}, self.values)]
+        return revision
+
+    def query(self, key, **query):
+        body = json.dumps({"key": v3.to_base64(key), **query}).encode()
+        with self.server.connect() as connection:
+            return json.loads(connection.request("POST", "/vard/history", {}, body).body)
+
+    def read_changes(self, key):
+        page = self.query(key, whole=True)
+        changes = page["changes"]
+        while page["more"]:
+            page = self.query(key, whole=True, before=changes[-1]["revision"])
+            changes += page["changes"]
+        return [(change["revision"], decode(change.get("value"))) for change in changes]
+
+    def read_values(self, moment):
+        """Returns the keys that a restore would leave, or None if the history is too short."""
+        response = self.query("/app/", below=True, **moment)
+        if "does not go back" in response.get("message", ""):
+            return None
+        past = {decode(each["key"]): decode(each["value"]) for each in response["keys"]}
+        return {key: value for key, value in (self.values | past).items() if value is not None}
+
+
+def decode(text):
+    return None if text is None else b64decode(text).decode()
+
+
+def upgrade(server):
+    flush_rows(server)
+    server.terminate()
+    server.source = None
+    server.start()
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_the_history_of_transactions_that_change_a_key_several_times(release, seed):
+    rng = random.Random(seed)
+    with Server("vard") as server:
+        server.source = release
+        server.start()
+        writes = RecordedWrites(server)
+        writes.commit((KEYS[0], "first"))
+        compact(server, writes.commit((KEYS[0], "second")))
+        for number in range(1, 181):
+            key = rng.choice(KEYS[:3])
+            put = (key, str(number))
+            delete = (key, None)
+            shapes = ([put], [put, delete], [delete, put], [delete, put, delete])
+            revision = writes.commit(*rng.choice(shapes))
+            if number in (40, 80, 120):
+                compact(server, revision)
+            elif rng.random() < 0.1:
+                flush_rows(server)
+        upgrade(server)
+        assert [at for at, values in writes.moments if writes.read_values(at) != values] == []
+        assert {key: writes.read_changes(key) for key in writes.changes} == writes.changes
+
+
+def test_a_gap_in_the_history_of_0_5_yields_no_wrong_value(release):
+    """The size limit removes what was stored first, which is not what happened first."""
+    rng = random.Random(3)
+    with Server("vard", extra_flags=["--history-bytes=2500000"]) as server:
+        server.source = release
+        server.start()
+        writes = RecordedWrites(server)
+        for number in range(120):
+            revision = writes.commit((rng.choice(KEYS[:5]), str(number).ljust(30_000)))
+            if number == 100:
+                flush_rows(server)
+        compact(server, revision)
+        upgrade(server)
+        wrong = [
+            at for at, values in writes.moments if writes.read_values(at) not in (values, None)
+        ]
+        assert wrong == []
+        for key, changes in writes.changes.items():
+            listed = writes.read_changes(key)
+            assert listed
+            assert listed == changes[: len(listed)]
 
 
 def test_the_data_of_0_1_reads_the_same_after_an_interrupted_upgrade(tmp_path: Path) -> None:

@@ -9,7 +9,6 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import closing
 from functools import partial
-from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -22,7 +21,7 @@ from vard_http.statemachine.mvcc.keys.key_history import V2, V3, Change, History
 from vard_http.statemachine.mvcc.keys.keyvalue import fields_of, key_of
 from vard_http.statemachine.mvcc.keys.readers import Pause
 from vard_http.statemachine.mvcc.keys.revisions import FIRST_REVISION, Revisions
-from vard_http.statemachine.mvcc.keys.stamps import is_deletion, size_of
+from vard_http.statemachine.mvcc.keys.stamps import is_deletion, revision_of, size_of
 from vard_http.statemachine.mvcc.reads.deferred import read_batches
 from vard_http.statemachine.v2 import Event, Node
 from vard_http.web.scans import read_when_storage_idle
@@ -110,6 +109,17 @@ async def _stored_changes(replica: ServerReplica, query: HistoryQuery) -> AsyncI
         await asyncio.sleep(0)
 
 
+def _order(change: Change) -> tuple[int, int]:
+    """Sorts the changes of one key, oldest first.
+
+    A transaction can delete a key, create it and delete it again. The table may have these in any
+    order, but each shows its place by the value that it replaced.
+    """
+    if change.api == V2 or 0 < change.since < change.revision:
+        return change.revision, 0
+    return change.revision, 2 if change.since else 1
+
+
 # The changes of one key.
 
 
@@ -121,7 +131,9 @@ async def list_changes(service: Service, query: HistoryQuery) -> dict[str, Any]:
     async for state in _key_states(service, query):
         if state.revision >= query.before:
             continue
-        if len(changes) == MAX_CHANGES_PER_RESPONSE or size > MAX_VALUE_BYTES_PER_RESPONSE:
+        is_full = len(changes) >= MAX_CHANGES_PER_RESPONSE or size > MAX_VALUE_BYTES_PER_RESPONSE
+        # The next page starts before a revision, so a page must not end within one.
+        if is_full and state.revision != changes[-1]["revision"]:
             more = True
             break
         changes.append(_state_to_json(state, _UNLIMITED if query.whole else VALUE_PREVIEW_BYTES))
@@ -152,7 +164,7 @@ async def _key_states(service: Service, query: HistoryQuery) -> AsyncIterator[Ke
     replica = service.replica
     revision = 0
     value = None
-    already_yielded = False
+    yielded: set[tuple[int, str]] = set()
     if query.api == V2:
         node = service.store.peek(KEYS_PREFIX + query.key.rstrip(b"/"))
         if isinstance(node, Node):
@@ -166,21 +178,24 @@ async def _key_states(service: Service, query: HistoryQuery) -> AsyncIterator[Ke
             if not states:
                 break
             for state in states:
+                yielded.add((state.revision, state.action))
                 yield state
             before = states[-1].revision
         if revisions.obsolete.has_expired:
             return  # The table does not continue where the rows end.
         revision = revisions.oldest(query.key)
-        already_yielded = revision > 0
     async for change in _stored_changes_newest_first(replica, query):
         if change.revision > revision > 0:
             continue  # The change was stored twice: by this member, and from a leader.
+        if query.api == V3 and change.action == "put" and change.revision != revision:
+            break  # The next change, which had this one's value, was stored first and has expired.
+        if query.api == V3 and value is not None and change.action != "put":
+            break  # So has the change that created the key again.
         # A value's revision can be newer than its change, because a TTL refresh is not recorded.
-        if not already_yielded or change.revision < revision:
+        if (change.revision, change.action) not in yielded:
             yield KeyState(change.revision, value, change.at, change.by, change.action)
         revision = change.since
         value = change.before
-        already_yielded = False
     if value is not None:
         yield KeyState(revision, value)
 
@@ -193,9 +208,8 @@ async def _stored_changes_newest_first(
         async for change in changes:
             yield change
         return
-    # The changes of one transaction keep their order, because the sort is stable.
     distinct = dict.fromkeys([change async for change in changes])
-    for change in sorted(distinct, key=attrgetter("revision"), reverse=True):
+    for change in sorted(distinct, key=_order, reverse=True):
         yield change
 
 
@@ -206,6 +220,9 @@ def _read_v3_states(
     states: list[KeyState] = []
     size = 0
     for row in revisions.changes(key, before):
+        is_full = len(states) > MAX_CHANGES_PER_RESPONSE or size > MAX_VALUE_BYTES_PER_RESPONSE
+        if is_full and row.revision != states[-1].revision:
+            break
         if revisions.is_hidden(row, revisions.compacted, rules):
             break
         if row.deleted:
@@ -215,8 +232,6 @@ def _read_v3_states(
             state = KeyState(row.revision, fields.value, row.at, row.by, "put", fields.version)
         states.append(state)
         size += len(row.kv)
-        if len(states) > MAX_CHANGES_PER_RESPONSE or size > MAX_VALUE_BYTES_PER_RESPONSE:
-            break
     return states
 
 
@@ -255,24 +270,68 @@ async def values_at(
         raise HistoryUnavailable(_BEGINS_AT.format(revisions.obsolete.history_start))
     await _require_history_from(replica, query, time_ns)
 
-    values: dict[bytes, bytes | None] = {}
-    first_changed: dict[bytes, int] = {}
+    first_changes: dict[bytes, Change] = {}
     size = 0
     async for change in _stored_changes(replica, query):
         is_later = change.at > time_ns if by_time else change.revision > revision
-        if is_later and change.revision <= first_changed.get(change.key, _UNLIMITED):
-            first_changed[change.key] = change.revision
-            values[change.key] = change.before
+        if is_later and _order(change) <= _order(first_changes.get(change.key, change)):
+            first_changes[change.key] = change
             size += len(change.key) + len(change.before or b"")
         if size > MAX_POINT_IN_TIME_BYTES:
             raise HistoryUnavailable(_TOO_MUCH)
 
+    values = {key: change.before for key, change in first_changes.items()}
     if is_v3:
+        needed = _last_change_not_undone(
+            replica.mvcc.revisions, query, revision, first_changes, unknown
+        )
+        if needed > revision and not (by_time and await _had_reached(replica, needed, time_ns)):
+            raise HistoryUnavailable(_BEGINS_AT.format(needed))
         # A snapshot or the history's limits may have removed rows while the table was read.
         if revisions is not replica.mvcc.revisions or revisions.obsolete.has_expired:
             raise HistoryUnavailable(_COMPACTED_MEANWHILE)
         values = await _v3_values_at(replica, query, revision, values)
     return values, unknown
+
+
+def _last_change_not_undone(
+    revisions: Revisions,
+    query: HistoryQuery,
+    revision: int,
+    first_changes: dict[bytes, Change],
+    unknown: tuple[bytes, ...],
+) -> int:
+    """Returns the newest revision that remains when the known changes after `revision` are undone.
+
+    A later result than `revision` reveals a gap. The table expires in the order of storing, so it
+    can lose a v3 change before older ones.
+    """
+    remaining = {key: change.since for key, change in first_changes.items()}
+    for key, _ in revisions.changed_since(*key_range(query), revision):
+        item = revisions.get(key)
+        assert item is not None
+        oldest = revision_of(item.oldest)
+        if oldest <= revision:
+            remaining[key] = oldest
+        if key in remaining or oldest == item.created or oldest > revisions.obsolete.history_start:
+            continue
+        if is_deletion(item.oldest) or fields_of(revisions.kv(item.oldest)).version > 1:
+            remaining[key] = oldest
+    return max((last for key, last in remaining.items() if not key.startswith(unknown)), default=0)
+
+
+async def _had_reached(replica: ServerReplica, revision: int, time_ns: int) -> bool:
+    """Returns whether a purge or the table proves that a v3 revision existed at a time."""
+    history = replica.key_history
+    for purge in history.purges:
+        if purge.v3_revision >= revision and purge.at <= time_ns:
+            return True
+    for span in await read_when_storage_idle(replica, history.spans):
+        for change in await read_when_storage_idle(replica, partial(history.read, span)):
+            if change.api == V3 and change.revision >= revision and change.at <= time_ns:
+                return True
+        await asyncio.sleep(0)
+    return False
 
 
 async def _v3_values_at(
