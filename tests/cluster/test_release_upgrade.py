@@ -228,6 +228,25 @@ def test_a_gap_in_the_history_of_0_5_yields_no_wrong_value(release):
             assert listed == changes[: len(listed)]
 
 
+def test_the_history_of_0_5_is_found_under_a_prefix_without_an_end(release: Path) -> None:
+    key = "/w=="  # The byte 0xFF, which cannot be incremented.
+    with Server("vard") as server:
+        server.source = release
+        server.start()
+        for value in ("first", "second"):
+            v3.post_v3(server, "kv/put", key=key, value=v3.to_base64(value))
+        revision = current_revision(server)
+        compact(server, revision)
+        flush_rows(server)
+        server.terminate()
+        server.source = None
+        server.start()
+        with server.connect() as connection:
+            query = json.dumps({"key": key, "below": True, "then": revision - 1})
+            response = connection.request("POST", "/vard/history", {}, query.encode())
+    assert v3.to_base64("first") in response.body.decode()
+
+
 def test_the_data_of_0_1_reads_the_same_after_an_interrupted_upgrade(tmp_path: Path) -> None:
     with Server("vard", extra_flags=["--snapshot-count=10"]) as server:
         server.source = unpack("0.1.0", tmp_path)

@@ -17,7 +17,7 @@ from vard_http.gocompat.encoding import KEYS_PREFIX
 from vard_http.httpapi.service import Service
 from vard_http.replica import ServerReplica
 from vard_http.statemachine.mvcc.errors import StatusError
-from vard_http.statemachine.mvcc.keys.key_history import V2, V3, Change, HistoryRules
+from vard_http.statemachine.mvcc.keys.key_history import V2, V3, Change, HistoryRules, Span
 from vard_http.statemachine.mvcc.keys.keyvalue import fields_of, key_of
 from vard_http.statemachine.mvcc.keys.readers import Pause
 from vard_http.statemachine.mvcc.keys.revisions import FIRST_REVISION, Revisions
@@ -43,6 +43,9 @@ _FIRST_USER_REVISION: Final = {V2: 64, V3: FIRST_REVISION + 1}
 _TOO_MUCH: Final = "Too much has changed since"
 _BEGINS_AT: Final = "The history does not go back that far: it begins at {}"
 _COMPACTED_MEANWHILE: Final = "The keys were compacted while their history was read: try again"
+
+_NO_END: Final = b"\0"
+"""As in etcd, a range with this end has none."""
 
 _UNLIMITED: Final = 1 << 62
 _NANOSECONDS_PER_MILLISECOND: Final = 1_000_000
@@ -88,7 +91,7 @@ def key_range(query: HistoryQuery) -> tuple[bytes, bytes]:
     # The end of a prefix is the prefix with its last byte incremented, which 0xFF cannot be.
     stem = query.key.rstrip(b"\xff")
     if not stem:
-        return query.key, b"\0"  # As in etcd, this end means that there is none.
+        return query.key, _NO_END
     return query.key, stem[:-1] + bytes([stem[-1] + 1])
 
 
@@ -100,9 +103,16 @@ async def _stored_changes(replica: ServerReplica, query: HistoryQuery) -> AsyncI
     """
     history = replica.key_history
     directory = query.key.rstrip(b"/") + b"/"
+    first, end = key_range(query)
+
+    def read(span: Span) -> list[Change]:
+        if query.api == V3 and query.below and end == _NO_END:
+            changes = history.read(span)
+            return [change for change in changes if change.api == query.api and change.key >= first]
+        return history.read(span, query.api, first, end)
+
     for span in reversed(await read_when_storage_idle(replica, history.spans)):
-        read = partial(history.read, span, query.api, *key_range(query))
-        for change in await read_when_storage_idle(replica, read):
+        for change in await read_when_storage_idle(replica, partial(read, span)):
             # In v2, /ab is in the range of the prefix /a, but is not below it.
             if query.api == V3 or change.key == query.key or change.key.startswith(directory):
                 yield change
