@@ -71,7 +71,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: vard-http
-          image: registry.example.com/vard-http:0.8.0
+          image: registry.example.com/vard-http:0.9.0
           command:
             - etcd
             - --name=$(POD_NAME)
