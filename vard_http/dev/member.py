@@ -2,17 +2,16 @@
 
 import asyncio
 import contextlib
-import ctypes
 import os
 import signal
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from functools import partial
 from pathlib import Path
 from typing import BinaryIO, Final
 
 from vard_http.dev.plan import Endpoint, environment
 from vard_http.dev.view import NodeView, Process
+from vard_http.util import system
 
 TERMINATE_TIMEOUT_SECONDS: Final = 5.0
 """A member is killed if it has not exited this long after SIGTERM."""
@@ -20,8 +19,6 @@ TERMINATE_TIMEOUT_SECONDS: Final = 5.0
 TERMINATE: Final = (signal.SIGTERM, signal.SIGCONT)
 """These signals stop a process gracefully. A paused process needs SIGCONT to handle SIGTERM."""
 
-_PR_SET_PDEATHSIG: Final = 1
-_LIBC: Final = ctypes.CDLL(None)
 _MAX_LINE_BYTES: Final = 1 << 24
 
 
@@ -30,8 +27,8 @@ class MemberProcess(NodeView):
     """Controls the process of one member.
 
     `on_line` receives each line that the member logs. `on_change` is called when the process
-    starts, pauses, resumes or exits. The process dies with the thread that started it, even while
-    it is paused.
+    starts, pauses, resumes or exits. On Linux the process dies with the thread that started it,
+    even while it is paused.
     """
 
     endpoint: Endpoint
@@ -58,7 +55,7 @@ class MemberProcess(NodeView):
             limit=_MAX_LINE_BYTES,
             env=environment(os.environ),
             start_new_session=True,  # otherwise Ctrl-C would reach the child directly
-            preexec_fn=partial(die_with, os.getpid()),
+            preexec_fn=system.killed_with(os.getpid()),
         )
         self.pid = child.pid
         self.stop_requested = False
@@ -111,8 +108,5 @@ class MemberProcess(NodeView):
 
 
 def die_with(parent: int) -> None:
-    """Makes the kernel kill this process when `parent` dies, even while it is paused."""
-    _LIBC.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
-    if os.getppid() != parent:
-        # The parent died before prctl took effect.
-        os._exit(1)
+    """Makes Linux kill this process when `parent` dies, even while it is paused."""
+    system.killed_with(parent)()

@@ -15,13 +15,11 @@ from vard_http.dial import pem
 from vard_http.dial.hostnames import describe_certificate, is_valid_for
 from vard_http.dial.tls_errors import UNKNOWN_FILES, describe_missing_block, describe_tls_error
 from vard_http.dial.validity import Validity, first_to_expire
+from vard_http.util import system
 
 Path: TypeAlias = str | os.PathLike[str]
 Session: TypeAlias = ssl.SSLObject | ssl.SSLSocket
 
-_MFD_CLOEXEC: Final = 1
-
-_OPEN_FILES_DIRECTORY: Final = "/proc/self/fd"
 _HOSTNAME_MISMATCH: Final = 62  # This is OpenSSL's X509_V_ERR_HOSTNAME_MISMATCH.
 
 
@@ -159,21 +157,10 @@ def _normalized(path: Path, content: bytes) -> Iterator[Path]:
 
     A key must not be copied to a disk, so without Linux's in-memory files this yields `path`.
     """
-    descriptor = _create_memory_file() if os.path.isdir(_OPEN_FILES_DIRECTORY) else -1
-    if descriptor < 0:
+    descriptor = system.open_in_memory()
+    if descriptor is None:
         yield path
         return
     with open(descriptor, "wb", buffering=0) as copy:
         copy.write(pem.normalize(content).encode())
-        yield f"{_OPEN_FILES_DIRECTORY}/{copy.fileno()}"
-
-
-def _create_memory_file() -> int:
-    """Returns its descriptor, or -1 if the system has no such files."""
-    if hasattr(os, "memfd_create"):
-        return os.memfd_create("pem")
-    # A Python that was built against an old C library, such as conda-forge's, lacks the function.
-    import ctypes
-
-    create = getattr(ctypes.CDLL(None), "memfd_create", None)
-    return -1 if create is None else int(create(b"pem", _MFD_CLOEXEC))
+        yield system.descriptor_path(descriptor)

@@ -4,7 +4,6 @@ import gc
 import resource
 import sys
 import time
-from pathlib import Path
 from typing import Final
 
 import orjson
@@ -23,6 +22,7 @@ from vard_http.httpapi.service import Service
 from vard_http.raft import NOBODY, Raft
 from vard_http.replica import Latency, Rate
 from vard_http.statemachine import Cluster
+from vard_http.util import system
 from vard_http.util.logger import Logger
 from vard_http.web.request import (
     CONTENT_JSON,
@@ -98,10 +98,8 @@ async def debug_vars(service: Service, _: Request) -> Response:
 
 def _memory_stats() -> dict[str, object]:
     """Returns the fields of Go's MemStats that have an equivalent in Python."""
-    pages = Path("/proc/self/statm").read_text(encoding="ascii").split()
     return {
-        # The second field of statm is the resident set size.
-        "Sys": int(pages[1]) * resource.getpagesize(),
+        "Sys": system.resident_bytes(),
         "HeapObjects": sys.getallocatedblocks(),
         "NumGC": sum(generation["collections"] for generation in gc.get_stats()),
         "EnableGC": gc.isenabled(),

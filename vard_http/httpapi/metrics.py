@@ -25,6 +25,7 @@ from vard_http.pb.messages import AlarmType
 from vard_http.raft import NOBODY
 from vard_http.replica import Histogram, ServerReplica
 from vard_http.statemachine.v2 import Store
+from vard_http.util import system
 from vard_http.util.escapes import escape_name
 from vard_http.web.request import Request, Response
 
@@ -90,7 +91,8 @@ def _process_metrics() -> Iterator[Metric]:
     memory, _ = resource.getrlimit(resource.RLIMIT_AS)
     max_memory = memory if memory != resource.RLIM_INFINITY else (1 << 64) - 1
     yield family("os_fd_limit", resource.getrlimit(resource.RLIMIT_NOFILE)[0])
-    yield family("os_fd_used", sum(1 for _ in Path("/proc/self/fd").iterdir()))
+    if (open_files := system.count_open_files()) is not None:
+        yield family("os_fd_used", open_files)
     yield family("process_virtual_memory_max_bytes", max_memory)
 
 

@@ -12,6 +12,7 @@ from typing import Any, Final, NamedTuple, Protocol
 from vard_http.config.urls import UNIX_SCHEMES, address_of, scheme_of, split_host_port
 from vard_http.net.gate import Gate
 from vard_http.net.tls import TlsContexts, TlsServer
+from vard_http.util import system
 
 BACKLOG: Final = 4096
 
@@ -148,9 +149,7 @@ def _open_tcp(
     if family == socket.AF_INET6:
         bound.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, not dual_stack)
     # Accepted connections inherit these options.
-    bound.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    bound.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_SECONDS)
-    bound.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, KEEPALIVE_SECONDS)
+    system.set_options(bound, system.keepalive_options(KEEPALIVE_SECONDS, KEEPALIVE_SECONDS))
     return _listen(bound, address)
 
 

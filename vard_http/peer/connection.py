@@ -1,12 +1,12 @@
 """The end of a peer connection that sends the handshake."""
 
 import asyncio
-import socket
 import time
 from collections.abc import Callable
 from typing import Final, cast
 
 from vard_http.peer import handshake as hs
+from vard_http.util import system
 
 TCP_USER_TIMEOUT_MS: Final = 5000
 KEEPALIVE_IDLE_SECONDS: Final = 2
@@ -19,11 +19,10 @@ def close_when_unresponsive(transport: asyncio.BaseTransport) -> None:
     Otherwise TCP could wait two minutes to retransmit after a partition ends. The probes also keep
     a NAT from forgetting the connection.
     """
-    connection: socket.socket = transport.get_extra_info("socket")
-    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, TCP_USER_TIMEOUT_MS)
-    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_IDLE_SECONDS)
-    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, KEEPALIVE_INTERVAL_SECONDS)
-    connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    options = system.keepalive_options(
+        KEEPALIVE_IDLE_SECONDS, KEEPALIVE_INTERVAL_SECONDS, timeout_ms=TCP_USER_TIMEOUT_MS
+    )
+    system.set_options(transport.get_extra_info("socket"), options)
 
 
 def switch_protocol(transport: asyncio.Transport, protocol: asyncio.Protocol) -> None:

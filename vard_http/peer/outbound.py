@@ -9,9 +9,7 @@ control of stream.py, unless the peer is older than 0.8.0.
 import asyncio
 import contextlib
 import math
-import socket
 import ssl
-import struct
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -23,6 +21,7 @@ from vard_http.peer.connection import Connection
 from vard_http.peer.dialer import CONNECT_ERRORS, Dialer, Route
 from vard_http.peer.stream import OutgoingStream
 from vard_http.raft.messages import AnyMessage, AppendEntries, InstallSnapshot, Propose
+from vard_http.util import system
 from vard_http.util.logger import Logger
 
 log = Logger("transport")
@@ -48,8 +47,6 @@ ONE_WAY_ADVICE = (
 MAX_BUFFER_BYTES = 32 << 20
 """Messages are dropped while this many bytes wait in a connection's write buffer."""
 
-_ROUND_TRIP = struct.Struct("=68xI")
-"""Extracts tcpi_rtt, in microseconds, from offset 68 of Linux's struct tcp_info."""
 GONE = 410
 """Peers reject the handshake of a removed member with this HTTP status."""
 
@@ -185,13 +182,10 @@ class Peer:
 
     @property
     def round_trip(self) -> float | None:
-        """Returns the kernel's estimate of the round-trip time in seconds, or None if closed."""
+        """Returns the kernel's estimate of the round-trip time in seconds, if it has one."""
         if self._transports is None or self._transports[0].is_closing():
             return None
-        connection: socket.socket = self._transports[0].get_extra_info("socket")
-        info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _ROUND_TRIP.size)
-        microseconds: int = _ROUND_TRIP.unpack(info)[0]
-        return microseconds / 1e6
+        return system.round_trip_seconds(self._transports[0].get_extra_info("socket"))
 
     def record_alive(self) -> None:
         """Records that the peer is running although it is not connected, and ends the backoff."""

@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Mapping
 from typing import Final, TypeVar
 
 from vard_http.replica import StartError
+from vard_http.util import system
 from vard_http.util.logger import Logger
 
 log = Logger("notify")
@@ -72,10 +73,7 @@ def exit_by_signal(received: signal.Signals) -> int:
     return 0
 
 
-def raise_open_file_limit() -> None:
-    """Raises the soft limit on open files to the hard limit, as Go programs do."""
-    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+raise_open_file_limit = system.raise_open_file_limit
 
 
 def max_connections() -> int:

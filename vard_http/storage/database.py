@@ -31,6 +31,7 @@ from vard_http.storage.legacy import auto_vacuum
 from vard_http.storage.mark import Mark
 from vard_http.storage.read_pool import ReadPool
 from vard_http.storage.sql import BUSY_TIMEOUT_MS, connect, connect_for_reading
+from vard_http.util import system
 from vard_http.util.files import fsync_directory
 from vard_http.util.randomness import rng
 
@@ -480,7 +481,7 @@ class Database:
             with closing(connect(draft)) as copy:
                 copy.execute("PRAGMA journal_mode=WAL").fetchall()
             with draft.open("rb") as file:
-                os.fsync(file.fileno())
+                system.fsync(file.fileno())
         except (OSError, sqlite3.Error) as error:
             error_type = StorageFull if is_full(error) else StorageError
             raise error_type(self._copy_failure_message(error)) from error

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from vard_http.storage import files, schema_script
 from vard_http.storage.errors import StorageFailed, explain
 from vard_http.storage.sql import connect
+from vard_http.util import system
 from vard_http.util.files import fsync_directory
 
 if TYPE_CHECKING:
@@ -55,7 +56,7 @@ def create(
     except sqlite3.Error as error:
         raise StorageFailed(explain(error, draft)) from error
     with draft.open("rb") as file:
-        os.fsync(file.fileno())
+        system.fsync(file.fileno())
     os.rename(draft, path)
     fsync_directory(path.parent)
 

@@ -25,6 +25,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from vard_http.storage.errors import StorageError, damaged
+from vard_http.util import system
 from vard_http.util.files import is_present
 
 APPLICATION_ID = 0x76617264
@@ -206,7 +207,7 @@ def write_wal(path: Path, pages: Mapping[int, bytes], page_count: int) -> None:
             running = _checksum(frame + pages[number], running, order)
             file.write(frame + salts + struct.pack(">II", *running) + pages[number])
         file.flush()
-        os.fsync(file.fileno())
+        system.fsync(file.fileno())
 
 
 def scan_wal(content: bytes) -> WalScan | None:
@@ -267,7 +268,7 @@ def _truncate_wal(path: Path, size: int) -> None:
     """
     with path.open("r+b") as file:
         file.truncate(size)
-        os.fsync(file.fileno())
+        system.fsync(file.fileno())
 
 
 def _byte_order(wal_header: bytes) -> str:

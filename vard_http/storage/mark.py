@@ -19,6 +19,7 @@ from pathlib import Path
 
 from vard_http.storage import files
 from vard_http.storage.drafts import PAGE_SIZE
+from vard_http.util import system
 from vard_http.util.files import is_present
 
 
@@ -37,7 +38,7 @@ class Mark:
         size = os.fstat(self._file.fileno()).st_size
         if size % PAGE_SIZE == 0:
             self._file.truncate(size + files.mark_length(self._path))
-        os.fsync(self._file.fileno())
+        system.fsync(self._file.fileno())
 
     def close(self) -> None:
         """Must follow the close of SQLite's last connection. Calling it again does nothing."""
@@ -52,4 +53,4 @@ class Mark:
         is_set = any(os.pread(descriptor, field.stop, 0)[field])
         if is_set and not is_present(files.wal_path(self._path)):
             os.pwrite(descriptor, bytes(field.stop - field.start), field.start)
-            os.fsync(descriptor)
+            system.fsync(descriptor)

@@ -6,6 +6,8 @@ from itertools import chain
 from pathlib import Path
 from typing import Any
 
+from vard_http.util import system
+
 BUSY_TIMEOUT_MS = 60_000
 """A connection waits this long for a lock. Only the pool's connections take one, for an instant."""
 
@@ -20,7 +22,12 @@ def connect(path: Path) -> sqlite3.Connection:
     # With mode=rw, SQLite fails instead of creating a missing file. The VFS unix-excl locks out
     # other processes and keeps the WAL's index in memory, so there is no -shm file.
     uri = f"{path.absolute().as_uri()}?mode=rw&vfs=unix-excl"
-    return sqlite3.connect(uri, uri=True, isolation_level=None, check_same_thread=False, timeout=0)
+    connection = sqlite3.connect(
+        uri, uri=True, isolation_level=None, check_same_thread=False, timeout=0
+    )
+    if system.NEEDS_FULL_FSYNC:
+        connection.execute("PRAGMA fullfsync=ON")
+    return connection
 
 
 def connect_for_reading(path: Path) -> sqlite3.Connection:

@@ -8,6 +8,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import BinaryIO
 
+from vard_http.util import system
+
 
 def to_utf8(content: bytes) -> bytes:
     """Returns a text file's content as UTF-8 without a byte order mark.
@@ -24,7 +26,7 @@ def fsync_directory(directory: Path) -> None:
     """Makes the creation, renaming and removal of files in a directory durable."""
     fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        os.fsync(fd)
+        system.fsync(fd)
     finally:
         os.close(fd)
 
@@ -41,7 +43,7 @@ def atomic_write(path: Path) -> Iterator[BinaryIO]:
         with open(handle, "w+b") as file:
             yield file
             file.flush()
-            os.fsync(file.fileno())
+            system.fsync(file.fileno())
         partial.replace(path)
     except BaseException:
         partial.unlink(missing_ok=True)

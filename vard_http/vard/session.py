@@ -4,12 +4,11 @@ vard is the key-value store of the Verdi project (docs/internals/vard-protocol.m
 """
 
 import asyncio
-import contextlib
-import socket
 from typing import Final, cast
 
 from vard_http.net import ConnectionLimiter
 from vard_http.replica import ServerReplica
+from vard_http.util import system
 from vard_http.util.logger import Logger
 from vard_http.vard.codec import (
     LENGTH_PREFIX_BYTES,
@@ -115,8 +114,7 @@ class Session(asyncio.Protocol):
         transport = self._transport
         sock = transport.get_extra_info("socket") if transport is not None else None
         if sock is not None:
-            with contextlib.suppress(OSError):
-                sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
+            system.acknowledge_now(sock)
 
     def _process_frames(self) -> None:
         """Handles the buffered frames, as far as the limits on this connection allow."""

@@ -52,7 +52,7 @@ def start(replica, tmp_path):
 @pytest.fixture(params=["unnamed", "named"])
 def either_kind_of_draft(request, monkeypatch):
     if request.param == "named":
-        monkeypatch.setattr(local, "_open_unnamed", lambda _: None)
+        monkeypatch.setattr(local.system, "open_unnamed", lambda _: None)
 
 
 def metric(backups, name):
@@ -158,7 +158,7 @@ async def test_a_backup_leaves_the_space_that_the_member_needs(start, tmp_path, 
 
 
 def test_the_next_draft_replaces_what_a_kill_has_left(tmp_path, monkeypatch):
-    monkeypatch.setattr(local, "_open_unnamed", lambda _: None)
+    monkeypatch.setattr(local.system, "open_unnamed", lambda _: None)
     place = local.LocalDirectory(tmp_path)
     abandoned = place.create(".._n1-1-killed.backup")
     assert len(files(tmp_path)) == 1

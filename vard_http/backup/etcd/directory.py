@@ -4,10 +4,7 @@ It recovers the state as etcd would at startup: it loads the newest v2 snapshot 
 then replays the write-ahead log.
 """
 
-import fcntl
 import hashlib
-import os
-import struct
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
@@ -32,9 +29,7 @@ from vard_http.statemachine.mvcc.log.apply import V3Applier
 from vard_http.statemachine.v2 import Directory, Store
 from vard_http.statemachine.v2.auth_store import ROLES_PATH, USERS_PATH
 from vard_http.storage import Identity, open_storage
-
-_READ_LOCK: Final = struct.pack("hhqqi0q", fcntl.F_RDLCK, os.SEEK_SET, 0, 0, 0)
-"""A `struct flock` that requests a read lock on the whole file."""
+from vard_http.util import system
 
 _PAGE_BYTES: Final = 4096
 
@@ -180,8 +175,6 @@ def _notes(store: Store, member: int, last: Position, commit: int) -> list[str]:
 def _lock(file: BinaryIO) -> None:
     """Takes a read lock on a WAL file. Raises TransferError if a running etcd has locked it."""
     try:
-        # etcd uses open file description locks, or flock(2) if the kernel lacks them.
-        fcntl.fcntl(file, fcntl.F_OFD_SETLK, _READ_LOCK)
-        fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        system.lock_shared(file.fileno())
     except (BlockingIOError, PermissionError):
         raise TransferError(f"{file.name} is in use: stop its etcd first") from None

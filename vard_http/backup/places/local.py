@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import BinaryIO, Final
 
 from vard_http.backup.places.place import StoredFile
+from vard_http.util import system
 from vard_http.util.files import fsync_directory
 
 SYNC_INTERVAL_BYTES: Final = 16 << 20
@@ -33,7 +34,7 @@ class Draft:
         self._require_space = require_space
         self._unsynced_bytes = 0
         self._sha256 = hashlib.sha256()
-        descriptor = _open_unnamed(path.parent)
+        descriptor = system.open_unnamed(path.parent)
         self._is_unnamed = descriptor is not None
         if descriptor is None:
             descriptor = os.open(self._partial_path, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600)
@@ -53,7 +54,7 @@ class Draft:
         if hashlib.file_digest(self._file, "sha256").digest() != self._sha256.digest():
             raise OSError(errno.EIO, "the written backup reads back with another checksum")
         if self._is_unnamed:
-            _link(_descriptor_path(self._file.fileno()), self._path)
+            _link(system.descriptor_path(self._file.fileno()), self._path)
         else:
             self._partial_path.rename(self._path)
         fsync_directory(self._path.parent)
@@ -67,8 +68,8 @@ class Draft:
     def _sync(self) -> None:
         """Syncs the file and drops it from the page cache, which the database needs more."""
         self._file.flush()
-        os.fsync(self._file.fileno())
-        os.posix_fadvise(self._file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        system.fsync(self._file.fileno())
+        system.drop_from_page_cache(self._file.fileno())
         self._unsynced_bytes = 0
 
 
@@ -109,22 +110,6 @@ class LocalDirectory:
     def discard_unfinished(self, prefix: str) -> None:
         hidden = self.files(f".{prefix}")
         self.delete(file.name for file in hidden if file.name.endswith(_PARTIAL_SUFFIX))
-
-
-def _open_unnamed(directory: Path) -> int | None:
-    """Returns a new file without a name in `directory`, or None if that is not possible there."""
-    try:
-        descriptor = os.open(directory, os.O_RDWR | os.O_TMPFILE, 0o600)
-    except OSError:
-        return None
-    if not _descriptor_path(descriptor).exists():  # Without /proc the file could not get a name.
-        os.close(descriptor)
-        return None
-    return descriptor
-
-
-def _descriptor_path(descriptor: int) -> Path:
-    return Path(f"/proc/self/fd/{descriptor}")
 
 
 def _link(source: Path, path: Path) -> None:

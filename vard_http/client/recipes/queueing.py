@@ -12,7 +12,6 @@ import contextlib
 import math
 import os
 import socket
-import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TypeVar
@@ -23,6 +22,7 @@ from vard_http.client.key_api import KeyApi, Lease
 from vard_http.client.model import Node
 from vard_http.client.transport.exchange import Operation, Pause
 from vard_http.client.watching import LEADER_CHECK_INTERVAL_SECONDS
+from vard_http.util import system
 
 T = TypeVar("T")
 
@@ -39,7 +39,7 @@ _MIN_REFRESH_TIMEOUT_SECONDS = 0.05
 
 def now() -> float:
     """Returns the seconds on a clock that, like the server's TTLs, runs during a suspend."""
-    return time.clock_gettime(time.CLOCK_BOOTTIME)
+    return system.seconds_since_boot()
 
 
 def owner() -> str:

@@ -1,10 +1,9 @@
 """Runs the command of `vardctl lock` as a child process.
 
-The child receives the signals that vardctl receives, and it is killed if vardctl dies.
+The child receives the signals that vardctl receives, and on Linux it is killed if vardctl dies.
 """
 
 import contextlib
-import ctypes
 import os
 import select
 import signal
@@ -19,6 +18,7 @@ import click
 
 from vard_http.client.runtime.sync import SIGNAL_CHECK_INTERVAL_SECONDS
 from vard_http.ctl.commands.coordination.pidfd import pidfd_open, pidfd_send_signal
+from vard_http.util import system
 
 TERMINATING_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT)
 """These are forwarded to the child and to all its descendants."""
@@ -30,33 +30,56 @@ _KEYBOARD_SIGNALS: Final = (signal.SIGINT, signal.SIGQUIT)
 _SIGNAL_EXIT_BASE: Final = 128
 """Shells report death by a signal as this number plus the signal's number."""
 
-# Options of prctl(2).
-_PR_SET_PDEATHSIG: Final = 1
-_PR_SET_CHILD_SUBREAPER: Final = 36
-_LIBC: Final = ctypes.CDLL(None, use_errno=True)
+_EXIT_POLL_SECONDS: Final = 0.02
+
+
+class _Process:
+    """Refers to a process by a pidfd, which is safe from the reuse of IDs, or else by its ID."""
+
+    def __init__(self, pid: int) -> None:
+        """Raises ProcessLookupError."""
+        self._pid = pid
+        self._pidfd = pidfd_open(pid) if system.has_pidfds() else None
+
+    def send_signal(self, number: int) -> bool:
+        """Returns whether the process still existed."""
+        try:
+            if self._pidfd is None:
+                os.kill(self._pid, number)
+            else:
+                pidfd_send_signal(self._pidfd, number)
+        except ProcessLookupError:
+            return False
+        return True
+
+    def exits_by(self, deadline: float) -> bool:
+        if self._pidfd is not None:
+            poll = select.poll()
+            poll.register(self._pidfd, select.POLLIN)
+            return bool(poll.poll(max(0.0, deadline - time.monotonic()) * 1000))
+        with contextlib.suppress(PermissionError):  # it now belongs to another user
+            while self.send_signal(0):
+                if time.monotonic() >= deadline:
+                    return False
+                time.sleep(_EXIT_POLL_SECONDS)
+        return True
 
 
 class ChildProcess:
-    """Runs a command that the kernel kills when this process dies, for whatever reason.
+    """Runs a command that Linux kills when this process dies, for whatever reason.
 
-    This process becomes a subreaper, so orphaned descendants of the command can still be found.
-    It must have no other children, because it reaps all that exit.
+    There this process becomes a subreaper, so orphaned descendants of the command can still be
+    found. It must have no other children, because it reaps all that exit.
     """
 
     def __init__(self, command: Sequence[str], environment: Mapping[str, str]) -> None:
         """Starts the command. Raises OSError."""
-        parent_pid = os.getpid()
-
-        def die_with_parent() -> None:
-            # This must not take locks: other threads may have held them at the fork.
-            _LIBC.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
-            if os.getppid() != parent_pid:  # the parent died before prctl took effect
-                os._exit(1)
-
-        _LIBC.prctl(_PR_SET_CHILD_SUBREAPER, 1)
-        self._process = subprocess.Popen(command, env=environment, preexec_fn=die_with_parent)
-        self._pidfd = pidfd_open(self._process.pid)
-        self._signalled_pidfds: list[int] = []
+        system.adopt_orphans()
+        self._process = subprocess.Popen(
+            command, env=environment, preexec_fn=system.killed_with(os.getpid())
+        )
+        self._command = _Process(self._process.pid)
+        self._signalled: list[_Process] = []
 
     def wait(self, grace: float) -> int:
         """Waits for the command to exit, then up to `grace` seconds for signalled descendants.
@@ -65,19 +88,11 @@ class ChildProcess:
         """
         # Short waits let Python run the handler of a signal that another thread received.
         while (status := self._process.poll()) is None:
-            _wait_for_exit([self._pidfd], SIGNAL_CHECK_INTERVAL_SECONDS)
-            self._reap_orphans()
-        _wait_for_exit(self._signalled_pidfds, grace)
+            _wait_for_exit([self._command], SIGNAL_CHECK_INTERVAL_SECONDS)
+            system.reap_orphans(self._process.pid)  # as zombies, they would seem to be running
+        _wait_for_exit(self._signalled, grace)
         # Popen reports death by a signal as the negated signal number.
         return status if status >= 0 else _SIGNAL_EXIT_BASE - status
-
-    def _reap_orphans(self) -> None:
-        """Reaps adopted processes that have exited. As zombies, they would seem to be running."""
-        # WNOWAIT only looks, so that the command's own exit status is left for Popen.
-        while exited := os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT):
-            if exited.si_pid == self._process.pid:
-                return
-            os.waitpid(exited.si_pid, 0)
 
     def forward_signal(self, number: int) -> None:
         """Sends the command a signal that this process has received."""
@@ -91,39 +106,34 @@ class ChildProcess:
     def terminate(self, grace: float) -> None:
         """Sends SIGTERM to the command and its descendants, and SIGKILL after `grace` seconds."""
         self._signal_descendants(signal.SIGTERM)
-        if not _wait_for_exit(self._signalled_pidfds, grace):
+        if not _wait_for_exit(self._signalled, grace):
             self._signal_descendants(signal.SIGKILL)
+            for process in list(self._signalled):  # on macOS, orphans are descendants no longer
+                process.send_signal(signal.SIGKILL)
 
     def _signal_descendants(self, number: int) -> None:
-        for pid in descendants(os.getpid()):
+        pids = descendants(os.getpid())
+        if not pids and self._process.returncode is None:  # the system does not list processes
+            pids = [self._process.pid]
+        for pid in pids:
             with contextlib.suppress(ProcessLookupError):  # it has already exited
-                pidfd = pidfd_open(pid)
-                self._signalled_pidfds.append(pidfd)
-                pidfd_send_signal(pidfd, number)
+                process = _Process(pid)
+                self._signalled.append(process)
+                process.send_signal(number)
 
 
-def _wait_for_exit(pidfds: Sequence[int], timeout: float) -> bool:
+def _wait_for_exit(processes: Sequence[_Process], timeout: float) -> bool:
     """Returns whether all these processes exit within `timeout` seconds."""
     deadline = time.monotonic() + timeout
-    for pidfd in list(pidfds):  # a signal handler may append to the original
-        poll = select.poll()
-        poll.register(pidfd, select.POLLIN)
-        remaining_ms = max(0.0, deadline - time.monotonic()) * 1000
-        if not poll.poll(remaining_ms):
-            return False
-    return True
+    # A signal handler may append to the original.
+    return all(process.exits_by(deadline) for process in list(processes))
 
 
 def descendants(pid: int, proc: Path = Path("/proc")) -> list[int]:
     """Returns the IDs of all running descendants of a process."""
     children: dict[int, list[int]] = {}
-    for directory in proc.iterdir():
-        if directory.name.isdigit():
-            with contextlib.suppress(OSError):  # it has exited during the scan
-                # The format is "pid (name) state ppid ...", and the name may contain ")".
-                stat = (directory / "stat").read_bytes()
-                parent_pid = int(stat[stat.rindex(b")") + 1 :].split()[1])
-                children.setdefault(parent_pid, []).append(int(directory.name))
+    for child, parent in system.parent_pids(proc).items():
+        children.setdefault(parent, []).append(child)
     queue = [pid]
     for current in queue:  # a breadth-first search, which extends the list as it iterates
         queue += children.get(current, [])
