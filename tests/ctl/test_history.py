@@ -12,6 +12,7 @@ import pytest
 from tests.ctl.in_process import run
 from tests.harness.processes import Server, start_server
 from tests.packaging.distributions import ROOT
+from tests.standby.support import eventually
 from vard_http.client import Client, v3
 
 
@@ -115,3 +116,68 @@ def test_invalid_key_at_time_is_rejected(server: Server, argument: str) -> None:
 def test_history_of_an_unknown_key_fails(server: Server) -> None:
     result = run(server, "history", "/never")
     assert (result.status, result.err) == (4, "Error:  no history for /never\n")
+
+
+def test_a_deleted_v2_key_returns_with_its_own_ttl_or_its_directorys(server, client):
+    client.set("/ttl/own", "v", ttl=5000)
+    for directory in ("/ttl/lost", "/ttl/kept"):
+        run(server, "mkdir", "--ttl=3000", directory)
+        client.set(f"{directory}/below/early", "v")
+        client.set(f"{directory}/below/late", "v")
+    then = client.set("/ttl/permanent", "v").node.modified_index
+    client.set("/ttl/permanent", "v", ttl=1000)
+    for key in ("own", "kept/below/early", "lost/below/early", "lost"):
+        client.delete(f"/ttl/{key}", recursive=True)
+    assert run(server, "restore", "-y", f"/ttl@{then}").status == 0
+    keys = ("own", "lost/below/early", "lost/below/late", "kept/below/early", "permanent")
+    ttls = [round(client.get(f"/ttl/{key}").node.ttl or 0, -3) for key in keys]
+    assert ttls == [5000, 3000, 3000, 0, 0]
+
+
+def test_a_v2_key_whose_ttl_has_ended_is_skipped(server, client):
+    then = client.set("/ended/lock", "first", ttl=1).node.modified_index
+    client.set("/ended/lock", "second", ttl=1)
+
+    def is_gone():
+        assert not client.get("/ended").node.nodes
+
+    eventually(is_gone)
+    result = run(server, "restore", "-y", f"/ended@{then}")
+    assert result.err == "/ended/lock: skipped, because its TTL has ended\n"
+    is_gone()
+
+
+def test_v2_keys_and_directories_that_changed_places_are_restored_or_listed(server, client):
+    client.set("/swap/directory/key", "1")
+    then = client.set("/swap/key", "2").node.modified_index
+    client.delete("/swap", recursive=True)
+    client.set("/swap/directory", "3")
+    client.set("/swap/key/below", "4")
+    assert "+3" in run(server, "diff", f"/swap@{then}").out
+    result = run(server, "restore", "-y", f"/swap@{then}")
+    assert "/swap/key: skipped, because it is a directory now" in result.err
+    assert (result.status, client.get("/swap/directory/key").node.value) == (4, "1")
+
+
+@pytest.mark.parametrize("root", ["/registry/", "/registry", "/registry/secrets"])
+def test_restore_fails_and_names_what_the_history_excludes(server, root):
+    with v3.Client(server.endpoint.client_url) as client:
+        client.put("/registry/secrets/a", "1")
+        then = client.put("/registry/other/a", "1")
+        client.delete("/registry/", prefix=True)
+        client.compact(client.put("clock", ""))
+        result = run(server, "restore", "--v3", "-y", f"{root}@{then}")
+        assert result.status == 4
+        assert "/registry/secrets/: left out" in result.err
+        assert bool(client.get("/registry/other/a")) == ("secrets" not in root)
+    assert "/registry/secrets/: left out" in run(server, "diff", "--v3", f"{root}@{then}").err
+
+
+def test_the_history_of_another_cluster_is_rejected(server):
+    with start_server("vard") as other:
+        for each in (other, server, server):
+            run(each, "put", "--v3", "foreign", "1")
+        options = ("--v3", "-y", "--history-from", server.endpoint.client_url)
+        assert run(other, "put", "--v3", "own", "1").status == 0
+        assert run(other, "restore", *options, "foreign@1").status == 4
+        assert run(other, "get", "--v3", "foreign").out == "1\n"

@@ -141,7 +141,7 @@ def test_a_password_in_json_is_masked_in_events_history_and_diffs(
 
 def test_read_only_mode_persists_and_hides_all_writes(cluster: Cluster, page: Page) -> None:
     put(cluster.servers[0], "/kept", "x")
-    page.get_by_role("button", name="Read only").click()
+    page.get_by_role("button", name="Read only: off").click()
     page.reload()
     expect(page.get_by_role("button", name=re.compile("Add member|Make n"))).to_have_count(0)
     expect(open_key(page, "/kept")).to_have_value("x")
@@ -150,7 +150,7 @@ def test_read_only_mode_persists_and_hides_all_writes(cluster: Cluster, page: Pa
         page.keyboard.press(key)
     expect(page.get_by_role("dialog")).to_have_count(0)
     expect(page.get_by_role("button", name=re.compile("Edit|Delete|New key"))).to_have_count(0)
-    page.get_by_role("button", name="Read only").click()
+    page.get_by_role("button", name="Read only: on").click()
     expect(page.get_by_role("button", name="Edit", exact=True)).to_be_visible()
 
 

@@ -7,6 +7,7 @@ from base64 import b64decode, b64encode
 from typing import Any, NamedTuple
 
 from vard_http.client.requests import Call, json_request, raw
+from vard_http.undo import OldKey, Past
 
 
 class Change(NamedTuple):
@@ -36,8 +37,15 @@ def was(
 
     It covers `key` and everything below it; in v3, keys below it only if `key` ends with "/".
     """
+    return past(key, revision=revision, at=at, api=api).returning(Past.values)
+
+
+def past(
+    key: str | bytes, *, revision: int | None = None, at: float = 0, api: int = 2
+) -> Call[Past]:
+    """Works like `was`, but adds leases, TTLs, and the prefixes whose history is missing."""
     moment = {"at": int(at * 1000)} if revision is None else {"then": revision}
-    return _history_call(key, api, _read_keys, below=api == 2 or raw(key).endswith(b"/"), **moment)
+    return _history_call(key, api, _read_past, below=api == 2 or raw(key).endswith(b"/"), **moment)
 
 
 def _history_call(key: str | bytes, api: int, read: Any, **more: object) -> Call[Any]:
@@ -53,8 +61,18 @@ def _read_changes(document: Any) -> list[Change]:
     ]
 
 
-def _read_keys(document: Any) -> dict[bytes, bytes | None]:
-    return {b64decode(entry["key"]): _value(entry) for entry in document["keys"]}
+def _read_past(document: Any) -> Past:
+    entries = document["keys"]
+    return Past(
+        {b64decode(entry["key"]): _read_old_key(entry) for entry in entries},
+        tuple(map(b64decode, document.get("unknown", ()))),
+        has_leases=all("lease" in entry for entry in entries),
+    )
+
+
+def _read_old_key(entry: Any) -> OldKey:
+    lease = int(entry.get("lease") or 0)
+    return OldKey(_value(entry), lease, entry.get("ttl"), entry.get("recreated", False))
 
 
 def _value(entry: Any) -> bytes | None:

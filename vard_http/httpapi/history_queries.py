@@ -6,7 +6,7 @@ compaction. The table also has the v3 changes that version 0.6 or older has comp
 """
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from contextlib import closing
 from functools import partial
 from typing import Any, Final, NamedTuple
@@ -18,12 +18,16 @@ from vard_http.httpapi.service import Service
 from vard_http.replica import ServerReplica
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.statemachine.mvcc.keys.key_history import V2, V3, Change, HistoryRules, Span
-from vard_http.statemachine.mvcc.keys.keyvalue import fields_of, key_of
+from vard_http.statemachine.mvcc.keys.keyvalue import Fields, fields_of, key_of
 from vard_http.statemachine.mvcc.keys.readers import Pause
 from vard_http.statemachine.mvcc.keys.revisions import FIRST_REVISION, Revisions
-from vard_http.statemachine.mvcc.keys.stamps import is_deletion, revision_of, size_of
+from vard_http.statemachine.mvcc.keys.stamps import is_deletion, revision_of, total_size
 from vard_http.statemachine.mvcc.reads.deferred import read_batches
-from vard_http.statemachine.v2 import Event, Node
+from vard_http.statemachine.v2 import Directory, Event, Node
+from vard_http.statemachine.v2.event import EXPIRE
+from vard_http.statemachine.v2.tree import earliest
+from vard_http.statemachine.v2.ttl import remaining_seconds
+from vard_http.undo import OldKey, Past
 from vard_http.web.scans import read_when_storage_idle
 
 VALUE_PREVIEW_BYTES: Final = 160
@@ -35,7 +39,7 @@ MAX_VALUE_BYTES_PER_RESPONSE: Final = 4 << 20
 """A list of changes ends with the value that takes it past this size."""
 
 MAX_POINT_IN_TIME_BYTES: Final = 32 << 20
-"""Limits the total size of the keys and values that `values_at` returns."""
+"""Limits the total size of the keys and values that `read_past` returns."""
 
 _FIRST_USER_REVISION: Final = {V2: 64, V3: FIRST_REVISION + 1}
 """A history that starts no later than this is complete. v2 uses its first indexes for members."""
@@ -71,6 +75,8 @@ class HistoryQuery(msgspec.Struct):
     """Does the same as `then` for a time, in milliseconds since 1970."""
     below: bool = False
     """Includes all keys with the prefix `key`. For v2, the prefix must be followed by a slash."""
+    undo: bool = False
+    """Requests the writes that lead back to `then` or `at`, instead of the values."""
 
 
 class KeyState(NamedTuple):
@@ -251,10 +257,15 @@ def _read_v3_states(
 async def values_at(
     replica: ServerReplica, query: HistoryQuery
 ) -> tuple[dict[bytes, bytes | None], tuple[bytes, ...]]:
-    """Returns the old values of the keys that have changed since the query's revision or time.
+    """The form of `read_past` in earlier releases."""
+    past = await read_past(replica, query)
+    return past.values(), past.unknown_prefixes
 
-    The second result lists the prefixes whose history is excluded or purged. Raises
-    HistoryUnavailable if none of the values can be determined.
+
+async def read_past(replica: ServerReplica, query: HistoryQuery) -> Past:
+    """Returns the keys that have changed since the query's revision or time, as they were.
+
+    Raises HistoryUnavailable if none of them can be determined.
     """
     is_v3 = query.api == V3
     by_time = query.then is None
@@ -275,33 +286,61 @@ async def values_at(
         if not replica.key_history.is_enabled:
             raise HistoryUnavailable("This member keeps no history: see --history-bytes")
     if is_v3 and revision >= revisions.obsolete.history_start:
-        return await _v3_values_at(replica, query, revision, {}), unknown
+        return await _v3_past(revisions, query, revision, {}, unknown)
     if is_v3 and revisions.obsolete.has_expired:
         raise HistoryUnavailable(_BEGINS_AT.format(revisions.obsolete.history_start))
     await _require_history_from(replica, query, time_ns)
 
     first_changes: dict[bytes, Change] = {}
+    created: set[bytes] = set()
     size = 0
     async for change in _stored_changes(replica, query):
         is_later = change.at > time_ns if by_time else change.revision > revision
+        if is_later and change.before is None:
+            created.add(change.key)
         if is_later and _order(change) <= _order(first_changes.get(change.key, change)):
             first_changes[change.key] = change
             size += len(change.key) + len(change.before or b"")
         if size > MAX_POINT_IN_TIME_BYTES:
             raise HistoryUnavailable(_TOO_MUCH)
 
-    values = {key: change.before for key, change in first_changes.items()}
-    if is_v3:
-        needed = _last_change_not_undone(
-            replica.mvcc.revisions, query, revision, first_changes, unknown
-        )
-        if needed > revision and not (by_time and await _had_reached(replica, needed, time_ns)):
-            raise HistoryUnavailable(_BEGINS_AT.format(needed))
-        # A snapshot or the history's limits may have removed rows while the table was read.
-        if revisions is not replica.mvcc.revisions or revisions.obsolete.has_expired:
-            raise HistoryUnavailable(_COMPACTED_MEANWHILE)
-        values = await _v3_values_at(replica, query, revision, values)
-    return values, unknown
+    keys = {
+        key: OldKey(change.before, ttl=_old_ttl(replica, change), is_recreated=key in created)
+        for key, change in first_changes.items()
+    }
+    if not is_v3:
+        return _known_past(keys, unknown)
+    needed = _last_change_not_undone(
+        replica.mvcc.revisions, query, revision, first_changes, unknown
+    )
+    if needed > revision and not (by_time and await _had_reached(replica, needed, time_ns)):
+        raise HistoryUnavailable(_BEGINS_AT.format(needed))
+    # A snapshot or the history's limits may have removed rows while the table was read.
+    if revisions is not replica.mvcc.revisions or revisions.obsolete.has_expired:
+        raise HistoryUnavailable(_COMPACTED_MEANWHILE)
+    return await _v3_past(revisions, query, revision, keys, unknown)
+
+
+def _known_past(keys: dict[bytes, OldKey], unknown: tuple[bytes, ...]) -> Past:
+    return Past({key: keys[key] for key in sorted(keys) if not key.startswith(unknown)}, unknown)
+
+
+def seconds_left(replica: ServerReplica, expires: int) -> int | None:
+    """Returns what is left of a v2 TTL: 0 if it has ended, and None for a permanent key."""
+    return max(0, remaining_seconds(expires, replica.clock.time_ns())) if expires else None
+
+
+def _old_ttl(replica: ServerReplica, change: Change) -> int | None:
+    """Returns what would be left of the TTL that a key had before `change`."""
+    if change.action == EXPIRE:
+        return 0  # This also holds for the records from before 0.9, which have no expiry times.
+    expires = change.expires
+    if change.directory_expires:
+        parent = replica.store.peek(KEYS_PREFIX + change.key.rpartition(b"/")[0])
+        # An undo creates directories without a TTL, so the key takes over that of a lost one.
+        if not (isinstance(parent, Directory) and parent.node.created <= change.since):
+            expires = earliest(expires, change.directory_expires)
+    return seconds_left(replica, expires)
 
 
 def _last_change_not_undone(
@@ -344,21 +383,46 @@ async def _had_reached(replica: ServerReplica, revision: int, time_ns: int) -> b
     return False
 
 
-async def _v3_values_at(
-    replica: ServerReplica, query: HistoryQuery, revision: int, older: dict[bytes, bytes | None]
-) -> dict[bytes, bytes | None]:
-    """Returns the values at `revision` that the MVCC rows show. Raises HistoryUnavailable.
+async def _v3_past(
+    revisions: Revisions,
+    query: HistoryQuery,
+    revision: int,
+    older: dict[bytes, OldKey],
+    unknown: tuple[bytes, ...],
+) -> Past:
+    """Returns the keys at `revision` that the MVCC rows show. Raises HistoryUnavailable.
 
-    `older` has the values that the history table shows, for keys whose rows begin later.
+    `older` has what the history table shows, for keys whose rows begin later.
     """
-    revisions = replica.mvcc.revisions
     stamps = dict(revisions.changed_since(*key_range(query), revision))
-    size = sum(len(key) + size_of(stamp) for key, stamp in stamps.items())
-    size += sum(len(key) + len(value or b"") for key, value in older.items())
+    size = sum(map(len, stamps)) + total_size(stamps.values())
+    size += sum(len(key) + len(old.value or b"") for key, old in older.items())
     if size > MAX_POINT_IN_TIME_BYTES:
         raise HistoryUnavailable(_TOO_MUCH)
-    values: dict[bytes, bytes | None] = dict.fromkeys(stamps) | older
-    stored = [stamp for stamp in stamps.values() if not is_deletion(stamp)]
+    created = {key: item.created for key in stamps if (item := revisions.get_live(key))}
+    keys = dict.fromkeys(stamps, OldKey()) | older
+    for key, fields in (await read_fields(revisions, revision, stamps.values())).items():
+        keys[key] = OldKey(fields.value, fields.lease, is_recreated=created.get(key, 0) > revision)
+    # These keys existed, but an earlier --history-exclude has dropped their rows. If they counted
+    # as new, an undo would delete them.
+    lost = [
+        key
+        for key in created
+        if created[key] <= revision and keys[key].value is None and not key.startswith(unknown)
+    ]
+    for key in lost:
+        del keys[key]
+    return _known_past(keys, unknown)._replace(unknown_prefixes=(*unknown, *lost))
+
+
+async def read_fields(
+    revisions: Revisions, revision: int, stamps: Iterable[int]
+) -> dict[bytes, Fields]:
+    """Reads the puts among the keys' stamps as of `revision`. Raises HistoryUnavailable."""
+    stored = [stamp for stamp in stamps if not is_deletion(stamp)]
+    if total_size(stored) > MAX_POINT_IN_TIME_BYTES:
+        raise HistoryUnavailable(_TOO_MUCH)
+    fields: dict[bytes, Fields] = {}
     # The open reader keeps these rows from being dropped, although they may be compacted.
     with closing(revisions.readers.open(revision)) as reader:
         try:
@@ -366,10 +430,10 @@ async def _v3_values_at(
                 if isinstance(batch, Pause):
                     await asyncio.sleep(0)
                 else:
-                    values.update((key_of(kv), fields_of(kv).value) for kv in batch)
+                    fields.update((key_of(kv), fields_of(kv)) for kv in batch)
         except StatusError as error:
             raise HistoryUnavailable(_COMPACTED_MEANWHILE) from error
-    return values
+    return fields
 
 
 async def _require_history_from(replica: ServerReplica, query: HistoryQuery, time_ns: int) -> None:

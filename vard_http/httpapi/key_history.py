@@ -13,12 +13,14 @@ from vard_http.httpapi.history_queries import (
     HistoryUnavailable,
     key_range,
     list_changes,
-    values_at,
+    read_past,
 )
 from vard_http.httpapi.service import Service
+from vard_http.httpapi.undo_plan import undo_plan
 from vard_http.replica import await_callback
 from vard_http.statemachine.mvcc.keys.key_history import V2, V3
 from vard_http.statemachine.v2 import StoreError, errors
+from vard_http.undo import OldKey
 from vard_http.web.request import CONTENT_JSON, Request, Response, message_response, not_found
 from vard_http.web.scans import flush_history
 
@@ -43,10 +45,12 @@ async def history(service: Service, request: Request) -> Response:
 
     A query with `then` or `at` gets the values at that time, with null for a key that was absent:
 
-        {"keys": [{"key": BASE64, "value": BASE64 or null}, ...]}
+        {"keys": [{"key": BASE64, "value": BASE64 or null, "lease": "ID" or null,
+                   "ttl": SECONDS LEFT BY NOW or null, "recreated": false}, ...]}
 
     Keys whose history is excluded or purged are omitted, and "unknown" lists their prefixes. The
-    status is 404 if the history does not go back far enough.
+    status is 404 if the history does not go back far enough. With `undo`, the response is a plan
+    (undo_plan.py), and nothing is written.
     """
     query = _parse_query(request.body)
     if query is None:
@@ -85,12 +89,23 @@ async def _run_query(service: Service, query: HistoryQuery) -> dict[str, Any]:
     """Returns the body of the response. Raises HistoryUnavailable."""
     if query.then is None and query.at is None:
         return await list_changes(service, query)
-    values, unknown = await values_at(service.replica, query)
-    keys = sorted(key for key in values if not key.startswith(unknown))
-    result: dict[str, Any] = {"keys": [{"key": key, "value": values[key]} for key in keys]}
-    if unknown:
-        result["unknown"] = unknown
+    past = await read_past(service.replica, query)
+    if query.undo:
+        return await undo_plan(service.replica, query.api, past)
+    result: dict[str, Any] = {"keys": [_old_key_to_json(*entry) for entry in past.keys.items()]}
+    if past.unknown_prefixes:
+        result["unknown"] = past.unknown_prefixes
     return result
+
+
+def _old_key_to_json(key: bytes, old: OldKey) -> dict[str, Any]:
+    return {
+        "key": key,
+        "value": old.value,
+        "lease": str(old.lease) if old.lease else None,  # JavaScript's numbers have only 53 bits.
+        "ttl": old.ttl,
+        "recreated": old.is_recreated,
+    }
 
 
 async def _check_v2_read(

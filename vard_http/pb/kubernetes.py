@@ -11,6 +11,9 @@ import msgspec
 
 from vard_http.pb.protobuf import DecodeError, read_varint
 
+DEFAULT_PREFIX: Final = b"/registry/"
+"""The default of kube-apiserver's --etcd-prefix."""
+
 _PROTOBUF_MAGIC: Final = b"k8s\0"
 """Precedes a runtime.Unknown message, which wraps the object."""
 
@@ -73,6 +76,20 @@ def describe(value: bytes) -> StoredObject | None:
     if value.startswith(b"{"):
         return _describe_json(value)
     return None
+
+
+def is_owned(key: bytes, value: bytes) -> bool:
+    """Returns whether an API server has stored the value, so that it must not be edited as text.
+
+    Anyone may keep a manifest in JSON. One of the API server is below its default prefix, or else
+    has a UID and a key that ends with its name.
+    """
+    stored = describe(value)
+    if stored is None:
+        return False
+    if stored.format != "json" or key.startswith(DEFAULT_PREFIX):
+        return True
+    return b'"uid":' in value and key.endswith(f"/{stored.name}".encode())
 
 
 def _describe_protobuf(message: bytes) -> StoredObject | None:

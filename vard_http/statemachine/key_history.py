@@ -13,6 +13,7 @@ import msgspec
 from vard_http.statemachine import appliers
 from vard_http.statemachine.mvcc.keys.key_history import V2, Change, KeyHistory, Span
 from vard_http.statemachine.v2 import Command, Directory, Event
+from vard_http.statemachine.v2.tree import earliest
 
 KIND: Final = "by 0.3.0"
 """The log identifies the command by this name and the version that introduced it."""
@@ -60,6 +61,7 @@ class HistoryApplier:
     def __init__(self, changes: KeyHistory) -> None:
         self.changes = changes
         self._is_supported: Callable[[], bool] = lambda: True
+        self._directory_expiry: Callable[[bytes], int] = lambda _: 0
         self._last_index: int | None = None
         """The last recorded v2 index. It filters out the changes that a restart replays."""
 
@@ -69,6 +71,10 @@ class HistoryApplier:
         The machine that owns this applier calls this when it is created.
         """
         self._is_supported = is_supported
+
+    def register_directory_expiry(self, directory_expiry: Callable[[bytes], int]) -> None:
+        """A key also expires with its directories, of which an event says nothing."""
+        self._directory_expiry = directory_expiry
 
     @property
     def size(self) -> int:
@@ -90,10 +96,11 @@ class HistoryApplier:
         prev = event.prev
         action = event.action
         if removed is not None:
-            changes.add_all(_deleted_files(event, removed, by))
+            changes.add_all(_deleted_files(event, removed, by, self._directory_expiry(path)))
         elif prev is not None and prev.value is not None:
             key = path[_KEY_OFFSET:]
-            changes.add(Change(V2, index, event.now, by, action, key, prev.modified, prev.value))
+            old = (prev.modified, prev.value, prev.expires, self._directory_expiry(path))
+            changes.add(Change(V2, index, event.now, by, action, key, *old))
         elif node is not None and node.value is not None:
             changes.add(Change(V2, index, event.now, by, action, path[_KEY_OFFSET:]))
 
@@ -135,16 +142,16 @@ class HistoryApplier:
         yield ""
 
 
-def _deleted_files(event: Event, top: Directory, by: str) -> Iterator[Change]:
+def _deleted_files(event: Event, top: Directory, by: str, parent_expires: int) -> Iterator[Change]:
     """Yields a change for each file that was deleted with the directory `top`."""
-    stack = [(event.path[_KEY_OFFSET:], top)]
+    stack = [(event.path[_KEY_OFFSET:], top, parent_expires)]
     while stack:
-        path, directory = stack.pop()
+        path, directory, inherited = stack.pop()
+        expires = earliest(inherited, directory.node.expires)
         for name, child in directory.children.items():
             key = b"%b/%b" % (path, name)
             if isinstance(child, Directory):
-                stack.append((key, child))
+                stack.append((key, child, expires))
             else:
-                since = child.modified
-                before = child.value
-                yield Change(V2, event.index, event.now, by, event.action, key, since, before)
+                old = (child.modified, child.value, child.expires, expires)
+                yield Change(V2, event.index, event.now, by, event.action, key, *old)

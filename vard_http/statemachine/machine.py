@@ -98,6 +98,7 @@ class ServerMachine:
         self.cluster: Cluster = read_cluster(self.store)
         for applier in histories:
             self.store.register_recorder(applier.record)
+            applier.register_directory_expiry(self.store.directory_expiry)
             applier.register_support_check(self._supports_authors)
         for each in appliers:
             if isinstance(each, V3Applier):

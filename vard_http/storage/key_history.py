@@ -350,9 +350,17 @@ class SqliteKeyHistory:
         """Returns the matching changes of the table `history`."""
         rows = self._database.query(f"SELECT * FROM history WHERE {where}", values)
         changes = []
-        for number, api, revision, at, by, action, key, since, before, crc in rows:
+        for number, api, revision, at, by, action, key, since, before, crc, *expiry in rows:
             change = Change(
-                api, revision, at, by, action, _from_column(key), since, _from_column(before)
+                api,
+                revision,
+                at,
+                by,
+                action,
+                _from_column(key),
+                since,
+                _from_column(before),
+                *expiry,
             )
             if crc != _checksum(number, change):
                 cause = f"change {number} of its history fails its checksum"
@@ -518,9 +526,10 @@ def _write_rows(connection: sqlite3.Connection, first: int, changes: Sequence[Ch
     """Inserts `changes` into the table `history`, numbered from `first`."""
     rows = []
     for number, change in enumerate(changes, first):
-        *leading, key, since, before = msgspec.structs.astuple(change)
+        *leading, key, since, before, expires, directory_expires = msgspec.structs.astuple(change)
         crc = _checksum(number, change)
-        rows.append((number, *leading, _to_column(key), since, _to_column(before), crc))
+        old = (_to_column(key), since, _to_column(before))
+        rows.append((number, *leading, *old, crc, expires, directory_expires))
     insert_rows(connection, "history", rows)
 
 
@@ -532,6 +541,8 @@ def _batch_checksum(last: int, data: bytes | bytearray) -> int:
 def _checksum(number: int, change: Change) -> int:
     """Returns the checksum of a row of `history`."""
     fields = f"{number} {change.api} {change.revision} {change.at} {change.since} {change.action}"
+    if change.expires or change.directory_expires:  # Rows from before 0.9 have neither.
+        fields += f" {change.expires} {change.directory_expires} "
     crc = crc32((fields + change.by).encode())
     crc = crc32(change.key, crc)
     return crc32(change.before or b"", crc)

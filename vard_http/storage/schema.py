@@ -97,6 +97,13 @@ def add_generations_and_index(db: Database) -> None:
     _create(db, "index_segment", {"id": int, "crc": int, "data": bytes}, "id")
 
 
+@MIGRATIONS()
+def add_expiry_to_history(db: Database) -> None:
+    """Lets an undo give a v2 key its TTL back. It rewrites no data."""
+    db.execute("ALTER TABLE history ADD expires INTEGER NOT NULL DEFAULT 0")
+    db.execute("ALTER TABLE history ADD directory_expires INTEGER NOT NULL DEFAULT 0")
+
+
 def wrap(connection: sqlite3.Connection) -> Database:
     """Wraps `connection` for sqlite-utils without changing its settings."""
     return Database(connection, recursive_triggers=False, execute_plugins=False)

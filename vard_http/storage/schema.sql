@@ -1,4 +1,4 @@
--- Generated from schema.py, whose CRC-32 was 3bfa00e0.
+-- Generated from schema.py, whose CRC-32 was 9e4f177e.
 BEGIN;
 CREATE TABLE "_sqlite_migrations" (
    "id" INTEGER PRIMARY KEY,
@@ -56,7 +56,7 @@ CREATE TABLE "fact" (
    "value" BLOB NOT NULL,
    "crc" INTEGER NOT NULL
 ) STRICT;
-CREATE TABLE history (number INTEGER PRIMARY KEY, api INTEGER NOT NULL, revision INTEGER NOT NULL, at INTEGER NOT NULL, by TEXT NOT NULL, action TEXT NOT NULL, key ANY NOT NULL, since INTEGER NOT NULL, before ANY, crc INTEGER NOT NULL) STRICT;
+CREATE TABLE history (number INTEGER PRIMARY KEY, api INTEGER NOT NULL, revision INTEGER NOT NULL, at INTEGER NOT NULL, by TEXT NOT NULL, action TEXT NOT NULL, key ANY NOT NULL, since INTEGER NOT NULL, before ANY, crc INTEGER NOT NULL, expires INTEGER NOT NULL DEFAULT 0, directory_expires INTEGER NOT NULL DEFAULT 0) STRICT;
 CREATE TABLE "history_packed" (
    "last" INTEGER PRIMARY KEY,
    "at" INTEGER NOT NULL,
@@ -98,5 +98,6 @@ INSERT INTO _sqlite_migrations (migration_set, name, applied_at) VALUES
    ('vard_http', 'create_history_packed', datetime() || '+00:00'),
    ('vard_http', 'pack_changes', datetime() || '+00:00'),
    ('vard_http', 'separate_large_values', datetime() || '+00:00'),
-   ('vard_http', 'add_generations_and_index', datetime() || '+00:00');
+   ('vard_http', 'add_generations_and_index', datetime() || '+00:00'),
+   ('vard_http', 'add_expiry_to_history', datetime() || '+00:00');
 COMMIT;

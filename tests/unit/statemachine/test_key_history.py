@@ -70,7 +70,7 @@ def test_each_change_is_recorded_with_the_previous_value(storages: list[Storage]
         Change(V2, 2, 6, "me", "compareAndSwap", b"/a", 1, b"1"),
         Change(V2, 3, 7, "me", "set", b"/ttl"),
         Change(V2, 4, 8, "me", "delete", b"/a", 2, b"2"),
-        Change(V2, 8, 30 * TTL_UNIT, "", "expire", b"/ttl", 7, b"3"),
+        Change(V2, 8, 30 * TTL_UNIT, "", "expire", b"/ttl", 7, b"3", 20 * TTL_UNIT),
     ]
 
 

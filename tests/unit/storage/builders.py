@@ -90,7 +90,9 @@ def build_migrations(count: int, *, fail: bool = False) -> Migrations:
         migrations(name="separate_large_values")(schema.separate_large_values)
     if count >= 7:
         migrations(name="add_generations_and_index")(schema.add_generations_and_index)
-    for number in range(8, count + 1):
+    if count >= 8:
+        migrations(name="add_expiry_to_history")(schema.add_expiry_to_history)
+    for number in range(9, count + 1):
 
         def migrate(db, number: int = number) -> None:
             db.table(f"version_{number}").create({"id": int}, pk="id", strict=True)

@@ -12,6 +12,7 @@ from vard_http.client.history import Change
 from vard_http.ctl.apis.events import KeyEvent
 from vard_http.ctl.output.console import echo_error
 from vard_http.ctl.session import Session
+from vard_http.undo import Past
 
 CONFLICT_ERRORS: Final = (CompareFailed, KeyNotFound, NodeExists, v3.Conflict)
 """A conditional write raises one of these if another client has changed the key."""
@@ -178,5 +179,9 @@ class Keyspace(ABC):
         """Returns one page of a key's changes before an index, newest first."""
 
     @abstractmethod
+    def past(self, key: str, moment: Moment) -> Past:
+        """Returns the keys at or below `key` that have changed since `moment`, as they were."""
+
     def values_at(self, key: str, moment: Moment) -> dict[bytes, bytes | None]:
-        """Returns the values at `moment` of the keys at or below `key` that have changed since."""
+        """The form of `past` in earlier releases."""
+        return self.past(key, moment).values()

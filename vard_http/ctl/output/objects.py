@@ -21,6 +21,15 @@ def object_in(value: bytes) -> "StoredObject | None":
     return describe(value)
 
 
+def is_kubernetes_object(key: str | bytes, value: bytes | None) -> bool:
+    """Returns whether an API server has stored the value. A user's own manifest does not count."""
+    if value is None or object_in(value) is None:
+        return False
+    from vard_http.pb.kubernetes import is_owned
+
+    return is_owned(raw(key), value)
+
+
 def binary_object_label(value: bytes) -> str | None:
     """Returns text such as `<Pod default/web-0>` to show in place of an unreadable object."""
     stored = object_in(value)

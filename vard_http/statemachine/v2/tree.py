@@ -83,6 +83,11 @@ def expiry(root: Directory, path: bytes) -> int:
     return node.expires if node else 0
 
 
+def earliest(*expiry_times: int) -> int:
+    """Returns the first of some expiry times, among which 0 means never."""
+    return min(filter(None, expiry_times), default=0)
+
+
 def node_size(name: bytes, node: Node) -> int:
     """Returns the bytes that a node is charged, without its children."""
     return len(name) + NODE_BYTES + len(node.value or b"")

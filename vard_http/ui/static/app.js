@@ -191,6 +191,7 @@ function setReadOnly(on) {
   cluster.readOnly = on;
   document.documentElement.classList.toggle("read-only", on);
   $("read-only").setAttribute("aria-pressed", String(on));
+  $("read-only").textContent = `Read only: ${on ? "on" : "off"}`;
   store("read-only", String(on));
 }
 

@@ -7,8 +7,10 @@ import { Directory } from "./directory.js";
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { NUMBER, confirm, h, setText } from "./dom.js";
 import { bytes, duration, integer, remainingSeconds } from "./measure.js";
-import { copyOrRename, exportFile, importFile, showPointInTime } from "./transfer.js";
+import { copyOrRename, exportFile, importFile } from "./transfer.js";
 import { KeyHistory } from "./history.js";
+import { USE_KUBECTL, isOwned } from "./kubernetes.js";
+import { planUndo, showPointInTime } from "./undo.js";
 import { Value } from "./value.js";
 
 // An Editor shows one key, and saves or deletes it.
@@ -37,6 +39,7 @@ export class Editor {
       oninput: () => this.#updateControls(),
     });
     this.editButton = button("Edit", "primary writes", () => this.edit(), { title: "e" });
+    this.copyButton = button("Copy or rename", "quiet writes", () => this.#copyOrRename());
     this.cancelButton = button("Cancel", "quiet", () => this.#cancelEdit());
     this.saveButton = button("Save", "primary writes", () => this.save(), { title: "Ctrl Enter" });
     this.message = h("div", { class: "message", role: "status" });
@@ -46,7 +49,7 @@ export class Editor {
       { class: "buttons" },
       button("Delete", "quiet danger-text writes", () => this.remove()),
       h("span", { class: "grow" }),
-      button("Copy or rename", "quiet writes", () => this.#copyOrRename()),
+      this.copyButton,
       this.editButton,
     );
     this.editing = h(
@@ -191,6 +194,8 @@ export class Editor {
           "warn",
         );
       if (node.escaped) this.#showMessage("The value is binary: \\xNN stands for a byte.");
+      if (isOwned(this.node)) this.#showMessage(USE_KUBECTL);
+      this.editButton.hidden = this.copyButton.hidden = isOwned(this.node);
     }
     this.history.show(node.dir ? null : node.key);
     this.#renderMetadata();
@@ -247,7 +252,7 @@ export class Editor {
   }
 
   edit() {
-    if (!this.node || this.node.dir || this.value.editing) return;
+    if (!this.node || this.node.dir || this.value.editing || isOwned(this.node)) return;
     this.value.edit();
     this.#updateControls();
     this.value.field.focus();
@@ -255,6 +260,7 @@ export class Editor {
 
   #stopEditing() {
     this.value.stop();
+    this.restoredLease = null;
     this.ttl.value = "";
   }
 
@@ -338,6 +344,7 @@ export class Editor {
           "button",
           {
             class: "writes",
+            hidden: isOwned(this.node),
             onclick: () => {
               if (!this.value.editing) this.value.edit();
               this.save();
@@ -387,26 +394,52 @@ export class Editor {
     this.conflict.replaceChildren();
   }
 
-  // Writes an old value back, unless the key has changed since revision `seen`.
-  async restore(old, seen) {
+  // Takes the key back to the revision `then`, unless it has changed since the revision `seen`.
+  async restore(key, then, seen) {
     if (!(await this.#confirmLeave())) return;
+    const { writes, omissions } = await planUndo(this.api, key, { then }).catch((error) => ({
+      writes: [],
+      omissions: [error.message],
+    }));
+    if (key !== this.history.key) return;
+    const wanted = writes[0]?.wanted;
+    if (!wanted) return this.#showMessage(omissions[0] ?? "The key has this value already.", "warn");
+    if (isOwned(wanted)) return this.#restoreObject(writes[0], seen);
     if (!this.node) {
-      this.#show({ ...old, lease: null, expiration: null });
+      this.#show({ ...wanted, modifiedIndex: then, lease: null, expiration: null });
       this.#showDeleted("was deleted");
     } else this.node.modifiedIndex = seen;
-    this.value.edit(old);
-    this.ttl.value = "";
+    this.value.edit(wanted);
+    this.ttl.value = wanted.ttl;
+    this.restoredLease = wanted.lease;
     await this.save();
+  }
+
+  // Bypasses the text field, in which a conflict would leave a Kubernetes object open for editing.
+  async #restoreObject({ key, now, wanted }, seen) {
+    const writing = now
+      ? this.api.write({ key, modifiedIndex: seen }, wanted)
+      : this.api.create(key, wanted);
+    const { is, node, text } = await writing.catch((error) => ({ text: error.message }));
+    if (is !== "ok") {
+      const isConflict = is === "changed" || is === "missing";
+      return this.#showMessage(isConflict ? "Not saved: another client changed the key." : text, "bad");
+    }
+    this.#hideConflict();
+    this.#show(node);
+    this.#showMessage(`Saved: ${this.api.counter} ${integer(node.modifiedIndex)}.`, "good");
   }
 
   async save() {
     if (!this.node || this.node.dir || this.saving || (!this.dirty && !this.gone)) return;
+    if (isOwned(this.node)) return this.#showMessage(USE_KUBECTL, "bad");
     const ttl = this.ttl.value.trim();
     if (ttl && !/^[0-9]+$/.test(ttl))
       return this.#showMessage("The TTL must be a whole number of seconds.", "bad");
     await this.#write({
       value: this.value.text,
       ttl,
+      lease: this.restoredLease,
       escaped: this.value.escaped,
       offset: this.offset ?? 0,
     });

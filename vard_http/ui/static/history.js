@@ -192,6 +192,9 @@ export class KeyHistory {
     const same = old && now && old.value === now.value && old.escaped === now.escaped;
     // Restoring the latest change would do nothing, so the button undoes it instead.
     const undo = !deleted && before && revision === now?.modifiedIndex;
+    // A value can be older than the history, so it is named by the last revision at which it held.
+    const next = undo || deleted ? change : this.changes.findLast((each) => each.revision > revision);
+    const then = next ? next.revision - 1 : revision;
     const differs = lines.some(([sign]) => "+-".includes(sign));
     const placeholder =
       compared[0] === compared[1] ? "No difference." : "Only a masked part differs.";
@@ -219,9 +222,7 @@ export class KeyHistory {
             class: "primary writes",
             disabled: !undo && (!old || same),
             onclick: () =>
-              this.editor
-                .restore(undo ? before : old, seen)
-                .then(() => this.#choose(change, withNow)),
+              this.editor.restore(key, then, seen).then(() => this.#choose(change, withNow)),
           },
           undo ? "Undo this change" : restoreLabel,
         ),

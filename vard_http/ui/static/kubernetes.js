@@ -1,14 +1,12 @@
-// Recognizes Kubernetes objects in the values that the browser has: those of events,
-// of the history and of the editor. The server describes the values of keys that are only listed.
+// Labels the Kubernetes objects in lists and in the stream of events, without a request for each.
+// It reads only their kind and name, by the rules of pb/kubernetes.py; a test compares the two.
 
 import { escapeBytes } from "./text.js";
 
 // Kubernetes puts this magic number before the protobuf message runtime.Unknown.
 const PROTOBUF_MAGIC = "k8s\0";
 // A value that is encrypted at rest begins with its provider, such as "k8s:enc:aescbc:v1:key1:".
-const ENCRYPTED = /^k8s:enc:([\w-]+:[\w-]+:[\w.-]+):/;
-// The API server writes one of these fields first.
-const JSON_OBJECT = /^\{\s*"(?:apiVersion|kind)"/;
+const ENCRYPTED = /^k8s:enc:([a-z]{1,20}:v[0-9]{1,3}:[!-9;-~]{1,100}):/;
 // These are protobuf's wire types.
 const [VARINT, LENGTH_DELIMITED] = [0, 2];
 
@@ -46,6 +44,7 @@ function fromProtobuf(unknown) {
 function fromJson(bytes) {
   try {
     const { apiVersion, kind, metadata } = JSON.parse(bytes);
+    if (typeof apiVersion !== "string") return [];
     const parts = [apiVersion, kind, metadata?.namespace, metadata?.name];
     return parts.map((part) => (typeof part === "string" ? part : ""));
   } catch {
@@ -53,16 +52,28 @@ function fromJson(bytes) {
   }
 }
 
-// Returns { api_version, kind, namespace, name, summary } as the server does, or null if the bytes
-// are not a Kubernetes object. An encrypted one has only the summary.
+// Returns { format, api_version, kind, namespace, name, summary } as the server does, or null if the
+// bytes are not a Kubernetes object. An encrypted one has only the format and the summary.
 export function describeObject(bytes) {
   const provider = ENCRYPTED.exec(bytes)?.[1];
-  if (provider) return { summary: `encrypted (${provider})` };
+  if (provider) return { format: "encrypted", summary: `encrypted (${provider})` };
   let parts = [];
   if (bytes.startsWith(PROTOBUF_MAGIC)) parts = fromProtobuf(bytes.slice(PROTOBUF_MAGIC.length));
-  else if (JSON_OBJECT.test(bytes)) parts = fromJson(bytes);
+  else if (bytes.startsWith("{") && bytes.includes('"apiVersion"')) parts = fromJson(bytes);
   const [version, kind, namespace, name] = parts.map((part) => escapeBytes(part));
-  if (!version || !kind) return null;
+  if (!parts[1]?.trim()) return null;
   const summary = `${kind} ${namespace ? `${namespace}/` : ""}${name}`.trim();
-  return { api_version: version, kind, namespace, name, summary };
+  const format = bytes.startsWith("{") ? "json" : "protobuf";
+  return { format, api_version: version, kind, namespace, name, summary };
+}
+
+export const USE_KUBECTL = "This value belongs to Kubernetes: change it with kubectl.";
+
+// Returns whether an API server has stored a node's value. One invalid value, or one under another
+// key, breaks every list of its kind.
+export function isOwned(node) {
+  const { key, object } = node;
+  if (!object) return false;
+  if (object.format !== "json" || key.startsWith("/registry/")) return true;
+  return node.value.includes('"uid":') && key.endsWith(`/${object.name}`);
 }

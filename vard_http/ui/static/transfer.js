@@ -1,11 +1,12 @@
-// Copies, renames, exports and imports keys, and restores them to an earlier point in
-// time. No key is overwritten before the user has seen the change.
+// Copies, renames, exports and imports keys. No key is overwritten before the user has seen the
+// change.
 
 import { mapConcurrently } from "./concurrency.js";
 import { rendered } from "./diff.js";
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { PLAIN, buttons, dialog, h, notice, setText } from "./dom.js";
 import { isInSubtree, parseDump, relocate, rootOf, writeDump } from "./dump.js";
+import { USE_KUBECTL, isOwned } from "./kubernetes.js";
 import { hex } from "./leases.js";
 import { integer, remainingSeconds } from "./measure.js";
 import { preview as previewValue } from "./secrets.js";
@@ -17,12 +18,12 @@ const MAX_PREVIEW_LINES = 100;
 const PREVIEW_DELAY_MS = 250;
 
 // Returns one line of a preview, as a [sign, text] pair for diff.js.
-const line = (api, sign, node) => [
+export const line = (api, sign, node) => [
   sign,
   `${api.show(node.key)}  ${node.dir ? "directory" : previewValue(node)}${node.lease ? `  (lease ${hex(node.lease)})` : ""}`,
 ];
 // Renders the first lines of a preview.
-const listed = (lines) =>
+export const listed = (lines) =>
   lines.length
     ? rendered(
         lines.length > MAX_PREVIEW_LINES
@@ -39,7 +40,7 @@ function ttl(api, node) {
 
 // Calls `act` for each node. Directories are handled one at a time because they may be nested.
 // Returns the first error message, or null.
-async function forEachNode(api, nodes, act) {
+export async function forEachNode(api, nodes, act) {
   let problem = null;
   const work = async (queue) => {
     for (let node = queue.pop(); node && !problem; node = queue.pop()) {
@@ -87,6 +88,7 @@ export const copyOrRename = (api, { key }) =>
           // A v3 key has nothing below it: other keys merely begin with the same bytes.
           const nodes = api.isV2 ? await api.all(key) : [(await api.read(key)).node];
           if (!nodes[0]) throw new Error(`${api.show(key)} no longer exists, or cannot be read.`);
+          if (nodes.some(isOwned)) throw new Error(USE_KUBECTL);
           // v2's root always exists.
           const copied = nodes.filter((node) => !(node.dir && node.key === key && to === "/"));
           const problem =
@@ -184,6 +186,8 @@ export function importFile(api) {
 // Compares the nodes of a dump, moved to `to`, with the stored keys. Returns the `added` and the
 // `changed` nodes, of which the latter have the stored node as `old`, and the number of the others.
 async function planImport(api, { root, nodes }, to) {
+  if (to !== root && nodes.some(isOwned))
+    throw new Error("The file has Kubernetes objects, which are valid only under their own keys.");
   const wanted = nodes
     .map((node) => ({ ...node, key: relocate(node.key, root, to) }))
     .filter(({ key, dir }) => !(dir && key === "/"));
@@ -281,104 +285,6 @@ const showImport = (api, dump) =>
         message,
         buttons(close, add, all),
       ];
-    },
-    { wide: true },
-  );
-
-// Shows how a directory differed at an earlier time and offers to restore that state. Each key is
-// written only if it still matches the preview.
-export const showPointInTime = (api, top) =>
-  dialog(
-    `${api.show(top) || "All keys"} at a point in time`,
-    (close) => {
-      const when = h("input", {
-        id: "when",
-        value: new Date(Date.now() - 600_000).toLocaleString("sv-SE"),
-        ...PLAIN,
-        oninput: () => {
-          back.disabled = true;
-        },
-      });
-      const plan = h("div", { class: "plan" });
-      const message = h("p", { class: "message bad", role: "alert" });
-      const back = h(
-        "button",
-        { type: "button", class: "primary writes", disabled: true, onclick: () => write() },
-        "Restore everything",
-      );
-      let changed = [];
-      const preview = async () => {
-        const text = when.value.trim();
-        // Adding 999 ms includes the whole of the given second.
-        const moment = /^\d+$/.test(text)
-          ? { then: Number(text) }
-          : { at: Date.parse(text.replace(" ", "T")) + 999 };
-        if (Number.isNaN(moment.at))
-          throw new Error("Enter a time such as 2026-12-24 18:00, or an index or revision.");
-        const existing = new Map((await api.all(top)).map((node) => [node.key, node]));
-        const found = await api.was(top, moment);
-        if (text !== when.value.trim()) return;
-        changed = found
-          .map(({ key, old }) => ({ key, old, now: existing.get(key) }))
-          .filter(({ old, now }) => old?.value !== now?.value);
-        const lines = changed
-          .flatMap(({ key, old, now }) => [
-            now && line(api, "-", { ...now, lease: null }),
-            old && line(api, "+", { key, ...old }),
-          ])
-          .filter(Boolean);
-        plan.replaceChildren(
-          h(
-            "p",
-            {},
-            changed.length
-              ? `${integer(changed.length)} ${changed.length === 1 ? "key has" : "keys have"} changed since: − is now, + was then.`
-              : "Nothing has changed since.",
-          ),
-          listed(lines),
-        );
-        back.disabled = !changed.length;
-      };
-      const write = async () => {
-        back.disabled = true;
-        const ttlOptions = { ttl: "", offset: api.cluster.view?.offset ?? 0 };
-        const problem =
-          (await forEachNode(
-            api,
-            changed.filter(({ old }) => !old),
-            ({ now }) => api.remove(now),
-          )) ??
-          (await forEachNode(
-            api,
-            changed.filter(({ old }) => old),
-            ({ key, old, now }) =>
-              now
-                ? api.write(now, { ...old, ...ttlOptions })
-                : api.create(key, { ...old, ...ttlOptions }),
-          ));
-        if (problem) setText(message, `The restore is incomplete. ${problem}`);
-        else close(true);
-      };
-      const submit = (event) => {
-        event.preventDefault();
-        plan.replaceChildren();
-        back.disabled = true;
-        preview()
-          .then(
-            () => "",
-            (error) => error.message,
-          )
-          .then((text) => setText(message, text));
-      };
-      return h(
-        "form",
-        { onsubmit: submit },
-        h("label", { for: "when" }, "Time, index or revision"),
-        when,
-        plan,
-        message,
-        buttons(close, h("button", {}, "Show"), back),
-      );
     },
     { wide: true },
   );

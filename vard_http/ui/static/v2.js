@@ -149,34 +149,22 @@ export class V2Keys {
     return response.ok ? response.value : { changes: [], more: false };
   }
 
-  // Returns the keys below `key` that have changed since a time ({ at }) or an index ({ then }).
-  // Each is { key, old }, where `old` is null if the key did not exist.
-  async was(key, moment) {
+  // Returns the server's plan for an undo, which undo.js reads.
+  async undoPlan(key, query) {
     const response = await this.cluster.request("/ui/history", {
       method: "POST",
       write: false,
       timeout: 60_000,
-      body: { key: btoa(encoded(key)), api: 2, below: true, ...moment },
+      body: { key: btoa(encoded(key)), api: 2, undo: true, ...query },
     });
     if (!response.ok) throw new Error(reason(response));
-    const text = (raw) => {
-      const found = decoded(atob(raw));
-      if (found === null) throw new Error("Some keys or values are binary: use `vardctl restore`.");
-      return found;
-    };
-    // Hidden keys are omitted, as in `all`.
-    return response.value.keys
-      .map((entry) => ({
-        key: text(entry.key),
-        old: entry.value === null ? null : { value: text(entry.value) },
-      }))
-      .filter((entry) => !entry.key.includes("/_", key.replace(/\/$/, "").length));
+    return response.value;
   }
 
-  // `key` and `value` convert the bytes in a dump. They throw for bytes that are not text.
+  // `key` and `value` convert the bytes in a dump or a plan. They throw for bytes that are not text.
   key(bytes) {
     const text = decoded(bytes);
-    if (text === null) throw new Error("Some keys or values are binary: use `vardctl load`.");
+    if (text === null) throw new Error("Some keys or values are binary: use `vardctl load` or `vardctl restore`.");
     return text;
   }
   value(bytes) {

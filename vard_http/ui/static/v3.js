@@ -115,6 +115,7 @@ export class V3Keys {
         write,
         body,
         authorization: cluster.token,
+        timeout: name === "history" ? REPORT_TIMEOUT_MS : undefined,
       });
     const response = await send();
     if (!isStaleToken(response.value) || !token) return response;
@@ -416,14 +417,22 @@ export class V3Keys {
     return response.ok ? response.value : { changes: [], more: false };
   }
 
-  // Returns the keys with a prefix that have changed since `moment`, in the form of V2Keys.was.
+  // Returns the keys with a prefix that have changed since `moment`, as { key, old }. `old` is null
+  // if the key did not exist.
   async was(prefix, moment) {
-    if (!prefix) throw new Error("Enter a key prefix in the search field first.");
     const response = await this.call("history", { key: btoa(prefix), below: true, ...moment });
     if (!response.ok) throw new Error(reason(response));
     return response.value.keys.map(({ key, value }) => ({
       key: atob(key),
       old: value === null ? null : valueFields(atob(value)),
     }));
+  }
+
+  // Returns the server's plan for an undo, which undo.js reads.
+  async undoPlan(key, query) {
+    if (!key) throw new Error("Enter a key prefix in the search field first.");
+    const response = await this.call("history", { key: btoa(key), undo: true, ...query });
+    if (!response.ok) throw new Error(reason(response));
+    return response.value;
   }
 }

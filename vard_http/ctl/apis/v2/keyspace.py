@@ -23,6 +23,7 @@ from vard_http.ctl.output.console import (
     from_client_error,
 )
 from vard_http.ctl.session import V3, Session
+from vard_http.undo import Past
 
 _MAX_QUOTED_BODY_BYTES: Final = 200
 
@@ -187,8 +188,8 @@ class V2Keyspace(Keyspace):
     def changes(self, key: str, before: int | None) -> list[history.Change]:
         return self._session.client.call(history.changes(self.normalize(key), before=before))
 
-    def values_at(self, key: str, moment: Moment) -> dict[bytes, bytes | None]:
-        call = history.was(self.normalize(key), revision=moment.revision, at=moment.at)
+    def past(self, key: str, moment: Moment) -> Past:
+        call = history.past(self.normalize(key), revision=moment.revision, at=moment.at)
         return self._session.client.call(call)
 
     def send(self, key: str, call: Call[Result]) -> KeyEvent:

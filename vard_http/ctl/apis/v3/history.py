@@ -8,11 +8,13 @@ from contextlib import suppress
 from http import HTTPStatus
 from typing import Final
 
-from vard_http.client import ApiError, history, v3
+from vard_http.backup.tree import printable_path
+from vard_http.client import ApiError, ClientError, history, v3
 from vard_http.client.v3.messages import COMPACTED
 from vard_http.ctl.apis.keyspace import Moment
-from vard_http.ctl.apis.v3.ranges import KeyRange, Snapshot
-from vard_http.ctl.output.console import ExitCode, command_error
+from vard_http.ctl.apis.v3.ranges import KeyRange, Snapshot, directory_of
+from vard_http.ctl.output.console import ExitCode, command_error, echo_error
+from vard_http.undo import OldKey, Past
 
 _UNKNOWN_PATH_MESSAGES: Final = ("404 page not found", "Not Found")
 
@@ -36,12 +38,42 @@ def changes(client: v3.Client, key: bytes, before: int | None) -> list[history.C
 
 
 def values_at(client: v3.Client, key: bytes, moment: Moment) -> dict[bytes, bytes | None]:
-    """Returns the values at `moment` of the keys that have changed since.
+    """The form of `_past` in earlier releases."""
+    return _past(client, key, moment).values()
 
-    A `key` that ends with a slash stands for all keys with that prefix.
+
+def past_of_subtree(client: v3.Client, root: bytes, moment: Moment) -> Past:
+    """Returns the past of the key `root` and of those below it.
+
+    A user may be allowed to read only one of the two, and the other is then left out.
     """
+    parts = []
+    denied = {}
+    for key in dict.fromkeys((root, directory_of(root))):
+        try:
+            parts.append(_past(client, key, moment))
+        except ClientError as error:
+            if "permission denied" in str(error):
+                denied[key] = error
+            elif key != root and "--history-exclude" in str(error):
+                parts.append(Past({}, unknown_prefixes=(key,)))
+            else:
+                raise
+    if not parts:
+        raise denied[root]
+    for key in denied:
+        echo_error(f"{printable_path(key)}: left out, because you may not read it")
+    return Past(
+        {key: old for part in parts for key, old in part.keys.items()},
+        tuple(prefix for part in parts for prefix in part.unknown_prefixes),
+        all(part.has_leases for part in parts),
+    )
+
+
+def _past(client: v3.Client, key: bytes, moment: Moment) -> Past:
+    """A `key` that ends with a slash stands for all keys with that prefix."""
     try:
-        return client.call(history.was(key, revision=moment.revision, at=moment.at, api=3))
+        return client.call(history.past(key, revision=moment.revision, at=moment.at, api=3))
     except ApiError as error:
         if not _lacks_history(error):
             raise
@@ -49,13 +81,15 @@ def values_at(client: v3.Client, key: bytes, moment: Moment) -> dict[bytes, byte
         reason = "this server does not record when keys change: use KEY@REVISION"
         raise command_error(ExitCode.SERVER_ERROR, reason)
     key_range = KeyRange.of_prefix(key) if key.endswith(b"/") else KeyRange(key)
-    now = {kv.key: kv.revision for kv in Snapshot(client).keys(key_range, values=False)}
-    values: dict[bytes, bytes | None] = {}
+    now = {kv.key: kv for kv in Snapshot(client).keys(key_range, values=False)}
+    keys = {}
     for kv in Snapshot(client, max(moment.revision, 1)).keys(key_range):
-        if now.pop(kv.key, None) != kv.revision:
-            values[kv.key] = kv.value
-    values |= dict.fromkeys(now)  # these keys did not exist yet
-    return dict(sorted(values.items()))
+        current = now.pop(kv.key, None)
+        if current is None or current.revision != kv.revision:
+            is_recreated = current is not None and current.created != kv.created
+            keys[kv.key] = OldKey(kv.value, kv.lease, is_recreated=is_recreated)
+    keys |= dict.fromkeys(now, OldKey())  # these keys did not exist yet
+    return Past(dict(sorted(keys.items())))
 
 
 def creation_of(client: v3.Client, kv: v3.KeyValue) -> history.Change | None:

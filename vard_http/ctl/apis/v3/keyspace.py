@@ -25,6 +25,7 @@ from vard_http.ctl.apis.v3.ranges import KeyRange, Snapshot, directory_of, is_in
 from vard_http.ctl.output.console import CommandError, ExitCode, command_error
 from vard_http.ctl.output.objects import object_in
 from vard_http.ctl.session import V2
+from vard_http.undo import Past
 
 _MAX_COMPLETIONS: Final = 2000
 
@@ -196,8 +197,8 @@ class V3Keyspace(Keyspace):
     def changes(self, key: str, before: int | None) -> list[Change]:
         return history.changes(self._client, _single_key(key), before)
 
-    def values_at(self, key: str, moment: Moment) -> dict[bytes, bytes | None]:
-        return history.values_at(self._client, raw(key), moment)
+    def past(self, key: str, moment: Moment) -> Past:
+        return history.past_of_subtree(self._client, raw(key), moment)
 
     def _ttls(self) -> LeaseTtls | None:
         """Returns a lookup for TTLs, or None if the output format does not show them."""

@@ -2,7 +2,7 @@
 
 import difflib
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from datetime import datetime
 from typing import Final, NamedTuple
@@ -10,11 +10,13 @@ from typing import Final, NamedTuple
 import click
 
 from vard_http.backup.tree import printable_path, text_of
+from vard_http.client import NotDirectory
 from vard_http.ctl.apis.backends import pass_keyspace
 from vard_http.ctl.apis.keyspace import Keyspace, KeyState, Moment
 from vard_http.ctl.completion import complete_key
 from vard_http.ctl.goflags import parse_seconds
 from vard_http.ctl.output.console import ExitCode, command_error, echo_error
+from vard_http.undo import Past
 from vard_http.util.terminal import Styled, write
 
 _LINE_COLOURS: Final = {"+": "green", "-": "red"}
@@ -54,13 +56,35 @@ def find_changed_keys(
     keyspace: Keyspace, key: str, when: str, history: Keyspace | None = None
 ) -> Iterator[ChangedKey]:
     """Yields the keys at or below `key` that had another value at `when`. Raises CommandError."""
-    old_values = (history or keyspace).values_at(key, _parse_when(when))
-    if not old_values and (hint := keyspace.miss_hint(key)):
-        echo_error(f"Nothing has changed in {keyspace.name}{hint}")
-    for path, old_value in old_values.items():
-        current = keyspace.read(text_of(path))
+    past = read_past(history or keyspace, key, when)
+    for path, old_value in past.values().items():
+        current = read_state(keyspace, path)
         if current.value != old_value:
             yield ChangedKey(path, old_value, current)
+    report_unknown(past.unknown_prefixes)
+
+
+def read_past(keyspace: Keyspace, key: str, when: str) -> Past:
+    """Adds a hint if the user seems to mean the other API. Raises CommandError."""
+    past = keyspace.past(key, _parse_when(when))
+    if not past.keys and (hint := keyspace.miss_hint(key)):
+        echo_error(f"Nothing has changed in {keyspace.name}{hint}")
+    return past
+
+
+def read_state(keyspace: Keyspace, key: bytes) -> KeyState:
+    try:
+        return keyspace.read(text_of(key))
+    except NotDirectory:  # A v2 key has taken the place of its directory.
+        return KeyState()
+
+
+def report_unknown(prefixes: Iterable[bytes]) -> None:
+    for prefix in prefixes:
+        echo_error(
+            f"{printable_path(prefix)}: left out, because its history was purged or is not kept"
+            " (--history-exclude)"
+        )
 
 
 def _parse_when(when: str) -> Moment:

@@ -15,6 +15,7 @@ from vard_http.ctl.completion import complete_key
 from vard_http.ctl.options import optional_value_option
 from vard_http.ctl.output import escapes
 from vard_http.ctl.output.console import ExitCode, command_error, echo, echo_error
+from vard_http.ctl.output.objects import is_kubernetes_object
 
 _MAX_FILE_SUFFIX_CHARACTERS: Final = 64
 
@@ -28,7 +29,9 @@ _MAX_FILE_SUFFIX_CHARACTERS: Final = 64
     help="Set a new TTL. [default: keep the current one]",
 )
 @click.option(
-    "--force", is_flag=True, help="Edit a value even if the server may have replaced bytes in it."
+    "--force",
+    is_flag=True,
+    help="Edit even a Kubernetes object, or a value in which the server may have replaced bytes.",
 )
 @click.option("--raw", is_flag=True, help="Give the editor a binary value without escapes.")
 @pass_keyspace
@@ -51,6 +54,12 @@ def edit(keyspace: Keyspace, key: str, ttl: int | None, force: bool, raw: bool) 
             ExitCode.SERVER_ERROR,
             f"{key} has U+FFFD in its value, which the v2 API returns in place of bytes that are"
             " not UTF-8; editing would lose them. Use --force to edit anyway",
+        )
+    if is_kubernetes_object(key, original.value) and not force:
+        raise command_error(
+            ExitCode.SERVER_ERROR,
+            f"{key} belongs to Kubernetes, which cannot list its kind if one value is invalid."
+            " Use `kubectl edit`, or --force to edit anyway",
         )
     value = original.value or b""
     is_escaped = escapes.is_binary(value) and not raw

@@ -46,6 +46,10 @@ class Change(msgspec.Struct, array_like=True, frozen=True, gc=False):
     key: bytes
     since: int = 0
     before: bytes | None = None
+    expires: int = 0
+    """When the TTL of `before` was to end, or 0. Versions before 0.9 ignore this and the next."""
+    directory_expires: int = 0
+    """When the first of the directories above the key was to expire, or 0."""
 
 
 class Purge(msgspec.Struct, array_like=True, frozen=True):

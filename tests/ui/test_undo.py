@@ -1,0 +1,84 @@
+"""Undo in the web UI, and the values that belong to Kubernetes."""
+
+import re
+
+from playwright.sync_api import expect
+
+from tests.ui.steps import kubernetes_object, open_v3, put_v3, value_v3
+from vard_http.client import v3
+from vard_http.pb.kubernetes import describe, is_owned
+
+
+def changes_in(view):
+    return view.get_by_role("list", name="History").get_by_role("listitem")
+
+
+def test_an_undo_keeps_live_leases_and_names_the_keys_of_ended_ones(cluster, page):
+    with v3.Client(cluster.leader().endpoint.client_url) as client:
+        live, ended = client.grant(3600), client.grant(3600)
+        client.put("leased/live", "v", lease=live)
+        client.put("leased/single", "v", lease=live)
+        then = client.put("leased/ended", "v", lease=ended)
+        client.delete("leased/", prefix=True)
+        client.revoke(ended)
+        for name, message in (("ended", "its lease has ended"), ("single", "Saved")):
+            page.evaluate(f"location.hash = '#v3/leased%2F{name}'")
+            view = page.locator("#keys-v3")
+            expect(view.locator("h2.path")).to_have_text(f"leased/{name}")
+            changes_in(view).first.click()
+            view.get_by_role("button", name="Restore deleted value").click()
+            expect(view.locator(".message")).to_contain_text(message)
+        page.evaluate("location.hash = '#prefix/leased%2F'")
+        view.get_by_role("button", name="Point in time").click()
+        dialog = page.get_by_role("dialog")
+        dialog.get_by_label("Time, index or revision").fill(str(then))
+        dialog.get_by_role("button", name="Show").click()
+        expect(dialog).to_contain_text("leased/ended is skipped: its lease has ended")
+        dialog.get_by_role("button", name="Restore everything").click()
+        expect(dialog).to_have_count(0)
+        leases = {kv.name: kv.lease for kv in client.range("leased/")}
+        assert leases == {"leased/live": live, "leased/single": live}
+        client.revoke(live)
+
+
+def test_a_kubernetes_object_can_be_restored_but_not_edited(cluster, page):
+    key = b"/registry/pods/undo/web"
+    old, new = (kubernetes_object("Pod", "undo", "web", size) for size in (200, 300))
+    for value in (old, new):
+        put_v3(cluster.leader(), key, value)
+    view = open_v3(page, key.decode())
+    expect(view.locator(".message")).to_contain_text("change it with kubectl")
+    view.locator("h2.path").click()
+    page.keyboard.press("e")
+    expect(view.get_by_role("button", name=re.compile("Edit|rename|Save"))).to_have_count(0)
+    changes_in(view).first.click()
+    view.get_by_role("button", name="Undo this change").click()
+    expect(view.locator(".message")).to_contain_text("Saved")
+    assert value_v3(cluster.leader(), key) == old
+
+
+def test_the_page_recognizes_the_same_objects_as_the_server(page):
+    samples = (
+        kubernetes_object("Pod", "shop", "web", 3),
+        b"k8s:enc:aescbc:v1:key/1:data",
+        b'{"metadata":{"name":"web","uid":"1"},"kind":"Widget","apiVersion":"a/v1"}',
+        b'{"apiVersion":"v1","kind":"Pod","metadata":{"name":"web"}}',
+        b'{"kind":"fruit"}',
+    )
+    cases = [
+        (key, sample[:length])
+        for key in (b"/registry/x", b"/other/web", b"/manifest")
+        for sample in samples
+        for length in range(len(sample) + 1)
+    ]
+    script = """async (cases) => {
+      const { describeObject, isOwned } = await import("/ui/kubernetes.js");
+      return cases.map(([key, value]) => {
+        const object = describeObject(value);
+        return [object?.summary ?? null, isOwned({ key, value, object })];
+      });
+    }"""
+    found = page.evaluate(script, [[part.decode("latin-1") for part in case] for case in cases])
+    for (key, value), result in zip(cases, found, strict=True):
+        stored = describe(value)
+        assert result == [stored and stored.summary, is_owned(key, value)], value

@@ -1,0 +1,118 @@
+// Shows and applies the plan that takes keys back to an earlier time. The server makes the plan.
+
+// `h(tag, attributes, ...children)` creates an HTML element.
+import { PLAIN, buttons, dialog, h, setText } from "./dom.js";
+import { integer } from "./measure.js";
+import { forEachNode, line, listed } from "./transfer.js";
+
+// Returns the plan for a query of /ui/history. Each of `writes` has the key as it is `now` and as
+// it is `wanted`, or null for no key. `omissions` has a sentence for all that stays as it is.
+export async function planUndo(api, key, query) {
+  const plan = await api.undoPlan(key, query);
+  if (!plan.writes) throw new Error("This member runs a version that cannot plan an undo.");
+  const keyOf = (base64) => api.key(atob(base64));
+  const node = (base64, fields) =>
+    base64 === null ? null : Object.assign(api.value(atob(base64)), fields);
+  const writes = plan.writes.map(({ key: name, value, lease, ttl, current, revision }) => ({
+    key: keyOf(name),
+    now: node(current, { key: keyOf(name), modifiedIndex: revision }),
+    wanted: node(value, { key: keyOf(name), lease, ttl: lease ? "" : String(ttl ?? 0) }),
+  }));
+  const omissions = [
+    ...plan.unknown.map(
+      (prefix) => `${api.show(keyOf(prefix))} is left out: its history was purged or is not kept.`,
+    ),
+    ...plan.skipped.map((each) => `${api.show(keyOf(each.key))} is skipped: ${each.reason}.`),
+  ];
+  return { writes, omissions };
+}
+
+// Returns the first error message, or null. Deletions go first, to make room for v2's directories.
+async function applyWrites(api, writes) {
+  const deletions = writes.filter(({ wanted }) => !wanted);
+  const puts = writes.filter(({ wanted }) => wanted);
+  const put = ({ key, now, wanted }) => (now ? api.write(now, wanted) : api.create(key, wanted));
+  const problem = await forEachNode(api, deletions, ({ now }) => api.remove(now));
+  return problem ?? forEachNode(api, puts, put);
+}
+
+function renderPlan(api, { writes, omissions }) {
+  const lines = writes
+    .flatMap(({ now, wanted }) => [now && line(api, "-", now), wanted && line(api, "+", wanted)])
+    .filter(Boolean);
+  let summary = omissions.length ? "Nothing can be restored." : "Nothing has changed since.";
+  if (writes.length)
+    summary = `${integer(writes.length)} ${writes.length === 1 ? "key has" : "keys have"} changed since: − is now, + was then.`;
+  const attributes = { class: "difference warn", tabindex: "0", "aria-label": "Not restored" };
+  return [
+    h("p", {}, summary),
+    listed(lines),
+    omissions.length ? h("pre", attributes, omissions.join("\n")) : "",
+  ];
+}
+
+// Shows how a directory differed at an earlier time and offers to restore that state. Each key is
+// written only if it still matches the preview.
+export const showPointInTime = (api, top) =>
+  dialog(
+    `${api.show(top) || "All keys"} at a point in time`,
+    (close) => {
+      const when = h("input", {
+        id: "when",
+        value: new Date(Date.now() - 600_000).toLocaleString("sv-SE"),
+        ...PLAIN,
+        oninput: () => {
+          back.disabled = true;
+        },
+      });
+      const plan = h("div", { class: "plan" });
+      const message = h("p", { class: "message bad", role: "alert" });
+      const back = h(
+        "button",
+        { type: "button", class: "primary writes", disabled: true, onclick: () => write() },
+        "Restore everything",
+      );
+      let writes = [];
+      const preview = async () => {
+        const text = when.value.trim();
+        // Adding 999 ms includes the whole of the given second.
+        const moment = /^\d+$/.test(text)
+          ? { then: Number(text) }
+          : { at: Date.parse(text.replace(" ", "T")) + 999 };
+        if (Number.isNaN(moment.at))
+          throw new Error("Enter a time such as 2026-12-24 18:00, or an index or revision.");
+        const found = await planUndo(api, top, { ...moment, below: true });
+        if (text !== when.value.trim()) return;
+        writes = found.writes;
+        plan.replaceChildren(...renderPlan(api, found));
+        back.disabled = !writes.length;
+      };
+      const write = async () => {
+        back.disabled = true;
+        const problem = await applyWrites(api, writes);
+        if (problem) setText(message, `The restore is incomplete. ${problem}`);
+        else close(true);
+      };
+      const submit = (event) => {
+        event.preventDefault();
+        plan.replaceChildren();
+        back.disabled = true;
+        preview()
+          .then(
+            () => "",
+            (error) => error.message,
+          )
+          .then((text) => setText(message, text));
+      };
+      return h(
+        "form",
+        { onsubmit: submit },
+        h("label", { for: "when" }, "Time, index or revision"),
+        when,
+        plan,
+        message,
+        buttons(close, h("button", {}, "Show"), back),
+      );
+    },
+    { wide: true },
+  );

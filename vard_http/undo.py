@@ -1,0 +1,124 @@
+"""Plans the writes that take keys back to an earlier moment, in either API.
+
+The planner is pure. A member runs it for the web UI, and vardctl runs it itself, because the keys
+may be in etcd. Once a plan is applied, every key is as it was, or the plan says why it is not.
+"""
+
+from collections.abc import Container, Mapping
+from enum import StrEnum
+from typing import NamedTuple
+
+
+class OldKey(NamedTuple):
+    """A key as it was. `value` is None if it did not exist."""
+
+    value: bytes | None = None
+    lease: int = 0
+    ttl: int | None = None
+    """The seconds that would be left of its v2 TTL by now: 0 if that has ended."""
+    is_recreated: bool = False
+    """The key has been deleted and created again since."""
+
+
+class Past(NamedTuple):
+    """The keys that have changed since a moment, apart from those whose history is missing."""
+
+    keys: Mapping[bytes, OldKey]
+    unknown_prefixes: tuple[bytes, ...] = ()
+    has_leases: bool = True
+    """False if it comes from a version before 0.9, which reports neither leases nor TTLs."""
+
+    def values(self) -> dict[bytes, bytes | None]:
+        return {key: old.value for key, old in self.keys.items()}
+
+
+class CurrentKey(NamedTuple):
+    """`revision` is the v3 mod revision or the v2 modified index, and 0 for a missing key."""
+
+    value: bytes | None = None
+    revision: int = 0
+    lease: int = 0
+    ttl: int | None = None
+    is_directory: bool = False
+
+
+class Write(NamedTuple):
+    """Sets a key, or deletes it if `value` is None, provided that it is still `current`."""
+
+    key: bytes
+    current: CurrentKey
+    value: bytes | None
+    lease: int = 0
+    ttl: int | None = None
+
+
+class SkipReason(StrEnum):
+    LEASE_ENDED = "its lease has ended"
+    TTL_ENDED = "its TTL has ended"
+    LOCK_RELEASED = "it is the key of a lock or an election that its client has left"
+    HELD = "a client has created it since, and holds it with a lease or a TTL"
+    DIRECTORY = "it is a directory now"
+
+
+class UndoPlan(NamedTuple):
+    writes: list[Write]
+    """Deletions come first, because a new v2 key may be in the place of an old directory."""
+    skipped: dict[bytes, SkipReason]
+    unknown_prefixes: tuple[bytes, ...]
+
+
+def plan_undo(
+    past: Past,
+    present: Mapping[bytes, CurrentKey],
+    live_leases: Container[int],
+    *,
+    ignore_leases: bool = False,
+) -> UndoPlan:
+    """`present` must have every key of `past`.
+
+    With `ignore_leases`, a key that would be skipped for a lease or a TTL gets its old value too.
+    It keeps the lease or TTL that it has now, so a missing key becomes permanent.
+    """
+    writes = []
+    skipped = {}
+    for key, old in sorted(past.keys.items()):
+        current = present[key]
+        if not past.has_leases and old.value is not None:
+            old = old._replace(lease=current.lease, ttl=current.ttl)
+        if _is_unchanged(old, current):
+            continue
+        reason = _reason_to_skip(key, old, current, live_leases)
+        if reason is None:
+            writes.append(Write(key, current, old.value, old.lease, old.ttl))
+        elif reason is SkipReason.DIRECTORY or not ignore_leases:
+            skipped[key] = reason
+        elif old.value != current.value:
+            writes.append(Write(key, current, old.value, current.lease, current.ttl))
+    writes.sort(key=lambda write: write.value is not None)
+    return UndoPlan(writes, skipped, past.unknown_prefixes)
+
+
+def _is_unchanged(old: OldKey, current: CurrentKey) -> bool:
+    """A renewed TTL is no change, just as a renewed lease is none."""
+    if old.value is None:
+        return current.value is None
+    expires_alike = old.lease == current.lease and (old.ttl is None) == (current.ttl is None)
+    return old.value == current.value and expires_alike
+
+
+def _reason_to_skip(
+    key: bytes, old: OldKey, current: CurrentKey, live_leases: Container[int]
+) -> SkipReason | None:
+    if current.is_directory:
+        return SkipReason.DIRECTORY
+    if old.lease and old.lease not in live_leases:
+        return SkipReason.LEASE_ENDED
+    if old.ttl == 0:
+        return SkipReason.TTL_ENDED
+    # etcd's locks name a key after its lease. The client keeps that alive after it has unlocked.
+    if old.lease and current.value is None and key.endswith(b"/%x" % old.lease):
+        return SkipReason.LOCK_RELEASED
+    # If this is a lock, its holder would not notice the loss, and a second client would get it.
+    if (current.lease or current.ttl is not None) and (old.value is None or old.is_recreated):
+        return SkipReason.HELD
+    return None
