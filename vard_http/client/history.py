@@ -45,7 +45,8 @@ def past(
 ) -> Call[Past]:
     """Works like `was`, but adds leases, TTLs, and the prefixes whose history is missing."""
     moment = {"at": int(at * 1000)} if revision is None else {"then": revision}
-    return _history_call(key, api, _read_past, below=api == 2 or raw(key).endswith(b"/"), **moment)
+    below = api == 2 or raw(key).endswith(b"/")
+    return _history_call(key, api, _read_past, below=below, leases=True, **moment)
 
 
 def _history_call(key: str | bytes, api: int, read: Any, **more: object) -> Call[Any]:

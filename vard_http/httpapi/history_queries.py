@@ -75,6 +75,8 @@ class HistoryQuery(msgspec.Struct):
     """Does the same as `then` for a time, in milliseconds since 1970."""
     below: bool = False
     """Includes all keys with the prefix `key`. For v2, the prefix must be followed by a slash."""
+    leases: bool = False
+    """Adds the lease and the TTL that each key had at `then` or `at`."""
     undo: bool = False
     """Requests the writes that lead back to `then` or `at`, instead of the values."""
 

@@ -45,9 +45,9 @@ async def history(service: Service, request: Request) -> Response:
 
     A query with `then` or `at` gets the values at that time, with null for a key that was absent:
 
-        {"keys": [{"key": BASE64, "value": BASE64 or null, "lease": "ID" or null,
-                   "ttl": SECONDS LEFT BY NOW or null, "recreated": false}, ...]}
+        {"keys": [{"key": BASE64, "value": BASE64 or null}, ...]}
 
+    With `leases`, each also has "lease", the "ttl" that would be left by now, and "recreated".
     Keys whose history is excluded or purged are omitted, and "unknown" lists their prefixes. The
     status is 404 if the history does not go back far enough. With `undo`, the response is a plan
     (undo_plan.py), and nothing is written.
@@ -92,16 +92,18 @@ async def _run_query(service: Service, query: HistoryQuery) -> dict[str, Any]:
     past = await read_past(service.replica, query)
     if query.undo:
         return await undo_plan(service.replica, query.api, past)
-    result: dict[str, Any] = {"keys": [_old_key_to_json(*entry) for entry in past.keys.items()]}
+    keys = [
+        {"key": key, "value": old.value, **(_expiry_to_json(old) if query.leases else {})}
+        for key, old in past.keys.items()
+    ]
+    result: dict[str, Any] = {"keys": keys}
     if past.unknown_prefixes:
         result["unknown"] = past.unknown_prefixes
     return result
 
 
-def _old_key_to_json(key: bytes, old: OldKey) -> dict[str, Any]:
+def _expiry_to_json(old: OldKey) -> dict[str, Any]:
     return {
-        "key": key,
-        "value": old.value,
         "lease": str(old.lease) if old.lease else None,  # JavaScript's numbers have only 53 bits.
         "ttl": old.ttl,
         "recreated": old.is_recreated,
