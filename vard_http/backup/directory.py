@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 from vard_http.backup.archive import SUFFIX, ArchiveReader
 from vard_http.backup.errors import KeyNeeded, TransferError
 from vard_http.backup.places import encryption
-from vard_http.backup.places.times import STAMP_PATTERN, format_stamp, parse_time, truncate_time
+from vard_http.backup.places.times import STAMP_PATTERN, format_stamp, parse_stamp, truncate_time
 from vard_http.backup.places.transfer import Destination, Source
 from vard_http.config.identity import format_id
 from vard_http.util.logger import Logger
@@ -78,7 +78,7 @@ class BackupDirectory:
             # The operator may have copied a file to a similar name.
             if match := _AFTER_PREFIX.fullmatch(stored.name.removeprefix(self._prefix)):
                 with contextlib.suppress(ValueError):
-                    files.append(BackupFile(parse_time(match[1]), stored.name, stored.size))
+                    files.append(BackupFile(parse_stamp(match[1]), stored.name, stored.size))
         self._is_intact = {file: self._is_intact[file] for file in files if file in self._is_intact}
         return sorted(files)
 

@@ -21,7 +21,7 @@ import msgspec
 from vard_http.backup.archive import SUFFIX
 from vard_http.backup.places import encryption
 from vard_http.backup.places.place import StoredFile
-from vard_http.backup.places.times import STAMP_PATTERN, format_stamp, parse_time
+from vard_http.backup.places.times import STAMP_PATTERN, format_stamp, parse_stamp
 from vard_http.raft import Entry
 from vard_http.statemachine.backup_progress import Origin
 
@@ -92,13 +92,13 @@ def parse_piece(file: StoredFile) -> Piece | None:
     try:
         origin = None
         if match["origin"]:
-            origin = Origin(int(match["origin"]), parse_time(match["origin_time"]))
+            origin = Origin(int(match["origin"]), parse_stamp(match["origin_time"]))
         piece = Piece(
             cluster_id=int(match["cluster"], 16),
             timeline=int(match["timeline"], 16),
             kind=match["kind"],
             index=int(match["index"]),
-            time_ns=parse_time(match["time"]),
+            time_ns=parse_stamp(match["time"]),
             revision=int(match["revision"]),
             after=int(match["after"]),
             chain=int(match["chain"]),

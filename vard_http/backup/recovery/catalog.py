@@ -13,7 +13,7 @@ from vard_http.backup.continuous.pieces import Piece, parse_piece
 from vard_http.backup.errors import TransferError
 from vard_http.backup.places import encryption
 from vard_http.backup.places.place import StoredFile
-from vard_http.backup.places.times import STAMP_PATTERN, parse_time, truncate_time
+from vard_http.backup.places.times import STAMP_PATTERN, parse_stamp, truncate_time
 from vard_http.backup.places.transfer import Source
 from vard_http.backup.recovery.target import describe_state
 from vard_http.config.identity import format_id
@@ -144,5 +144,5 @@ def file_time(file: StoredFile) -> int:
     """Returns the time in a file's name, or else that of its last modification."""
     if match := re.search(STAMP_PATTERN, file.name):
         with contextlib.suppress(ValueError):
-            return parse_time(match[0])
+            return parse_stamp(match[0])
     return truncate_time(file.modified_ns)

@@ -1,23 +1,21 @@
 """`vardctl diff`, which compares keys with their values in the past."""
 
 import difflib
-import time
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
-from datetime import datetime
 from typing import Final, NamedTuple
 
 import click
 
+from vard_http.backup.places.times import parse_time
 from vard_http.backup.tree import printable_path, text_of
 from vard_http.client import NotDirectory
 from vard_http.ctl.apis.backends import pass_keyspace
 from vard_http.ctl.apis.keyspace import Keyspace, KeyState, Moment
 from vard_http.ctl.completion import complete_key
-from vard_http.ctl.goflags import parse_seconds
 from vard_http.ctl.output.console import ExitCode, command_error, echo_error
 from vard_http.undo import Past
 from vard_http.util.terminal import Styled, write
+from vard_http.util.units import NANOSECONDS_PER_SECOND
 
 _LINE_COLOURS: Final = {"+": "green", "-": "red"}
 
@@ -91,11 +89,10 @@ def _parse_when(when: str) -> Moment:
     """Parses an index, a time or an age. Raises CommandError."""
     if when.isascii() and when.isdigit():
         return Moment(revision=int(when))
-    with suppress(ValueError):
-        return Moment(at=datetime.fromisoformat(when).timestamp())
-    with suppress(ValueError):
-        return Moment(at=time.time() - parse_seconds(when))
-    raise command_error(ExitCode.BAD_ARGUMENTS, f"{when!r} is not an index, a time or a duration")
+    try:
+        return Moment(at=parse_time(when) / NANOSECONDS_PER_SECOND)
+    except ValueError as error:
+        raise command_error(ExitCode.BAD_ARGUMENTS, str(error)) from None
 
 
 def print_diff(
