@@ -15,6 +15,17 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+_CLEANUP_SECONDS = 15
+"""A command that has got SIGTERM or SIGHUP is ended after this long, even if its cleanup hangs."""
+
+
+class _Terminated(SystemExit):
+    """Unwinds the stack after a signal. asyncio would swallow any other base class."""
+
+    def __init__(self, number: int) -> None:
+        super().__init__(128 + number)
+        self.number = number
+
 
 def main() -> int:
     """Runs `vard-http` and returns its exit status."""
@@ -62,12 +73,39 @@ def _run(module: str, *, without: str = "", is_server: bool = False) -> int:
     if interruptible and not (is_init and is_server):
         signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
+        if not is_server:
+            _unwind_on_termination()
         status: int = command.main()
     except KeyboardInterrupt:
-        signal.signal(signal.SIGINT, signal.SIG_DFL)
-        signal.raise_signal(signal.SIGINT)
-        return 128 + signal.SIGINT  # PID 1 ignores signals without a handler
+        return _die_by(signal.SIGINT)
+    except _Terminated as terminated:
+        return _die_by(terminated.number)
     return status
+
+
+def _unwind_on_termination() -> None:
+    """Lets a command delete its temporary files, which can hold decrypted data, and its uploads."""
+    # nohup has set SIGHUP to be ignored.
+    numbers = [
+        each for each in (signal.SIGTERM, signal.SIGHUP) if signal.getsignal(each) != signal.SIG_IGN
+    ]
+
+    def unwind(number: int, _frame: object) -> None:
+        # timeout(1) sends its signal twice, and the second must not interrupt the cleanup.
+        for each in numbers:
+            signal.signal(each, lambda *_: None)
+        signal.signal(signal.SIGALRM, lambda *_: os._exit(128 + number))
+        signal.alarm(_CLEANUP_SECONDS)
+        raise _Terminated(number)
+
+    for each in numbers:
+        signal.signal(each, unwind)
+
+
+def _die_by(number: int) -> int:
+    signal.signal(number, signal.SIG_DFL)
+    signal.raise_signal(number)
+    return 128 + number  # PID 1 ignores signals without a handler
 
 
 @contextmanager
