@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final, TypeAlias
 
 from vard_http.config.go_yaml import Node, Scalar, Section, is_empty, parse_documents
+from vard_http.config.near_misses import NEVER_EMPTY
 from vard_http.config.setting import DURATION, TEXT, RawValue, Setting, verification_error
 from vard_http.config.table import FILE_SETTINGS, hint, misspelt_security_setting
 
@@ -178,15 +179,16 @@ def _to_raw_value(setting: Setting, node: Node, location: str) -> RawValue | Non
         # An empty string is a value for a free-text setting. For URL lists and the like it is not.
         is_unset = node.value == "" and setting.kind is not TEXT and str in accepted_types
         if node.value is None or is_unset:
-            return None
+            return RawValue("", location) if setting.name in NEVER_EMPTY else None
         text = _scalar_text(setting, node)
         if text is not None:
-            return RawValue(text, location)
+            return RawValue(text, location, is_number=type(node.value) is int)
         found = type(node.value).__name__
     elif isinstance(node, list):
         items = tuple(item.text for item in node if isinstance(item, Scalar))
         if list in accepted_types and len(items) == len(node):
-            return RawValue(",".join(items), location, items)
+            is_none = not items and setting.name in NEVER_EMPTY  # `[]` is no accident.
+            return None if is_none else RawValue(",".join(items), location, items)
         found = "list"
     else:
         found = "mapping"

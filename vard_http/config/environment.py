@@ -5,6 +5,7 @@ from collections.abc import Container, Mapping
 from typing import Final
 
 from vard_http.config import table
+from vard_http.config.near_misses import NEVER_EMPTY
 from vard_http.config.setting import ConfigError, RawValue, verification_error
 from vard_http.util.invisible import INVISIBLE, describe_invisible
 
@@ -72,7 +73,7 @@ def settings_from_variables(
                 f'conflicting environment variable "{variable}" is shadowed by corresponding'
                 " command-line flag (either unset environment variable or disable flag)"
             )
-        if name and text:
+        if name and (text or name in NEVER_EMPTY):
             first = raw_values.setdefault(name, RawValue(text, variable))
             if first.text != text:
                 raise verification_error(

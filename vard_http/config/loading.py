@@ -15,8 +15,10 @@ from typing import Any
 from vard_http.config import environment, table
 from vard_http.config.claim import claim_of
 from vard_http.config.model import Config
+from vard_http.config.near_misses import describe_doubt
 from vard_http.config.setting import (
     FLAG_SYNTAX_EXIT_CODE,
+    TEXT,
     ConfigError,
     InformationRequested,
     RawValue,
@@ -197,8 +199,31 @@ def _finalize(config: Config, raw_values: RawValues, warnings: list[str]) -> Con
         max_request_bytes=min(config.max_request_bytes, MAX_REQUEST_BYTES_CEILING),
         bcrypt_cost=config.bcrypt_cost or _DEFAULTS.bcrypt_cost,
         log_outputs=config.log_outputs or _DEFAULTS.log_outputs,
-        warnings=(*warnings, *_no_effect_warnings(raw_values), *collect_warnings(config)),
+        warnings=(
+            *warnings,
+            *_no_effect_warnings(raw_values),
+            *_near_miss_warnings(raw_values),
+            *collect_warnings(config),
+        ),
     )
+
+
+def _near_miss_warnings(raw_values: RawValues) -> Iterator[str]:
+    for name, raw in raw_values.items():
+        setting = ETCD_SETTINGS.get(name)
+        if setting is None or setting.no_effect:
+            continue
+        if doubt := describe_doubt(name, raw.text):
+            yield f"{raw.source} {doubt}"
+        elif setting.kind is TEXT and raw.text != raw.text.strip():
+            yield f"{raw.source} has white space at its start or end, which is part of the value"
+        # etcd's sample file has many empty keys, but an empty flag hints at an unset variable.
+        elif (
+            not raw.text
+            and raw.source.startswith("-")
+            and (setting.security or name.endswith("-dir"))
+        ):
+            yield f"{raw.source} is empty, so it counts as not set"
 
 
 def _no_effect_warnings(raw_values: RawValues) -> Iterator[str]:

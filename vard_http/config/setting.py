@@ -9,6 +9,7 @@ from types import MappingProxyType
 from typing import Any, Final, Generic, TypeVar
 
 from vard_http.config.log.rotation import parse_log_rotation
+from vard_http.config.near_misses import check_bare_duration, check_meaning, duration_hint
 from vard_http.config.urls import MAX_PORT, parse_client_urls, parse_urls, split_host_port
 from vard_http.gocompat.govalues import (
     parse_bool,
@@ -18,6 +19,7 @@ from vard_http.gocompat.govalues import (
     quote,
 )
 from vard_http.util.invisible import describe_invisible
+from vard_http.util.mistyped import is_quoted
 
 T = TypeVar("T")
 
@@ -102,10 +104,21 @@ def _sorted_unique(texts: Iterable[str]) -> list[str]:
     return sorted(set(texts))
 
 
+def _check_words(texts: list[str]) -> list[str]:
+    return _sorted_unique(text.strip() for text in texts)
+
+
+def _check_hosts(texts: list[str]) -> list[str]:
+    """Adds each name in lower case, in which most clients send it."""
+    return _check_words([*texts, *map(str.lower, texts)])
+
+
 def _check_prefixes(texts: list[str]) -> list[str]:
     """Rejects an empty prefix, as from a stray comma, because it would match every key."""
     if "" in texts:
         raise ValueError("a prefix is empty")
+    if any(text != text.strip() or " /" in text for text in texts):
+        raise ValueError("a space would be part of a prefix; separate them by commas alone")
     return _sorted_unique(texts)
 
 
@@ -138,7 +151,7 @@ def _parse_cluster(text: str) -> Mapping[str, tuple[str, ...]]:
     urls: dict[str, list[str]] = {}
     for pair in filter(None, text.split(",")):
         name, _, url = pair.partition("=")
-        urls.setdefault(name, []).append(url)
+        urls.setdefault(name.strip(), []).append(url)
     try:
         return MappingProxyType({name: parse_urls(texts) for name, texts in urls.items()})
     except ValueError as error:
@@ -215,11 +228,11 @@ KINDS: Final[Mapping[str, Kind[Any]]] = {
         _parse_origins, '"*" or a comma-separated list of scheme://host:port', (str, list)
     ),
     "hosts": Kind(
-        _list_parser(_sorted_unique, ("*",)),
+        _list_parser(_check_hosts, ("*",)),
         '"*" or a comma-separated list of host names',
         (str, list),
     ),
-    "words": Kind(_list_parser(_sorted_unique), "a comma-separated list", (str, list)),
+    "words": Kind(_list_parser(_check_words), "a comma-separated list", (str, list)),
     "names": Kind(_list_parser(_check_names), "a comma-separated list", (str, list)),
     "prefixes": Kind(
         _list_parser(_check_prefixes), "a comma-separated list of key prefixes", (str, list)
@@ -293,12 +306,13 @@ class Setting:
 class RawValue:
     """Holds an unparsed value and its source, such as `--name`, `ETCD_NAME` or `FILE: name`.
 
-    `items` is set if a file gave the value as a list.
+    `items` is set if a file gave the value as a list, and `is_number` if as a bare number.
     """
 
     text: str
     source: str
     items: tuple[str, ...] = ()
+    is_number: bool = False
 
 
 def check_visible(raw: RawValue, *, is_directory: bool = False) -> None:
@@ -322,14 +336,32 @@ def parse_value(setting: Setting, raw: RawValue, *, by_flag_parser: bool = False
     if setting.kind.empty_is_default and not raw.text:
         return setting.kind.parse(setting.default)
     try:
-        if raw.items and setting.kind is NAMES:  # A common name may contain a comma.
-            return tuple(_check_names(list(raw.items)))
-        return setting.kind.parse(raw.text)
+        return _parse_as_meant(setting, raw)
     except ValueError as error:
+        hint = duration_hint(raw.text) if setting.kind is DURATION else ""
+        # A private key may have been given as the recipient.
+        is_secret = setting.secret or setting.name == "backup-recipient"
+        shown = "" if is_secret else f" {quote(raw.text)}"
         message = (
-            f"invalid value {quote(raw.text)} for {raw.source}: {error}"
-            f" ({setting.allowed_description})"
+            f"invalid value{shown} for {raw.source}: {error}{hint} ({setting.allowed_description})"
         )
         if by_flag_parser:
             raise ConfigError(message, FLAG_SYNTAX_EXIT_CODE) from None
         raise verification_error(message, setting.late_exit_code or 1) from None
+
+
+def _parse_as_meant(setting: Setting, raw: RawValue) -> object:
+    """Raises ValueError."""
+    if setting.no_effect:
+        return setting.kind.parse(raw.text)
+    if list in setting.kind.yaml_types and any(map(is_quoted, [raw.text, *raw.text.split(",")])):
+        raise ValueError("the quotes are part of the value; remove them")
+    value: Any
+    if raw.items and setting.kind is NAMES:  # A common name may contain a comma.
+        value = tuple(_check_names(list(raw.items)))
+    else:
+        value = setting.kind.parse(raw.text)
+    if setting.kind is DURATION and raw.is_number:
+        check_bare_duration(value, parse_duration(setting.default))
+    check_meaning(setting.name, value)
+    return value

@@ -4,6 +4,7 @@ The rules and their order are etcd's (v2 contract 16.2, 16.3).
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from itertools import chain
 from typing import NamedTuple
 
 from vard_http.config.model import Config, TlsSettings, client_tls_settings, peer_tls_settings
@@ -25,6 +26,8 @@ MAX_ELECTION_TIMEOUT_MS = 50_000
 """etcd rejects longer election timeouts."""
 
 _MIN_HEARTBEATS_PER_ELECTION_TIMEOUT = 5
+
+_MIN_BACKUP_INTERVAL_NANOSECONDS = 10_000_000
 
 _BCRYPT_COSTS = range(4, 32)
 """Checking a password takes a second at cost 14, and twice as long with each further step."""
@@ -64,7 +67,7 @@ class _TlsSide(NamedTuple):
 
 def validate(config: Config, raw_values: Mapping[str, RawValue]) -> None:
     """Raises ConfigError for the first broken rule, and says where each setting came from."""
-    if violation := next(_violations(config), None):
+    if violation := next(chain(_violations(config), _backup_violations(config, raw_values)), None):
         reason, *names = violation
         details = "; ".join(_describe_source(name, raw_values) for name in names)
         raise verification_error(f"{reason} ({details})")
@@ -187,8 +190,6 @@ def _feature_violations(config: Config) -> Iterator[Violation]:
         )
     if config.compact_hash_check_time <= 0:
         yield "--compact-hash-check-time must be >0", "compact-hash-check-time"
-    if config.backup_interval <= 0:
-        yield "--backup-interval must be >0", "backup-interval"
     for name, limit in (
         ("max-read-memory-bytes", config.max_read_memory_bytes),
         ("compacted-read-timeout", config.compacted_read_timeout),
@@ -197,17 +198,25 @@ def _feature_violations(config: Config) -> Iterator[Violation]:
     ):
         if limit <= 0:
             yield f"--{name} must be >0", name
-    if config.backup_continuous and not config.backup_dir:
-        yield "--backup-continuous needs --backup-dir", "backup-continuous"
-    if config.backup_recipient and not config.backup_dir:
-        yield "--backup-recipient needs --backup-dir", "backup-dir"
-    if config.backup_keep == 0:
-        yield "--backup-keep must be >0", "backup-keep"
     if config.bcrypt_cost and config.bcrypt_cost not in _BCRYPT_COSTS:
         yield "--bcrypt-cost is out of range", "bcrypt-cost"
     if config.self_signed_cert_validity > _MAX_CERT_VALIDITY_YEARS:
         reason = f"--self-signed-cert-validity must be at most {_MAX_CERT_VALIDITY_YEARS}"
         yield reason, "self-signed-cert-validity"
+
+
+def _backup_violations(config: Config, raw_values: Mapping[str, RawValue]) -> Iterator[Violation]:
+    if config.backup_interval < _MIN_BACKUP_INTERVAL_NANOSECONDS:
+        yield "--backup-interval must be >0, and at least 10ms", "backup-interval"
+    if config.backup_continuous and not config.backup_dir:
+        yield "--backup-continuous needs --backup-dir", "backup-continuous"
+    if config.backup_recipient and not config.backup_dir:
+        yield "--backup-recipient needs --backup-dir", "backup-dir"
+    if config.backup_dir and "backup-recipient" in raw_values and not config.backup_recipient:
+        reason = "--backup-recipient is empty; give a key, or omit it for unencrypted backups"
+        yield reason, "backup-recipient"
+    if config.backup_keep == 0:
+        yield "--backup-keep must be >0", "backup-keep"
 
 
 def _standby_violations(config: Config) -> Iterator[Violation]:

@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from datetime import timedelta
 
 from vard_http.config import Config, ConfigError, load
+from vard_http.config.near_misses import NEVER_EMPTY
 from vard_http.config.setting import DURATION, KINDS, Setting
 from vard_http.config.table import FILE_SETTINGS, hint
 
@@ -16,7 +17,12 @@ def format_settings(settings: Mapping[str, object]) -> dict[str, str]:
 
     Raises TypeError for an unknown keyword, or for a value of the wrong type.
     """
-    return {keyword: _format(keyword, value) for keyword, value in settings.items()}
+    return {
+        keyword: _format(keyword, value)
+        for keyword, value in settings.items()
+        # Unlike an empty string, an empty list is no accident.
+        if not (_name_of(keyword) in NEVER_EMPTY and value in ([], ()))
+    }
 
 
 def make_config(texts: Mapping[str, str]) -> Config:
