@@ -91,7 +91,10 @@ def run_command(command: click.Command, arguments: Sequence[str]) -> int:
     "--endpoint", metavar="URL", help=f"Client URL of the member (default: {_DEFAULT_ENDPOINT})."
 )
 @click.option(
-    "--data-dir", type=Path, metavar="DIR", help="Read the directory of a stopped member instead."
+    "--data-dir",
+    type=options.parse_path,
+    metavar="DIR",
+    help="Read the directory of a stopped member instead.",
 )
 @click.option(
     "--reset-root",
@@ -145,9 +148,13 @@ def backup(
 
 
 @click.command("salvage", context_settings=options.HELP_LAYOUT)
-@click.argument("file", type=Path)
+@click.argument("file", type=options.parse_path)
 @click.option(
-    "--data-dir", type=Path, required=True, metavar="DIR", help="Directory of a stopped member."
+    "--data-dir",
+    type=options.parse_path,
+    required=True,
+    metavar="DIR",
+    help="Directory of a stopped member.",
 )
 @click.option(
     "--allow-gaps",
@@ -190,7 +197,7 @@ def salvage(file: Path, data_dir: Path, allow_gaps: bool) -> None:
 @options.cluster_option
 @click.option(
     "--data-dir",
-    type=Path,
+    type=options.parse_path,
     metavar="DIR",
     help="Data directory to create. It may exist if it is empty (default: NAME.vard).",
 )
@@ -329,16 +336,21 @@ def inspect(
 @options.connection_options("source_options", "from-")
 @options.connection_options("target_options", "to-")
 @click.option(
-    "--data-dir", type=Path, metavar="DIR", help="etcd's data directory, which is not modified."
+    "--data-dir",
+    type=options.parse_path,
+    metavar="DIR",
+    help="etcd's data directory, which is not modified.",
 )
-@click.option("--wal-dir", type=Path, metavar="DIR", help="etcd's WAL directory, if it had one.")
+@click.option(
+    "--wal-dir", type=options.parse_path, metavar="DIR", help="etcd's WAL directory, if it had one."
+)
 @click.option(
     "--etcd-version",
     type=parse_release,
     metavar="X.Y.Z",
     help="Version of that etcd. Without it, the command warns if the result depends on it.",
 )
-@click.option("--into", type=Path, metavar="DIR", help="Data directory to create.")
+@click.option("--into", type=options.parse_path, metavar="DIR", help="Data directory to create.")
 @options.name_option
 @options.initial_cluster_option
 @options.initial_cluster_token_option

@@ -13,12 +13,21 @@ from vard_http.backup.errors import TransferError
 from vard_http.client import Tls
 from vard_http.gocompat.govalues import parse_bool
 from vard_http.util.invisible import describe_invisible
+from vard_http.util.mistyped import describe_mistyped_path
 
 ClientT = TypeVar("ClientT")
 CommandFunction = Callable[..., None]
 
 REQUEST_TIMEOUT_SECONDS: Final = 60.0
 HELP_LAYOUT: Final = {"max_content_width": 100}
+
+
+def parse_path(value: str | Path) -> Path:
+    """Raises ValueError. `Path` alone takes an unset variable for the working directory."""
+    if problem := describe_mistyped_path(str(value)) if value else "the path is empty":
+        raise ValueError(problem)
+    return Path(value)
+
 
 help_option: Final = click.help_option("-h", "--help")
 hidden_option: Final = click.option(
@@ -50,7 +59,7 @@ initial_cluster_token_option: Final = click.option(
 identity_option: Final = click.option(
     "--identity",
     "identity_files",
-    type=Path,
+    type=parse_path,
     multiple=True,
     metavar="FILE",
     help="Decrypt with the age keys in FILE. May be repeated.",
@@ -149,7 +158,11 @@ def connection_options(
 
     def file_option(name: str, help: str) -> Callable[[CommandFunction], CommandFunction]:
         return click.option(
-            f"--{prefix}{name}-file", f"{parameter}_{name}", type=Path, metavar="FILE", help=help
+            f"--{prefix}{name}-file",
+            f"{parameter}_{name}",
+            type=parse_path,
+            metavar="FILE",
+            help=help,
         )
 
     def decorate(function: CommandFunction) -> CommandFunction:

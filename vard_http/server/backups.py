@@ -45,6 +45,8 @@ MAX_RETRY_SECONDS: Final = 600.0
 
 def check_backup_settings(config: Config) -> None:
     """Raises ConfigError for an invalid place or key, without accessing anything."""
+    if not config.backup_dir:
+        return
     try:
         open_place(config.backup_dir)
     except TransferError as error:

@@ -9,9 +9,17 @@ from typing import Any, BinaryIO, Final
 
 from vard_http.backup.errors import DamagedFile, KeyNeeded, TransferError
 from vard_http.backup.places.streams import as_file, blocks
+from vard_http.util.files import to_utf8
 
 MAGIC: Final = b"age-encryption.org/v1\n"
 SUFFIX: Final = ".age"
+
+_POST_QUANTUM_RECIPIENT: Final = "age1pq1"
+_UNSUPPORTED_IDENTITIES: Final = ("AGE-SECRET-KEY-PQ-1", "AGE-PLUGIN-")
+_ONLY_X25519: Final = (
+    "post-quantum keys and plugins are not supported; create an X25519 key with"
+    " `age-keygen -pq=false -o FILE`"
+)
 
 Write = Callable[[bytes], object]
 
@@ -39,7 +47,10 @@ class Identities:
 
     def __init__(self, paths: Iterable[Path] = ()) -> None:
         """Raises TransferError and OSError."""
-        self._keys = [key for path in paths for key in _read_identities(path)]
+        by_file = {path: _read_identities(path) for path in paths}
+        self._keys = [key for keys in by_file.values() for key in keys]
+        if by_file and not self._keys:
+            raise TransferError(f"{next(iter(by_file))}: {_ONLY_X25519}")
 
     def __bool__(self) -> bool:
         return bool(self._keys)
@@ -105,8 +116,10 @@ class _Callbacks:
 def _parse_recipient(text: str) -> object:
     import pyrage
 
+    if text.startswith(_POST_QUANTUM_RECIPIENT):
+        raise TransferError(_ONLY_X25519)
     try:
-        return pyrage.x25519.Recipient.from_str(text)
+        return pyrage.x25519.Recipient.from_str(text.strip())
     except (pyrage.RecipientError, UnicodeError):
         # The text may be the private key, so it is not repeated.
         raise TransferError(
@@ -118,7 +131,8 @@ def _read_identities(path: Path) -> list[object]:
     import pyrage
 
     with contextlib.suppress(pyrage.IdentityError, UnicodeError):
-        lines = map(str.strip, path.read_text("utf-8-sig").splitlines())
+        lines = map(str.strip, to_utf8(path.read_bytes()).decode().splitlines())
         if keys := [line for line in lines if line and not line.startswith("#")]:
-            return [pyrage.x25519.Identity.from_str(key) for key in keys]
+            usable = (key for key in keys if not key.startswith(_UNSUPPORTED_IDENTITIES))
+            return [pyrage.x25519.Identity.from_str(key) for key in usable]
     raise TransferError(f"{path} is not an identity file as `age-keygen` writes it")

@@ -8,6 +8,12 @@ class StoredFile(NamedTuple):
     name: str
     size: int
     modified_ns: int
+    version: str = ""
+    """Changes with the content or the storage class, where `modified_ns` may not."""
+
+
+class Archived(OSError):
+    """A file is in a storage class, such as Glacier, from which it must be retrieved first."""
 
 
 class Upload(Protocol):

@@ -6,21 +6,38 @@ import errno
 import hashlib
 import os
 import re
+import threading
 from collections.abc import Iterable, Iterator
-from functools import cached_property
+from pathlib import Path
 from typing import Any, BinaryIO, Final
 
 import botocore.config
 import botocore.session
 from botocore import exceptions
 
-from vard_http.backup.places.place import StoredFile
+from vard_http.backup.places.place import Archived, StoredFile
 from vard_http.backup.places.streams import as_file, blocks
 from vard_http.util.units import NANOSECONDS_PER_SECOND
 
 PART_BYTES: Final = 8 << 20
-_PARTS_PER_SIZE: Final = 1000
-"""Parts grow by PART_BYTES after this many, so that S3's 10,000 parts can hold over 400 GiB."""
+_EQUAL_PARTS: Final = 9000
+"""R2 requires parts of equal size. This many hold 70 GiB."""
+
+_PARTS_PER_SIZE: Final = 10
+"""Later parts grow by PART_BYTES after this many, so that S3's 10,000 hold over 400 GiB."""
+
+_DOWNLOAD_ATTEMPTS: Final = 3
+"""A download fails after this many attempts in a row that have made no progress."""
+
+_ERROR_NUMBERS: Final = {
+    "404": errno.ENOENT,
+    "NoSuchKey": errno.ENOENT,
+    "AccessDenied": errno.EACCES,
+}
+_SETTINGS_FILES: Final = {
+    "AWS_SHARED_CREDENTIALS_FILE": "~/.aws/credentials",
+    "AWS_CONFIG_FILE": "~/.aws/config",
+}
 
 _CLIENT_CONFIG: Final = botocore.config.Config(
     # Both limit the seconds without progress, not those of a transfer.
@@ -52,7 +69,10 @@ def _as_os_error(url: str) -> Iterator[None]:
         yield
     except exceptions.ClientError as error:
         code = str(error.response.get("Error", {}).get("Code"))
-        number = errno.ENOENT if code in ("404", "NoSuchKey") else errno.EIO
+        if code == "InvalidObjectState":
+            reason = f"S3 responded with {code}: retrieve the object from its archive first"
+            raise Archived(errno.EIO, reason, url) from None
+        number = _ERROR_NUMBERS.get(code, errno.EIO)
         shown = code if re.fullmatch(r"[A-Za-z0-9.]{1,64}", code) else "an error"
         raise OSError(number, f"S3 responded with {shown}", url) from None
     except Exception as error:
@@ -61,21 +81,41 @@ def _as_os_error(url: str) -> Iterator[None]:
         raise OSError(errno.EIO, reason, url) from None
 
 
+def _read_settings_files() -> Iterator[bytes]:
+    for variable, default in _SETTINGS_FILES.items():
+        path = os.path.expanduser(os.environ.get(variable, default))
+        with contextlib.suppress(OSError):
+            yield Path(path).read_bytes()
+
+
+def _new_client() -> Any:
+    session = botocore.session.Session()
+    # botocore reads only AWS_DEFAULT_REGION. The session passes the region on to STS too.
+    if region := os.environ.get("AWS_REGION"):
+        session.set_config_variable("region", region)
+    if session.get_credentials() is None:
+        # A client would never look again, although a metadata service may only be late.
+        raise exceptions.NoCredentialsError
+    return session.create_client("s3", config=_CLIENT_CONFIG)
+
+
 class Bucket:
     """Implements `Place`."""
 
     def __init__(self, bucket: str, prefix: str) -> None:
         self._bucket = bucket
         self._prefix = "".join(f"{folder}/" for folder in prefix.split("/") if folder)
+        self._lock = threading.Lock()
+        self._cached: tuple[list[bytes], Any] | None = None
 
-    @cached_property
+    @property
     def _client(self) -> Any:
-        session = botocore.session.Session()
-        if session.get_credentials() is None:
-            # A client would never look again, although a metadata service may only be late.
-            raise exceptions.NoCredentialsError
-        region = os.environ.get("AWS_REGION") or None  # botocore reads only AWS_DEFAULT_REGION.
-        return session.create_client("s3", region, config=_CLIENT_CONFIG)
+        """botocore reads its files only once, so rotated credentials need a new client."""
+        with self._lock:
+            settings = list(_read_settings_files())
+            if self._cached is None or self._cached[0] != settings:
+                self._cached = (settings, _new_client())
+            return self._cached[1]
 
     def call(self, operation: str, name: str, **arguments: object) -> Any:
         """Sends a request about one file. Raises OSError."""
@@ -94,7 +134,8 @@ class Bucket:
             ):
                 for item in page.get("Contents", ()):
                     if name := item["Key"].removeprefix(self._prefix):
-                        yield StoredFile(name, item["Size"], _modified_ns(item))
+                        version = f"{item.get('ETag')} {item.get('StorageClass')}"
+                        yield StoredFile(name, item["Size"], _modified_ns(item), version)
 
     def stat(self, name: str) -> StoredFile | None:
         # A response to HEAD would not say why it failed, and some stores answer it for a prefix.
@@ -105,9 +146,25 @@ class Bucket:
         return as_file(self._download(name))
 
     def _download(self, name: str) -> Iterator[bytes]:
-        body = self.call("get_object", name)["Body"]
-        with _as_os_error(self.path(name)), contextlib.closing(body):
-            yield from blocks(body)
+        """Resumes after a broken connection, unless the object has been replaced meanwhile."""
+        received = 0
+        failures = 0
+        rest: dict[str, str] = {}
+        while True:
+            response = self.call("get_object", name, **rest)
+            try:
+                with _as_os_error(self.path(name)), contextlib.closing(response["Body"]) as body:
+                    for block in blocks(body):
+                        received += len(block)
+                        failures = 0
+                        yield block
+                return
+            except OSError:
+                failures += 1
+                if failures == _DOWNLOAD_ATTEMPTS:
+                    raise
+            if received:
+                rest = {"Range": f"bytes={received}-", "IfMatch": response.get("ETag", "*")}
 
     def create(self, name: str) -> "ObjectUpload":
         return ObjectUpload(self, name)
@@ -118,14 +175,16 @@ class Bucket:
                 self.call("delete_object", name)
 
     def discard_unfinished(self, prefix: str) -> None:
-        # A policy that forbids this must not prevent backups.
-        with contextlib.suppress(OSError), _as_os_error(self.path()):
-            listing = self._client.list_multipart_uploads(
-                Bucket=self._bucket, Prefix=self._prefix + prefix
-            )
-            for upload in listing.get("Uploads", ()):
-                name = upload["Key"].removeprefix(self._prefix)
-                self.call("abort_multipart_upload", name, UploadId=upload["UploadId"])
+        own = self._prefix + prefix
+        # MinIO takes a prefix for a whole key, and lists other uploads only without any.
+        for listed in (own, ""):
+            # A policy that forbids this must not prevent backups.
+            with contextlib.suppress(OSError), _as_os_error(self.path()):
+                listing = self._client.list_multipart_uploads(Bucket=self._bucket, Prefix=listed)
+                for upload in listing.get("Uploads", ()):
+                    if upload["Key"].startswith(own):
+                        name = upload["Key"].removeprefix(self._prefix)
+                        self.call("abort_multipart_upload", name, UploadId=upload["UploadId"])
 
 
 class ObjectUpload:
@@ -140,8 +199,7 @@ class ObjectUpload:
 
     def write(self, data: bytes) -> None:
         self._buffer += data
-        # Some stores require parts of equal size.
-        while len(self._buffer) > (size := PART_BYTES * (1 + len(self._parts) // _PARTS_PER_SIZE)):
+        while len(self._buffer) > (size := _part_bytes(len(self._parts))):
             self._send_part(size)
 
     def publish(self) -> None:
@@ -174,6 +232,10 @@ class ObjectUpload:
 
     def _call(self, operation: str, **arguments: object) -> Any:
         return self._bucket.call(operation, self._name, UploadId=self._upload_id, **arguments)
+
+
+def _part_bytes(parts_before: int) -> int:
+    return PART_BYTES * (1 + max(0, parts_before - _EQUAL_PARTS) // _PARTS_PER_SIZE)
 
 
 def _modified_ns(item: Any) -> int:

@@ -9,7 +9,13 @@ from typing import NamedTuple
 
 from vard_http.backup.archive import SUFFIX, ArchiveReader, Header, save_verified
 from vard_http.backup.errors import TransferError
-from vard_http.backup.places.address import is_url, open_place, split_address
+from vard_http.backup.places.address import (
+    has_files,
+    is_url,
+    looks_like_file,
+    open_place,
+    split_address,
+)
 from vard_http.backup.places.encryption import Recipients
 from vard_http.backup.places.streams import as_file
 from vard_http.backup.places.times import format_stamp
@@ -35,18 +41,30 @@ class Saved(NamedTuple):
 
 
 def file_address(address: str, recipients: Recipients) -> str:
-    """Returns `address`, or a new name in it if it is a place. Raises TransferError."""
-    place = open_place(address)
-    if is_url(address):
-        _, name = split_address(address)
-        is_place = not name
-        with suppress(OSError):  # The credentials may only allow writing.
-            is_place = is_place or any(place.files())
-    else:
-        is_place = Path(address).is_dir()
-    if not is_place:
+    """Returns `address`, or a new name in it if it is a place. Raises as `is_place` does."""
+    if not is_place(address) and not _is_new_prefix(address):
         return address
-    return place.path(f"manual-{format_stamp(time.time_ns())}{SUFFIX}{recipients.suffix}")
+    name = f"manual-{format_stamp(time.time_ns())}{SUFFIX}{recipients.suffix}"
+    return open_place(address).path(name)
+
+
+def is_place(address: str) -> bool:
+    """Returns whether `address` certainly names no file. Raises TransferError and OSError."""
+    place = open_place(address)
+    if not is_url(address):
+        return address.endswith("/") or Path(address).is_dir()
+    _, name = split_address(address)
+    return not name or has_files(place)
+
+
+def _is_new_prefix(address: str) -> bool:
+    """An object `prod` would be confused with the backups in `prod/`, and on MinIO hide them."""
+    parent, name = split_address(address)
+    if not is_url(address) or looks_like_file(name):
+        return False
+    with suppress(PermissionError):
+        return parent.stat(name) is None
+    return True
 
 
 def save_backup(address: str, recipients: Recipients, parts: Iterable[bytes]) -> Saved:

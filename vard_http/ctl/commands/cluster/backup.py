@@ -86,7 +86,12 @@ def _download(session: Session, file: str, recipient_keys: Sequence[str]) -> str
     """Returns a description of the saved file. Raises TransferError, OSError and ClientError."""
     from vard_http.backup.download import NoBackupEndpoint, download_backup
     from vard_http.backup.places.encryption import Recipients
-    from vard_http.backup.places.saving import file_address, save_backup, save_etcd_snapshot
+    from vard_http.backup.places.saving import (
+        file_address,
+        is_place,
+        save_backup,
+        save_etcd_snapshot,
+    )
     from vard_http.backup.v3_server import V3Server
 
     recipients = Recipients(recipient_keys)
@@ -94,12 +99,12 @@ def _download(session: Session, file: str, recipient_keys: Sequence[str]) -> str
     try:
         return str(download_backup(session.client, partial(save_backup, address, recipients)))
     except NoBackupEndpoint as error:
-        if address != file:  # A generated name would pass the snapshot off as one of our backups.
+        if is_place(file):  # A generated name would pass the snapshot off as one of our backups.
             reason = f"{error} A snapshot of etcd needs a file name."
             raise command_error(ExitCode.SERVER_ERROR, reason) from error
         try:
             snapshot = V3Server(session.v3).snapshot(error.endpoint)
         except v3.V3Missing:
             raise error from None
-    size = save_etcd_snapshot(address, recipients, snapshot)
-    return f"{address}: a snapshot of etcd, {size} bytes; it has no v2 data"
+    size = save_etcd_snapshot(file, recipients, snapshot)
+    return f"{file}: a snapshot of etcd, {size} bytes; it has no v2 data"
