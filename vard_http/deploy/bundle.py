@@ -11,10 +11,12 @@ import yaml
 
 from vard_http.config import Config, ConfigError, load
 from vard_http.config.model import client_tls_settings, peer_tls_settings
+from vard_http.deploy.handshakes import check_handshakes
 from vard_http.deploy.plan import DeployError
 from vard_http.deploy.templates import CONFIG_FILE
 from vard_http.dial.tls import Tls
 from vard_http.dial.validity import first_to_expire
+from vard_http.server.backups import check_backup_settings
 from vard_http.util.files import to_utf8
 
 CONFIG_DIRECTORY: Final = Path("/etc/vard-http")
@@ -51,6 +53,12 @@ def read_bundle(folder: Path) -> Bundle:
     config = read_config(path)
     with contextlib.chdir(folder):
         _check_certificates(config)
+        check_handshakes(config)
+    try:
+        # A mistyped URL would otherwise be taken for a relative path, and be replaced below.
+        check_backup_settings(config)
+    except ConfigError as error:
+        raise DeployError(f"{path}: {error}") from None
     text = to_utf8(path.read_bytes()).decode()
     files: dict[str, bytes] = {}
     # A YAML alias gives two settings one node. Later ones go first, so that positions stay valid.

@@ -19,6 +19,9 @@ from vard_http.dial import pem
 Key: TypeAlias = ec.EllipticCurvePrivateKey
 
 CA_DAYS: Final = 3650
+MAX_SERVER_DAYS: Final = 824
+"""Apple's systems reject a server's certificate that spans over 825 days, backdating included."""
+
 _BACKDATING: Final = timedelta(hours=1)
 """A machine whose clock is behind must accept a new certificate at once."""
 

@@ -7,8 +7,8 @@ from typing import Final
 
 import click
 
-from vard_http.backup.options import check_arguments
-from vard_http.deploy.certificates import CA_DAYS
+from vard_http.backup.options import check_arguments, parse_path
+from vard_http.deploy.certificates import CA_DAYS, MAX_SERVER_DAYS
 from vard_http.deploy.plan import Application, DeployError, Member
 from vard_http.deploy.service import Installer
 from vard_http.deploy.site import changing_site, create_site
@@ -29,7 +29,12 @@ _days_option: Final = click.option(
     help="Days until the certificates expire.",
 )
 _site_option: Final = click.option(
-    "--site", "path", type=Path, default="site", metavar="DIR", help="What `vard-http init` wrote."
+    "--site",
+    "path",
+    type=parse_path,
+    default="site",
+    metavar="DIR",
+    help="What `vard-http init` wrote.",
 )
 
 
@@ -50,6 +55,15 @@ def main(argv: Sequence[str]) -> int:
     return 0
 
 
+def _warn_of_long_validity(days: int) -> None:
+    if days > MAX_SERVER_DAYS:
+        write(
+            "Warning: macOS and iOS will reject the members' certificates, which last too long."
+            f" For clients there, run `vard-http renew --days {MAX_SERVER_DAYS}`.",
+            err=True,
+        )
+
+
 @_commands.command()
 @click.option(
     "--member",
@@ -59,7 +73,9 @@ def main(argv: Sequence[str]) -> int:
     metavar="NAME=HOST",
     help="A member and its IP address or host name. Repeat it for each.",
 )
-@click.option("--out", type=Path, default="site", metavar="DIR", help="A new or empty directory.")
+@click.option(
+    "--out", type=parse_path, default="site", metavar="DIR", help="A new or empty directory."
+)
 @_days_option
 def init(members: Sequence[str], out: Path, days: int) -> None:
     """Write the certificates and configuration files of a new cluster.
@@ -75,6 +91,7 @@ def init(members: Sequence[str], out: Path, days: int) -> None:
     parsed = [Member.parse(text) for text in members]
     create_site(out, parsed, days)
     write(f"Wrote {out}. Its certificates expire in {days} days. Keep {out / 'ca'} secret.")
+    _warn_of_long_validity(days)
     if len(parsed) % 2 == 0:
         write(f"Note: {len(parsed)} members tolerate no more failures than {len(parsed) - 1}.")
     write("Copy each member's folder to its machine, and run there as root:")
@@ -115,6 +132,10 @@ def add_member(text: str, path: Path, days: int) -> None:
     member = Member.parse(text)
     with changing_site(path, days) as site:
         edited = site.add_member(member)
+    _warn_of_long_validity(days)
+    for name in (f"{member.name}.pem", f"{member.name}-peer.pem"):
+        if not (path / member.name / name).exists():
+            write(f"Note: the cluster uses your own CA; issue {path / member.name / name} with it.")
     for file in edited:
         write(f"Note: the list of members in {file} was edited; add {member.name} yourself.")
     write(f"Wrote {path / member.name}. Copy it to {member.host}, and run there as root:")
@@ -137,6 +158,7 @@ def renew(path: Path, days: int) -> None:
     """
     with changing_site(path, days) as site:
         renewed = site.renew()
+    _warn_of_long_validity(days)
     for name, is_renewed in renewed.items():
         if is_renewed:
             write(f"Renewed {path / name} for {days} days.")
@@ -147,11 +169,11 @@ def renew(path: Path, days: int) -> None:
 
 
 @_commands.command()
-@click.argument("folder", type=Path, default=".")
+@click.argument("folder", type=parse_path, default=".")
 @click.option("--replace-config", is_flag=True, help="Also replace the installed vard-http.yaml.")
 @click.option(
     "--root",
-    type=Path,
+    type=parse_path,
     default="/",
     metavar="DIR",
     help="Install into another root directory, such as an image, and start nothing.",

@@ -6,9 +6,16 @@ import re
 from typing import Final, Self
 
 import msgspec
+from msgspec.structs import force_setattr
+
+from vard_http.util.mistyped import is_quoted
 
 DEFAULT_PORT: Final = 2379
+_MIN_PORT: Final = 1024
+"""Lower ports need a capability that the systemd unit does not have."""
+
 _MAX_PORT: Final = 65533
+_MAX_COMMON_NAME_BYTES: Final = 64
 _MAX_HOST_CHARACTERS: Final = 253
 
 _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
@@ -29,20 +36,30 @@ class Member(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     port: int = DEFAULT_PORT
     aliases: tuple[str, ...] = ()
 
+    def __post_init__(self) -> None:
+        """Normalizes the addresses, also those of an edited site.yaml. Raises DeployError."""
+        if not 0 < self.port <= _MAX_PORT:
+            raise DeployError(f"the port of {self.name} must be from 1 to {_MAX_PORT}")
+        force_setattr(self, "host", _parse_host(self.host))
+        force_setattr(self, "aliases", tuple(map(_parse_host, self.aliases)))
+
     @classmethod
     def parse(cls, text: str) -> Self:
         """Parses NAME=HOST[:PORT][,ALIAS...]. Raises DeployError."""
         name, _, addresses = text.partition("=")
         if not addresses or "=" in addresses or "://" in addresses:
             raise DeployError(f"{text!r} is not one NAME=HOST, such as node1=10.0.0.1")
-        host, *aliases = addresses.split(",")
+        host, *aliases = (each.strip(" ") for each in addresses.split(","))
         port = DEFAULT_PORT
         if with_port := re.fullmatch(r"(\[.*\]|[^:]*):([0-9]{1,9})", host):
             host = with_port[1]
             port = int(with_port[2])
-        if not 0 < port <= _MAX_PORT:
-            raise DeployError(f"the port in {text!r} must be from 1 to {_MAX_PORT}")
-        return cls(name, _parse_host(host), port, tuple(map(_parse_host, aliases)))
+        if not _MIN_PORT <= port <= _MAX_PORT:
+            raise DeployError(
+                f"the port in {text!r} must be from {_MIN_PORT} to {_MAX_PORT}: the service may"
+                " not bind lower ones, and also uses the next two"
+            )
+        return cls(name, host, port, tuple(aliases))
 
     @property
     def ports(self) -> range:
@@ -63,6 +80,14 @@ class Application(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     name: str
     user: str
 
+    def __post_init__(self) -> None:
+        user = self.user
+        if user != user.strip() or is_quoted(user) or len(user.encode()) > _MAX_COMMON_NAME_BYTES:
+            raise DeployError(
+                f"invalid user {user!r}: use up to {_MAX_COMMON_NAME_BYTES} bytes, without quotes"
+                " or spaces around them"
+            )
+
 
 ADMIN: Final = Application("admin", "root")
 
@@ -75,6 +100,10 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     applications: tuple[Application, ...] = ()
 
     def __post_init__(self) -> None:
+        if not _NAME.fullmatch(self.token):
+            raise DeployError(f"invalid token {self.token!r}: use the initial-cluster-token")
+        if not self.members:
+            raise DeployError("the list of members is empty")
         names = [each.name for each in self.members] + [each.name for each in self.applications]
         folded = [name.lower() for name in names]  # Some file systems ignore case.
         for name in names:

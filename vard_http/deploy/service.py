@@ -1,5 +1,6 @@
 """Installs a member under systemd. Each step can be repeated, after a failure or a renewal."""
 
+import contextlib
 import os
 import shlex
 import shutil
@@ -17,8 +18,10 @@ from vard_http.deploy.bundle import (
     read_bundle,
     read_config,
 )
+from vard_http.deploy.handshakes import check_against_installed
 from vard_http.deploy.plan import DeployError
 from vard_http.deploy.templates import CONFIG_FILE
+from vard_http.dial.validity import first_to_expire
 from vard_http.storage import exists
 from vard_http.util.files import atomic_write, to_utf8
 
@@ -53,6 +56,8 @@ class Installer:
         elif self._has_data_to_keep():
             self._check_same_member(folder, bundle, f"delete {self._config_file} first")
             self._check_same_data_dir(folder, bundle)
+        if not is_first and self._has_data_to_keep():
+            self._check_same_peer_ca(folder, bundle)
         self._install_system_files()
         directory = self._config_file.parent
         group = directory.stat().st_gid
@@ -96,6 +101,18 @@ class Installer:
                 f"the service would restart without the data in {installed};"
                 f" set data-dir to that in {folder / CONFIG_FILE}"
             )
+
+    def _check_same_peer_ca(self, folder: Path, bundle: Bundle) -> None:
+        installed = read_config(self._config_file).peer_trusted_ca_file
+        path = self._below_root(DATA_DIRECTORY / installed)
+        has_peers = len(bundle.config.initial_cluster) > 1
+        if not (has_peers and bundle.config.peer_cert_file and path.is_file()):
+            return
+        validity = first_to_expire(path.read_bytes())
+        # An expired or unreadable CA verifies nothing, and must stay replaceable.
+        if validity and not validity.problem():
+            with contextlib.chdir(folder):
+                check_against_installed(bundle.config, str(path))
 
     def _check_same_member(self, folder: Path, bundle: Bundle, remedy: str) -> None:
         installed, given = (

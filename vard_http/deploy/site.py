@@ -49,6 +49,11 @@ class Site:
         self._set_plan(self._plan)
 
     def add_application(self, application: Application) -> None:
+        if path := self.find_distrust("ca"):
+            raise DeployError(
+                f"{path} does not have the site's CA, so the cluster would reject its signature;"
+                f" issue a certificate for {application.name} with your own CA"
+            )
         others = [each for each in self._plan.applications if each.name != application.name]
         self._set_plan(replace(self._plan, applications=(*others, application)))
         self._create_application(application)
@@ -59,6 +64,12 @@ class Site:
         others = [each for each in old.members if each.name != member.name]
         self._set_plan(replace(old, members=(*others, member)))
         self._create_member(member, "existing")
+        for ca in _AUTHORITIES:
+            if trusted := self.find_distrust(ca):
+                # `install` then fails until the operator has supplied the missing certificate.
+                stem = member.name + ("-peer" if ca == "peer-ca" else "")
+                del self._pending[self._path / member.name / f"{stem}.pem"]
+                self._pending[self._path / member.name / trusted.name] = trusted.read_bytes()
         lines = {
             self._path / each.name / templates.CONFIG_FILE: templates.cluster_line
             for each in others
@@ -93,6 +104,15 @@ class Site:
             else:
                 self._certify_application(holder)
         return is_present
+
+    def find_distrust(self, ca: str) -> Path | None:
+        """Returns a file in which the operator has replaced the site's CA `ca` by another."""
+        own_key = certificates.encode_public_key(self._authorities[ca].certificate)
+        names = [*(member.name for member in self._plan.members), ADMIN.name]
+        for path in filter(Path.exists, (self._path / name / f"{ca}.pem" for name in names)):
+            if not any(own_key in block.der for block in pem.parse_blocks(path.read_bytes())):
+                return path
+        return None
 
     def save(self) -> None:
         """Undoes its changes after an error or Ctrl-C, so that the command can be repeated."""

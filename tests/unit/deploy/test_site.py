@@ -1,19 +1,29 @@
 """Tests `vard-http init`, `issue`, `add-member` and `renew` by the files that they write."""
 
 import itertools
+import json
+import re
 import shutil
 import ssl
 import subprocess
 from pathlib import Path
 from unittest import mock
 
+import msgspec
 import pytest
 import trustme
+from cryptography import x509
 
 from tests.unit.net.tls.support import handshake
 from vard_http.cli import main
+from vard_http.config.model import peer_tls_settings
+from vard_http.deploy import certificates
 from vard_http.deploy.bundle import read_bundle
+from vard_http.deploy.handshakes import check_against_installed
+from vard_http.deploy.plan import DeployError, Plan
+from vard_http.deploy.site import changing_site
 from vard_http.dial.validity import first_to_expire
+from vard_http.net.tls import TlsContexts, TlsError
 
 SITE = Path("site")
 HOSTS = {"a": "10.0.0.1", "no": "fd00::", "010": "db.example"}
@@ -105,7 +115,7 @@ def test_env_names_the_files_beside_it(shell, folder):
 
 def test_bad_input_is_named_and_changes_nothing(capsys):
     names = ("../x", "a b", "", "é", "x" * 65, "CA", "admin", "root", "x\n")
-    hosts = ("", "0.0.0.0", "10.0.0.256", "h:0", "h:65534", "https://h", "h\t", "h,y=i", "::1%lo")
+    hosts = ("", "0.0.0.0", "10.0.0.256", "h:443", "h:65534", "https://h", "h\t", "h,y=i", "::1%lo")
     members = [*(f"{name}=h" for name in names), *(f"x={host}" for host in hosts)]
     commands = [
         *(["init", "--out=new", "--member", member] for member in members),
@@ -162,3 +172,97 @@ def test_a_command_can_be_repeated_after_a_failure_at_any_point(command):
                 break
         assert files() == before
     assert files() != before
+
+
+def replace_certificate(stem, ca, host, usages=("SERVER_AUTH", "CLIENT_AUTH")):
+    """Issues a certificate for an existing key, as the operator's own CA would."""
+    key = certificates.load_key(SITE / f"{stem}-key.pem")
+    template = ca.issue(key, "a", 5, [host])
+    builder = certificates._builder(key, template.subject, 5, is_ca=False)
+    names = template.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    allowed = x509.ExtendedKeyUsage([getattr(x509.ExtendedKeyUsageOID, each) for each in usages])
+    builder = builder.add_extension(names, False).add_extension(allowed, False)
+    signed = certificates._sign(builder, ca.certificate.subject, ca.key)
+    (SITE / f"{stem}.pem").write_bytes(certificates.encode_certificate(signed))
+
+
+def use_own_ca():
+    ca = certificates.Authority.create("own")
+    for stem, trusted in (("a/a", "a/ca.pem"), ("a/a-peer", "a/peer-ca.pem")):
+        replace_certificate(stem, ca, HOSTS["a"])
+        (SITE / trusted).write_bytes(certificates.encode_certificate(ca.certificate))
+    return ca
+
+
+@pytest.mark.parametrize(
+    ("stem", "fault"),
+    [
+        ("a-peer", {"usages": ["SERVER_AUTH"]}),
+        ("a-peer", {"usages": ["CLIENT_AUTH"]}),
+        ("a-peer", {"host": "10.0.0.2"}),
+        ("a-peer", {"ca": certificates.Authority.create("other")}),
+        ("a", {"usages": ["CLIENT_AUTH"]}),
+        ("a", {"host": "10.0.0.2"}),
+    ],
+)
+def test_a_certificate_that_would_be_rejected_is_not_installed(stem, fault):
+    good = {"ca": use_own_ca(), "host": HOSTS["a"]}
+    read_bundle(SITE / "a")
+    replace_certificate(f"a/{stem}", **good | fault)
+    with pytest.raises(DeployError, match=f"would reject {stem}.pem"):
+        read_bundle(SITE / "a")
+
+
+def test_a_new_peer_ca_must_be_trusted_first(monkeypatch):
+    use_own_ca()
+    config = read_bundle(SITE / "a").config
+    monkeypatch.chdir(SITE / "a")
+    installed = Path("../no/peer-ca.pem")
+    with pytest.raises(DeployError, match="first append the new one"):
+        check_against_installed(config, str(installed))
+    installed.write_text(installed.read_text() + Path("peer-ca.pem").read_text())
+    check_against_installed(config, str(installed))
+
+
+def test_an_unused_ca_signs_nothing(capsys):
+    ca = use_own_ca()
+    assert main(["issue", "app"]) == 1
+    assert "your own CA" in capsys.readouterr().err
+    assert main(["add-member", "d=h"]) == 0
+    for stem in ("d/d", "d/d-peer"):
+        with pytest.raises(OSError, match=f"{stem[2:]}.pem"):
+            read_bundle(SITE / "d")
+        replace_certificate(stem, ca, "h")
+    read_bundle(SITE / "d")
+
+
+def test_a_validity_that_apple_rejects_is_named(capsys):
+    for days in (824, 825):
+        assert main(["renew", f"--days={days}"]) == 0
+        assert ("macOS" in capsys.readouterr().err) == (days == 825)
+
+
+def test_a_near_miss_in_the_plan_is_understood_or_named():
+    path = SITE / "ca/site.yaml"
+    clean = path.read_text()
+    expected = msgspec.yaml.decode(clean, type=Plan)
+    for match in re.finditer(r"(?m)(?:(\w+): |- )([\w.-]+)$", clean):
+        field, value = match.groups()
+        misses = [f'"{value}"', f"{value} "]
+        if field != "user":  # Any text can be a common name.
+            misses += ["", f"https://{value}", f"{value}, x", f"{value}:2379"]
+        if field in ("host", None):
+            misses.append(value.upper())
+        for miss in misses:
+            path.write_text(clean[: match.start(2)] + json.dumps(miss) + clean[match.end(2) :])
+            try:
+                with changing_site(SITE, 1) as site:
+                    outcome = site._plan == expected
+            except DeployError as error:
+                outcome = repr(miss) in str(error) or f".{field}" in str(error)
+            assert outcome, (field, miss)
+
+
+def test_a_start_in_another_folder_says_so():
+    with pytest.raises(TlsError, match="start in its folder"):
+        TlsContexts(peer_tls_settings(read_bundle(SITE / "a").config))

@@ -1,6 +1,7 @@
 """Builds ssl contexts that follow etcd's rules, and reports why a handshake failed."""
 
 import contextlib
+import os
 import ssl
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final, cast
@@ -134,6 +135,11 @@ def read_file(path: str) -> bytes:
             return file.read()
     except OSError as error:
         reason = (error.strerror or str(error)).lower()
+        if isinstance(error, FileNotFoundError) and not os.path.isabs(path):
+            reason += (
+                f" (relative paths start at the working directory, {os.getcwd()}; with a"
+                " configuration from `vard-http init`, start in its folder)"
+            )
         raise OSError(error.errno, f"open {path}: {reason}") from error
 
 
