@@ -14,6 +14,8 @@ import sys
 import time
 from collections import Counter
 
+from tests.simulation.nodes import rare_states
+from tests.simulation.nodes.profiles import NAME
 from tests.simulation.result import RunResult
 from tests.simulation.run import PROFILES, SimulationFailed, play
 from tests.simulation.shrink import shrink
@@ -50,6 +52,10 @@ def main() -> int:
                 skip = options.no_shrink or failures > 1
                 report(profile, seed, options.steps, failure, skip_shrinking=skip)
         print(summary(profile, results, len(options.seeds), time.perf_counter() - started))
+        is_batch = profile == NAME and len(results) >= rare_states.BATCH_SEEDS
+        if is_batch and (missing := rare_states.unreached(results)):
+            failures += 1
+            print(f"--- {profile}: no seed has reached: {', '.join(missing)}")
         sys.stdout.flush()
     return 1 if failures else 0
 

@@ -12,7 +12,7 @@ from tests.simulation.schedule import Schedule
 
 __all__ = ["PROFILES", "RunResult", "SimulationFailed", "play"]
 
-PROFILES = (*profiles.PROFILES, *node_profiles.PROFILES)
+PROFILES = (*profiles.PROFILES, node_profiles.NAME)
 
 
 def play(

@@ -27,6 +27,7 @@ from vard_http.rejoin.supervisor import Supervisor
 from vard_http.replica import ServerReplica
 from vard_http.replica.settings import ReplicaSettings
 from vard_http.replica.start import bootstrap_entries, resume
+from vard_http.statemachine import UNFINISHED
 from vard_http.statemachine.mvcc.log.apply import V3Applier
 from vard_http.storage import Identity, StorageFailed
 from vard_http.storage.revisions import SqliteRevisions
@@ -188,6 +189,7 @@ class Process:
             self.loop,
         )
         self._count_received_chunks(replica)
+        self._time_slices(replica)
         self.configuration = replica.raft.configuration
         self._applied = replica.applied
         self.replica = replica
@@ -213,6 +215,21 @@ class Process:
             self.host.disk.image.received_chunks = 0 if chunk.last else chunk.number + 1
 
         receiver.persist = counting  # type: ignore[method-assign]
+
+    def _time_slices(self, replica: ServerReplica) -> None:
+        """Unless a slice takes time, nothing can happen between two."""
+        apply = replica.machine.apply
+
+        def timed(index, command):
+            outcome = apply(index, command)
+            if outcome is UNFINISHED:
+                self.loop.block(self.world.profile.slice_time)
+                self.count_event("entry applied in slices")
+                if index < replica.raft.state.log.configuration_index <= replica.commit_index:
+                    self.count_event("change behind a sliced entry")
+            return outcome
+
+        replica.machine.apply = timed
 
     def stop(self) -> None:
         """Stops the replica gracefully, as on SIGTERM."""

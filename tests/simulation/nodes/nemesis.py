@@ -59,6 +59,9 @@ class Nemesis:
     def __init__(self, world: World) -> None:
         self._world = world
         self._rng = Random()
+        self._doomed: set[int] = set()
+        """The members that have lost their disk, or whose removal has been requested."""
+        self._has_lost_disks = False
         faults = world.profile.faults
         self._names = list(faults)
         self._weights = list(faults.values())
@@ -138,19 +141,19 @@ class Nemesis:
                 100 * MILLISECOND, setattr, host, "write_times", FAST_WRITE_TIMES
             )
 
+    def _can_spare(self, member: int) -> bool:
+        """No repair is possible without a majority of intact voters."""
+        world = self._world
+        voters = {each.id for each in world.reference.machine.cluster.voters if each.name}
+        intact = voters - self._doomed - {member}
+        return 2 * len(intact) > len({each.urls for each in world.hosts.values()})
+
     def lose_disk(self) -> None:
-        """Spares a majority of intact voters, without which no repair is possible."""
         world = self._world
         host = self._random_host()
-        leader = world.leader()
-        if host is None or leader is None or not host.replica.published.done():
-            return
-        intact = [
-            member
-            for member in leader.cluster.voters
-            if member.id != host.member and not world.hosts[member.id].removed
-        ]
-        if 2 * len(intact) > len({each.urls for each in world.hosts.values()}):
+        if host is not None and host.replica.published.done() and self._can_spare(host.member):
+            self._doomed.add(host.member)
+            self._has_lost_disks = True
             EmptyMachine(world, host)
             # A repair outlasts the faults of a short run, so it gets an election of its own.
             if self._rng.random() < 0.5:
@@ -262,7 +265,7 @@ class Nemesis:
     # The operator
 
     def change(self) -> None:
-        """Adds, removes or updates a member through a random host, as an operator would."""
+        """Adds, promotes, removes or updates a member through a random host."""
         host = self._random_host()
         if host is None or host.process is None:
             return
@@ -278,9 +281,14 @@ class Nemesis:
         victim = rng.choice(list(world.hosts))
         try:
             if roll < 0.5 and len(world.hosts) < MAX_HOSTS:
-                await replica.reconfiguration.add(world.new_urls())
-                world.schedule.count("member added")
-            elif roll < 0.85:
+                learner = roll < 0.25
+                await replica.reconfiguration.add(world.new_urls(), learner=learner)
+                world.schedule.count("learner added" if learner else "member added")
+            elif roll < 0.65 and replica.learners:
+                await replica.reconfiguration.promote(rng.choice(replica.learners))
+                world.schedule.count("learner promoted")
+            elif roll < 0.85 and (not self._has_lost_disks or self._can_spare(victim)):
+                self._doomed.add(victim)
                 await replica.reconfiguration.remove(victim)
                 world.schedule.count("member removed")
             else:

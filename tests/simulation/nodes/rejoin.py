@@ -1,4 +1,4 @@
-"""Runs the real decisions of --auto-rejoin for a machine that has lost its disk.
+"""Runs the real decisions of --auto-rejoin for a machine that is new or has lost its disk.
 
 The member keeps nothing between two rounds, so a lost query stands for its crash at that step.
 """
@@ -29,33 +29,38 @@ class EmptyMachine:
     def _survey(self, query):
         world = self._world
         reports = {
-            host.name: "down" for host in world.hosts.values() if host.urls != self._host.urls
+            host.urls[0]: "down" for host in world.hosts.values() if host.urls != self._host.urls
         }
 
         async def ask(host, process):
-            reports[host.name] = await process.supervisor.report(query)
+            reports[host.urls[0]] = await process.supervisor.report(query)
 
         for host in world.hosts.values():
             is_cut = world.network.blocked_since(self._host.member, host.member) is not None
-            if host.name not in reports or is_cut or self._rng.random() < LOST_QUERY_FRACTION:
+            if host.urls[0] not in reports or is_cut or self._rng.random() < LOST_QUERY_FRACTION:
                 continue
             if host.urls in world.empty_machines:
-                reports[host.name] = Report(f"{CLUSTER:x}", is_pristine=True)
+                reports[host.urls[0]] = Report(f"{CLUSTER:x}", is_pristine=True)
             elif host.replica is not None:
                 process = host.process
                 process.loop.run_now(lambda h=host, p=process: p.loop.create_task(ask(h, p)))
         world.scheduler.after(ROUND_MICROSECONDS, self._decide, reports)
 
     def _decide(self, reports):
-        match decision.decide(reports, self._host.urls.__eq__, f"{CLUSTER:x}"):
+        match decision.decide(reports, self._is_mine, f"{CLUSTER:x}"):
             case decision.Bootstrap():
                 self._start(self._host.member)
             case decision.Join(_, member):
+                if not any(report.is_confirmed for report in decision.received(reports)):
+                    self._world.schedule.count("joined without a leader")
                 self._start(int(member, 16))
             case decision.Replace(member):
                 self._survey(Query(confirm=True, replace=member))
             case decision.Wait():
                 self._survey(Query(confirm=True))
+
+    def _is_mine(self, urls):
+        return self._host.urls[0] in urls
 
     def _start(self, member):
         world = self._world
@@ -63,5 +68,6 @@ class EmptyMachine:
         host = world.hosts.get(member) or world.add_host(self._host.number, member)
         host.disk = Disk()
         host.removed = False
-        world.schedule.count("member rejoined")
+        if host is not self._host:
+            world.schedule.count("member rejoined")
         host.start()

@@ -9,14 +9,14 @@ from contextlib import contextmanager
 import pytest
 import structlog
 
+from tests.simulation.budgets import choose_budgets
 from tests.simulation.durability import require
 from tests.simulation.failure import build_failure
 from tests.simulation.nodes.nemesis import MILLISECOND
-from tests.simulation.nodes.profiles import PROFILES
+from tests.simulation.nodes.profiles import choose_profile
 from tests.simulation.nodes.world import World
 from tests.simulation.result import RunResult
 from tests.simulation.schedule import Schedule
-from tests.unit.storage.in_memory import use_tiny_slices
 from vard_http.util.randomness import rng
 
 SETTLE_ELECTION_TIMEOUTS = 40
@@ -36,12 +36,13 @@ def run_replicas(
 
     Raises SimulationFailed with the end of the trace, or with all of it if `full_trace` is true.
     """
-    world = make(seed, PROFILES[profile], schedule, None if full_trace else TRACE_LENGTH)
     rng.seed(seed)
     with _suppress_logs(), pytest.MonkeyPatch.context() as patch:
-        use_tiny_slices(patch, world.stream("slices"))
+        choose_budgets(patch, seed)
+        world = make(seed, choose_profile(seed), schedule, None if full_trace else TRACE_LENGTH)
         try:
             world.start()
+            world.run_until(world.profile.warm_up * MILLISECOND)
             world.run_with_faults(milliseconds)
             world.end_faults()
             settle(world)

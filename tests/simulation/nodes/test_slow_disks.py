@@ -18,7 +18,7 @@ ROUND_TIME = 4 * WRITE_TIME
 @pytest.mark.parametrize("size", [1, 3])
 @pytest.mark.parametrize("ttl", [10, 30])
 def test_a_lease_ends_within_a_few_rounds_of_its_ttl(size, ttl):
-    world = World(0, Profile(sizes=(size,), skew=0, v3=True), Schedule(), 0)
+    world = World(0, Profile(size=size, skew=0, v3=True), Schedule(), 0)
     world.settings = structs.replace(world.settings, raft=Settings(), snapshot_count=10_000)
     world.start()
     world.run_until(3 * SECOND)

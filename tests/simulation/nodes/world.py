@@ -21,6 +21,7 @@ from tests.simulation.nodes.loop import SECOND, LocalClock
 from tests.simulation.nodes.nemesis import FAST_WRITE_TIMES, MILLISECOND, Nemesis
 from tests.simulation.nodes.oracle import Reference, digest_of_v2
 from tests.simulation.nodes.profiles import Profile
+from tests.simulation.nodes.rejoin import EmptyMachine
 from tests.simulation.nodes.transport import Frame
 from tests.simulation.nodes.v3 import RevisionWatcher, V3Clients
 from tests.simulation.nodes.vard_clients import VardClient
@@ -30,7 +31,7 @@ from tests.simulation.scheduler import Scheduler
 from vard_http.raft import AnyMessage, HardState, Settings
 from vard_http.raft.messages import RequestVoteReply
 from vard_http.replica import ServerReplica
-from vard_http.replica.cluster.succession import rejoining
+from vard_http.replica.cluster.succession import predecessors, rejoining
 from vard_http.statemachine.mvcc.log.apply import V3Applier
 
 EPOCH: Final = 1_750_000_000 * 10**9  # Unix time in nanoseconds
@@ -91,7 +92,7 @@ class World:
         self.checker = Checker(_Disks(self.hosts), self.reference)
         rng = self.stream("world")
         self.settings = _random_settings(rng)
-        self.row = self.stream("rows").choice(profile.rows)
+        self.row = profile.row
         self.max_frame = self.settings.raft.max_append_bytes + FRAME_SLACK_BYTES
         self._detection_time = rng.choice(PARTITION_DETECTION_TIMES)
         self.network: Network[Frame] = Network(
@@ -118,8 +119,9 @@ class World:
         if profile.v3:
             self.watchers.append(RevisionWatcher("w3", self, self.stream("watcher 3")))
         self._faults_active = False
+        self._machines = profile.size
         self._lines: deque[TraceLine] | None = deque(maxlen=lines) if lines != 0 else None
-        self._create_founders(rng.choice(profile.sizes))
+        self._create_founders(profile.size)
 
     def stream(self, name: str) -> Random:
         """Returns an independent random generator for `name`, so that its draws affect no other."""
@@ -148,12 +150,18 @@ class World:
 
     def new_urls(self) -> tuple[str, ...]:
         """Returns the peer URLs of the next host that will be added."""
-        return (f"http://n{len(self.hosts) + 1}:2380",)
+        self._machines += 1
+        return (f"http://n{self._machines}:2380",)
 
     def _set_up_new_members(self, replica: ServerReplica) -> None:
-        for member in replica.cluster.members:
-            if member not in self.hosts:
-                host = self.add_host(len(self.hosts) + 1, member)
+        for member in replica.cluster.members.values():
+            if member.id in self.hosts or any(predecessors(replica.cluster, member)):
+                continue
+            number = member.peer_urls[0].removeprefix("http://n").removesuffix(":2380")
+            host = self.add_host(int(number), member.id)
+            if self.profile.auto_rejoin:
+                EmptyMachine(self, host)
+            else:
                 self.scheduler.after(20 * MILLISECOND, host.start)
 
     def up(self) -> list[Host]:
@@ -195,8 +203,22 @@ class World:
         """Checks a member's applied state against the reference, and starts hosts for new
         members."""
         self._compare(member, replica)
-        if not self.profile.auto_rejoin:
-            self._set_up_new_members(replica)
+        self._check_roles(replica)
+        self._set_up_new_members(replica)
+
+    def _check_roles(self, replica: ServerReplica) -> None:
+        """A new voter is a learner to Raft for a moment; `has_converged` checks that this ends."""
+        log = replica.raft.state.log
+        if replica.applied < max(log.offset, self.profile.size):
+            return  # A snapshot is about to be installed, or not all founders are listed yet.
+        configuration = log.configuration_at(replica.applied)
+        listed = replica.cluster.members
+        require(
+            listed.keys() == {*configuration.voters, *configuration.learners}
+            and not any(listed[voter].learner for voter in configuration.voters),
+            "roles_agree",
+            f"Raft has {configuration}, the member list {[*listed.values()]}",
+        )
 
     def _compare(self, member: int, replica: ServerReplica) -> None:
         self.checker.reached(member, replica.applied, digest_of_v2(replica.machine))
@@ -331,7 +353,9 @@ class World:
     def has_converged(self) -> bool:
         """Returns whether all members have applied the leader's whole log."""
         leader = self.leader()
-        if leader is None or self.empty_machines or rejoining(leader.cluster):
+        if leader is None or rejoining(leader.cluster):
+            return False
+        if tuple(member.id for member in leader.cluster.voters) != leader.voters:
             return False
         configuration = leader.raft.configuration
         last = leader.raft.state.log.last_index
