@@ -129,9 +129,9 @@ class Checker(DurabilityChecker):
     def started(self, node: int, raft: Raft) -> None:
         self.restarted(node, raft.term)
         self._terms[node] = raft.term
-        self._applied[node] = raft.last_applied
+        self._applied[node] = raft.last_delivered
         self._commits[node] = raft.commit_index
-        self._register_commits(node, raft, raft.last_applied + 1)
+        self._register_commits(node, raft, raft.last_delivered + 1)
 
     def observe(self, node: int, raft: Raft, before: Configuration | None = None) -> None:
         """Checks a core after it has changed.

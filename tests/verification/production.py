@@ -39,7 +39,7 @@ def running(
         role=view.Role(s.role.value),
         log=log(s.log),
         commit_index=s.commit_index,
-        last_applied=s.last_applied,
+        last_applied=s.last_delivered,
         configurations=configurations(s.log),
         votes_received=None if s.is_leader else frozenset(s.votes_received),
         leader=id_or_none(s.leader_id),

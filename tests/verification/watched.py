@@ -104,8 +104,8 @@ class ObservedCluster(Cluster):
         raft = server.raft
         disk = server.disk
         assert raft is not None
-        # Until the Ready cycle ends, the state machine lags behind the core's `last_applied`.
-        state = server.machine.digest if server.machine.index == raft.last_applied else None
+        # Until the Ready cycle ends, the state machine lags behind the core's `last_delivered`.
+        state = server.machine.digest if server.machine.index == raft.last_delivered else None
         meta = disk.snapshot.meta
         snapshot = (
             snapshot_state(disk.snapshot) if meta.index == raft.state.snapshot.index else None

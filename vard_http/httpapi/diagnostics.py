@@ -88,7 +88,7 @@ async def debug_vars(service: Service, _: Request) -> Response:
         "cmdline": without_secrets(sys.argv),
         "file_descriptor_limit": resource.getrlimit(resource.RLIMIT_NOFILE)[0],
         "memstats": _memory_stats(),
-        "raft.status": raft_status(service.replica.raft),
+        "raft.status": raft_status(service.replica.raft) | {"applied": service.replica.applied},
     }
     lines = ",\n".join(
         f'"{name}": {orjson.dumps(value).decode()}' for name, value in variables.items()
@@ -130,7 +130,7 @@ def raft_status(raft: Raft) -> dict[str, object]:
         "commit": state.commit_index,
         "lead": format_id(state.leader_id),
         "raftState": f"State{state.role.value}",
-        "applied": state.last_applied,
+        "applied": state.last_delivered,
         "progress": progress,
         "leadtransferee": format_id(state.transferee),
     }

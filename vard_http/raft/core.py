@@ -81,9 +81,14 @@ class Raft:
         return self.state.commit_index
 
     @property
-    def last_applied(self) -> int:
-        """Returns the index of the last entry that was given to the caller to apply."""
-        return self.state.last_applied
+    def last_delivered(self) -> int:
+        """Returns the index of the last entry that a Ready has given to the caller to apply.
+
+        Only the caller knows what it has applied: that entry may still wait behind a long command.
+        """
+        return self.state.last_delivered
+
+    last_applied = last_delivered  # This is the earlier public name.
 
     @property
     def snapshot_index(self) -> int:
@@ -102,8 +107,12 @@ class Raft:
 
     @property
     def change_pending(self) -> bool:
-        """Returns whether the latest configuration entry has not been applied yet."""
-        return self.state.log.configuration_index > self.state.last_applied
+        """The earlier form of `has_change_after`, for a caller that applies each entry at once."""
+        return self.has_change_after(self.state.last_delivered)
+
+    def has_change_after(self, applied: int) -> bool:
+        """Returns whether `configuration` is newer than the state at the index `applied`."""
+        return self.state.log.configuration_index > applied
 
     def deadline(self) -> int:
         """Returns the time, in milliseconds, at which `tick` next has work to do."""
@@ -185,9 +194,9 @@ class Raft:
         return progress is not None and 10 * progress.match_index >= 9 * self.state.log.last_index
 
     def applied_position(self) -> msg.SnapshotMeta:
-        """Returns the metadata for a snapshot of the state at `last_applied`."""
+        """Returns the metadata for a snapshot. The caller must have applied `last_delivered`."""
         state = self.state
-        index = state.last_applied
+        index = state.last_delivered
         term = state.log.term_at(index)
         assert term is not None
         return msg.SnapshotMeta(index, term, state.log.configuration_at(index))
@@ -265,7 +274,7 @@ class Raft:
         hard_state = None
         if entries or not term_is_durable:
             hard_state = self._hard_state(entries)
-        committed = self._newly_committed() if state.commit_index > state.last_applied else []
+        committed = self._newly_committed() if state.commit_index > state.last_delivered else []
         messages = state.messages
         read_states = state.read_states
         chunk = state.chunk
@@ -274,7 +283,7 @@ class Raft:
         # Persisting can create more work: it can advance the commit index, or make way for the next
         # snapshot chunk.
         more = bool(chunk or hard_state or (state.is_leader and (entries or messages)))
-        more = more or state.commit_index > state.last_applied
+        more = more or state.commit_index > state.last_delivered
         ready = Ready(appends, chunk, hard_state, entries, messages, committed, read_states, more)
         state.messages = []
         state.read_states = []
@@ -303,11 +312,11 @@ class Raft:
         return msg.HardState(state.current_term, state.voted_for, commit)
 
     def _newly_committed(self) -> list[Entry]:
-        """Returns the next committed entries to apply and advances `last_applied` past them."""
+        """Returns the next committed entries to apply and advances `last_delivered` past them."""
         state = self.state
-        last = min(state.commit_index, state.last_applied + MAX_COMMITTED_ENTRIES_PER_READY)
-        committed = state.log.slice(state.last_applied + 1, last + 1)
-        state.last_applied = last
+        last = min(state.commit_index, state.last_delivered + MAX_COMMITTED_ENTRIES_PER_READY)
+        committed = state.log.slice(state.last_delivered + 1, last + 1)
+        state.last_delivered = last
         return committed
 
     def persisted(self, ready: Ready) -> None:

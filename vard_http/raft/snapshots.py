@@ -125,11 +125,11 @@ def receive_queued_chunk(state: State) -> None:
 
 
 def install(state: State, meta: msg.SnapshotMeta) -> None:
-    """Replaces the log with the snapshot. The entries that it covers count as applied."""
+    """Replaces the log with the snapshot. The entries that it covers count as delivered."""
     state.log.restore(meta)
     state.snapshot = meta
     state.commit_index = meta.index
-    state.last_applied = meta.index
+    state.last_delivered = meta.index
 
 
 def handle_install_snapshot_reply(state: State, follower: int, m: InstallSnapshotReply) -> None:
@@ -171,7 +171,7 @@ def _resume(state: State, progress: Progress, chunk: int) -> None:
 
 def snapshot_taken(state: State, meta: msg.SnapshotMeta, keep: int) -> None:
     """Records a durable local snapshot and compacts the log, except for `keep` entries."""
-    assert state.snapshot.index < meta.index <= state.last_applied
+    assert state.snapshot.index < meta.index <= state.last_delivered
     state.snapshot = meta
     state.log.compact(meta.index - keep)
     for progress in state.progress.values():

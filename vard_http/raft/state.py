@@ -94,7 +94,8 @@ class State:
         self.log = Log(recovered.snapshot, recovered.entries)
         self.archive = archive
         self.snapshot = recovered.snapshot
-        self.last_applied = recovered.snapshot.index
+        self.last_delivered = recovered.snapshot.index
+        """Raft.v's `lastApplied`. The state machine may be behind it; see `Raft.last_delivered`."""
         self.commit_index = max(recovered.hard_state.commit, recovered.snapshot.index)
         assert self.commit_index <= self.log.last_index
 
@@ -128,6 +129,15 @@ class State:
         self.last_flush = now
         self.reset_election_deadline()
         self.advance_first_election()
+
+    @property
+    def last_applied(self) -> int:
+        """The earlier public name of `last_delivered`."""
+        return self.last_delivered
+
+    @last_applied.setter
+    def last_applied(self, index: int) -> None:
+        self.last_delivered = index
 
     @property
     def configuration(self) -> Configuration:

@@ -25,8 +25,8 @@ def commit_alone(state: State) -> list[Entry]:
     """
     assert leads_alone(state)
     state.commit_index = max(state.commit_index, state.log.durable_index)
-    committed = state.log.slice(state.last_applied + 1, state.commit_index + 1)
-    state.last_applied = state.commit_index
+    committed = state.log.slice(state.last_delivered + 1, state.commit_index + 1)
+    state.last_delivered = state.commit_index
     return committed
 
 

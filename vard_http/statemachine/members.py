@@ -63,6 +63,8 @@ def _children(node: Node | Directory | None) -> Mapping[bytes, Node | Directory]
 def _parse_members(members: Mapping[bytes, Node | Directory]) -> Iterable[tuple[int, Member]]:
     for name, node in members.items():
         raft = _json(_children(node).get(b"raftAttributes"))
+        if not raft:
+            continue  # A member has published its attributes just after its removal.
         published = _json(_children(node).get(b"attributes"))
         member = Member(
             id=int(name, 16),

@@ -77,7 +77,10 @@ class WatchedWorld(World):
         raft = replica.raft
         # During a cycle, the store lags behind the entries that the core has returned.
         state = None
-        if replica.applied == raft.last_applied and self._digested.get(process) != replica.applied:
+        if (
+            replica.applied == raft.last_delivered
+            and self._digested.get(process) != replica.applied
+        ):
             self._digested[process] = replica.applied
             state = digest_of_v2(replica.machine)
         seen = production.running(

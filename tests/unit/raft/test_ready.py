@@ -115,7 +115,7 @@ def test_a_restart_reapplies_the_entries_after_the_snapshot() -> None:
     raft = server(term=3, vote=2, commit=4, snapshot=snapshot, log=entries(1, 2, 3, start=3))
     (ready,) = drain_ready(raft)
     assert ready.committed == entries(1, 2, start=3)
-    assert (raft.term, raft.state.voted_for, raft.last_applied) == (3, 2, 4)
+    assert (raft.term, raft.state.voted_for, raft.last_delivered) == (3, 2, 4)
 
 
 def test_a_restart_takes_the_configuration_from_snapshot_and_log() -> None:

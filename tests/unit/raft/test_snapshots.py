@@ -48,7 +48,7 @@ def test_chunks_are_taken_in_order_and_the_last_installs() -> None:
     (ready,) = drain_ready(raft)
     assert ready.chunk == Chunk(META, 2, b"2", True)
     assert ready.messages == [(2, AppendEntriesReply(3, True, 5))]
-    assert (raft.last_applied, raft.commit_index, raft.state.snapshot.index) == (5, 5, 5)
+    assert (raft.last_delivered, raft.commit_index, raft.state.snapshot.index) == (5, 5, 5)
 
 
 def test_chunk_zero_restarts_the_transfer() -> None:

@@ -71,7 +71,7 @@ async def test_storage_jobs_do_not_postpone_a_snapshot(storage):
             snapshotter.run_slice()
 
     await replica.run_storage_job(run_slices_with_a_job_each)
-    assert replica.raft.state.snapshot.index == replica.raft.state.last_applied
+    assert replica.raft.state.snapshot.index == replica.raft.state.last_delivered
     await replica.stop()
 
 

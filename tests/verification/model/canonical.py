@@ -153,7 +153,7 @@ def state(s: State, names: Names) -> Form:
         names[s.voted_for],
         log(s.log, names),
         meta(s.snapshot, names),
-        s.last_applied,
+        s.last_delivered,
         s.commit_index,
         s.role.value,
         names[s.leader_id],

@@ -77,7 +77,7 @@ def _local(scope: Scope, world: World, server: Server) -> Iterator[tuple[Event, 
     if server.held:
         yield FINISH_CYCLE, None
     yield CRASH, "crashes"
-    if raft.last_applied > raft.state.snapshot.index:
+    if raft.last_delivered > raft.state.snapshot.index:
         yield SNAPSHOT, "snapshots"
     if raft.leader_id != NOBODY:
         yield Event("read", number=len(world.floors) + 1), "reads"

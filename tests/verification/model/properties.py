@@ -86,10 +86,10 @@ def check_durable(node: int, raft: Raft, disk: Disk) -> None:
     """
     state = raft.state
     log = raft.state.log
-    if not state.last_applied <= state.commit_index <= log.last_index:
+    if not state.last_delivered <= state.commit_index <= log.last_index:
         raise Violation(
             "commit_index_in_log",
-            f"{node} has applied {state.last_applied} and committed {state.commit_index},"
+            f"{node} has applied {state.last_delivered} and committed {state.commit_index},"
             f" but its log ends at {log.last_index}",
         )
     term_vote = (disk.hard_state.term, disk.hard_state.vote)

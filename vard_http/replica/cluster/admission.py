@@ -4,7 +4,7 @@ An entry that members cannot apply would stop all of them, so the check has to c
 """
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import msgspec
 
@@ -36,7 +36,11 @@ class Admission:
     they are dropped, and the member that forwarded them times them out.
     """
 
-    def __init__(self, context: ReplicaContext) -> None:
+    def __init__(
+        self, context: ReplicaContext, get_applied: Callable[[], int] | None = None
+    ) -> None:
+        """Without `get_applied`, every delivered entry counts as applied."""
+        self._get_applied = get_applied or (lambda: context.raft.last_delivered)
         self._me = context.me
         self._raft = context.raft
         self._machine = context.machine
@@ -48,6 +52,11 @@ class Admission:
         self.forwarded: deque[tuple[float, Propose]] = deque()
         """Proposals of peers wait here for a leader, each with the time of its arrival."""
 
+    @property
+    def has_unapplied_change(self) -> bool:
+        """If so, the member list is older than Raft's configuration, and no basis for a change."""
+        return self._raft.has_change_after(self._get_applied())
+
     def propose_change(self, change: Change) -> None:
         """Queues a membership change. It is dropped if no leader can accept it right away."""
         self.changes.append(Proposal(CONFIGURATION, encode_change(change)))
@@ -58,9 +67,9 @@ class Admission:
         proposals = [proposal for proposal in message.proposals if self._is_valid(proposal)]
         if len(proposals) < len(message.proposals):
             log.warning("dropped an invalid proposal from a peer", peer=f"{source:x}")
-        message = Propose(tuple(self._filter_admissible(proposals)))
+        message = Propose(tuple(proposals))
         if self._raft.accepts_proposals:
-            self._raft.step(source, message)
+            self._step(source, message)
         else:
             self.forwarded.append((now, message))
 
@@ -72,12 +81,16 @@ class Admission:
         reachable = self._leadership.leader_reachable
         while forwarded and reachable:
             _, message = forwarded.popleft()
-            self._raft.step(self._me, message)
+            self._step(self._me, message)
         if self.changes:
             if reachable:
                 self._raft.propose(self._filter_admissible(self.changes))
             # Reconfiguration validates and proposes a dropped change again.
             self.changes = []
+
+    def _step(self, source: int, message: Propose) -> None:
+        """Filters only now: this member may have been elected while it held the message."""
+        self._raft.step(source, Propose(tuple(self._filter_admissible(message.proposals))))
 
     def _is_valid(self, proposal: Proposal) -> bool:
         """Returns whether `proposal` is a well-formed command or membership change."""
@@ -95,5 +108,5 @@ class Admission:
         if not self._raft.is_leader or all(proposal.kind == NORMAL for proposal in proposals):
             return proposals
         # Raft allows one membership change at a time.
-        basis = None if self._raft.change_pending else self._machine.cluster.changed_at
+        basis = None if self.has_unapplied_change else self._machine.cluster.changed_at
         return filter_admissible(proposals, basis, self._raft.is_in_sync)

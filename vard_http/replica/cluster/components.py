@@ -15,6 +15,6 @@ class Membership:
     def __init__(
         self, context: ReplicaContext, requests: WaitingRequests, get_applied: Callable[[], int]
     ) -> None:
-        self.admission = Admission(context)
+        self.admission = Admission(context, get_applied)
         self.reconfiguration = Reconfiguration(context, self.admission, requests.read_barrier)
         self.presence = Presence(context, requests.proposals, self.reconfiguration, get_applied)

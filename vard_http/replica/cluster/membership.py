@@ -7,10 +7,16 @@ before it appends a change.
 
 from collections.abc import Callable, Iterable, Sequence
 
-from vard_http.raft import CONFIGURATION, Change, Proposal, decode_change
+from vard_http.raft import CONFIGURATION, Change, Configuration, Proposal, decode_change
 from vard_http.replica.cluster.succession import predecessors, rejoining
 from vard_http.replica.errors import MemberConflict, MemberRemoved, MembershipError, MemberUnknown
-from vard_http.statemachine import Cluster, Member, decode_change_context
+from vard_http.statemachine import (
+    ChangeContext,
+    Cluster,
+    Member,
+    decode_change_context,
+    encode_change_context,
+)
 
 _TOO_FEW_STARTED = "etcdserver: re-configuration failed due to not enough started members"
 
@@ -98,6 +104,23 @@ def _predecessor(cluster: Cluster, member: int) -> int | None:
     if old in cluster.removed:
         raise MemberRemoved("membership: ID removed")
     return old
+
+
+def missing_promotion(cluster: Cluster, configuration: Configuration) -> Change | None:
+    """Returns a change that makes both agree about a member's role. They must be of one index.
+
+    A new voter is at first a learner to Raft. The reverse is left by --force-new-cluster on a
+    learner, and by a fault of 0.7 and 0.8. Raft cannot take a vote back, so the list follows it.
+    """
+    for member in cluster.members.values():
+        if member.id in configuration.learners and not member.learner:
+            return Change("add", member.id)
+        # Once a successor is listed as a voter, nothing would remove its predecessor.
+        has_predecessor = next(predecessors(cluster, member), None) in cluster.members
+        if member.id in configuration.voters and member.learner and not has_predecessor:
+            context = ChangeContext(member.peer_urls, cluster.changed_at)
+            return Change("add", member.id, encode_change_context(context))
+    return None
 
 
 def filter_admissible(

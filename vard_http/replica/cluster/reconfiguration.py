@@ -1,14 +1,18 @@
 """Executes the requests of clients to add, remove, update and promote members."""
 
 import asyncio
-import contextlib
 from collections.abc import Awaitable, Callable
 from typing import Final
 
 from vard_http.config.identity import format_id, member_id
-from vard_http.raft import Change, ChangeRejected, Operation
+from vard_http.raft import Change, ChangeRejected, Configuration, Operation
 from vard_http.replica.cluster.admission import Admission
-from vard_http.replica.cluster.membership import check_add, check_remove, validate
+from vard_http.replica.cluster.membership import (
+    check_add,
+    check_remove,
+    missing_promotion,
+    validate,
+)
 from vard_http.replica.cluster.succession import rejoining, successor_id
 from vard_http.replica.context import ReplicaContext
 from vard_http.replica.errors import MembershipError, MemberUnknown, ReplicaError
@@ -64,6 +68,8 @@ class Reconfiguration:
         self._transport = context.transport
         self._admission = admission
         self._read_barrier = read_barrier
+        self.reconciled: Configuration | None = None
+        """While this object is Raft's configuration, `auto_promote` has nothing to do."""
         self._waiting: dict[int, asyncio.Future[None]] = {}
         """Maps request ids to the futures that complete when their changes are applied."""
         self._own_removal: asyncio.Future[None] | None = None
@@ -133,22 +139,22 @@ class Reconfiguration:
                 future.set_exception(MembershipError("etcdserver: overtaken by a snapshot"))
 
     def auto_promote(self) -> bool:
-        """On the leader, promotes one member that is a learner only because it has just joined.
+        """On the leader, completes a promotion that only Raft or only the member list has.
 
         Returns whether it proposed a change.
         """
         raft = self._raft
-        members = self._machine.cluster.members
-        joining = [
-            learner
-            for learner in raft.configuration.learners
-            if learner not in members or not members[learner].learner
-        ]
-        if joining and raft.is_leader and not raft.change_pending:
-            with contextlib.suppress(ChangeRejected):
-                raft.propose_change(Change("add", joining[0]))
-                return True
-        return False
+        if not raft.is_leader or self._admission.has_unapplied_change:
+            return False
+        change = missing_promotion(self._machine.cluster, raft.configuration)
+        if change is None:
+            self.reconciled = raft.configuration
+            return False
+        try:
+            raft.propose_change(change)
+        except ChangeRejected:
+            return False
+        return True
 
     def _connected(self, member: int) -> bool:
         """Returns whether `member` has been connected for long enough to count as healthy."""

@@ -206,7 +206,11 @@ class RaftLoop:
         scheduler = self._scheduler
         reads = self._reads
         state = self._raft.state
-        if state.log.configuration.learners and self._reconfiguration.auto_promote():
+        if (
+            state.is_leader
+            and state.log.configuration is not self._reconfiguration.reconciled
+            and self._reconfiguration.auto_promote()
+        ):
             scheduler.schedule()
         if reads:
             self._requests.serve_reads(self._handler.applied)

@@ -132,12 +132,12 @@ class Snapshotter:
         if now - self._renewal_requested_at > 2 * RENEWAL_WAIT_SECONDS:
             state = self._raft.state
             log_bytes = data_bytes(
-                state.log.slice(state.snapshot.index + 1, state.last_applied + 1)
+                state.log.slice(state.snapshot.index + 1, state.last_delivered + 1)
             )
             if log_bytes > max(MIN_RENEWAL_LOG_BYTES, self._machine.own_snapshot_bytes):
                 self._renewal_requested_at = now
-                self._renewal_index = state.last_applied
-                self.requested_index = max(self.requested_index, state.last_applied)
+                self._renewal_index = state.last_delivered
+                self.requested_index = max(self.requested_index, state.last_delivered)
         is_pending = self._raft.snapshot_index < self._renewal_index
         return is_pending and now - self._renewal_requested_at < RENEWAL_WAIT_SECONDS
 
@@ -161,7 +161,7 @@ class Snapshotter:
 
     @property
     def due(self) -> bool:
-        """Returns whether `run_slice` has anything to do."""
+        """Returns whether `run_slice` has work. Both need all delivered entries to be applied."""
         storage = self._storage
         if self._jobs or storage.checkpoint_due:
             return True
@@ -171,12 +171,12 @@ class Snapshotter:
 
     def _snapshot_due(self) -> bool:
         state = self._raft.state
-        new_entries = state.last_applied - state.snapshot.index
+        new_entries = state.last_delivered - state.snapshot.index
         if new_entries <= 0:
             return False
         if new_entries >= self._snapshot_count or self._duplicates_rows:
             return True
-        if state.snapshot.index < self.requested_index <= state.last_applied:
+        if state.snapshot.index < self.requested_index <= state.last_delivered:
             return True
         appended = self._storage.appended_bytes
         if appended - self._disk_checked_at_bytes >= DISK_CHECK_INTERVAL_BYTES:

@@ -81,6 +81,6 @@ def apply_nothing_again_on_restart(patch: pytest.MonkeyPatch) -> None:
 
     def initialize(state: State, *arguments: object) -> None:
         original(state, *arguments)  # type: ignore[arg-type]
-        state.last_applied = state.commit_index
+        state.last_delivered = state.commit_index
 
     patch.setattr(State, "__init__", initialize)

@@ -188,10 +188,10 @@ def apply_twice(patch: pytest.MonkeyPatch) -> None:
 
     def newly_committed(raft: Raft) -> list[Entry]:
         state = raft.state
-        start = max(state.last_applied, state.log.offset + 1, 1)
-        if state.commit_index == state.last_applied:
+        start = max(state.last_delivered, state.log.offset + 1, 1)
+        if state.commit_index == state.last_delivered:
             return []
-        state.last_applied = state.commit_index
+        state.last_delivered = state.commit_index
         return state.log.slice(start, state.commit_index + 1)
 
     patch.setattr(Raft, "_newly_committed", newly_committed)
@@ -202,8 +202,8 @@ def apply_before_commit(patch: pytest.MonkeyPatch) -> None:
 
     def newly_committed(raft: Raft) -> list[Entry]:
         state = raft.state
-        start = state.last_applied + 1
-        state.last_applied = state.log.last_index
+        start = state.last_delivered + 1
+        state.last_delivered = state.log.last_index
         return state.log.slice(start, state.log.last_index + 1)
 
     patch.setattr(Raft, "_newly_committed", newly_committed)

@@ -49,7 +49,7 @@ def install_without_truncating(patch: pytest.MonkeyPatch) -> None:
     def install(state: State, meta: SnapshotMeta) -> None:
         state.snapshot = meta
         state.commit_index = meta.index
-        state.last_applied = meta.index
+        state.last_delivered = meta.index
 
     patch.setattr(snapshots, "install", install)
 
