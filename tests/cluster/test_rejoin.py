@@ -4,8 +4,6 @@ import re
 import shlex
 import shutil
 import sqlite3
-import subprocess
-import sys
 from contextlib import closing
 
 import pytest
@@ -13,32 +11,10 @@ import pytest
 from tests.cluster.client import metric_samples, value_of, wait_converged, wait_until, write
 from tests.cluster.clusters import leader_first, stable_cluster
 from tests.cluster.membership import NO_RECONFIG_CHECK, id_of
+from tests.cluster.repairs import EXISTING, REJOIN, damage, set_back, vardctl, wait_for_log, wipe
 from tests.harness.cluster import running_cluster
+from tests.harness.processes import Endpoint, Server
 from tests.harness.timeouts import TIMEOUT_SECONDS
-
-REJOIN = "--auto-rejoin"
-EXISTING = "--initial-cluster-state=existing"
-
-
-def wipe(server, leader=None):
-    server.kill()
-    shutil.rmtree(server.directory / "data")
-
-
-def set_back(server, leader):
-    server.kill()
-    shutil.copytree(server.directory / "data", server.directory / "image")
-    server.start()
-    write(server, "acknowledged", "1")
-    write(server, "acknowledged", "2")
-    wipe(server)
-    (server.directory / "image").rename(server.directory / "data")
-
-
-def damage(server, leader):
-    server.terminate()
-    with (server.directory / "data" / "vard.db").open("r+b") as file:
-        file.truncate(5000)
 
 
 def alter_snapshot(server, leader):
@@ -49,15 +25,6 @@ def alter_snapshot(server, leader):
     server.terminate()
     with closing(sqlite3.connect(server.directory / "data" / "vard.db")) as database, database:
         database.execute("UPDATE snapshot_chunk SET crc = crc + 1")
-
-
-def vardctl(server, *arguments):
-    command = [sys.executable, "-m", "vard_http.ctl", "--endpoints", server.endpoint.client_url]
-    return subprocess.Popen([*command, "--no-sync", *arguments], stdout=subprocess.PIPE, text=True)
-
-
-def wait_for_log(server, text):
-    wait_until(lambda: text in server.log(), text)
 
 
 def test_a_member_repairs_each_kind_of_loss_without_an_election():
@@ -163,3 +130,64 @@ def test_an_empty_member_does_not_elect_one_that_lacks_a_write():
         assert victim.wait_end() == 1
         leader.start()
         assert value_of(leader, "key") == "acknowledged"
+
+
+@pytest.mark.parametrize("flags", [[], [REJOIN]])
+def test_a_member_that_was_found_outdated_does_not_vote_after_a_restart(flags):
+    with stable_cluster(*flags) as cluster:
+        leader, lagging, victim = leader_first(cluster)
+        lagging.kill()
+        set_back(victim, leader)
+        victim.spawn()
+        wait_for_log(victim, "earlier copy of its data")
+        leader.kill()
+        if flags:
+            victim.kill()
+        victim.wait_end()
+        lagging.spawn()
+        victim.spawn()
+        wait_for_log(victim, "earlier copy of its data", count=2)
+        leader.start()
+        assert value_of(leader, "acknowledged", quorum=True) == "2"
+
+
+@pytest.mark.parametrize("remedy", ["current files", "force"])
+def test_a_verdict_does_not_outlast_its_remedy(remedy):
+    with stable_cluster() as cluster:
+        leader, _, victim = leader_first(cluster)
+        data = victim.directory / "data"
+        victim.terminate()
+        old = (data / "vard.db").read_bytes()
+        victim.start()
+        for number in range(10):
+            write(victim, "key", str(number))
+        victim.terminate()
+        current = (data / "vard.db").read_bytes()
+        (data / "vard.db").write_bytes(old)
+        victim.spawn()
+        assert victim.wait_end() == 1
+        if remedy == "force":
+            victim.extra_flags = ["--force-new-cluster"]
+        else:
+            (data / "vard.db").write_bytes(current)
+        victim.start()
+        assert value_of(victim, "key") == (None if remedy == "force" else "9")
+        assert value_of(leader, "key") == "9"
+
+
+def test_a_second_machine_with_the_settings_of_a_member_never_replaces_it():
+    with stable_cluster(REJOIN) as cluster:
+        leader, _, real = leader_first(cluster)
+        name = real.endpoint.name
+        flags = [REJOIN, f"--initial-advertise-peer-urls={real.endpoint.peer_url}"]
+        second = Server(
+            "vard", Endpoint(name), initial_cluster=cluster.initial_cluster, extra_flags=flags
+        )
+        with second:
+            real.terminate()
+            second.spawn()
+            wait_for_log(second, "if that is another machine, stop this one")
+            real.start()
+            assert second.wait_end() == 1
+            assert "a second process with its settings" in second.log()
+        assert id_of(leader, name) == real.endpoint.member_id

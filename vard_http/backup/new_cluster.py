@@ -24,6 +24,7 @@ from vard_http.config import Config, ConfigError, check_bootstrap, load
 from vard_http.config.identity import cluster_id, format_id, member_id
 from vard_http.raft import Configuration, HardState, SnapshotMeta
 from vard_http.replica.start import resolve_address
+from vard_http.statemachine import history_id
 from vard_http.statemachine.appliers import chunk_kind, decode_chunk, encode_chunk
 from vard_http.statemachine.members import raft_attributes
 from vard_http.statemachine.mvcc.log.apply import V3Applier
@@ -127,7 +128,9 @@ def _fill(data_dir: Path, plan: ClusterPlan, content: Content) -> None:
     meta = SnapshotMeta(index, content.term, configuration)
     with closing(open_storage(data_dir, plan.identity)) as storage:
         image = with_new_members(content.machine.image(), plan.members)
-        all_chunks = chain(encode_store_snapshot(image), _as_ordinary(content.applier_chunks))
+        # The first leader gives the new history an ID of its own.
+        kept = (chunk for chunk in content.applier_chunks if chunk_kind(chunk) != history_id.KIND)
+        all_chunks = chain(encode_store_snapshot(image), _as_ordinary(kept))
         with progress_bar(
             "writing", len(content.applier_chunks) or None, in_bytes=False
         ) as advance:

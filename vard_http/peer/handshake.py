@@ -10,6 +10,8 @@ Versions before 0.8.0 ignore these two headers, and do not send them:
 | --- | --- | --- |
 | X-Vard-Stream | the stream to continue, or `new` | the stream, and the offset to continue at |
 | X-Vard-Reverse | this is an offer (reverse.py) | offers are accepted from this sender |
+
+Since 0.9.0, a request also has X-Vard-History, with a `HistoryClaim` as JSON.
 """
 
 import re
@@ -18,6 +20,7 @@ from collections.abc import Mapping
 import msgspec
 
 from vard_http.raft import NOBODY
+from vard_http.raft.history import HistoryClaim
 
 PATH = "/vard/raft"
 PROTOCOL = "vard-raft/1"
@@ -57,6 +60,7 @@ class Handshake(msgspec.Struct, frozen=True):
     urls: tuple[str, ...] = ()
     stream: str = ""
     is_offer: bool = False
+    claim: HistoryClaim = HistoryClaim()
 
 
 class Acceptance(msgspec.Struct, frozen=True):
@@ -88,6 +92,7 @@ def encode_request(handshake: Handshake, host: str) -> bytes:
         f"X-Raft-To: {handshake.target:x}\r\n"
         f"X-Server-From: {handshake.source:x}\r\n"
         f"X-PeerURLs: {','.join(handshake.urls)}\r\n"
+        f"X-Vard-History: {msgspec.json.encode(handshake.claim).decode()}\r\n"
         f"{stream}{reverse}\r\n"
     ).encode()
 
@@ -105,7 +110,10 @@ def parse_request(head: bytes) -> Handshake:
             urls=tuple(url for url in headers.get("x-peerurls", "").split(",") if url),
             stream=headers.get("x-vard-stream", ""),
             is_offer="x-vard-reverse" in headers,
+            claim=msgspec.json.decode(headers.get("x-vard-history", "{}"), type=HistoryClaim),
         )
+    except (msgspec.DecodeError, RecursionError) as error:
+        raise HandshakeRejected(400, "the handshake has an invalid X-Vard-History") from error
     except (KeyError, ValueError) as error:
         raise HandshakeRejected(400, "the handshake names no cluster or server") from error
 

@@ -12,6 +12,7 @@ from vard_http.peer.handshake import Handshake
 from vard_http.peer.incoming_streams import MAX_UNREAD_BYTES
 from vard_http.peer.outbound import MAX_BUFFER_BYTES, Peer
 from vard_http.peer.reverse import ReverseConnections
+from vard_http.raft.history import HistoryClaim
 from vard_http.raft.messages import (
     AnyMessage,
     AppendEntriesReply,
@@ -52,6 +53,7 @@ class Transport:
         """`make_context` is called for each connection to an https URL."""
         self._on_removed: Callable[[], None] = lambda: None
         self._on_reply: Callable[[int, AnyMessage], None] = lambda source, message: None
+        self._get_claim: Callable[[], HistoryClaim] = HistoryClaim
         self._cluster_id = cluster_id
         self._me = me
         self.reverse = ReverseConnections()
@@ -77,6 +79,10 @@ class Transport:
         """
         self._on_reply = on_reply
         self._on_removed = on_removed
+
+    def register_claim(self, get_claim: Callable[[], HistoryClaim]) -> None:
+        """`get_claim` is called for each handshake."""
+        self._get_claim = get_claim
 
     def set_peers(self, urls: Mapping[int, Sequence[str]], removed: Collection[int] = ()) -> None:
         """Sets the members, which may include this one, and the ids of the `removed` members.
@@ -141,7 +147,7 @@ class Transport:
 
     def _handshake_for(self, target: int) -> Handshake:
         urls = self._members.get(self._me) or self._introduced.get(self._me, ())
-        return Handshake(self._cluster_id, self._me, target, urls)
+        return Handshake(self._cluster_id, self._me, target, urls, claim=self._get_claim())
 
     def count_received(self, source: int, size: int) -> None:
         """Adds `size` to the bytes received from `source`. Only members are counted."""

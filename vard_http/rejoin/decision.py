@@ -1,6 +1,7 @@
 """Decides from the others' reports whether a member has lost data, and how it may start."""
 
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
 from typing import NamedTuple
 
 from vard_http.rejoin.report import Report, Reports
@@ -37,14 +38,22 @@ def received(reports: Reports) -> Iterator[Report]:
     return (report for report in reports.values() if isinstance(report, Report))
 
 
-def decide(reports: Reports, is_mine: IsMine, new_cluster_id: str | None) -> Decision:
+def decide(
+    reports: Reports,
+    is_mine: IsMine,
+    new_cluster_id: str | None,
+    *,
+    trusts_minority: bool = False,
+    add_command: str = "vardctl member add NAME PEER_URL",
+) -> Decision:
     """Decides for a member without usable data.
 
     `new_cluster_id` is the cluster that it may found, or None if it knows that one exists.
+    `_complete_quorum` explains `trusts_minority`.
     """
     for report in received(reports):
         if report.is_confirmed:
-            return _follow_leader(report, is_mine)
+            return _follow_leader(report, is_mine, add_command)
     silent = [f"{url} ({cause})" for url, cause in reports.items() if isinstance(cause, str)]
     if new_cluster_id is not None and all(report.is_pristine for report in received(reports)):
         # A majority is not enough: the one that is silent may have the only copy of the data.
@@ -55,25 +64,32 @@ def decide(reports: Reports, is_mine: IsMine, new_cluster_id: str | None) -> Dec
         return Bootstrap()
     if not reports:
         return Wait("--initial-cluster has no other member; list all present members there")
+    voters = _count_voters(reports, is_mine)
+    if voters is not None and (join := _complete_quorum(voters, trusts_minority=trusts_minority)):
+        return join
     if silent:
         # The cluster may be healthy, and forcing a new one would then split it.
         return Wait(
             "no leader with a quorum has responded; start the other members with --auto-rejoin, and"
             f" check the network and the peer certificates; no response from {', '.join(silent)}"
         )
-    return _second_member(reports, is_mine) or Wait(
-        "the other members have no quorum; if that lasts because most have lost their data, restore"
-        " a backup or start an intact member with --force-new-cluster"
+    if voters is None:
+        return Wait("no other member has usable data; restore a backup")
+    if 2 * voters.lost < voters.total:
+        return Wait("the other members have not elected a leader yet")
+    return Wait(
+        "the other members have no quorum, because too many have lost their data; restore a backup,"
+        f" or start the member at {voters.source} once with --force-new-cluster"
     )
 
 
-def _follow_leader(leader: Report, is_mine: IsMine) -> Decision:
+def _follow_leader(leader: Report, is_mine: IsMine, add_command: str) -> Decision:
     match [member for member in leader.members if is_mine(member.peer_urls)]:
         case []:
             # An operator's removal must hold, and an unknown server must not admit itself.
             return Wait(
                 "the cluster has no member with these --initial-advertise-peer-urls; if it was"
-                " removed, add it with `vardctl member add NAME PEER_URL`"
+                f" removed, add it with `{add_command}`, one member at a time"
             )
         case [me] if not me.has_taken_part:
             return Join(leader.cluster_id, me.id)
@@ -85,21 +101,77 @@ def _follow_leader(leader: Report, is_mine: IsMine) -> Decision:
             return Wait("the leader has not removed this member's old ID yet")
 
 
-def _second_member(reports: Reports, is_mine: IsMine) -> Join | None:
-    """Recognizes a single member that has added this one, and has no quorum until it starts.
+@dataclass
+class _Voters:
+    """Counts the voters of the most recent log, which is at `source`. The rest are silent."""
 
-    That is safe without a confirmation, because the other of two has every committed entry.
+    source: str
+    total: int
+    intact: int
+    lost: int = 0
+    """These run without data, and have taken part."""
+    new: int = 0
+    """These run without data, and no report says that they have taken part."""
+    own: Join | None = None
+    """Is set if this member is one of the `new`."""
+
+
+def _count_voters(reports: Reports, is_mine: IsMine) -> _Voters | None:
+    """Returns None if no member with a log has responded."""
+    responses = {url: each for url, each in reports.items() if isinstance(each, Report)}
+    with_log = [url for url, report in responses.items() if report.members]
+    if not with_log:
+        return None
+    source = max(with_log, key=lambda url: responses[url].last_entry)
+    latest = responses[source]
+    listed = {member.id: member for member in latest.members if member.is_voter}
+    intact = set()
+    used = set()
+    for url, report in responses.items():
+        used |= {member.id for member in report.members if member.has_taken_part} | report.removed
+        if report.cluster_id != latest.cluster_id or report.claim.conflicts_with(latest.claim):
+            continue
+        # A member of 0.8 does not report its own ID.
+        if report.member_id in listed or (report.member_id is None and report.members):
+            intact.add(report.member_id or url)
+    voters = _Voters(source, len(listed), len(intact))
+    waiting = {url for url, each in responses.items() if not (each.members or each.member_id)}
+    for member in listed.values():
+        is_own = is_mine(member.peer_urls)
+        if not is_own and waiting.isdisjoint(member.peer_urls):
+            continue
+        if member.id in used:
+            voters.lost += 1
+        else:
+            voters.new += 1
+            if is_own:
+                voters.own = Join(latest.cluster_id, member.id)
+    return voters
+
+
+def _complete_quorum(voters: _Voters, *, trusts_minority: bool) -> Join | None:
+    """Lets a new voter join without a leader, if there can be none without new voters.
+
+    Every quorum overlaps half of the voters, so half would know if this member had ever published
+    itself. Fewer may all have missed that, and it may have lost its data since. They cannot tell
+    this from a first start, so the caller `trusts_minority` only after it has waited for the rest.
     """
-    match list(received(reports)):
-        case [Report(members=(_, _)) as other]:
-            for member in other.members:
-                if is_mine(member.peer_urls) and not member.has_taken_part:
-                    return Join(other.cluster_id, member.id)
+    has_quorum = 2 * voters.intact > voters.total
+    would_have_quorum = 2 * (voters.intact + voters.new) > voters.total
+    is_proven = 2 * voters.intact == voters.total
+    if not has_quorum and would_have_quorum and (is_proven or trusts_minority):
+        return voters.own
     return None
 
 
 def find_loss(
-    report: Report, me: str, last_index: int, is_mine: IsMine, *, is_new: bool = False
+    report: Report,
+    me: str,
+    last_index: int,
+    is_mine: IsMine,
+    *,
+    is_new: bool = False,
+    first_run: int = 0,
 ) -> str | None:
     """Returns the proof in a report of this cluster that the member's data is outdated, if any.
 
@@ -110,6 +182,10 @@ def find_loss(
     for member in report.members:
         if member.id == me and member.has_published and is_new:
             return "it has already been bootstrapped, but its directory is new"
+        # Without a leader, this may be the first member of a cluster that is being restored.
+        has_run_before = member.has_published and first_run not in (0, member.first_run)
+        if member.id == me and has_run_before and report.is_leader:
+            return "it has run before, but its directory is new or restored"
         if member.id == me and member.acknowledged > last_index:
             return (
                 f"it has acknowledged entry {member.acknowledged}, but its log ends at {last_index}"

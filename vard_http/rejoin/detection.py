@@ -1,18 +1,26 @@
-"""Stops a member that runs on an earlier copy of its data."""
+"""Stops a member that runs on an earlier copy of its data, or on data of another history."""
 
 import asyncio
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from pathlib import Path
 from ssl import SSLContext
 from typing import Final
 
 from vard_http.config.identity import format_id
 from vard_http.peer import Handshake
-from vard_http.raft import Raft
-from vard_http.rejoin.decision import find_loss, received
-from vard_http.rejoin.report import BOOTSTRAP_TERM, Query
+from vard_http.raft import NOBODY, Raft
+from vard_http.raft.configuration import is_quorum
+from vard_http.rejoin.decision import find_loss
+from vard_http.rejoin.report import BOOTSTRAP_TERM, Query, Report
 from vard_http.rejoin.survey import survey
 from vard_http.replica import ServerReplica
-from vard_http.replica.errors import DataLost
+from vard_http.replica.cluster.history import describe_history
+from vard_http.replica.cluster.logged import read_logged
+from vard_http.replica.errors import DataLost, OtherHistory
+from vard_http.storage.notes import NOTES, Notes, Verdict, read_notes, write_notes
+from vard_http.util.logger import Logger
+
+log = Logger("rejoin")
 
 FIRST_TIMEOUT_SECONDS: Final = 0.5
 """The first check delays the start. A member must still start while all others are down."""
@@ -42,11 +50,42 @@ class LossDetector:
         self._initial_peers = initial_peers
         self._make_context = make_context
         self._has_published = replica.published.done
+        self._data_dir = Path(replica.settings.data_dir)
+        self._warnings = set[str]()
         self._seen = set[asyncio.Transport]()
         self._paused = asyncio.Queue[tuple[Sequence[str], asyncio.Transport]]()
 
+    def check_verdict(self) -> None:
+        """Raises DataLost if an earlier process has found this data outdated, or StorageError."""
+        replica = self._replica
+        notes = read_notes(self._data_dir)
+        verdict = notes.verdict
+        if verdict is None:
+            return
+        history = replica.history_guard.claim().history
+        is_same_data = (
+            (verdict.cluster_id, verdict.member_id) == (replica.cluster_id, replica.me)
+            and history in (notes.history, None)  # --force-new-cluster begins another.
+            and self._raft.state.log.last_index < verdict.required_index
+        )
+        if is_same_data:
+            raise self._data_lost(verdict.cause)
+        self._store(None)
+
+    def note_history(self) -> None:
+        """Lets a repair know the history even if the database is damaged by then."""
+        history = self._replica.history_guard.claim().history
+        if read_notes(self._data_dir).history != history:
+            self._store(None)
+
+    def _store(self, verdict: Verdict | None) -> None:
+        try:
+            write_notes(self._data_dir, Notes(self._replica.history_guard.claim().history, verdict))
+        except OSError as error:
+            log.error("cannot write", path=str(self._data_dir / NOTES), cause=str(error))
+
     async def check_before_start(self) -> None:
-        """Raises DataLost."""
+        """Raises DataLost or OtherHistory."""
         # A new directory has been checked before it was created.
         if self._replica.term > BOOTSTRAP_TERM:
             await self._check(self._replica.known_peer_urls(), FIRST_TIMEOUT_SECONDS)
@@ -99,20 +138,78 @@ class LossDetector:
             )
             if not replica.is_leader and replica.commit_index == commit_index:
                 await self._check(replica.known_peer_urls(), TIMEOUT_SECONDS)
+                if replica.leader == NOBODY:
+                    self._warn_of_voting_learners()
+
+    def _warn_of_voting_learners(self) -> None:
+        """A leader would correct the list (`missing_promotion`), but may need this very vote."""
+        replica = self._replica
+        for member in read_logged(replica).members.values():
+            if member.learner and member.id in replica.voters and not member.name:
+                self._warn(
+                    f"member {member.id:x} at {','.join(member.peer_urls)} is listed as a learner,"
+                    " but an earlier version has made it a voter; start it, or if that is"
+                    " impossible, start one member once with --force-new-cluster"
+                )
+
+    def _warn(self, text: str) -> None:
+        if text not in self._warnings:
+            self._warnings.add(text)
+            log.warning(text)
 
     async def _check(self, peers: Iterable[Sequence[str]], timeout_seconds: float) -> None:
         replica = self._replica
-        me = format_id(replica.me)
         reports = await survey(peers, Query(), timeout_seconds, self._make_context)
-        state = self._raft.state
-        is_new = state.current_term == BOOTSTRAP_TERM and not state.snapshot.index
-        for report in received(reports):
-            if report.cluster_id != format_id(replica.cluster_id):
+        claim = replica.history_guard.claim()
+        foreign = {}
+        for url, report in reports.items():
+            if isinstance(report, str) or report.cluster_id != format_id(replica.cluster_id):
                 continue
-            if proof := find_loss(report, me, state.log.last_index, self._is_mine, is_new=is_new):
-                what = "lost its data" if is_new else "started from an earlier copy of its data"
-                cause = f"member {me} has {what}: {proof}"
-                raise DataLost(cause, me, replica.settings.name, self._own_urls)
+            if claim.conflicts_with(report.claim):
+                foreign[url] = report
+            else:
+                self._check_log(report)
+        if foreign:
+            self._check_quorum_remains(foreign)
+
+    def _check_log(self, report: Report) -> None:
+        replica = self._replica
+        me = format_id(replica.me)
+        state = self._raft.state
+        last_index = state.log.last_index
+        is_new = state.current_term == BOOTSTRAP_TERM and not state.snapshot.index
+        first_run = replica.machine.first_run
+        proof = find_loss(report, me, last_index, self._is_mine, is_new=is_new, first_run=first_run)
+        if proof is None:
+            return
+        replica.halt()  # The log must not grow beyond what the verdict is about.
+        what = "lost its data" if is_new else "started from an earlier copy of its data"
+        cause = f"member {me} has {what}: {proof}"
+        acknowledged = [member.acknowledged for member in report.members if member.id == me]
+        required_index = max([last_index + 1, *acknowledged])
+        self._store(Verdict(replica.cluster_id, replica.me, required_index, cause))
+        raise self._data_lost(cause)
+
+    def _data_lost(self, cause: str) -> DataLost:
+        replica = self._replica
+        return DataLost(cause, format_id(replica.me), replica.settings.name, self._own_urls)
+
+    def _check_quorum_remains(self, foreign: Mapping[str, Report]) -> None:
+        """Raises OtherHistory only on the side that cannot serve, so that the other continues."""
+        replica = self._replica
+        ours = describe_history(replica.history_guard.claim().history)
+        theirs = " and ".join(
+            f"the member at {url} has {describe_history(report.claim.history)}"
+            for url, report in foreign.items()
+        )
+        remaining = [
+            member.id
+            for member in read_logged(replica).members.values()
+            if foreign.keys().isdisjoint(member.peer_urls)
+        ]
+        if not is_quorum(self._raft.configuration, remaining):
+            raise OtherHistory(replica.settings.data_dir, ours, theirs)
+        self._warn(f"this member has data of {ours}, but {theirs}; it accepts only its own history")
 
     def _is_mine(self, urls: Sequence[str]) -> bool:
         return sorted(urls) == sorted(self._own_urls)

@@ -1,8 +1,8 @@
 """The member's side: gets from an empty, outdated or damaged directory to one that may start.
 
-Old files are set aside only once a leader with a quorum has responded, and before the old ID is
-given up. A crash at any step therefore leaves either the same fault or an empty directory, and the
-next start continues from there.
+Old files are set aside only once the cluster of their history has responded, and before the old ID
+is given up. A crash at any step therefore leaves either the same fault or an empty directory, and
+the next start continues from there.
 """
 
 import asyncio
@@ -20,9 +20,12 @@ from vard_http.rejoin.report import Query, Report, Reports
 from vard_http.rejoin.survey import survey
 from vard_http.rejoin.waiting_port import WaitingPort
 from vard_http.replica import ServerReplica
+from vard_http.replica.cluster.history import describe_history, random_id
 from vard_http.replica.cluster.succession import rejoining
+from vard_http.replica.errors import OtherHistory, StartError, add_command
 from vard_http.replica.start import resolve_address
-from vard_http.storage import Identity, set_aside
+from vard_http.storage import Identity, exists, set_aside
+from vard_http.storage.notes import read_notes
 from vard_http.util.logger import Logger
 
 log = Logger("rejoin")
@@ -36,6 +39,9 @@ QUIET_SECONDS: Final = 2.5
 
 It exceeds the longest pause between a peer's attempts.
 """
+
+SILENCE_SECONDS: Final = 10.0
+"""A new member waits this long for silent members, before it completes a quorum without them."""
 
 
 class Repair:
@@ -59,13 +65,15 @@ class Repair:
             cluster_id(founders), member_id(self._own_urls, token), config.name
         )
         self._logged = ("", 0.0)
+        self._waiting_since: float | None = None
 
     async def run(self, sockets: Sequence[BoundSocket]) -> Identity:
-        """Returns the identity for the now empty directory. Raises StorageError."""
-        is_first = not set_aside.has_had_data(self._data_dir)
-        is_first = is_first and self._config.initial_cluster_state == "new"
+        """Returns the identity for the now empty directory. Raises StorageError or StartError."""
+        has_had_data = set_aside.has_had_data(self._data_dir)
+        is_first = not has_had_data and self._config.initial_cluster_state == "new"
         new_cluster_id = format_id(self._as_founder.cluster_id)
-        port = WaitingPort(Report(new_cluster_id, is_pristine=is_first))
+        token = random_id()
+        port = WaitingPort(Report(new_cluster_id, is_pristine=is_first, token=token))
         query = Query(confirm=True)
         async with port.listening(sockets, self._tls):
             while True:
@@ -73,32 +81,57 @@ class Repair:
                     self._peers, query, TIMEOUT_SECONDS, self._tls.client_context
                 )
                 query = Query(confirm=True)
+                self._check_not_duplicate(reports)
+                trusts_minority = self._has_waited(reports) and not has_had_data
                 # Comparing URLs may need DNS.
                 match await asyncio.to_thread(
-                    self._decide, reports, new_cluster_id if is_first else None
+                    self._decide, reports, new_cluster_id if is_first else None, trusts_minority
                 ):
                     case Bootstrap():
                         if await self._is_unclaimed(port, reports):
                             return self._as_founder
                     case Join(cluster, member):
-                        await self._set_aside()
+                        await self._set_aside(reports)
                         log.info("joining the cluster", id=member)
                         return Identity(int(cluster, 16), int(member, 16), self._config.name)
                     case Replace(member):
-                        await self._set_aside()
+                        await self._set_aside(reports)
                         rejection = "".join(report.rejection for report in received(reports))
                         self._explain(rejection or f"the leader has to replace member {member}")
-                        query = Query(confirm=True, replace=member)
+                        query = Query(confirm=True, replace=member, token=token)
                     case Wait(reason):
                         self._explain(reason)
                 await asyncio.sleep(RETRY_SECONDS)
 
-    def _decide(self, reports: Reports, new_cluster_id: str | None) -> Decision:
+    def _check_not_duplicate(self, reports: Reports) -> None:
+        for report in received(reports):
+            if report.is_duplicate:
+                raise StartError(
+                    f"{report.rejection}, so this is a second process with its settings; correct"
+                    " --name and --initial-advertise-peer-urls"
+                )
+
+    def _has_waited(self, reports: Reports) -> bool:
+        """The wait begins with the first member that has a log, as others may be starting too."""
+        now = asyncio.get_running_loop().time()
+        if self._waiting_since is None or not any(each.members for each in received(reports)):
+            self._waiting_since = now
+        return now - self._waiting_since > SILENCE_SECONDS
+
+    def _decide(
+        self, reports: Reports, new_cluster_id: str | None, trusts_minority: bool
+    ) -> Decision:
         # The leader may have joined after --initial-cluster was written.
         for report in received(reports):
             listed = (member.peer_urls for member in report.members)
             self._peers |= {urls for urls in listed if urls and not self._is_mine(urls)}
-        return decide(reports, self._is_mine, new_cluster_id)
+        return decide(
+            reports,
+            self._is_mine,
+            new_cluster_id,
+            trusts_minority=trusts_minority,
+            add_command=add_command(self._config.name, self._own_urls),
+        )
 
     def _is_mine(self, urls: Sequence[str]) -> bool:
         own = self._own_urls
@@ -121,7 +154,21 @@ class Repair:
         await asyncio.sleep(QUIET_SECONDS)
         return not port.raft_connections
 
-    async def _set_aside(self) -> None:
+    def _check_history(self, reports: Reports) -> None:
+        """Raises OtherHistory. Even a damaged database may be all that is left of its history."""
+        ours = read_notes(self._data_dir).history if exists(self._data_dir) else None
+        has_leader = any(report.is_confirmed for report in received(reports))
+        for url, report in reports.items():
+            if ours is None or isinstance(report, str):
+                continue
+            theirs = report.claim.history
+            is_relevant = report.is_confirmed if has_leader else theirs is not None
+            if is_relevant and theirs != ours:
+                other = f"the member at {url} has {describe_history(theirs)}"
+                raise OtherHistory(str(self._data_dir), describe_history(ours), other)
+
+    async def _set_aside(self, reports: Reports) -> None:
+        self._check_history(reports)
         if place := await asyncio.to_thread(set_aside.move_database, self._data_dir):
             log.warning("the old files are set aside, and may be deleted", directory=str(place))
 
@@ -137,8 +184,15 @@ async def wait_until_rejoined(replica: ServerReplica) -> None:
     """Clients still have this member's URL, and as a learner it would reject their requests."""
     loop = asyncio.get_running_loop()
     next_warning = loop.time() + LOG_INTERVAL_SECONDS
-    while any(member.id == replica.me for member in rejoining(replica.cluster)):
+    while _awaits_promotion(replica):
         if loop.time() > next_warning:
             next_warning += LOG_INTERVAL_SECONDS
             log.warning("waiting for a leader with --auto-rejoin to promote this member")
         await asyncio.sleep(RETRY_SECONDS)
+
+
+def _awaits_promotion(replica: ServerReplica) -> bool:
+    me = replica.cluster.members.get(replica.me)
+    if me is None or not me.learner:
+        return False
+    return me in rejoining(replica.cluster) or replica.is_leader

@@ -5,6 +5,8 @@ from typing import Annotated, Final
 
 import msgspec
 
+from vard_http.raft.history import HistoryClaim
+
 PATH: Final = b"/vard/rejoin"
 
 BOOTSTRAP_TERM: Final = 1
@@ -21,6 +23,8 @@ class Query(msgspec.Struct, frozen=True):
     """A leader confirms its leadership with a quorum before it responds."""
     replace: Id | None = None
     """The sender has lost the data of this member, and asks the leader for a successor."""
+    token: int = 0
+    """The sender's `Report.token`, by which the leader recognizes it at that member's URL."""
 
 
 class ListedMember(msgspec.Struct, frozen=True):
@@ -29,6 +33,9 @@ class ListedMember(msgspec.Struct, frozen=True):
     has_published: bool
     acknowledged: int = 0
     """It had this committed entry on disk. Only a present or former leader knows one."""
+    first_run: int = 0
+    is_voter: bool = True
+    """According to Raft's latest configuration, which decides what a quorum is."""
 
     @property
     def has_taken_part(self) -> bool:
@@ -51,6 +58,14 @@ class Report(msgspec.Struct, frozen=True):
     """It runs with --auto-rejoin."""
     rejection: str = ""
     """Why it has not done what `Query.replace` asked for."""
+    is_duplicate: bool = False
+    """The member of `Query.replace` runs with its data, so the sender is another machine."""
+    member_id: Id | None = None
+    last_entry: tuple[int, int] = (0, 0)
+    """The term and the index at which its log ends."""
+    claim: HistoryClaim = HistoryClaim()
+    token: int = 0
+    """A random number, from a member without data."""
 
 
 Reports = Mapping[str, Report | str]

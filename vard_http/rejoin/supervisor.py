@@ -19,13 +19,14 @@ import msgspec
 
 from vard_http.config.identity import format_id
 from vard_http.httpapi.metrics import family
-from vard_http.raft import NORMAL, Raft
+from vard_http.raft import Raft
 from vard_http.rejoin.report import BOOTSTRAP_TERM, ListedMember, Query, Report
+from vard_http.rejoin.survey import survey
 from vard_http.replica import MembershipError, ReplicaError, ServerReplica
+from vard_http.replica.cluster.join import SslContextFactory
+from vard_http.replica.cluster.logged import read_logged
 from vard_http.replica.cluster.succession import predecessors, rejoining
-from vard_http.statemachine import REQUEST_NUMBER_BYTES, Member
-from vard_http.statemachine.members import attributes_path
-from vard_http.statemachine.v2.command import CommandError, Set, decode
+from vard_http.statemachine import Member
 from vard_http.util.logger import Logger
 from vard_http.web.request import CONTENT_JSON, Response, plain_error
 
@@ -35,15 +36,29 @@ if TYPE_CHECKING:
 log = Logger("rejoin")
 
 CHECK_INTERVAL_SECONDS: Final = 0.25
+TIMEOUT_SECONDS: Final = 5.0
 
 CATCH_UP_ELECTION_TIMEOUTS: Final = 2
 """A learner that is less than this far behind the leader may vote (thesis 4.2.1)."""
 
 
+class _Duplicate(MembershipError):
+    """See `Report.is_duplicate`."""
+
+
 class Supervisor:
     """Every member reports. It replaces others only if it `replaces_members` and leads."""
 
-    def __init__(self, replica: ServerReplica, raft: Raft, *, replaces_members: bool) -> None:
+    def __init__(
+        self,
+        replica: ServerReplica,
+        raft: Raft,
+        *,
+        replaces_members: bool,
+        make_context: SslContextFactory | None = None,
+    ) -> None:
+        """Without `make_context`, it does not check who asks for a replacement."""
+        self._make_context = make_context
         self._replica = replica
         self._raft = raft
         self._reconfiguration = replica.reconfiguration
@@ -62,48 +77,74 @@ class Supervisor:
     async def report(self, query: Query) -> Report:
         replica = self._replica
         rejection = ""
+        is_duplicate = False
         if query.replace is not None and self._replaces_members and replica.is_leader:
             try:
+                await self._check_sender(int(query.replace, 16), query.token)
                 await self._reconfiguration.add_successor(int(query.replace, 16))
             except MembershipError as error:
                 rejection = str(error)
+                is_duplicate = isinstance(error, _Duplicate)
         is_confirmed = False
         if query.confirm and replica.is_leader:
             with contextlib.suppress(ReplicaError):
                 await replica.read_barrier()
                 is_confirmed = replica.is_leader
         self._record_acknowledgements()
-        cluster = replica.cluster
+        members = read_logged(replica).members
+        if is_confirmed:
+            # The sender may take an ID from this list, so its addition must be committed.
+            members = {id: each for id, each in members.items() if id in replica.cluster.members}
+        raft_log = self._raft.state.log
         return Report(
             format_id(replica.cluster_id),
             # A member that has joined, and has an empty log, knows of an existing cluster.
-            is_pristine=self._raft.state.log.last_term == BOOTSTRAP_TERM
-            and not self._raft.state.snapshot.index,
-            members=tuple(map(self._listed, cluster.members.values())),
-            removed=frozenset(map(format_id, cluster.removed)),
+            is_pristine=raft_log.last_term == BOOTSTRAP_TERM and not self._raft.snapshot_index,
+            members=tuple(map(self._listed, members.values())),
+            removed=frozenset(map(format_id, replica.cluster.removed)),
             is_leader=replica.is_leader,
             is_confirmed=is_confirmed,
             replaces_members=self._replaces_members,
             rejection=rejection,
+            is_duplicate=is_duplicate,
+            member_id=format_id(replica.me),
+            last_entry=(raft_log.last_term, raft_log.last_index),
+            claim=replica.history_guard.claim(),
         )
 
-    def _listed(self, member: Member) -> ListedMember:
-        acknowledged = self._acknowledged.get(member.id, 0)
-        has_published = bool(member.name) or self._has_unapplied_attributes(member.id)
-        return ListedMember(format_id(member.id), member.peer_urls, has_published, acknowledged)
+    async def _check_sender(self, lost: int, token: int) -> None:
+        """Raises MembershipError unless the sender is the process at the URLs of `lost`.
 
-    def _has_unapplied_attributes(self, member: int) -> bool:
-        """After a restart, the end of the log is not applied until there is a leader again."""
-        path = attributes_path(member)
-        applied = max(self._replica.applied, self._raft.state.log.offset)
-        for entry in self._replica.entries_after(applied):
-            if entry.kind == NORMAL and path in entry.data:
-                # A client's value may contain the path too, in a command of any kind.
-                with contextlib.suppress(CommandError):
-                    command = decode(entry.data[REQUEST_NUMBER_BYTES:])
-                    if isinstance(command, Set) and command.path == path:
-                        return True
-        return False
+        A second machine with that member's settings would otherwise win at its next restart.
+        """
+        member = self._replica.cluster.members.get(lost)
+        if member is None or self._make_context is None:
+            return
+        reports = await survey([member.peer_urls], Query(), TIMEOUT_SECONDS, self._make_context)
+        ((url, found),) = reports.items()
+        if isinstance(found, str):
+            # A member behind NAT can never be reached; it has only its certificate.
+            peer = self._replica.transport.peers.get(lost)
+            if peer is None or not peer.is_reverse:
+                raise MembershipError(
+                    f"the leader cannot reach this member at {url} ({found}); if that is another"
+                    " machine, stop this one; otherwise open that port, or remove this member and"
+                    " add it again"
+                )
+        elif found.member_id == format_id(lost):
+            raise _Duplicate(f"member {lost:x} is running with its data at {url}")
+        elif found.members or found.token != token:
+            raise MembershipError(f"another process responds at this member's URL, {url}")
+
+    def _listed(self, member: Member) -> ListedMember:
+        return ListedMember(
+            format_id(member.id),
+            member.peer_urls,
+            has_published=bool(member.name),
+            acknowledged=self._acknowledged.get(member.id, 0),
+            first_run=member.first_run,
+            is_voter=member.id in self._replica.voters,
+        )
 
     def _record_acknowledgements(self) -> None:
         # An entry that is not committed may be overwritten, so its absence proves nothing.

@@ -8,18 +8,33 @@ class StartError(Exception):
     """The member cannot start with its configuration. The message gives the reason."""
 
 
+def add_command(name: str, peer_urls: Sequence[str]) -> str:
+    return shlex.join(["vardctl", "member", "add", name, ",".join(peer_urls)])
+
+
 class DataLost(StartError):
     """The member has lost votes or entries, so Raft would be unsafe if it took part again."""
 
     def __init__(self, cause: str, member: str, name: str, peer_urls: Sequence[str]) -> None:
-        add = shlex.join(["vardctl", "member", "add", name, ",".join(peer_urls)])
         super().__init__(
             f"{cause}. It must not take part under this ID. To repair it, run `vardctl member"
-            f" remove {member}` and `{add}` against the other members, move its data directory"
-            " away, and start it with --initial-cluster-state=existing. With --auto-rejoin on all"
-            " members, it does this by itself"
+            f" remove {member}` and `{add_command(name, peer_urls)}` against the other members,"
+            " move its data directory away, and start it with --initial-cluster-state=existing."
+            " With --auto-rejoin on all members, it does this by itself"
         )
         self.cause = cause
+
+
+class OtherHistory(StartError):
+    """Only an operator knows which of two histories is wanted, so nothing repairs this."""
+
+    def __init__(self, data_dir: str, ours: str, theirs: str) -> None:
+        super().__init__(
+            f"{data_dir} has data of {ours}, but {theirs}. The two cannot be merged, and this"
+            " directory is kept as it is. If it has the data that you want, stop the other members,"
+            " and start all on their directories of this history. Otherwise move this directory"
+            " away, and start this member with --initial-cluster-state=existing"
+        )
 
 
 class ReplicaError(Exception):

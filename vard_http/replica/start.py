@@ -18,9 +18,11 @@ from vard_http import raft
 from vard_http.config import Config, check_bootstrap
 from vard_http.config.identity import cluster_id, format_id, member_id
 from vard_http.dial.tls import SYSTEM_TLS
-from vard_http.peer import Transport
+from vard_http.peer import Handshake, InboundConnection, Transport
+from vard_http.raft.history import History
 from vard_http.raft.messages import NOOP
 from vard_http.replica.clock import Clock
+from vard_http.replica.cluster.history import HistoryGuard, random_id
 from vard_http.replica.cluster.join import (
     SslContextFactory,
     already_bootstrapped,
@@ -31,7 +33,14 @@ from vard_http.replica.errors import StartError
 from vard_http.replica.replica import Replica
 from vard_http.replica.settings import ReplicaSettings
 from vard_http.replica.slices import SliceScheduler
-from vard_http.statemachine import ChangeContext, ServerMachine, encode_change_context
+from vard_http.statemachine import (
+    REQUEST_NUMBER_BYTES,
+    ChangeContext,
+    ServerMachine,
+    appliers,
+    encode_change_context,
+    history_id,
+)
 from vard_http.statemachine.key_history import HistoryApplier
 from vard_http.statemachine.mvcc.log.apply import V3Applier
 from vard_http.statemachine.mvcc.store import MvccStore
@@ -93,6 +102,26 @@ class ServerReplica(Replica[ServerMachine]):
         return self.machine.supports(kind)
 
     @cached_property
+    def history_guard(self) -> HistoryGuard:
+        return HistoryGuard(self)
+
+    @property
+    def history_id(self) -> int:
+        """Is 0 until it is committed. A restored or forced cluster never has its origin's."""
+        history = self.history_guard.claim().history
+        return 0 if history is None else history.id
+
+    def accept_peer(self, handshake: Handshake, connection: InboundConnection) -> None:
+        # This comes first: a removal in another history must not make the peer give up its data.
+        if handshake.cluster_id == self.cluster_id:
+            self.history_guard.check_peer(handshake)
+        super().accept_peer(handshake, connection)
+
+    def start(self) -> None:
+        self.transport.register_claim(self.history_guard.claim)
+        super().start()
+
+    @cached_property
     def slices(self) -> SliceScheduler:
         """Runs all long reads of the v3 store, whichever API has asked for them."""
         return SliceScheduler(self.read_rows, self.clock.monotonic, self.offload_read)
@@ -138,7 +167,7 @@ def _load_opened(
         _write_initial_state(config, storage)
         recovered = storage.recover()
     if existed and config.force_new_cluster:
-        force_new_cluster(storage, recovered)
+        force_new_cluster(storage, recovered, time)
         recovered = storage.recover()
     max_history_bytes = shutil.disk_usage(config.data_dir).total // HISTORY_DISK_DIVISOR
     storage.history.set_limits(
@@ -208,6 +237,8 @@ def _load_state(
     if recovered.snapshot is not None:
         machine.restore(storage.read_snapshot(snapshot))
     recovered = _extend_log(storage, recovered, v3.store.applied)
+    if _is_unused(recovered, machine):
+        machine.first_run = random_id()
     identity = storage.identity
     state = raft.Recovered(recovered.hard_state, snapshot, recovered.entries)
     now_ms = int(clock.monotonic() * 1000)
@@ -223,6 +254,15 @@ def _load_state(
     return partial(
         ServerReplica, settings, core, storage, machine, transport, snapshot.index, clock
     )
+
+
+def _is_unused(recovered: Durable, machine: ServerMachine) -> bool:
+    """Returns whether the directory is as it was created or restored, before any election."""
+    if recovered.snapshot is None:
+        return recovered.hard_state.term == 1
+    has_started = any(member.name for member in machine.cluster.members.values())
+    is_same_term = recovered.hard_state.term == recovered.snapshot.term
+    return is_same_term and not (has_started or recovered.entries)
 
 
 def resolve_address(address: str) -> str:
@@ -336,12 +376,15 @@ def _extend_log(storage: Storage, recovered: Durable, applied: int) -> Durable:
     return storage.recover()
 
 
-def force_new_cluster(storage: Storage, recovered: Durable) -> None:
+def force_new_cluster(storage: Storage, recovered: Durable, clock: Clock | None = None) -> None:
     """Implements --force-new-cluster: one member continues alone after losing the others.
 
     It appends entries that remove all other members, and marks the whole log as committed, without
     a quorum. Entries that were not known to be committed stay too, because each of them may have
     been acknowledged. Raises StartError if this member is not in its own configuration.
+
+    With a `clock` to date it, the same transaction begins a new history. A member that was alone
+    needs one too, because its directory may be a copy.
     """
     me = storage.identity.node_id
     configuration, index = _end_of_log(recovered)
@@ -356,7 +399,8 @@ def force_new_cluster(storage: Storage, recovered: Durable) -> None:
         if member != me
     ]
     if me in configuration.learners:
-        # The member must become a voter before the last other voter is removed.
+        # The member must become a voter before the last other voter is removed. As the leader, it
+        # then corrects the member list (`missing_promotion`).
         changes.insert(0, raft.Change("add", me))
     entries = []
     for change in changes:
@@ -364,5 +408,15 @@ def force_new_cluster(storage: Storage, recovered: Durable) -> None:
         index += 1
         data = raft.encode_data(raft.ConfigurationData(configuration, change))
         entries.append(raft.Entry(index, state.term, raft.CONFIGURATION, data))
+    if clock is not None:
+        index += 1
+        history = History(random_id(), max(0, clock.time_ns()), "forced", index)
+        command = appliers.encode(history_id.KIND, history_id.encode(history))
+        no_request = bytes(REQUEST_NUMBER_BYTES)
+        entries.append(raft.Entry(index, state.term, raft.NORMAL, no_request + command))
     storage.append(entries, raft.HardState(state.term, state.vote, index))
-    log.warning("forcing a new cluster", member=format_id(me), commit_index=index)
+    log.warning(
+        "forcing a new cluster; remove that setting now, or each start removes all other members",
+        member=format_id(me),
+        commit_index=index,
+    )

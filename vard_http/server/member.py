@@ -266,6 +266,7 @@ class Member:
         Returns False if the member was removed before that. Raises StartError, or the exception of
         `finished`.
         """
+        self._loss_detector.check_verdict()
         self.replica.hold()
         await self._serve_peers()
         await self._loss_detector.check_before_start()
@@ -407,7 +408,12 @@ class Member:
     def _add_rejoin(self) -> None:
         replica = self.replica
         config = self.config
-        supervisor = Supervisor(replica, replica.raft, replaces_members=config.auto_rejoin)
+        supervisor = Supervisor(
+            replica,
+            replica.raft,
+            replaces_members=config.auto_rejoin,
+            make_context=self.peer_tls.client_context,
+        )
         self.peers.mount(REJOIN_PATH, supervisor.handle)
         self.service.metric_sources.append(supervisor.metrics)
         self._loss_detector = LossDetector(
@@ -417,7 +423,12 @@ class Member:
             [urls for name, urls in config.initial_cluster.items() if name != config.name],
             self.peer_tls.client_context,
         )
-        self._jobs += (supervisor.run, self._loss_detector.run)
+        self._jobs += (supervisor.run, self._loss_detector.run, self._establish_history)
+
+    async def _establish_history(self) -> None:
+        await self.replica.history_guard.establish()
+        if self.config.auto_rejoin:
+            self._loss_detector.note_history()
 
     def _add_standby(self) -> None:
         peers = PeerHttpClient(self.peer_tls.client_context, self.replica.connect_reverse)
@@ -635,6 +646,7 @@ async def _prepare_v2_keys(
 ) -> None:
     """Waits until this member is published and v2's keys can be served. Raises StartError."""
     await asyncio.shield(replica.published)
+    await replica.history_guard.settled.wait()
     await wait_until_rejoined(replica)
     check_may_follow(replica)
     await agree_on_v2_data(replica, config.v2_data)

@@ -8,6 +8,7 @@
 | `key_history` | `by`: a v2 command with its author | its own chunks |
 | `purges` | `history purge` | one chunk, after the first purge |
 | `backup_progress` | `backup progress` | one chunk, once a continuous backup has run |
+| `history_id` | `history id` | one chunk, once the history has an ID |
 | v3 store (`statemachine/mvcc/`) | several kinds; see `appliers` | its own chunks; see `appliers` |
 
 `sync` carries the leader's time. It is the only command that makes v2 keys expire.
@@ -25,6 +26,7 @@ from vard_http.raft import Change
 from vard_http.statemachine import appliers, key_history, members, vard_sessions
 from vard_http.statemachine.appliers import Applier, ApplierCommand
 from vard_http.statemachine.backup_progress import BackupProgressApplier
+from vard_http.statemachine.history_id import HistoryIdApplier
 from vard_http.statemachine.key_history import AuthoredCommand, HistoryApplier
 from vard_http.statemachine.members import SYSTEM_PREFIX, read_cluster
 from vard_http.statemachine.mvcc.log.apply import V3Applier
@@ -75,6 +77,9 @@ class ServerMachine:
     It implements `protocol.Machine`, which documents most of its methods.
     """
 
+    first_run = 0
+    """This process publishes it with its name; see `HistoryClaim.first_run`."""
+
     _partial_sync_time: int | None = None
     """On a leader, this is the time in a proposed `sync` that leaves expired nodes for the next."""
 
@@ -89,10 +94,11 @@ class ServerMachine:
         histories = [applier for applier in appliers if isinstance(applier, HistoryApplier)]
         has_v3 = any(isinstance(applier, V3Applier) for applier in appliers)
         self.backup = BackupProgressApplier()
-        self.appliers = (
+        self.history_id = HistoryIdApplier()
+        self.appliers: tuple[Applier, ...] = (
             *appliers,
             *(PurgeApplier(self.store, applier.changes) for applier in histories),
-            *([self.backup] if has_v3 else []),
+            *((self.backup, self.history_id) if has_v3 else ()),
         )
         self._by_kind = {kind: applier for applier in self.appliers for kind in applier.kinds}
         self.cluster: Cluster = read_cluster(self.store)
@@ -202,7 +208,8 @@ class ServerMachine:
         self.cluster = read_cluster(self.store)
 
     def publish_command(self, now: int, me: int, name: str, client_urls: Iterable[str]) -> Command:
-        attributes = members.attributes(name, client_urls, (*self._by_kind, LARGE_MESSAGES))
+        kinds = (*self._by_kind, LARGE_MESSAGES)
+        attributes = members.attributes(name, client_urls, kinds, self.first_run)
         return Set(now, members.attributes_path(me), attributes)
 
     def due_commands(self, now: int, leader_seconds: float) -> Iterator[Command]:

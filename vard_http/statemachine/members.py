@@ -9,6 +9,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 import orjson
+from msgspec.structs import replace
 
 from vard_http.config.identity import format_id
 from vard_http.raft import Change
@@ -27,11 +28,15 @@ def attributes_path(member: int) -> bytes:
     return b"%b/%b/attributes" % (MEMBERS, format_id(member).encode())
 
 
-def attributes(name: str, client_urls: Iterable[str], commands: Iterable[str] = ()) -> bytes:
+def attributes(
+    name: str, client_urls: Iterable[str], commands: Iterable[str] = (), first_run: int = 0
+) -> bytes:
     """Returns the JSON that a member publishes. `commands` become `Member.commands`."""
-    published = {"name": name, "clientURLs": list(client_urls)}
+    published: dict[str, object] = {"name": name, "clientURLs": list(client_urls)}
     if kinds := sorted(commands):
         published["commands"] = kinds
+    if first_run:
+        published["firstRun"] = first_run
     return orjson.dumps(published)
 
 
@@ -65,16 +70,21 @@ def _parse_members(members: Mapping[bytes, Node | Directory]) -> Iterable[tuple[
         raft = _json(_children(node).get(b"raftAttributes"))
         if not raft:
             continue  # A member has published its attributes just after its removal.
-        published = _json(_children(node).get(b"attributes"))
-        member = Member(
-            id=int(name, 16),
-            peer_urls=tuple(raft.get("peerURLs") or ()),
-            name=published.get("name", ""),
-            client_urls=tuple(published.get("clientURLs") or ()),
-            commands=frozenset(published.get("commands") or ()),
-            learner=raft.get("isLearner", False),
-        )
-        yield member.id, member
+        urls = tuple(raft.get("peerURLs") or ())
+        member = Member(int(name, 16), urls, learner=raft.get("isLearner", False))
+        yield member.id, with_attributes(member, _value(_children(node).get(b"attributes")))
+
+
+def with_attributes(member: Member, value: bytes | None) -> Member:
+    """`value` is a result of `attributes`, or None if the member has not published yet."""
+    published = orjson.loads(value or b"{}")
+    return replace(
+        member,
+        name=published.get("name", ""),
+        client_urls=tuple(published.get("clientURLs") or ()),
+        commands=frozenset(published.get("commands") or ()),
+        first_run=published.get("firstRun", 0),
+    )
 
 
 def _value(node: Node | Directory | None) -> bytes | None:

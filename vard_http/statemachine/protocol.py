@@ -37,6 +37,8 @@ class Member(msgspec.Struct, frozen=True):
     client_urls: tuple[str, ...] = ()
     commands: frozenset[str] = frozenset()
     learner: bool = False
+    first_run: int = 0
+    """`HistoryClaim.first_run` of the process that has published last."""
 
 
 class Cluster(msgspec.Struct, frozen=True):

@@ -11,6 +11,7 @@ from vard_http.storage.database import Database
 from vard_http.storage.durable import INSERT_HARD_STATE, Identity, hard_state_row
 from vard_http.storage.errors import StorageError, damaged, unusable
 from vard_http.storage.lock import DirectoryLock
+from vard_http.storage.notes import NOTES
 from vard_http.storage.storage import Storage
 from vard_http.util.files import fsync_directory, is_present
 
@@ -104,6 +105,7 @@ def _create(path: Path, identity: Identity, migrations: "Migrations | None") -> 
     wal = files.wal_path(path)
     if is_present(wal):
         raise damaged(wal, f"the database it belongs to, {path.name}, is missing")
+    path.with_name(NOTES).unlink(missing_ok=True)  # They are about an earlier database.
     crc = checksum(identity.cluster_id, identity.node_id, identity.name)
     ids = (signed(identity.cluster_id), signed(identity.node_id))
     rows: Sequence[tuple[str, tuple[object, ...]]] = (

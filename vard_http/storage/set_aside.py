@@ -1,20 +1,24 @@
 """Moves a database out of the way without deleting it.
 
 The files stay inside the data directory, which may be a mount point and may hold backups. Only the
-latest database is kept, so repeated repairs cannot fill the disk.
+latest database is kept, so repeated repairs cannot fill the disk. An operator's files, such as
+vard.db.bak, are neither moved nor deleted.
 """
 
-import shutil
 from pathlib import Path
 from typing import Final
 
 from vard_http.storage.errors import SET_ASIDE, unusable
 from vard_http.storage.lock import DirectoryLock
+from vard_http.storage.notes import NOTES
 from vard_http.storage.opening import DATABASE
 from vard_http.util.files import fsync_directory, is_present
 
 DIRECTORY: Final = SET_ASIDE
 _UNFINISHED: Final = "set-aside.partial"
+
+_OWN_FILES: Final = (DATABASE, f"{DATABASE}-shm", f"{DATABASE}-wal", f"{DATABASE}-journal", NOTES)
+"""The main file comes first. Left without its WAL, it would be an older state."""
 
 
 def has_had_data(data_dir: Path) -> bool:
@@ -36,18 +40,27 @@ def move_database(data_dir: Path) -> Path | None:
             return None
         lock = DirectoryLock(data_dir)
         try:
-            unfinished.mkdir(mode=0o700, exist_ok=True)
-            # The main file sorts first. Left without its WAL, it would be an older state.
-            for path in sorted(data_dir.glob(f"{DATABASE}*")):
-                path.rename(unfinished / path.name)
-                fsync_directory(unfinished)
-                fsync_directory(data_dir)
-            if is_present(finished):
-                shutil.rmtree(finished)
-            unfinished.rename(finished)
+            if not is_present(unfinished):
+                for name in _OWN_FILES:
+                    (finished / name).unlink(missing_ok=True)
+            _move_own_files(data_dir, unfinished)
+            _move_own_files(unfinished, finished)
+            for other in unfinished.iterdir():  # An interrupted repair of 0.8 has moved these.
+                other.rename(finished / other.name)
+            unfinished.rmdir()
             fsync_directory(data_dir)
         finally:
             lock.release()
     except OSError as error:
         raise unusable(data_dir, error) from error
     return finished
+
+
+def _move_own_files(source: Path, target: Path) -> None:
+    target.mkdir(mode=0o700, exist_ok=True)
+    fsync_directory(target.parent)
+    for name in _OWN_FILES:
+        if is_present(source / name):
+            (source / name).rename(target / name)
+            fsync_directory(target)
+            fsync_directory(source)

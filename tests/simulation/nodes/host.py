@@ -204,6 +204,7 @@ class Process:
         world.started(self, replica)
         replica.finished.add_done_callback(self._finished)
         replica.start()
+        self._establishing = self.loop.create_task(replica.history_guard.establish())
 
     def _count_received_chunks(self, replica: ServerReplica) -> None:
         """The storage cannot count them, because it gets rows in place of most chunks."""
@@ -395,8 +396,8 @@ class Process:
         try:
             replica.accept_peer(frame.handshake, self.transport.connection_from(source))
         except HandshakeRejected as error:
-            if error.status == GONE:
-                self.world.notify_removed(source)
+            require(error.status == GONE, "one_history_is_accepted", error)
+            self.world.notify_removed(source)
             return
         replica.transport.count_received(source, len(frame.data))
         for message in frame.messages:

@@ -7,7 +7,9 @@ from __future__ import annotations
 
 from tests.simulation.nodes.disk import Disk
 from tests.simulation.nodes.host import CLUSTER
+from tests.simulation.nodes.loop import SECOND
 from vard_http.rejoin import decision
+from vard_http.rejoin.repair import SILENCE_SECONDS
 from vard_http.rejoin.report import Query, Report
 
 ROUND_MICROSECONDS = 200_000
@@ -21,6 +23,7 @@ class EmptyMachine:
         self._world = world
         self._host = host
         self._rng = host.rng("rejoin")
+        self._since = world.scheduler.now
         host.removed = True
         host.crash("and loses its disk")
         world.empty_machines.add(host.urls)
@@ -47,7 +50,8 @@ class EmptyMachine:
         world.scheduler.after(ROUND_MICROSECONDS, self._decide, reports)
 
     def _decide(self, reports):
-        match decision.decide(reports, self._is_mine, f"{CLUSTER:x}"):
+        has_waited = self._world.scheduler.now - self._since > SILENCE_SECONDS * SECOND
+        match decision.decide(reports, self._is_mine, f"{CLUSTER:x}", trusts_minority=has_waited):
             case decision.Bootstrap():
                 self._start(self._host.member)
             case decision.Join(_, member):

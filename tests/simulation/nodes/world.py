@@ -364,7 +364,7 @@ class World:
             and (replica := self.hosts[member].replica) is not None
             and replica.applied == last
             and replica.leader == leader.me
-            and replica.presence.published.done()
+            and replica.history_guard.settled.is_set()
             for member in configuration.voters + configuration.learners
         )
 

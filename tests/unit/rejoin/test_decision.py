@@ -64,3 +64,26 @@ def test_the_ids_of_successors_are_a_format():
         0x8C967D0B44E88000,
         0x4888A60B1951319C,
     )
+
+
+@pytest.mark.parametrize("has_waited", [False, True])
+@pytest.mark.parametrize("voters", [2, 3, 4, 5])
+def test_a_new_voter_joins_whenever_a_majority_runs_and_needs_it(voters, has_waited):
+    for states in product(("intact", "down", "new", "lost"), repeat=voters - 1):
+        others = {f"b{number}": state for number, state in enumerate(states)}
+        listed = (
+            ListedMember("a", MINE, False),
+            ListedMember("e", ("learner",), True, is_voter=False),
+            *(ListedMember(id, (id,), state != "new") for id, state in others.items()),
+        )
+        reports = {"learner": Report("1", False, listed, member_id="e")}
+        for id, state in others.items():
+            responses = {"intact": Report("1", False, listed, member_id=id), "down": "refused"}
+            reports[id] = responses.get(state, Report("1", True))
+        outcome = decide(reports, MINE.__eq__, "1", trusts_minority=has_waited)
+        intact = states.count("intact")
+        is_needed = intact <= voters / 2 < intact + states.count("new") + 1
+        may_join = is_needed and (has_waited or intact == voters / 2)
+        assert (outcome == Join("1", "a")) == may_join, states
+        is_hopeless = states.count("lost") >= voters / 2 and "down" not in states
+        assert ("--force-new-cluster" in str(outcome)) == is_hopeless, states

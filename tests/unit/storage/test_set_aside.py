@@ -54,3 +54,15 @@ def test_the_advice_for_a_full_disk_names_the_old_files(tmp_path):
     (tmp_path / "vard.db").touch()
     place = set_aside.move_database(tmp_path)
     assert f"delete {place}" in explain(OSError(errno.ENOSPC, "full"), tmp_path / "vard.db")
+
+
+@pytest.mark.parametrize("name", ["vard.db.bak", "vard.db-old", "vard.db-wal.1", "notes.txt"])
+def test_the_files_of_an_operator_stay_where_they_are(tmp_path, name):
+    (tmp_path / set_aside.DIRECTORY).mkdir()
+    paths = [tmp_path / name, tmp_path / set_aside.DIRECTORY / name]
+    for path in paths:
+        path.write_text(str(path))
+    for _ in range(2):
+        (tmp_path / "vard.db").touch()
+        set_aside.move_database(tmp_path)
+    assert [path.read_text() for path in paths] == list(map(str, paths))

@@ -1,0 +1,154 @@
+"""Members whose IDs are equal, but whose data is of different histories."""
+
+import re
+import shutil
+from contextlib import closing
+
+import pytest
+
+from tests.cluster.client import list_keys, value_of, wait_converged, write
+from tests.cluster.clusters import STABLE_LEADER, stable_cluster
+from tests.cluster.repairs import (
+    EXISTING,
+    REJOIN,
+    assert_healthy,
+    damage,
+    force,
+    wait_for_log,
+    wipe,
+)
+from tests.cluster.transfers import run
+from tests.harness.cluster import Cluster
+from tests.releases import unpack
+
+
+def history_of(server):
+    wait_for_log(server, "the data belongs to")
+    return re.findall(r"the data belongs to (history \w+)", server.log())[-1]
+
+
+def unmount(server):
+    if server.alive:
+        server.kill()
+    (server.directory / "data").rename(server.directory / "volume")
+
+
+def mount(server):
+    if server.alive:
+        server.kill()
+    shutil.rmtree(server.directory / "data")
+    (server.directory / "volume").rename(server.directory / "data")
+
+
+def assert_exits_and_keeps_its_data(server, *histories):
+    assert server.wait_end() == 1
+    message = server.log().splitlines()[-1]
+    assert all(text in message for text in ("cannot be merged", *histories)), message
+    assert (server.directory / "data/vard.db").exists()
+    assert not (server.directory / "data/set-aside").exists()
+
+
+@pytest.mark.parametrize(
+    ("accidental_writes", "release", "flags"),
+    [(60, None, [REJOIN]), (0, None, []), (60, "0.8.0", [REJOIN])],
+)
+def test_the_real_data_survives_a_boot_without_volumes(accidental_writes, release, flags, tmp_path):
+    with closing(Cluster("vard", 3, [STABLE_LEADER, *flags])) as cluster:
+        first, *others = cluster.servers
+        for server in cluster.servers:
+            server.source = release and unpack(release, tmp_path)
+        cluster.start()
+        for number in range(30):
+            write(first, f"real/{number}", "")
+        wait_converged(cluster.servers)
+        for server in cluster.servers:
+            unmount(server)
+            server.source = None
+        cluster.start()
+        for number in range(accidental_writes):
+            write(first, f"accident/{number}", "")
+
+        mount(first)
+        first.spawn()
+        assert_exits_and_keeps_its_data(first, history_of(others[0]))
+        assert all(server.alive for server in others)
+        for server in others:
+            mount(server)
+        cluster.start()
+        assert set(list_keys(first)) == {f"real/{number}" for number in range(30)}
+        assert_healthy(cluster.servers)
+
+
+def test_a_damaged_database_of_another_history_is_not_set_aside():
+    with stable_cluster(REJOIN) as cluster:
+        first, second, _ = cluster.servers
+        damage(first)
+        for server in cluster.servers:
+            unmount(server)
+        cluster.start()
+        mount(first)
+        first.spawn()
+        assert_exits_and_keeps_its_data(first, history_of(second))
+
+
+@pytest.mark.parametrize("returns", ["first", "last"])
+def test_a_machine_that_has_missed_the_second_restore_is_not_accepted(returns, tmp_path):
+    backup = tmp_path / "all.backup"
+    with stable_cluster() as cluster:
+        *others, absent = cluster.servers
+
+        def restore(servers):
+            for server in servers:
+                wipe(server)
+            for server in servers:
+                run(
+                    *("restore", backup, "--data-dir", server.directory / "data"),
+                    *("--name", server.endpoint.name, "--initial-cluster", cluster.initial_cluster),
+                )
+
+        write(absent, "key", "backed up")
+        run("backup", "--endpoint", absent.endpoint.client_url, backup)
+        restore(cluster.servers)
+        cluster.start()
+        write(absent, "key", "used")
+        absent.kill()
+        restore(others)
+        if returns == "first":
+            absent.spawn()
+        for server in others:
+            server.spawn()
+        for server in others:
+            server.wait_ready()
+        if returns == "last":
+            absent.spawn()
+        assert_exits_and_keeps_its_data(absent, history_of(absent), history_of(others[0]))
+
+        assert EXISTING in absent.log().splitlines()[-1]
+        unmount(absent)
+        absent.extra_flags = [*absent.extra_flags, EXISTING]
+        absent.spawn()
+        assert_healthy(cluster.servers)
+        assert value_of(absent, "key", quorum=True) == "backed up"
+
+
+def test_a_rolling_upgrade_gives_an_id_that_only_forcing_changes(tmp_path):
+    with closing(Cluster("vard", 3, [STABLE_LEADER, "--snapshot-count=2"])) as cluster:
+        first = cluster.servers[0]
+        for server in cluster.servers:
+            server.source = unpack("0.8.0", tmp_path)
+        cluster.start()
+        for server in cluster.servers:
+            assert "the data belongs to" not in first.log()
+            server.terminate()
+            server.source = None
+            server.start()
+        (upgraded,) = set(map(history_of, cluster.servers))
+        assert_healthy(cluster.servers)
+        first.terminate()
+        first.start()
+        assert history_of(first) == upgraded
+        seen = {upgraded}
+        for _ in range(2):
+            force(first)
+            seen.add(history_of(first))
+        assert len(seen) == 3

@@ -1,0 +1,47 @@
+"""Tells apart two logs that have the same cluster ID and the same member IDs.
+
+Raft takes entries with the same index and term to be equal. That holds only within one *history*:
+what a cluster commits after it was created, restored or forced. Its other IDs derive from flags and
+data, and repeat if those do. So each history has a random ID. Both structs are formats.
+"""
+
+from typing import Literal
+
+import msgspec
+
+from vard_http.raft.messages import Number
+
+
+class History(msgspec.Struct, frozen=True):
+    id: Number
+    time_ns: Number
+    """When the ID was drawn. It only helps an operator to recognize the history."""
+    origin: Literal["created", "restored", "forced", "continued"]
+    """A continued history has entries from before its ID, usually those of an earlier version."""
+    index: Number = 0
+    """The entry that has introduced the ID, or 0 within that entry."""
+
+
+class HistoryClaim(msgspec.Struct, frozen=True, omit_defaults=True):
+    """What a member knows about the history of its data. The default conflicts with no other."""
+
+    history: History | None = None
+    committed_without_id: Number = 0
+    """Without `history`: the log is committed up to here, and has no ID so far."""
+    predates_ids: bool = False
+    """Without `history`: a version that has no such IDs has taken part in the log."""
+    first_run: Number = 0
+    """A random number, if the process has started on a directory that had never taken part."""
+
+    def conflicts_with(self, other: "HistoryClaim") -> bool:
+        """A member that merely lags has no conflict, however old its claim is."""
+        return self._excludes(other.history) or other._excludes(self.history)
+
+    def _excludes(self, history: History | None) -> bool:
+        if history is None:
+            return False
+        if self.history is not None:
+            return self.history.id != history.id
+        if self.predates_ids and history.origin != "continued":
+            return True
+        return 0 < history.index <= self.committed_without_id

@@ -1,0 +1,75 @@
+"""Reads the members and the history from the whole log, including its unapplied end.
+
+After a restart, that end is not applied until there is a leader. Whether there may be one depends
+on what it says.
+"""
+
+from dataclasses import dataclass
+from typing import Final
+
+from msgspec.structs import replace
+
+from vard_http.raft import CONFIGURATION, NORMAL, Entry, decode_data
+from vard_http.raft.history import History
+from vard_http.replica.replica import Replica
+from vard_http.statemachine import (
+    REQUEST_NUMBER_BYTES,
+    Member,
+    ServerMachine,
+    appliers,
+    decode_change_context,
+    history_id,
+)
+from vard_http.statemachine.members import MEMBERS, attributes_path, with_attributes
+from vard_http.statemachine.v2.command import CommandError, Set, decode
+
+_HISTORY_PREFIX: Final = appliers.encode(history_id.KIND, b"")
+
+_HEAD_BYTES: Final = 64
+"""The path of a v2 command begins well within this many bytes of its entry."""
+
+
+@dataclass
+class LoggedState:
+    members: dict[int, Member]
+    """A member stays until its removal is committed."""
+    history: History | None
+    """Is set only if it is known to be committed."""
+    has_proposed_history: bool = False
+
+
+def read_logged(replica: Replica[ServerMachine]) -> LoggedState:
+    logged = LoggedState(dict(replica.cluster.members), replica.machine.history_id.history)
+    for entry in replica.entries_after(max(replica.applied, replica.raft.state.log.offset)):
+        data = entry.data
+        if entry.kind == CONFIGURATION:
+            _read_change(logged.members, entry, replica.commit_index)
+        elif data.startswith(_HISTORY_PREFIX, REQUEST_NUMBER_BYTES):
+            logged.has_proposed_history = True
+            history = history_id.decode(data[REQUEST_NUMBER_BYTES + len(_HISTORY_PREFIX) :])
+            if history.index:
+                logged.history = history
+        elif entry.kind == NORMAL and MEMBERS in data[:_HEAD_BYTES]:
+            _read_attributes(logged.members, data[REQUEST_NUMBER_BYTES:])
+    return logged
+
+
+def _read_change(members: dict[int, Member], entry: Entry, commit_index: int) -> None:
+    change = decode_data(entry.data).change
+    if change.operation == "remove":
+        if entry.index <= commit_index:
+            members.pop(change.node, None)
+    elif change.context:
+        context = decode_change_context(change.context)
+        member = members.get(change.node, Member(change.node, ()))
+        members[change.node] = replace(member, peer_urls=context.peer_urls, learner=context.learner)
+
+
+def _read_attributes(members: dict[int, Member], data: bytes) -> None:
+    try:
+        command = decode(data)
+    except CommandError:
+        return  # A client's key may contain the path too, in a command of any kind.
+    for member in members.values():
+        if isinstance(command, Set) and command.path == attributes_path(member.id):
+            members[member.id] = with_attributes(member, command.value)

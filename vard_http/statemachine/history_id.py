@@ -1,0 +1,56 @@
+"""Replicates the ID of the cluster's history (raft/history.py).
+
+It takes two entries. The first proposes an ID. The second is written once that one is committed,
+and repeats it with its index. A restarted member does not know how much of its log is committed,
+but the mere presence of the second entry shows it that the ID is final.
+"""
+
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+import msgspec
+
+from vard_http.raft.history import History
+
+KIND: Final = "history id 0.9.0"
+
+encode: Final = msgspec.msgpack.Encoder().encode
+decode: Final = msgspec.msgpack.Decoder(History).decode
+_decode_chunk: Final = msgspec.msgpack.Decoder(tuple[History, bool]).decode
+
+
+class HistoryIdApplier:
+    """Implements `appliers.Applier`. The first proposal wins; only a forced cluster replaces it."""
+
+    is_persistent = False
+    kinds = (KIND,)
+
+    def __init__(self) -> None:
+        self.history: History | None = None
+        self.is_confirmed = False
+
+    @property
+    def size(self) -> int:
+        return sum(map(len, self.freeze()))
+
+    def check(self, kind: str, body: bytes) -> None:
+        raise ValueError("only the leader proposes the ID of the history")
+
+    def apply(self, index: int, kind: str, body: bytes) -> int:
+        history = decode(body)
+        if history.index:
+            self.history = history
+            self.is_confirmed = True
+        elif self.history is None:
+            self.history = msgspec.structs.replace(history, index=index)
+        return index
+
+    def freeze(self) -> Iterator[bytes]:
+        return iter([] if self.history is None else [encode((self.history, self.is_confirmed))])
+
+    def restore(self, chunks: Iterable[bytes]) -> None:
+        self.history, self.is_confirmed = next(map(_decode_chunk, chunks), (None, False))
+
+    def digest(self) -> Iterator[str]:
+        """The ID is not data: an exact restore has another one."""
+        yield ""

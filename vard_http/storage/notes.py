@@ -1,0 +1,49 @@
+"""What a member must remember about its database even if it cannot use that. It is a format."""
+
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from vard_http.raft.history import History
+from vard_http.storage.errors import StorageError, unusable
+from vard_http.util.files import atomic_write
+
+NOTES: Final = "vard.db-notes"
+
+
+class Verdict(msgspec.Struct, frozen=True):
+    """Records that the database is outdated, since the member that has proved it may go down."""
+
+    cluster_id: int
+    member_id: int
+    required_index: int
+    """A log that reaches this index is of a later copy, which an operator has put in place."""
+    cause: str
+
+
+class Notes(msgspec.Struct, frozen=True, omit_defaults=True):
+    history: History | None = None
+    verdict: Verdict | None = None
+
+
+def read_notes(data_dir: Path) -> Notes:
+    """Raises StorageError."""
+    path = data_dir / NOTES
+    try:
+        return msgspec.json.decode(path.read_bytes(), type=Notes)
+    except FileNotFoundError:
+        return Notes()
+    except OSError as error:
+        raise unusable(data_dir, error) from error
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise StorageError(
+            f"{path} is unreadable ({error}), and may have said that this member's data is"
+            " outdated; delete that file while the other members are running"
+        ) from error
+
+
+def write_notes(data_dir: Path, notes: Notes) -> None:
+    """Raises OSError."""
+    with atomic_write(data_dir / NOTES) as file:
+        file.write(msgspec.json.encode(notes))
