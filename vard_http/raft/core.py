@@ -195,8 +195,11 @@ class Raft:
 
     def applied_position(self) -> msg.SnapshotMeta:
         """Returns the metadata for a snapshot. The caller must have applied `last_delivered`."""
+        return self.position_at(self.state.last_delivered)
+
+    def position_at(self, index: int) -> msg.SnapshotMeta:
+        """Returns the metadata for a snapshot of the state after a delivered entry."""
         state = self.state
-        index = state.last_delivered
         term = state.log.term_at(index)
         assert term is not None
         return msg.SnapshotMeta(index, term, state.log.configuration_at(index))

@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Iterator
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -27,6 +28,7 @@ from vard_http.replica.cluster.join import SslContextFactory
 from vard_http.replica.cluster.logged import read_logged
 from vard_http.replica.cluster.succession import predecessors, rejoining
 from vard_http.statemachine import Member
+from vard_http.storage import StorageError
 from vard_http.util.logger import Logger
 from vard_http.web.request import CONTENT_JSON, Response, plain_error
 
@@ -154,10 +156,13 @@ class Supervisor:
 
     async def run(self) -> None:
         """Completes replacements while this member leads, until cancelled."""
+        await self._replica.while_leading(self._supervise)
+
+    async def _supervise(self) -> None:
         while True:
             await asyncio.sleep(CHECK_INTERVAL_SECONDS)
             self._record_acknowledgements()
-            if not (self._replaces_members and self._replica.is_ready_leader):
+            if not self._replaces_members:
                 continue
             for successor in rejoining(self._replica.cluster):
                 try:
@@ -169,6 +174,7 @@ class Supervisor:
         cluster = self._replica.cluster
         old = next(predecessors(cluster, successor), None)
         if old is not None and old in cluster.members:
+            await self._start_from_snapshot(successor.id)
             await self._reconfiguration.remove_predecessor(old)
             log.warning(
                 "replacing a member that has lost its data",
@@ -179,6 +185,16 @@ class Supervisor:
         elif successor.name and await self._catches_up(successor.id):
             await self._reconfiguration.promote(successor.id)
             log.info("a member has rejoined", name=successor.name, id=format_id(successor.id))
+
+    async def _start_from_snapshot(self, member: int) -> None:
+        """A replay of the log takes as long as its Txns took, and never catches up under load."""
+        replica = self._replica
+        with contextlib.suppress(TimeoutError, StorageError):  # The disk may have no space for one.
+            async with asyncio.timeout(TIMEOUT_SECONDS):
+                while not self._raft.snapshot_index:
+                    replica.request_snapshot(replica.applied)
+                    await asyncio.sleep(CHECK_INTERVAL_SECONDS)
+                await replica.run_storage_job(partial(self._raft.restart_snapshot_transfer, member))
 
     async def _catches_up(self, member: int) -> bool:
         """etcd's rule, 90% of the entries, would pass a learner that is gigabytes behind."""

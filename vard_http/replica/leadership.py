@@ -2,7 +2,7 @@
 
 import asyncio
 import contextlib
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from vard_http.config.identity import format_id
@@ -49,6 +49,14 @@ class Leadership:
     def add_observer(self, observer: Callable[[], None]) -> None:
         """Calls `observer` after every leader change, including the loss of the leader."""
         self._observers.append(observer)
+
+    @contextlib.contextmanager
+    def observing(self, observer: Callable[[], None]) -> Iterator[None]:
+        self._observers.append(observer)
+        try:
+            yield
+        finally:
+            self._observers.remove(observer)
 
     @property
     def leader_reachable(self) -> bool:

@@ -7,8 +7,9 @@ has its own module, and `loop` decides when they run.
 
 import asyncio
 import time
+from collections.abc import Callable, Coroutine
 from functools import partial
-from typing import Generic
+from typing import Any, Final, Generic
 
 from vard_http.peer import Handshake, InboundConnection, Transport, check
 from vard_http.raft import CONFIGURATION, Entry, Raft, decode_data
@@ -30,6 +31,8 @@ from vard_http.storage import Storage
 from vard_http.util.logger import Logger
 
 log = Logger("node")
+
+CATCH_UP_POLL_SECONDS: Final = 0.01
 
 
 class Replica(Generic[M]):
@@ -179,9 +182,48 @@ class Replica(Generic[M]):
         return self.transport.active_since(member)
 
     @property
+    def is_current_leader(self) -> bool:
+        """Returns whether this member leads, and has applied the entries of all earlier terms."""
+        return self.is_leader and self.raft.state.log.term_at(self.applied) == self.term
+
+    @property
     def is_ready_leader(self) -> bool:
-        """Returns whether this member is the leader and has applied all earlier terms' entries."""
+        """Like `is_current_leader`, but false while entries wait for a long command."""
         return self._handler.is_ready_leader
+
+    async def while_leading(self, job: Callable[[], Coroutine[Any, Any, object]]) -> None:
+        """Starts `job` in each term that this member leads, and cancels it when that term ends.
+
+        The entries of all earlier terms are applied by then. This runs until it is cancelled, or
+        raises the job's exception.
+        """
+        changed = asyncio.Event()
+        task: asyncio.Task[object] | None = None
+
+        def on_change() -> None:
+            changed.set()
+            if task is not None and not task.cancelling():
+                task.cancel()  # At once, so that the job takes no further step.
+
+        with self.leadership.observing(on_change):
+            while True:
+                changed.clear()
+                if self.leadership.leader == self.me:
+                    task = asyncio.create_task(self._run_once_current(job))
+                    try:
+                        await asyncio.wait([task])
+                    finally:
+                        if task.cancel():
+                            await asyncio.wait([task])
+                    if not task.cancelled():
+                        task.result()
+                await changed.wait()
+
+    async def _run_once_current(self, job: Callable[[], Coroutine[Any, Any, object]]) -> None:
+        # An event would cost every applied entry a check.
+        while not self.is_current_leader:  # noqa: ASYNC110
+            await asyncio.sleep(CATCH_UP_POLL_SECONDS)
+        await job()
 
     @property
     def is_writing(self) -> bool:

@@ -61,7 +61,7 @@ def read_without_confirmation(patch: pytest.MonkeyPatch) -> None:
 
 def snapshot_later_than_its_index(patch: pytest.MonkeyPatch) -> None:
     def snapshot(self: Snapshotter) -> Iterator[None]:
-        meta = self._raft.applied_position()
+        meta = self._raft.position_at(self._get_applied())
         writer = self._storage.begin_snapshot(meta)
         yield
         yield

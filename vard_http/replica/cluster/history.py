@@ -110,7 +110,7 @@ class HistoryGuard:
                 self._is_founder = False
                 await asyncio.sleep(IDLE_POLL_SECONDS)
                 continue
-            if replica.is_ready_leader and self._knows_all_versions():
+            if replica.is_current_leader and self._knows_all_versions():
                 body = history_id.encode(self._applier.history or self._new_history())
                 command = ApplierCommand(history_id.KIND, body)
                 with contextlib.suppress(ReplicaError):

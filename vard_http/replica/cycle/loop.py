@@ -225,9 +225,8 @@ class RaftLoop:
         if self._machine.sweep():
             scheduler.schedule()
         if self._handler.unapplied:
-            # A snapshot must not be taken in the middle of a long command.
             scheduler.schedule()
-        elif self._snapshotter.due:
+        if not self._handler.is_inside_command and self._snapshotter.due:
             self._writer.run(self._snapshotter.run_slice, self._on_maintenance_done)
         duration = self._clock.monotonic() - self._cycle_started
         if duration > STALL_THRESHOLD_SECONDS:

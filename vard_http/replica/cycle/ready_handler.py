@@ -41,6 +41,9 @@ class ReplicaReadyHandler:
         """The index of the last entry that the state machine has applied."""
         self.unapplied: deque[Entry] = deque()
         """Committed entries wait here while a long command is applied in slices."""
+        self.is_inside_command = False
+        """True while only some slices of the first unapplied entry are applied."""
+        disk.snapshotter.register_applied(lambda: self.applied)
         self._clock = context.clock
         self._raft = context.raft
         self._machine = context.machine
@@ -63,9 +66,8 @@ class ReplicaReadyHandler:
 
     @property
     def is_ready_leader(self) -> bool:
-        """Returns whether this member is the leader and has applied all earlier terms' entries."""
+        """Returns whether this member leads, has applied all earlier terms, and has no backlog."""
         raft = self._raft
-        # The core counts entries as applied once they are in a Ready, which may still be writing.
         return (
             raft.is_leader
             and raft.state.log.term_at(self.applied) == raft.term
@@ -117,6 +119,7 @@ class ReplicaReadyHandler:
 
     def install(self, meta: SnapshotMeta) -> None:
         self.unapplied.clear()  # The snapshot covers these entries.
+        self.is_inside_command = False
         self._snapshotter.abandon()
         self._receiver.adopt()
         self.applied = meta.index
@@ -124,13 +127,16 @@ class ReplicaReadyHandler:
         self._reconfiguration.on_snapshot_installed()
 
     def apply(self, entries: Sequence[Entry]) -> None:
+        has_backlog = bool(self.unapplied)
         self.unapplied.extend(entries)
-        self.apply_pending()
+        if not has_backlog:
+            self.apply_pending()
 
     def apply_pending(self) -> None:
         """Applies the `unapplied` entries, and passes each outcome to its waiting proposer.
 
-        A long command is applied one slice per call, and the next cycle continues it.
+        A long command is applied one slice per call, and the next cycle continues it. The call
+        ends with its last slice, or a queue of long commands would leave no moment for maintenance.
         """
         machine = self._machine
         committed = self.unapplied
@@ -149,6 +155,7 @@ class ReplicaReadyHandler:
                 outcome = machine.apply(entry.index, command)
                 self._apply_seconds += monotonic() - started
                 if outcome is UNFINISHED:
+                    self.is_inside_command = True
                     break
                 if self._apply_seconds > self._slow_apply_seconds:
                     self._metrics.slow_applies += 1
@@ -165,6 +172,9 @@ class ReplicaReadyHandler:
                     self._reconfiguration.on_applied(change)
                 self.applied = entry.index
             committed.popleft()
+            if self.is_inside_command:
+                self.is_inside_command = False
+                break
         # The machine replaces its Cluster object whenever the members change.
         if machine.cluster is not self._presence.known_cluster:
             self._presence.update_peers()

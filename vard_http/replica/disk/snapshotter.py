@@ -112,6 +112,11 @@ class Snapshotter:
         self._now = 0.0
         self._postponed_until: float | None = None
         self._warned = False
+        self._get_applied: Callable[[], int] = lambda: context.raft.last_delivered
+
+    def register_applied(self, get_applied: Callable[[], int]) -> None:
+        """The state machine's index is behind the core's while entries wait for a long command."""
+        self._get_applied = get_applied
 
     def _has_persistent_chunks(self) -> bool:
         """Returns whether the stored snapshot contains persistent state."""
@@ -161,7 +166,7 @@ class Snapshotter:
 
     @property
     def due(self) -> bool:
-        """Returns whether `run_slice` has work. Both need all delivered entries to be applied."""
+        """Returns whether `run_slice` has work. Neither may be used inside a long command."""
         storage = self._storage
         if self._jobs or storage.checkpoint_due:
             return True
@@ -171,12 +176,13 @@ class Snapshotter:
 
     def _snapshot_due(self) -> bool:
         state = self._raft.state
-        new_entries = state.last_delivered - state.snapshot.index
+        applied = self._get_applied()
+        new_entries = applied - state.snapshot.index
         if new_entries <= 0:
             return False
         if new_entries >= self._snapshot_count or self._duplicates_rows:
             return True
-        if state.snapshot.index < self.requested_index <= state.last_delivered:
+        if state.snapshot.index < self.requested_index <= applied:
             return True
         appended = self._storage.appended_bytes
         if appended - self._disk_checked_at_bytes >= DISK_CHECK_INTERVAL_BYTES:
@@ -285,7 +291,7 @@ class Snapshotter:
             return
         self._warned = False
         started = time.perf_counter()
-        meta = self._raft.applied_position()
+        meta = self._raft.position_at(self._get_applied())
         appended = self._storage.appended_bytes
         chunks = self._machine.freeze()
         self._writer = self._storage.begin_snapshot(meta)

@@ -1,11 +1,13 @@
 """Implements etcdctl's `member` commands, which show and change the membership."""
 
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final
 
 import click
 
+from vard_http.client import Member
 from vard_http.ctl.api import api_flags, pass_backend
 from vard_http.ctl.apis.membership import Membership
 from vard_http.ctl.goflags import GoGroup
@@ -13,7 +15,13 @@ from vard_http.ctl.options import exact_arguments, no_arguments, positional
 from vard_http.ctl.output.console import CommandError, ExitCode, echo, echo_error
 from vard_http.gocompat.govalues import quote
 
-_PROMOTE_INTERVAL_SECONDS: Final = 0.5
+_RETRY_SECONDS: Final = 0.5
+
+_HEALTH_WAIT_SECONDS: Final = 12.0
+"""A member that has just joined or restarted counts as healthy only after five seconds."""
+
+_UNHEALTHY: Final = ("unhealthy cluster", "not enough started members", "status code 500")
+"""The last is all that v2 says in these cases."""
 
 _TEMPORARY_REJECTIONS: Final = (
     "in sync with leader",
@@ -79,7 +87,7 @@ def add_member(
     """Add a member and print the settings to start it with."""
     name, urls = arguments
     add = membership.add_learner if learner or promote else membership.add
-    added = add([url.strip() for url in urls.split(",")])
+    added = _add_once_healthy(partial(add, [url.strip() for url in urls.split(",")]))
     echo(f"Added member named {name} with ID {added.id} to cluster")
     initial_cluster = ",".join(
         f"{name if listed.id == added.id else listed.name}={peer_url}"
@@ -95,6 +103,18 @@ def add_member(
             f"\tvardctl member promote --wait {added.id}"
         )
         _promote(membership, added.id, wait=True)
+
+
+def _add_once_healthy(add: Callable[[], Member]) -> Member:
+    """A repeated request cannot add a second member, because its peer URLs are taken."""
+    deadline = time.monotonic() + _HEALTH_WAIT_SECONDS
+    while True:
+        try:
+            return add()
+        except CommandError as error:
+            if time.monotonic() > deadline or not any(text in str(error) for text in _UNHEALTHY):
+                raise
+        time.sleep(_RETRY_SECONDS)
 
 
 @member.command("promote")
@@ -118,7 +138,7 @@ def _promote(membership: Membership, member_id: str, *, wait: bool) -> None:
             if not (wait and any(text in str(error) for text in _TEMPORARY_REJECTIONS)):
                 raise
         is_retry = True
-        time.sleep(_PROMOTE_INTERVAL_SECONDS)
+        time.sleep(_RETRY_SECONDS)
     echo(f"Promoted member {member_id} in cluster")
 
 
