@@ -46,7 +46,7 @@ help:
 	@echo "make coverage      measure the line coverage of all tests"
 	@echo "make system-deps   install the Debian packages that 'make test-all' needs (root or sudo)"
 	@echo
-	@echo "make simulate      simulate clusters in virtual time; SEEDS=0:1000 FLAGS='--profile nodes-chaos'"
+	@echo "make simulate      simulate clusters in virtual time; SEEDS=0:1000 FLAGS='--profile nodes'"
 	@echo "make faults        inject kills, partitions, disk faults and clock jumps into real members;"
 	@echo "                   FLAGS='--nodes 5 --seconds 60 --seed 1 --faults kill,partition'"
 	@echo "make fuzz          fuzz each parser for a minute; FLAGS='--seconds 600 --target http'"

@@ -29,13 +29,15 @@ def seed_range(text: str) -> range:
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.simulation", description=__doc__)
-    parser.add_argument("--profile", choices=PROFILES, help="default: all")
+    parser.add_argument("--profile", help=f"{', '.join(PROFILES)}, or {NAME}:CHOICES; default: all")
     parser.add_argument("--seeds", type=seed_range, metavar="A:B", help="default: 100 random seeds")
     parser.add_argument(
         "--steps", type=int, default=1000, help="events (cores) or milliseconds (members)"
     )
     parser.add_argument("--no-shrink", action="store_true", help="do not minimize failing runs")
     options = parser.parse_args()
+    if options.profile and options.profile.partition(":")[0] not in PROFILES:
+        parser.error(f"unknown profile {options.profile}")
     if options.seeds is None:
         first = random.randrange(1 << 31)
         options.seeds = range(first, first + 100)

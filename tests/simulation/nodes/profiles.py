@@ -6,13 +6,15 @@ queues short, and a large budget keeps work from being sliced.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from random import Random
 
 from tests.simulation.network import RELIABLE, Conditions
 from tests.simulation.nodes.nemesis import FAULT_EFFECTS
 
 NAME = "nodes"
+
+LEASE_FAULTS = "nodes:size=3,v3=1,v3_pause=60,pause=1000,pause_leader,hang_leader_disk"
 
 
 @dataclass(frozen=True)
@@ -39,7 +41,18 @@ class Profile:
     """Maps the nemesis's faults to their weights."""
 
 
-def choose_profile(seed: int) -> Profile:
+def choose_profile(name: str, seed: int) -> Profile:
+    """A name such as `nodes:size=3,kill,split` fixes these fields, and allows only these faults.
+
+    That serves to follow up a suspicion, and to find a planted bug with fewer seeds.
+    """
+    words = [word.partition("=") for word in name.partition(":")[2].split(",") if word]
+    profile = _choose_freely(seed)
+    faults = {fault: 1 for fault, _, value in words if not value} or profile.faults
+    return replace(profile, faults=faults, **{key: int(value) for key, _, value in words if value})
+
+
+def _choose_freely(seed: int) -> Profile:
     rng = Random(f"{seed} profile")
     auto_rejoin = rng.random() < 0.5
     share = rng.choice((0.1, 0.3, 0.6))

@@ -39,7 +39,9 @@ def run_replicas(
     rng.seed(seed)
     with _suppress_logs(), pytest.MonkeyPatch.context() as patch:
         choose_budgets(patch, seed)
-        world = make(seed, choose_profile(seed), schedule, None if full_trace else TRACE_LENGTH)
+        world = make(
+            seed, choose_profile(profile, seed), schedule, None if full_trace else TRACE_LENGTH
+        )
         try:
             world.start()
             world.run_until(world.profile.warm_up * MILLISECOND)

@@ -12,9 +12,12 @@ import pytest
 
 from tests.simulation.run import SimulationFailed, play
 from tests.unit.storage.in_memory import discard_unwritten_rows_immediately
-from vard_http.raft import Entry, Ready
+from vard_http.raft import Change, Entry, Ready
+from vard_http.rejoin import decision
 from vard_http.rejoin.report import ListedMember
 from vard_http.rejoin.supervisor import Supervisor
+from vard_http.replica.cluster import reconfiguration
+from vard_http.replica.cluster.admission import Admission
 from vard_http.replica.cycle.loop import RaftLoop
 from vard_http.replica.cycle.ready_handler import ReplicaReadyHandler
 from vard_http.replica.disk.snapshotter import Snapshotter
@@ -143,7 +146,6 @@ def report_not_leader_for_undecided_requests(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(RequestProposer, "_leader_changed", leader_changed)
 
 
-# Each row has a bug, the profile that exposes it, and the properties that it may violate first.
 def rejoin_under_the_old_id(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ListedMember, "has_taken_part", False)
 
@@ -167,28 +169,60 @@ def forget_replacements_of_other_leaders(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Supervisor, "_advance", advance_if_asked)
 
 
+def count_delivered_entries_as_applied(patch: pytest.MonkeyPatch) -> None:
+    """As in 0.8, the leader promotes a learner that its member list does not have yet."""
+    original = reconfiguration.missing_promotion
+
+    def missing_promotion(cluster, configuration):
+        unknown = [each for each in configuration.learners if each not in cluster.members]
+        return Change("add", unknown[0]) if unknown else original(cluster, configuration)
+
+    is_pending = property(lambda admission: admission._raft.change_pending)
+    patch.setattr(Admission, "has_unapplied_change", is_pending)
+    patch.setattr(reconfiguration, "missing_promotion", missing_promotion)
+
+
+def join_only_under_a_leader(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(decision, "_complete_quorum", lambda voters, trusts_minority: None)
+
+
+# Each row has a bug, the profile that exposes it, and the properties that it may violate first.
 FAULTS: tuple[tuple[PlantBug, str, set[str]], ...] = (
     (respond_before_the_write, "nodes", {"durability_order"}),
-    (continue_after_a_failed_write, "nodes-disk", {"liveness", "write_errors_are_final"}),
-    (read_without_confirmation, "nodes-network", {"linearizable"}),
-    (snapshot_later_than_its_index, "nodes-disk", {"state_machine_safety"}),
-    (skip_v2_watchers_after_a_snapshot, "nodes-network", {"watch_complete", "liveness"}),
+    (continue_after_a_failed_write, "nodes", {"liveness", "write_errors_are_final"}),
+    (read_without_confirmation, "nodes", {"linearizable"}),
+    (snapshot_later_than_its_index, "nodes:v3=0,pause=100,kill", {"state_machine_safety"}),
     (
-        skip_v3_watchers_after_a_snapshot,
-        "nodes-network-v3",
+        skip_v2_watchers_after_a_snapshot,
+        "nodes:size=3,v3=0,isolate,heal",
         {"watch_complete", "liveness"},
     ),
-    (discard_unwritten_rows_immediately, "nodes-compaction-v3", {"v3_crash_consistency"}),
+    (
+        skip_v3_watchers_after_a_snapshot,
+        "nodes:size=3,v3=1,isolate,heal",
+        {"watch_complete", "liveness"},
+    ),
+    (discard_unwritten_rows_immediately, "nodes:size=1,v3=1,v3_pause=5", {"v3_crash_consistency"}),
     (expire_a_second_early, "nodes", {"nothing_expires_early"}),
     (expire_depending_on_member_id, "nodes", {"state_machine_safety"}),
-    (rejoin_under_the_old_id, "nodes-rejoin", {"terms_never_go_back"}),
-    (forget_replacements_of_other_leaders, "nodes-rejoin", {"liveness"}),
+    (rejoin_under_the_old_id, "nodes:size=3,v3=0,auto_rejoin=1,lose_disk", {"terms_never_go_back"}),
+    (
+        forget_replacements_of_other_leaders,
+        "nodes:size=3,v3=0,auto_rejoin=1,lose_disk",
+        {"liveness"},
+    ),
+    (count_delivered_entries_as_applied, "nodes", {"roles_agree", "liveness"}),
+    (join_only_under_a_leader, "nodes", {"liveness"}),
     (respond_twice, "nodes", {"responded_once"}),
-    (never_time_out, "nodes-network", {"liveness"}),
-    (number_requests_by_the_date, "nodes", {"state_machine_safety", "output_correct"}),
-    (apply_repeated_vard_requests, "nodes", {"vard_once"}),
+    (never_time_out, "nodes", {"liveness"}),
+    (
+        number_requests_by_the_date,
+        "nodes:v3=0,no_rtc_fraction=1,kill",
+        {"state_machine_safety", "output_correct"},
+    ),
+    (apply_repeated_vard_requests, "nodes:v3=0,kill_leader", {"vard_once"}),
     (restore_without_the_client_cache, "nodes", {"state_machine_safety", "vard_once"}),
-    (report_not_leader_for_undecided_requests, "nodes", {"vard_once"}),
+    (report_not_leader_for_undecided_requests, "nodes:v3=0,size=3,kill_leader", {"vard_once"}),
 )
 
 KNOWN_SEEDS = {

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from tests.simulation.nodes.profiles import LEASE_FAULTS
 from tests.verification.mutation.checks import (
     CampaignCheck,
     Check,
@@ -32,7 +33,7 @@ def nodes(profile: str, *names: str, first: int = 0) -> Check:
 
 def lease_faults(*names: str) -> Check:
     """Returns a member simulation that is long enough for a fault, an election and a lease."""
-    return SimulationCheck("nodes-leases", names, 0, 2 * NODE_MILLISECONDS)
+    return SimulationCheck(LEASE_FAULTS, names, 0, 2 * NODE_MILLISECONDS)
 
 
 def campaign(broken: InjectBug, fault: str) -> Check:

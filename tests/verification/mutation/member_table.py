@@ -92,7 +92,7 @@ STORAGE = (
     caught(
         storage.delete_a_tombstone_first,
         unit(REPLAY),
-        nodes("nodes-compaction-v3", "v3_crash_consistency"),
+        nodes("nodes:size=1,v3=1,v3_pause=5", "v3_crash_consistency"),
     ),
 )
 
@@ -100,17 +100,17 @@ NODE = (
     caught(
         node.respond_before_the_write,
         nodes("nodes", "durability_order"),
-        nodes("nodes-disk", "committed_by_quorum"),
+        nodes("nodes", "committed_by_quorum"),
     ),
     caught(node.send_before_the_write, nodes("nodes", "durability_order")),
     caught(
         node.ignore_storage_errors,
-        nodes("nodes-disk", "committed_by_quorum"),
+        nodes("nodes", "committed_by_quorum"),
         unit("replica/cycle/test_ready.py::test_no_request_completes_after_a_storage_failure"),
     ),
     caught(
         node.apply_what_is_only_written,
-        nodes("nodes-disk", "state_machine_safety", "liveness"),
+        nodes("nodes", "state_machine_safety", "liveness"),
     ),
     caught(
         node.report_a_rejected_command_as_success,
@@ -122,17 +122,17 @@ NODE = (
     ),
     caught(
         node.read_before_it_is_applied,
-        nodes("nodes-network", "linearizable"),
+        nodes("nodes", "linearizable"),
         unit(f"{WAITING}::test_a_batch_is_served_once_its_index_is_applied"),
     ),
-    caught(node.read_with_an_older_confirmation, nodes("nodes-network", "linearizable", first=62)),
+    caught(node.read_with_an_older_confirmation, nodes("nodes", "linearizable")),
     caught(
         node.restart_read_ids_at_zero,
         unit(f"{WAITING}::test_a_batch_is_requested_again_until_it_is_confirmed"),
     ),
     caught(
         node.restart_request_ids_at_zero,
-        nodes("nodes-chaos", "output_correct", "state_machine_safety"),
+        nodes("nodes", "output_correct", "state_machine_safety"),
         unit(f"{WAITING}::test_request_numbers_differ_between_members_and_runs"),
     ),
     caught(
