@@ -120,7 +120,7 @@ class Supervisor:
         A second machine with that member's settings would otherwise win at its next restart.
         """
         member = self._replica.cluster.members.get(lost)
-        if member is None or self._make_context is None:
+        if member is None or self._make_context is None or not token:  # 0.8 sends no token.
             return
         reports = await survey([member.peer_urls], Query(), TIMEOUT_SECONDS, self._make_context)
         ((url, found),) = reports.items()
