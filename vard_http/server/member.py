@@ -32,6 +32,7 @@ from vard_http.net.listeners import bound_urls
 from vard_http.net.tls import TlsContexts, TlsSettings, client_settings, peer_settings
 from vard_http.net.tls.server import max_handshakes
 from vard_http.peer import HandshakeGuard, PeerListener
+from vard_http.peer.http_client import PeerHttpClient
 from vard_http.rejoin.detection import LossDetector
 from vard_http.rejoin.repair import Repair, wait_until_rejoined
 from vard_http.rejoin.report import PATH as REJOIN_PATH
@@ -77,7 +78,6 @@ from vard_http.v3.integrity.hash_check import HashCheck, Triggers
 from vard_http.v3.integrity.peer_hashes import PATH as HASH_PATH
 from vard_http.v3.integrity.peer_hashes import PeerHashes
 from vard_http.v3.leases.lease_forwarding import PATH as LEASES_PATH
-from vard_http.v3.peer_http import PeerHttpClient
 from vard_http.v3.rpc.grpc_only import GrpcOnlyHandler
 from vard_http.vard import VardServer
 from vard_http.web.accounting.recorder import Accounting

@@ -17,6 +17,7 @@ from vard_http.config import Config
 from vard_http.gocompat.encoding import KEYS_PREFIX
 from vard_http.httpapi.service import Service
 from vard_http.pb.messages import AlarmType
+from vard_http.peer.http_client import PeerHttpClient
 from vard_http.replica import ReplicaError, ServerReplica
 from vard_http.standby.errors import Interrupted, Refused
 from vard_http.standby.messages import PATH, Query, Status
@@ -25,7 +26,6 @@ from vard_http.standby.status import metrics_of, status_of
 from vard_http.standby.tasks import first_of
 from vard_http.statemachine.v2 import Directory
 from vard_http.v2.admin_access import require_administrator
-from vard_http.v3.peer_http import PeerHttpClient
 from vard_http.web.request import CONTENT_JSON, Request, Response, message_response, without_cors
 
 if TYPE_CHECKING:

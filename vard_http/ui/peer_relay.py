@@ -21,10 +21,10 @@ import msgspec
 from vard_http.config.identity import format_id
 from vard_http.dial import http
 from vard_http.httpapi.service import Service
+from vard_http.peer.http_client import PeerHttpClient
 from vard_http.replica import ServerReplica
 from vard_http.ui.access import uncached_json
 from vard_http.util.logger import Logger
-from vard_http.v3.peer_http import PeerHttpClient
 from vard_http.web.request import Request, Response, message_response, not_found
 
 log = Logger("ui")

@@ -28,8 +28,8 @@ from vard_http.httpapi.service import Service
 from vard_http.monitoring.reports.messages import MAX_ROWS, Contributor
 from vard_http.monitoring.reports.traffic import MemberTraffic, local_traffic
 from vard_http.monitoring.reports.watchers import WatcherList, list_watchers
+from vard_http.peer.http_client import PeerHttpClient
 from vard_http.raft import NOBODY
-from vard_http.v3.peer_http import PeerHttpClient
 from vard_http.web.accounting.model import Scope, Visibility
 from vard_http.web.accounting.slow import SlowRequest
 from vard_http.web.request import CONTENT_JSON, Response, plain_error

@@ -17,10 +17,10 @@ from typing import Final
 
 import msgspec
 
+from vard_http.peer.http_client import PeerHttpClient
 from vard_http.replica import ServerReplica
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.statemachine.mvcc.keys.etcd_rows import checksums, stored_pairs
-from vard_http.v3.peer_http import PeerHttpClient
 from vard_http.web.request import CONTENT_JSON, Response, plain_error
 from vard_http.web.scans import scan, timed
 

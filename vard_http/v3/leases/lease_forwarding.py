@@ -21,13 +21,13 @@ from typing import Any, Final
 
 import msgspec
 
+from vard_http.peer.http_client import PeerHttpClient
 from vard_http.replica import ServerReplica, await_callback
 from vard_http.replica.callbacks import run_callback
 from vard_http.statemachine.mvcc import errors
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.util.logger import Logger
 from vard_http.v3.leases.lessor import DENIED, UNDECIDED, LeaseQuery, Lessor
-from vard_http.v3.peer_http import PeerHttpClient
 
 PATH: Final = b"/vard/leases"
 

@@ -5,7 +5,7 @@ import contextlib
 
 import pytest
 
-from vard_http.v3.peer_http import PeerHttpClient
+from vard_http.peer.http_client import PeerHttpClient
 
 WITH_LENGTH = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 CHUNKED_HEAD = b"HTTP/1.1 409 Conflict\r\nTransfer-Encoding: chunked\r\n\r\n"
