@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Final
 
 import orjson
@@ -10,6 +11,9 @@ from vard_http.config.identity import format_id
 from vard_http.httpapi.diagnostics import version_response
 from vard_http.net import BrokenBody, Cors, Head, RequestHandler, ResponseWriter
 from vard_http.replica import ServerReplica
+from vard_http.replica.peer_calls import (
+    CONFIRM_PATH,
+)
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.web.request import (
     CONTENT_JSON,
@@ -26,6 +30,13 @@ MAX_POST_BODY_BYTES: Final = 1 << 20
 PostHandler = Callable[[bytes], Awaitable[Response]]
 
 
+async def confirm(replica: ServerReplica, body: bytes) -> Response:
+    """Serves CONFIRM_PATH."""
+    if not replica.calls.is_pending(body):
+        return plain_error(403, b"this query is not pending")
+    return Response(200, ())
+
+
 class PeerHandler(RequestHandler):
     """Serves /members, /version, /vard/state and mounted POST handlers. A route is a path."""
 
@@ -38,7 +49,7 @@ class PeerHandler(RequestHandler):
             b"/version": self._version,
             b"/vard/state": self._state,
         }
-        self._post_handlers: dict[bytes, PostHandler] = {}
+        self._post_handlers: dict[bytes, PostHandler] = {CONFIRM_PATH: partial(confirm, replica)}
 
     def mount(self, path: bytes, handler: PostHandler) -> None:
         """Registers `handler` for POST requests to `path`."""
@@ -49,6 +60,8 @@ class PeerHandler(RequestHandler):
         if path in self._post_handlers:
             if head.fields.get(b"origin"):  # Any page can make a browser send a POST.
                 return plain_error(403, b"the peer port does not serve web pages")
+            if not self._replica.calls.is_addressee(head.fields.headers):
+                return plain_error(421, b"this is another member")
             return path if head.method == b"POST" else method_not_allowed(b"POST")
         if path not in self._get_handlers:
             return not_found()

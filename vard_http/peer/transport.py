@@ -9,6 +9,7 @@ from vard_http.dial.tls import SYSTEM_TLS
 from vard_http.peer.codec import encode_frame
 from vard_http.peer.dialer import Dialer
 from vard_http.peer.handshake import Handshake
+from vard_http.peer.http_client import PeerHttpClient
 from vard_http.peer.incoming_streams import MAX_UNREAD_BYTES
 from vard_http.peer.outbound import MAX_BUFFER_BYTES, Peer
 from vard_http.peer.reverse import ReverseConnections
@@ -58,6 +59,7 @@ class Transport:
         self._me = me
         self.reverse = ReverseConnections()
         self._dialer = Dialer(self._handshake_for, make_context, self.reverse)
+        self.http = PeerHttpClient(make_context, self.connect_reverse)
         self._introduced: dict[int, tuple[str, ...]] = {}
         """The members that another member has listed, and that the log does not have yet."""
         self._members: dict[int, tuple[str, ...]] = {}
@@ -219,4 +221,5 @@ class Transport:
         peers = self.peers
         self.peers = {}
         self.reverse.close()
+        await self.http.aclose()
         await asyncio.gather(*(peer.close() for peer in peers.values()), *self._closing)

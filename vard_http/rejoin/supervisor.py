@@ -22,7 +22,7 @@ from vard_http.config.identity import format_id
 from vard_http.httpapi.metrics import family
 from vard_http.raft import Raft
 from vard_http.rejoin.report import BOOTSTRAP_TERM, ListedMember, Query, Report
-from vard_http.rejoin.survey import survey
+from vard_http.rejoin.survey import REPORTS, survey
 from vard_http.replica import MembershipError, ReplicaError, ServerReplica
 from vard_http.replica.cluster.join import SslContextFactory
 from vard_http.replica.cluster.logged import read_logged
@@ -70,9 +70,7 @@ class Supervisor:
 
     async def handle(self, body: bytes) -> Response:
         """Serves `report.PATH` on the peer port."""
-        try:
-            query = msgspec.json.decode(body, type=Query)
-        except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+        if (query := REPORTS.decode_query(body)) is None:
             return plain_error(400, b"Bad Request")
         return Response(200, (CONTENT_JSON,), msgspec.json.encode(await self.report(query)))
 

@@ -3,19 +3,26 @@
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import aclosing
-from http import HTTPStatus
 from ssl import SSLContext
 from typing import Final
 
 import msgspec
 
 from vard_http.dial.errors import describe_error
-from vard_http.dial.http import HttpClient, Request
+from vard_http.dial.http import HttpClient
 from vard_http.net.tls import TlsError
 from vard_http.rejoin.decision import received
 from vard_http.rejoin.report import PATH, Query, Report, Reports
+from vard_http.replica.peer_calls import (
+    CallFailed,
+    PeerMethod,
+    Unsupported,
+)
 
 MAX_REPORT_BYTES: Final = 4 << 20
+
+REPORTS: Final = PeerMethod(PATH, Query, Report, MAX_REPORT_BYTES)
+"""The only method without an addressee: its purpose is to learn who listens at a URL."""
 
 
 async def survey(
@@ -58,11 +65,10 @@ def _is_complete(reports: Reports) -> bool:
 
 async def _ask(client: HttpClient, url: str, query: Query) -> Report | str:
     try:
-        request = Request("POST", url, PATH.decode(), body=msgspec.json.encode(query))
-        response = await client.send(request)
-        body = await response.read(MAX_REPORT_BYTES)
-        if response.status != HTTPStatus.OK:
-            return f"status {response.status}; it may run a version before 0.8"
-        return msgspec.json.decode(body, type=Report)
-    except (OSError, TlsError, ValueError, msgspec.MsgspecError, RecursionError) as error:
+        return REPORTS.decode_reply(*await REPORTS.post(client, url, msgspec.json.encode(query)))
+    except Unsupported:
+        return "status 404; it may run a version before 0.8"
+    except CallFailed as error:
+        return str(error)
+    except (OSError, TlsError, ValueError) as error:
         return describe_error(error)

@@ -30,6 +30,7 @@ from vard_http.replica.cluster.join import (
     join,
 )
 from vard_http.replica.errors import StartError
+from vard_http.replica.peer_calls import PeerCalls
 from vard_http.replica.replica import Replica
 from vard_http.replica.settings import ReplicaSettings
 from vard_http.replica.slices import SliceScheduler
@@ -110,6 +111,15 @@ class ServerReplica(Replica[ServerMachine]):
         """Is 0 until it is committed. A restored or forced cluster never has its origin's."""
         history = self.history_guard.claim().history
         return 0 if history is None else history.id
+
+    @cached_property
+    def calls(self) -> PeerCalls:
+        def urls_of(member: int) -> tuple[str, ...]:
+            listed = self.cluster.members.get(member)
+            return () if listed is None else listed.peer_urls
+
+        client = self.transport.http
+        return PeerCalls(client, self.cluster_id, self.me, lambda: self.history_id, urls_of)
 
     def accept_peer(self, handshake: Handshake, connection: InboundConnection) -> None:
         # This comes first: a removal in another history must not make the peer give up its data.

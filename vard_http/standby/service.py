@@ -1,12 +1,13 @@
 """The part of a standby that every member runs: its endpoint, and following while it leads.
 
-The other members pass each query to the leader's peer port, where members trust each other.
+The other members pass each query to the leader, in a confirmed call (`replica/peer_calls.py`).
 """
 
 import asyncio
 import contextlib
 import importlib
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from functools import partial
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Final
 
@@ -19,11 +20,18 @@ from vard_http.httpapi.service import Service
 from vard_http.pb.messages import AlarmType
 from vard_http.peer.http_client import PeerHttpClient
 from vard_http.replica import ReplicaError, ServerReplica
+from vard_http.replica.peer_calls import (
+    CallFailed,
+    PeerMethod,
+    Rejected,
+    new_nonce,
+)
 from vard_http.standby.errors import Interrupted, Refused
 from vard_http.standby.messages import PATH, Query, Status
 from vard_http.standby.progress import Progress
 from vard_http.standby.status import metrics_of, status_of
 from vard_http.standby.tasks import first_of
+from vard_http.statemachine import history_id
 from vard_http.statemachine.v2 import Directory
 from vard_http.v2.admin_access import require_administrator
 from vard_http.web.request import CONTENT_JSON, Request, Response, message_response, without_cors
@@ -31,18 +39,24 @@ from vard_http.web.request import CONTENT_JSON, Request, Response, message_respo
 if TYPE_CHECKING:
     from prometheus_client import Metric
 
+    from vard_http.standby.source import Source
+
 POLL_SECONDS: Final = 0.1
 REFRESH_SECONDS: Final = 1.0
 """A member that does not lead fetches the leader's status this often, for its metrics."""
 
 _STATUS_TIMEOUT_SECONDS: Final = 3.0
-_MAX_REPLY_BYTES: Final = 1 << 20
 _STATUS: Final = Query("status")
 
 
 class _Forwarded(msgspec.Struct):
     cluster: int
     query: Query
+    sender: int = 0
+    nonce: str = ""
+
+
+_FORWARD: Final = PeerMethod(PATH.encode(), _Forwarded, Status, is_confirmed=True)
 
 
 class _Rejection(msgspec.Struct):
@@ -65,13 +79,13 @@ async def authorize(service: Service, request: Request) -> Response | None:
 
 class StandbyService:
     def __init__(
-        self, replica: ServerReplica, config: Config, peers: PeerHttpClient, quota_bytes: int
+        self, replica: ServerReplica, config: Config, peers: PeerHttpClient | None, quota_bytes: int
     ) -> None:
+        """`peers` is unused, and stays for earlier callers."""
         self.own_problem = ""
         """Why this member does not serve its --takeover-client-urls."""
         self._replica = replica
         self._config = config
-        self._peers = peers
         self._quota_bytes = quota_bytes
         self._progress: Progress | None = None
         self._perform: Callable[[Query], Awaitable[str]] | None = None
@@ -87,24 +101,23 @@ class StandbyService:
             return  # The member is about to exit, and must not record the role before that.
         # The gRPC client takes long enough to import to delay heartbeats.
         await asyncio.to_thread(importlib.import_module, "vard_http.standby.takeover")
-        async with contextlib.aclosing(self._peers):
-            await first_of(self._follow_while_leading(), self._refresh())
+        from vard_http.standby.source import Source
 
-    async def _follow_while_leading(self) -> None:
+        follow = partial(self._follow, Source.of(self._config))
+        await first_of(replica.while_leading(follow), self._refresh())
+
+    async def _follow(self, source: "Source") -> None:
         from vard_http.standby.follower import Follower
         from vard_http.standby.local import LocalCopy
-        from vard_http.standby.source import Source
         from vard_http.standby.takeover import Takeover
 
-        source = Source.of(self._config)
-        while True:
-            if self._replica.is_ready_leader:
-                local = LocalCopy(self._replica)
-                self._progress = local.progress
-                self._perform = Takeover(local, source, self._quota_bytes).perform
-                await first_of(Follower(local, source).run(), self._until_leader_changes())
-                self._progress = self._perform = None
-            await asyncio.sleep(POLL_SECONDS)
+        local = LocalCopy(self._replica)
+        self._progress = local.progress
+        self._perform = Takeover(local, source, self._quota_bytes).perform
+        try:
+            await Follower(local, source).run()
+        finally:
+            self._progress = self._perform = None
 
     def _until_leader_changes(self) -> Coroutine[None, None, None]:
         replica = self._replica
@@ -155,13 +168,19 @@ class StandbyService:
         return await _respond(self._answer(query))
 
     async def handle_peer(self, body: bytes) -> Response:
-        try:
-            forwarded = msgspec.json.decode(body, type=_Forwarded)
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        if (forwarded := _FORWARD.decode_query(body)) is None:
             return message_response(400, "Bad Request")
         if forwarded.cluster != self._replica.cluster_id:
             return message_response(503, "another cluster is listening at the leader's peer URL")
+        if not await self._is_from_member(forwarded, body):
+            return message_response(403, "no member has confirmed this query")
         return await _respond(self._answer_as_leader(forwarded.query))
+
+    async def _is_from_member(self, forwarded: _Forwarded, body: bytes) -> bool:
+        if forwarded.nonce:
+            return await self._replica.calls.is_confirmed_by(forwarded.sender, body)
+        # Version 0.8 cannot confirm. It is trusted while a member still runs it.
+        return not self._replica.supports(history_id.KIND)
 
     async def _answer(self, query: Query) -> Status:
         replica = self._replica
@@ -200,15 +219,14 @@ class StandbyService:
 
     async def _post_to_leader(self, query: Query) -> Status:
         replica = self._replica
-        leader = replica.cluster.members.get(replica.leader)
-        request = msgspec.json.encode(_Forwarded(replica.cluster_id, query))
-        for url in leader.peer_urls if leader else ():
-            with contextlib.suppress(OSError, msgspec.DecodeError):
-                code, body = await self._peers.post(url + PATH, request, _MAX_REPLY_BYTES)
-                if code == HTTPStatus.OK:
-                    return msgspec.json.decode(body, type=Status)
-                reason = msgspec.json.decode(body, type=_Rejection).message
-                raise Refused(reason) if code == HTTPStatus.CONFLICT else Interrupted(reason)
+        forwarded = _Forwarded(replica.cluster_id, query, replica.me, new_nonce())
+        with contextlib.suppress(CallFailed, msgspec.DecodeError):
+            try:
+                return await replica.calls.call(replica.leader, _FORWARD, forwarded)
+            except Rejected as error:
+                reason = msgspec.json.decode(error.body, type=_Rejection).message
+                failure = Refused if error.status == HTTPStatus.CONFLICT else Interrupted
+                raise failure(reason) from None
         raise Interrupted("the standby's leader cannot be reached")
 
 

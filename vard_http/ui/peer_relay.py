@@ -21,8 +21,12 @@ import msgspec
 from vard_http.config.identity import format_id
 from vard_http.dial import http
 from vard_http.httpapi.service import Service
-from vard_http.peer.http_client import PeerHttpClient
 from vard_http.replica import ServerReplica
+from vard_http.replica.peer_calls import (
+    PeerMethod,
+    Unreachable,
+    new_nonce,
+)
 from vard_http.ui.access import uncached_json
 from vard_http.util.logger import Logger
 from vard_http.web.request import Request, Response, message_response, not_found
@@ -33,6 +37,8 @@ PATH: Final = b"/vard/ui"
 LEADER_PATH: Final = "/ui/leader"
 
 _CONFIRM_PATH: Final = "/ui/leader/confirm"
+"""Version 0.8 sends no nonce, and confirms a transfer with a query for this path."""
+
 _CONFIRM_TIMEOUT_SECONDS: Final = 5.0
 _READABLE: Final = frozenset(
     {"/ui/status", "/ui/figures", "/debug/vars", "/metrics", "/health", "/v2/members"}
@@ -46,34 +52,35 @@ class PeerQuery(msgspec.Struct, frozen=True):
     path: str
     new_leader: int | None = None
     sender: int = 0
+    nonce: str = ""
+
+
+RELAY: Final = PeerMethod(PATH, PeerQuery, bytes, _MAX_RESPONSE_BYTES, is_confirmed=True)
 
 
 class PeerRelay:
-    def __init__(self, service: Service, make_context: Callable[[], SSLContext]) -> None:
+    def __init__(
+        self, service: Service, make_context: Callable[[], SSLContext] | None = None
+    ) -> None:
+        """`make_context` is unused, and stays for earlier callers."""
         self._service = service
-        self._client = PeerHttpClient(make_context, service.replica.connect_reverse)
         self._forwarded: list[int | None] = []
         """Holds the new leader of each transfer that this member is waiting for."""
 
     async def aclose(self) -> None:
-        await self._client.aclose()
+        """Stays for earlier callers. The replica closes the connections."""
 
     async def query(
         self, member_id: int, path: str, new_leader: int | None = None
     ) -> tuple[http.Response, bytes] | None:
         """Returns a member's response and its body, or None. The caller limits the time."""
         replica = self._service.replica
-        member = replica.cluster.members.get(member_id)
-        query = PeerQuery(replica.cluster_id, member_id, path, new_leader, replica.me)
-        body = msgspec.json.encode(query)
-        for url in () if member is None else member.peer_urls:
-            with contextlib.suppress(OSError):
-                request = http.Request("POST", url, PATH.decode(), body=body, repeatable=True)
-                response = await self._client.send(request)
-                content = await response.read(_MAX_RESPONSE_BYTES)
-                if response.status != HTTPStatus.NOT_FOUND:
-                    return response, content
-        return None
+        query = PeerQuery(replica.cluster_id, member_id, path, new_leader, replica.me, new_nonce())
+        try:
+            response, body = await replica.calls.exchange(member_id, RELAY, query)
+        except Unreachable:
+            return None
+        return None if response.status == HTTPStatus.NOT_FOUND else (response, body)
 
     async def forward_transfer(self, to: int | None) -> tuple[http.Response, bytes] | None:
         """Queries the leader for a transfer that the caller has authorized."""
@@ -85,9 +92,7 @@ class PeerRelay:
 
     async def handle(self, body: bytes) -> Response:
         """Serves a query that was posted to PATH."""
-        try:
-            query = msgspec.json.decode(body, type=PeerQuery)
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        if (query := RELAY.decode_query(body)) is None:
             return message_response(400, "Bad Request")
         replica = self._service.replica
         if (query.cluster, query.member) != (replica.cluster_id, replica.me):
@@ -95,14 +100,16 @@ class PeerRelay:
         if query.path == _CONFIRM_PATH:
             return uncached_json({}) if query.new_leader in self._forwarded else not_found()
         if query.path == LEADER_PATH:
-            if not await self._is_confirmed(query):
+            if not await self._is_confirmed(query, body):
                 return message_response(403, "No member has confirmed the leadership transfer")
             return await transfer_leadership(replica, query.new_leader)
         if query.path not in _READABLE:
             return not_found()
         return await read_locally(self._service, query.path)
 
-    async def _is_confirmed(self, query: PeerQuery) -> bool:
+    async def _is_confirmed(self, query: PeerQuery, body: bytes) -> bool:
+        if query.nonce:
+            return await self._service.replica.calls.is_confirmed_by(query.sender, body)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(_CONFIRM_TIMEOUT_SECONDS):
                 if reply := await self.query(query.sender, _CONFIRM_PATH, query.new_leader):

@@ -103,7 +103,7 @@ class V3Api:
         tokens: SimpleTokens | JwtTokens,
         accounting: Accounting,
     ) -> None:
-        """`make_context` returns the TLS context for requests to other members.
+        """`make_context` is unused, and stays for earlier callers.
 
         `by_certificate` is true if client certificates authenticate users.
         """
@@ -118,8 +118,7 @@ class V3Api:
         self._lessor = Lessor(
             replica, _retention(config), writes_checkpoints=config.enable_lease_checkpoint
         )
-        self._peer_client = PeerClient(replica, make_context)
-        self._forwarder = LeaseForwarder(replica, self._lessor, self._peer_client.send_queries)
+        self._forwarder = LeaseForwarder(replica, self._lessor, PeerClient(replica).send_queries)
         meter = CallMeter(accounting)
         self._methods = meter.track_streams(self._build_methods(replica, config, passwords, tokens))
         grpc_limits = _grpc_limits(config, by_certificate)
@@ -193,7 +192,6 @@ class V3Api:
         self._member.close()
         self._lessor.close()
         self._forwarder.close()
-        await self._peer_client.close()
 
     def metrics(self) -> Iterable[Metric]:
         """Yields the v3 metrics for /metrics."""

@@ -1,21 +1,14 @@
 """Collects the members' parts of a report. Each member knows only its own clients.
 
 The member that a client calls authenticates it, and passes on what that client may see. A part
-names keys and users, and without peer TLS anyone may reach the peer port. A member therefore serves
-a query only after the query's source has confirmed it, at a peer URL from the log:
+names keys and users, so the call is confirmed (`replica/peer_calls.py`):
 
-    POST /vard/insight           PartQuery as JSON  ->  Part as JSON, or status 403
-    POST /vard/insight/confirm   the same query     ->  status 200 if it is pending, or else 403
-
-Each query has a random nonce, which is sent only to the peer URLs of the queried member. Nobody
-else can thus write a query that would be confirmed.
+    POST /vard/insight   PartQuery as JSON  ->  Part as JSON, or status 403
 
 Status 404 comes from a version without this endpoint.
 """
 
 import asyncio
-import contextlib
-import secrets
 from collections.abc import Callable
 from http import HTTPStatus
 from ssl import SSLContext
@@ -24,24 +17,29 @@ from typing import Annotated, Final, Literal
 import msgspec
 
 from vard_http.config.identity import format_id
+from vard_http.httpapi.peers import confirm
 from vard_http.httpapi.service import Service
 from vard_http.monitoring.reports.messages import MAX_ROWS, Contributor
 from vard_http.monitoring.reports.traffic import MemberTraffic, local_traffic
 from vard_http.monitoring.reports.watchers import WatcherList, list_watchers
-from vard_http.peer.http_client import PeerHttpClient
 from vard_http.raft import NOBODY
+from vard_http.replica.peer_calls import CONFIRM_PATH as CONFIRM_PATH
+from vard_http.replica.peer_calls import (
+    CallFailed,
+    PeerMethod,
+    Rejected,
+    Unsupported,
+    new_nonce,
+)
 from vard_http.web.accounting.model import Scope, Visibility
 from vard_http.web.accounting.slow import SlowRequest
 from vard_http.web.request import CONTENT_JSON, Response, plain_error
 
 PATH: Final = b"/vard/insight"
-CONFIRM_PATH: Final = b"/vard/insight/confirm"
 
 PEER_TIMEOUT_SECONDS: Final = 2.0
 
 _MAX_RESPONSE_BYTES: Final = 8 << 20
-
-_NONCE_BYTES: Final = 16
 
 Topic = Literal["traffic", "slow", "watchers"]
 
@@ -68,20 +66,23 @@ class Part(msgspec.Struct):
     watchers: WatcherList = msgspec.field(default_factory=WatcherList)
 
 
+PARTS: Final = PeerMethod(
+    PATH, PartQuery, Part, _MAX_RESPONSE_BYTES, PEER_TIMEOUT_SECONDS, is_confirmed=True
+)
+
+
 class PartCollector:
     """Serves this member's parts, and requests those of the other members."""
 
-    def __init__(self, service: Service, make_context: Callable[[], SSLContext]) -> None:
-        """`make_context` returns the TLS context for requests to other members."""
+    def __init__(
+        self, service: Service, make_context: Callable[[], SSLContext] | None = None
+    ) -> None:
+        """`make_context` is unused, and stays for earlier callers."""
         self._service = service
-        self._client = PeerHttpClient(make_context, service.replica.connect_reverse)
         self._listing_watchers = asyncio.Lock()
-        self._pending: set[bytes] = set()
-        """The encoded queries for whose parts this member is waiting."""
 
     async def aclose(self) -> None:
-        """Closes the connections to the other members."""
-        await self._client.aclose()
+        """Stays for earlier callers. The replica closes the connections."""
 
     async def collect(
         self, topic: Topic, scope: Scope, limit: int, seconds: float = 0.0
@@ -99,7 +100,7 @@ class PartCollector:
                 limit=limit,
                 seconds=seconds,
                 source=replica.me,
-                nonce=secrets.token_hex(_NONCE_BYTES),
+                nonce=new_nonce(),
             )
             for id, _ in members
         ]
@@ -114,55 +115,30 @@ class PartCollector:
         """Returns a member's part, or the reason why there is none."""
         if query.member == self._service.replica.me:
             return await self._local_part(query)
-        encoded = msgspec.json.encode(query)
-        self._pending.add(encoded)
         try:
-            status, body = await self._post(query.member, PATH, encoded)
-        finally:
-            self._pending.remove(encoded)
-        if status == HTTPStatus.NOT_FOUND:
+            return await self._service.replica.calls.call(query.member, PARTS, query)
+        except Unsupported:
             return "runs a version before 0.7.0"
-        if status == HTTPStatus.FORBIDDEN:
-            return "cannot confirm that the query comes from a member"
-        if status == HTTPStatus.OK:
-            with contextlib.suppress(msgspec.DecodeError):
-                return msgspec.json.decode(body, type=Part)
-        return "does not respond"
-
-    async def _post(self, member_id: int, path: bytes, body: bytes) -> tuple[int | None, bytes]:
-        """Returns the status and body of a member's response. Without one, the status is None."""
-        member = self._service.replica.cluster.members.get(member_id)
-        urls = () if member is None else member.peer_urls
-        for url in urls:
-            with contextlib.suppress(OSError):
-                async with asyncio.timeout(PEER_TIMEOUT_SECONDS / len(urls)):
-                    status, response = await self._client.post(
-                        url + path.decode(), body, _MAX_RESPONSE_BYTES
-                    )
-                if status in (HTTPStatus.OK, HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND):
-                    return status, response
-        return None, b""
+        except CallFailed as error:
+            if isinstance(error, Rejected) and error.status == HTTPStatus.FORBIDDEN:
+                return "cannot confirm that the query comes from a member"
+            return "does not respond"
 
     async def handle(self, body: bytes) -> Response:
         """Serves a query that was posted to PATH."""
-        try:
-            query = msgspec.json.decode(body, type=PartQuery)
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        if (query := PARTS.decode_query(body)) is None:
             return plain_error(HTTPStatus.BAD_REQUEST, b"Bad Request")
         replica = self._service.replica
         if (query.cluster, query.member) != (replica.cluster_id, replica.me):
             return plain_error(HTTPStatus.CONFLICT, b"this is another member")
-        status, _ = await self._post(query.source, CONFIRM_PATH, body)
-        if status != HTTPStatus.OK:
+        if not await replica.calls.is_confirmed_by(query.source, body):
             return plain_error(HTTPStatus.FORBIDDEN, b"no member has confirmed this query")
         part = await self._local_part(query)
         return Response(200, (CONTENT_JSON,), msgspec.json.encode(part))
 
     async def confirm(self, body: bytes) -> Response:
-        """Serves a query that was posted to CONFIRM_PATH."""
-        if body not in self._pending:
-            return plain_error(HTTPStatus.FORBIDDEN, b"this query is not pending")
-        return Response(200, ())
+        """Stays for earlier callers. `PeerHandler` serves CONFIRM_PATH."""
+        return await confirm(self._service.replica, body)
 
     async def _local_part(self, query: PartQuery) -> Part:
         scope: Scope = {"v2": query.v2, "v3": query.v3}

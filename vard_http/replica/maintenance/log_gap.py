@@ -9,6 +9,7 @@ store's index, so the leader fills the log up to that index.
 
 import asyncio
 import contextlib
+from functools import partial
 from typing import Final
 
 from vard_http.pb.messages import TxnRequest
@@ -31,13 +32,24 @@ async def close_log_gap(replica: ServerReplica) -> None:
 
     The store of a healthy member is ahead only until the member has replayed its log.
     """
-    while (missing := replica.v3.store.applied - replica.applied) > 0:
-        if replica.is_ready_leader:
-            log.warning("the v3 data are ahead of the log: filling it", missing_entries=missing)
-            with contextlib.suppress(ReplicaError, UnsupportedByCluster):
-                await _append_no_ops(replica, min(missing, BATCH_ENTRIES))
-                continue
-        await asyncio.sleep(POLL_SECONDS)
+    async with asyncio.TaskGroup() as tasks:
+        filling = tasks.create_task(replica.while_leading(partial(_fill, replica)))
+        while _missing_entries(replica) > 0:  # noqa: ASYNC110
+            await asyncio.sleep(POLL_SECONDS)
+        filling.cancel()
+
+
+def _missing_entries(replica: ServerReplica) -> int:
+    return replica.v3.store.applied - replica.applied
+
+
+async def _fill(replica: ServerReplica) -> None:
+    while (missing := _missing_entries(replica)) > 0:
+        log.warning("the v3 data are ahead of the log: filling it", missing_entries=missing)
+        try:
+            await _append_no_ops(replica, min(missing, BATCH_ENTRIES))
+        except (ReplicaError, UnsupportedByCluster):
+            await asyncio.sleep(POLL_SECONDS)
 
 
 async def _append_no_ops(replica: ServerReplica, count: int) -> None:

@@ -131,15 +131,19 @@ class HashCheck:
 
     async def run(self) -> None:
         """Runs a check whenever one is due, until cancelled."""
-        while True:
-            await asyncio.sleep(POLL_INTERVAL_SECONDS)
-            if not self._replica.is_leader:
-                self._last = CheckResult()
-            elif self.is_due():
+        await self._replica.while_leading(self._check_when_due)
+
+    async def _check_when_due(self) -> None:
+        try:
+            while True:
+                await asyncio.sleep(POLL_INTERVAL_SECONDS)
                 try:
-                    await self.check()
+                    if self.is_due():
+                        await self.check()
                 except Exception:
                     log.exception("hash check failed")
+        finally:
+            self._last = CheckResult()
 
     def metrics(self) -> Iterator[Metric]:
         """Yields the outcome of the last check, or zeros if this member is not the leader."""

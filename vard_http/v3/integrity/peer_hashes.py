@@ -10,15 +10,14 @@ without this endpoint.
 
 import asyncio
 from collections.abc import Callable
-from contextlib import aclosing, closing
+from contextlib import closing
 from http import HTTPStatus
 from ssl import SSLContext
 from typing import Final
 
 import msgspec
 
-from vard_http.peer.http_client import PeerHttpClient
-from vard_http.replica import ServerReplica
+from vard_http.replica import ServerReplica, peer_calls
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.statemachine.mvcc.keys.etcd_rows import checksums, stored_pairs
 from vard_http.web.request import CONTENT_JSON, Response, plain_error
@@ -61,6 +60,9 @@ class HashReply(msgspec.Struct, frozen=True):
     hash: int | None = None
 
 
+HASHES: Final = peer_calls.PeerMethod(PATH, HashQuery, HashReply, _MAX_REPLY_BYTES)
+
+
 class NoReply(Exception):
     """The member did not serve this query, but may serve a later one."""
 
@@ -72,43 +74,30 @@ class Unsupported(NoReply):
 class PeerHashes:
     """Serves hash queries for this member, and sends them to other members."""
 
-    def __init__(self, replica: ServerReplica, make_context: Callable[[], SSLContext]) -> None:
-        """`make_context` returns the TLS context for requests to other members."""
+    def __init__(
+        self, replica: ServerReplica, make_context: Callable[[], SSLContext] | None = None
+    ) -> None:
+        """`make_context` is unused, and stays for earlier callers."""
         self._replica = replica
-        self._make_context = make_context
         self._hashing = asyncio.Lock()
 
     async def query(self, query: HashQuery) -> HashReply:
         """Returns the reply of the query's member, which may be this one. Raises NoReply."""
         if query.member == self._replica.me:
             return await self.reply(query)
-        member = self._replica.cluster.members.get(query.member)
-        urls = () if member is None else member.peer_urls
-        reason = "not a member"
-        for url in urls:
-            try:
-                return await self._post(url, query)
-            except (OSError, msgspec.MsgspecError) as error:
-                reason = f"{url}: {error!r}"
-        raise NoReply(reason)
-
-    async def _post(self, url: str, query: HashQuery) -> HashReply:
-        client = PeerHttpClient(self._make_context, self._replica.connect_reverse)
-        async with aclosing(client):
-            request = msgspec.json.encode(query)
-            status, body = await client.post(url + PATH.decode(), request, _MAX_REPLY_BYTES)
-        if status == HTTPStatus.NOT_FOUND:
-            raise Unsupported("the member's version has no hash check")
-        if status != HTTPStatus.OK:
-            raise NoReply(f"status {status}: {body.strip()!r}")
-        return msgspec.json.decode(body, type=HashReply)
+        try:
+            return await self._replica.calls.call(query.member, HASHES, query)
+        except peer_calls.Unsupported:
+            raise Unsupported("the member's version has no hash check") from None
+        except peer_calls.CallFailed as error:
+            raise NoReply(str(error)) from None
 
     async def handle(self, body: bytes) -> Response:
         """Serves a query that was posted to PATH."""
-        try:
-            reply = await self.reply(msgspec.json.decode(body, type=HashQuery))
-        except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+        if (query := HASHES.decode_query(body)) is None:
             return plain_error(HTTPStatus.BAD_REQUEST, b"Bad Request")
+        try:
+            reply = await self.reply(query)
         except NoReply as error:
             return plain_error(HTTPStatus.CONFLICT, str(error).encode())
         return Response(HTTPStatus.OK, (CONTENT_JSON,), msgspec.json.encode(reply))

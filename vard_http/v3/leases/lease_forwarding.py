@@ -16,14 +16,19 @@ import asyncio
 from collections import deque
 from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
+from http import HTTPStatus
 from ssl import SSLContext
 from typing import Any, Final
 
 import msgspec
 
-from vard_http.peer.http_client import PeerHttpClient
 from vard_http.replica import ServerReplica, await_callback
 from vard_http.replica.callbacks import run_callback
+from vard_http.replica.peer_calls import (
+    CallFailed,
+    PeerMethod,
+    Rejected,
+)
 from vard_http.statemachine.mvcc import errors
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.util.logger import Logger
@@ -56,7 +61,9 @@ SendQueries = Callable[[int, Sequence[LeaseQuery]], Coroutine[Any, Any, list[int
 
 encode_results: Final = msgspec.json.Encoder().encode
 decode_queries: Final = msgspec.json.Decoder(list[LeaseQuery]).decode
-_decode_results: Final = msgspec.json.Decoder(list[int]).decode
+
+LEASES: Final = PeerMethod(PATH, list[LeaseQuery], list[int], _MAX_RESPONSE_BYTES)
+_LEASES_BEFORE_0_6: Final = PeerMethod(PATH, list[tuple[int, bool]], list[int], _MAX_RESPONSE_BYTES)
 
 
 class _PendingQuery(msgspec.Struct):
@@ -240,32 +247,31 @@ class LeaseForwarder:
 
 
 class PeerClient:
-    """Posts lease queries to other members. `make_context` returns the TLS context for that."""
+    """Posts lease queries to other members."""
 
-    def __init__(self, replica: ServerReplica, make_context: Callable[[], SSLContext]) -> None:
+    def __init__(
+        self, replica: ServerReplica, make_context: Callable[[], SSLContext] | None = None
+    ) -> None:
+        """`make_context` is unused, and stays for earlier callers."""
         self._replica = replica
-        self._http = PeerHttpClient(make_context, replica.connect_reverse)
 
     async def close(self) -> None:
-        await self._http.aclose()
+        """Stays for earlier callers. The replica closes the connections."""
 
     async def send_queries(self, member_id: int, queries: Sequence[LeaseQuery]) -> list[int] | None:
         """Returns the member's results, or None if there is no valid response."""
-        member = self._replica.cluster.members.get(member_id)
-        for url in member.peer_urls if member is not None else ():
-            try:
-                return await self._query(url, queries)
-            except (OSError, msgspec.MsgspecError) as error:
-                log.debug("lease query to the leader failed", url=url, error=repr(error))
-        return None
+        try:
+            return await self._query(member_id, queries)
+        except CallFailed as error:
+            log.debug("lease query to the leader failed", error=str(error))
+            return None
 
-    async def _query(self, url: str, queries: Sequence[LeaseQuery]) -> list[int] | None:
-        status, body = await self._post(url, queries)
-        if status == 400:  # The member runs a version before 0.6.0, which knows no users.
-            without_users = [(query.lease, query.renew) for query in queries]
-            status, body = await self._post(url, without_users)
-        return _decode_results(body) if status == 200 else None
-
-    async def _post(self, url: str, queries: Sequence[object]) -> tuple[int, bytes]:
-        request = msgspec.json.encode(queries)
-        return await self._http.post(url + PATH.decode(), request, _MAX_RESPONSE_BYTES)
+    async def _query(self, member_id: int, queries: Sequence[LeaseQuery]) -> list[int]:
+        calls = self._replica.calls
+        try:
+            return await calls.call(member_id, LEASES, list(queries))
+        except Rejected as error:
+            if error.status != HTTPStatus.BAD_REQUEST:
+                raise
+        without_users = [(query.lease, query.renew) for query in queries]
+        return await calls.call(member_id, _LEASES_BEFORE_0_6, without_users)

@@ -11,6 +11,8 @@ from aiohttp.test_utils import TestServer as HttpServer
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.unit.replica.support import until
 from tests.unit.v3.support import run_loop
+from vard_http.dial.http import HttpClient
+from vard_http.replica.peer_calls import PeerCalls
 from vard_http.statemachine.mvcc.errors import NO_LEADER, TIMED_OUT, TOO_MANY_REQUESTS
 from vard_http.v3.leases import lease_forwarding
 from vard_http.v3.leases.lease_forwarding import LeaseForwarder, PeerClient
@@ -139,11 +141,11 @@ async def test_a_leader_of_version_0_5_is_queried_without_users():
     app = web.Application()
     app.router.add_post(lease_forwarding.PATH.decode(), old_leader)
     async with HttpServer(app) as server:
-        leader = SimpleNamespace(peer_urls=[f"http://127.0.0.1:{server.port}"])
-        cluster = SimpleNamespace(members={2: leader})
-        client = PeerClient(SimpleNamespace(cluster=cluster, connect_reverse=None), None)
+        http = HttpClient(None)
+        calls = PeerCalls(http, 1, 1, lambda: 0, lambda _: [f"http://127.0.0.1:{server.port}"])
+        client = PeerClient(SimpleNamespace(calls=calls))
         assert await client.send_queries(2, [RENEW]) == [5]
-        await client.close()
+        await http.aclose()
 
 
 async def test_a_slow_batch_does_not_delay_the_next():

@@ -1,0 +1,160 @@
+"""Builds the parts that a member adds to its replica and its two APIs, each as a Feature."""
+
+from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from vard_http.config import Config
+from vard_http.httpapi.metrics import certificate_metrics
+from vard_http.httpapi.peers import PostHandler
+from vard_http.httpapi.service import Service
+from vard_http.monitoring.reports.endpoints import Insight
+from vard_http.monitoring.reports.peers import PATH as INSIGHT_PATH
+from vard_http.monitoring.reports.peers import PartCollector
+from vard_http.monitoring.reports.statistics import ApiStatistics
+from vard_http.net.tls import TlsContexts
+from vard_http.rejoin.detection import LossDetector
+from vard_http.rejoin.report import PATH as REJOIN_PATH
+from vard_http.rejoin.supervisor import Supervisor
+from vard_http.replica import ServerReplica
+from vard_http.replica.cluster.introduction import introduce_members
+from vard_http.replica.maintenance.free_space import keep_file_small
+from vard_http.replica.maintenance.history_erasure import HistoryEraser
+from vard_http.replica.maintenance.indexing import keep_index_stored
+from vard_http.replica.maintenance.log_gap import close_log_gap
+from vard_http.replica.maintenance.scrub import scrub
+from vard_http.server.backups import make_backups
+from vard_http.server.routes import member_routes, standby_route
+from vard_http.server.stalls import StallMonitor
+from vard_http.standby.messages import PATH as STANDBY_PATH
+from vard_http.standby.service import StandbyService
+from vard_http.standby.startup import (
+    once_seeded,
+)
+from vard_http.ui import WebUi
+from vard_http.ui.peer_relay import PATH as UI_RELAY_PATH
+from vard_http.ui.peer_relay import PeerRelay
+from vard_http.util.units import NANOSECONDS_PER_SECOND
+from vard_http.v3.assembly import V3Api
+from vard_http.v3.integrity.hash_check import HashCheck, Triggers
+from vard_http.v3.integrity.peer_hashes import PATH as HASH_PATH
+from vard_http.v3.integrity.peer_hashes import PeerHashes
+from vard_http.v3.leases.lease_forwarding import PATH as LEASES_PATH
+from vard_http.web.route_table import Route
+
+if TYPE_CHECKING:
+    from prometheus_client import Metric
+
+BackgroundJob = Callable[[], Coroutine[Any, Any, object]]
+
+
+@dataclass(frozen=True, kw_only=True)
+class Feature:
+    routes: Sequence[Route] = ()
+    peer_methods: Mapping[bytes, PostHandler] = field(default_factory=dict)
+    metrics: Sequence[Callable[[], Iterable["Metric"]]] = ()
+    jobs: Sequence[BackgroundJob] = ()
+    """These start with Raft, before the member serves clients, and are cancelled when it stops."""
+    on_stop: Sequence[Callable[[], object]] = ()
+
+
+def v3_api(v3: V3Api) -> Feature:
+    return Feature(peer_methods={LEASES_PATH: v3.handle_lease_queries}, metrics=[v3.metrics])
+
+
+def storage_maintenance(replica: ServerReplica, eraser: HistoryEraser) -> Feature:
+    jobs = (close_log_gap, keep_file_small, keep_index_stored, scrub)
+    return Feature(jobs=[eraser.run, *(partial(job, replica) for job in jobs)])
+
+
+def hash_check(replica: ServerReplica, config: Config) -> Feature:
+    hashes = PeerHashes(replica)
+    triggers = Triggers(
+        after_start=config.initial_corrupt_check,
+        after_compaction=config.compact_hash_check_enabled,
+        compaction_rest_seconds=config.compact_hash_check_time / NANOSECONDS_PER_SECOND,
+        period_seconds=config.corrupt_check_time / NANOSECONDS_PER_SECOND,
+    )
+    check = HashCheck(replica, hashes.query, triggers)
+    return Feature(
+        peer_methods={HASH_PATH: hashes.handle}, metrics=[check.metrics], jobs=[check.run]
+    )
+
+
+def certificate_expiry(client_tls: TlsContexts, peer_tls: TlsContexts) -> Feature:
+    return Feature(
+        metrics=[partial(certificate_metrics, client_tls, peer_tls)],
+        jobs=[client_tls.watch_expiry, peer_tls.watch_expiry],
+    )
+
+
+def stall_detection() -> Feature:
+    stalls = StallMonitor()
+    return Feature(metrics=[stalls.metrics], jobs=[stalls.watch])
+
+
+def backups(replica: ServerReplica, config: Config) -> Feature:
+    if not config.backup_dir:
+        return Feature()
+    writer = make_backups(replica, config)
+    return Feature(metrics=[writer.metrics], jobs=[partial(once_seeded, replica, writer.run)])
+
+
+def rejoin(
+    replica: ServerReplica, config: Config, peer_tls: TlsContexts, detector: LossDetector
+) -> Feature:
+    make_context = peer_tls.client_context
+    supervisor = Supervisor(
+        replica, replica.raft, replaces_members=config.auto_rejoin, make_context=make_context
+    )
+    initial = config.initial_cluster
+    urls = [url for name in initial if name != config.name for url in initial[name]]
+
+    async def establish_history() -> None:
+        await replica.history_guard.establish()
+        if config.auto_rejoin:
+            detector.note_history()
+
+    return Feature(
+        peer_methods={REJOIN_PATH: supervisor.handle},
+        metrics=[supervisor.metrics],
+        jobs=[
+            partial(introduce_members, replica, urls, make_context),
+            establish_history,
+            supervisor.run,
+            detector.run,
+        ],
+    )
+
+
+def standby(service: StandbyService) -> Feature:
+    return Feature(
+        routes=[standby_route(service)],
+        peer_methods={STANDBY_PATH.encode(): service.handle_peer},
+        metrics=[service.metrics],
+        jobs=[service.run],
+    )
+
+
+def http_api(
+    service: Service, config: Config, v3: V3Api, eraser: HistoryEraser, client_tls: TlsContexts
+) -> Feature:
+    """Has the reports and the web UI too, because the UI repeats the routes of the others."""
+    statistics = ApiStatistics(service, v3.counters, v3.quota_bytes)
+    collector = PartCollector(service)
+    peer_methods = {INSIGHT_PATH: collector.handle}
+    ui = None
+    if config.enable_ui:
+        relay = PeerRelay(service)
+        peer_methods[UI_RELAY_PATH] = relay.handle
+        ui = WebUi(service, client_tls, statistics, relay)
+        ui.sampler.start(service)
+    insight = Insight(service, collector, v3.quota_bytes)
+    return Feature(
+        routes=[*member_routes(service, v3, eraser, insight, ui)],
+        peer_methods=peer_methods,
+        metrics=[statistics.metrics],
+        jobs=[statistics.run, service.accounting.run],
+        on_stop=[] if ui is None else [ui.sampler.stop],
+    )
