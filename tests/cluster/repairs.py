@@ -49,12 +49,15 @@ def vardctl(server, *arguments):
 
 
 def run_advice(through, text):
-    """Runs each `vardctl` command that `text` quotes, once and in order."""
+    """Runs each `vardctl` command that `text` quotes, once and in order. Returns the output."""
     commands = dict.fromkeys(re.findall(r"`vardctl (.*?)`", text))
     assert commands, text
+    output = ""
     for command in commands:
         with vardctl(through, *shlex.split(command)) as process:
-            assert process.wait(TIMEOUT_SECONDS) == 0, command
+            output += process.communicate(timeout=TIMEOUT_SECONDS)[0]
+            assert process.returncode == 0, command
+    return output
 
 
 def wait_for_log(server, text, count=1):

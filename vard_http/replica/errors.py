@@ -19,8 +19,10 @@ class DataLost(StartError):
         super().__init__(
             f"{cause}. It must not take part under this ID. To repair it, run `vardctl member"
             f" remove {member}` and `{add_command(name, peer_urls)}` against the other members,"
-            " move its data directory away, and start it with --initial-cluster-state=existing."
-            " With --auto-rejoin on all members, it does this by itself"
+            " move its data directory away, and start it with --initial-cluster-state=existing and"
+            " the --initial-cluster that this prints. With --auto-rejoin on all members, it does"
+            " this by itself. Only if most members have lost their data, start an intact one once"
+            " with --force-new-cluster in place of the removal"
         )
         self.cause = cause
 

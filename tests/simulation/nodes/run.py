@@ -70,9 +70,15 @@ def settle(world: World) -> None:
     """Requires that the members converge and serve all requests and watchers in bounded time."""
     timeout = world.settings.raft.election_timeout * MILLISECOND
     deadline = world.scheduler.now + SETTLE_ELECTION_TIMEOUTS * timeout
+    received = 0
     while not (world.has_converged() and not world.clients.open and _watchers_are_complete(world)):
         require(world.scheduler.now < deadline, "liveness", _describe_progress(world))
         world.run_until(world.scheduler.now + timeout // 4)
+        # With tiny budgets, a snapshot has hundreds of chunks.
+        chunks = sum(host.disk.image.received_chunks for host in world.hosts.values())
+        if chunks > received:
+            received = chunks
+            deadline = world.scheduler.now + SETTLE_ELECTION_TIMEOUTS * timeout
 
 
 def _watchers_are_complete(world: World) -> bool:

@@ -1,0 +1,177 @@
+"""Follows the advice of log lines and findings to the letter, and expects a healthy cluster.
+
+tests/unit/test_advice.py checks that each recommended recovery has such a test, here or elsewhere.
+"""
+
+import re
+import shlex
+import shutil
+from contextlib import closing
+
+import pytest
+
+from tests.cluster.client import value_of, wait_until, write
+from tests.cluster.clusters import STABLE_LEADER, leader_first, stable_cluster
+from tests.cluster.membership import id_of
+from tests.cluster.repairs import (
+    EXISTING,
+    REJOIN,
+    assert_healthy,
+    damage,
+    force,
+    run_advice,
+    vardctl,
+    wait_for_log,
+    wipe,
+)
+from tests.cluster.transfers import run
+from tests.harness.cluster import Cluster, running_cluster
+from tests.harness.ports import lease_port
+from tests.harness.processes import start_server
+
+
+def failure_of(server):
+    server.spawn()
+    assert server.wait_end() == 1
+    return server.log().splitlines()[-1]
+
+
+def advised(text, subcommand, **placeholders):
+    (command,) = re.findall(rf"`vard-http ({subcommand}.*?)`", text)
+    return [placeholders.get(word, word) for word in shlex.split(command)]
+
+
+def start_as_printed(server, output):
+    shutil.rmtree(server.directory / "data", ignore_errors=True)
+    (members,) = re.findall(r'ETCD_INITIAL_CLUSTER="(.*)"', output)
+    server.extra_flags = [*server.extra_flags, EXISTING, f"--initial-cluster={members}"]
+    server.spawn()
+    server.wait_ready()
+
+
+def replace(server, through):
+    name = server.endpoint.name
+    commands = (
+        f"`vardctl member remove {id_of(through, name)}`"
+        f" `vardctl member add {name} {server.endpoint.peer_url}`"
+    )
+    start_as_printed(server, run_advice(through, commands))
+
+
+def back_up(server, tmp_path):
+    write(server, "key", "kept")
+    run("backup", "--endpoint", server.endpoint.client_url, tmp_path / "all.backup")
+    return tmp_path / "all.backup"
+
+
+def restore(server, backup, members=None):
+    if server.alive:
+        server.kill()
+    data = server.directory / "data"
+    shutil.rmtree(data, ignore_errors=True)
+    name = server.endpoint.name
+    members = members or f"{name}={server.endpoint.peer_url}"
+    run("restore", backup, "--data-dir", data, "--name", name, "--initial-cluster", members)
+
+
+def test_a_member_that_is_damaged_or_restored_alone_is_replaced(tmp_path):
+    with stable_cluster() as cluster:
+        leader, _, victim = leader_first(cluster)
+        backup = back_up(leader, tmp_path)
+        damage(victim)
+        assert "add it again with an empty data directory" in failure_of(victim)
+        replace(victim, leader)
+
+        restore(victim, backup)
+        assert "`vardctl member remove` and `vardctl member add`" in failure_of(victim)
+        replace(victim, leader)
+
+        restore(victim, backup, cluster.initial_cluster)
+        victim.spawn()
+        wait_for_log(victim, "replace the one that differs")
+        victim.kill()
+        replace(victim, leader)
+        assert_healthy(cluster.servers)
+
+
+def test_two_lost_disks_are_replaced_without_self_repair():
+    with running_cluster("vard", 3) as cluster:
+        survivor, *victims = cluster.servers
+        write(survivor, "key", "kept")
+        for victim in victims:
+            wipe(victim)
+        messages = list(map(failure_of, victims))
+        force(survivor)
+        for victim, message in zip(victims, messages, strict=True):
+            assert "--force-new-cluster in place of the removal" in message
+            without_removal = re.sub("`vardctl member remove .*?`", "", message)
+            start_as_printed(victim, run_advice(survivor, without_removal))
+        assert_healthy(cluster.servers)
+        assert value_of(victims[1], "key") == "kept"
+
+
+def test_a_backup_is_restored_when_no_member_has_usable_data(tmp_path):
+    with stable_cluster(REJOIN) as cluster:
+        first = cluster.servers[0]
+        backup = back_up(first, tmp_path)
+        for server in cluster.servers:
+            damage(server)
+        for server in cluster.servers:
+            server.spawn()
+        wait_for_log(first, "no other member has usable data; restore a backup")
+        for server in cluster.servers:
+            restore(server, backup, cluster.initial_cluster)
+        cluster.start()
+        assert_healthy(cluster.servers)
+        assert value_of(first, "key") == "kept"
+
+
+def test_the_only_copy_is_salvaged(tmp_path):
+    with start_server("vard") as server:
+        write(server, "key", "kept")
+        server.terminate()
+        server.start()
+        server.kill()
+        (server.directory / "data/vard.db-wal").unlink()
+        run(*advised(failure_of(server), "salvage", FILE=tmp_path / "salvaged"))
+        restore(server, tmp_path / "salvaged")
+        server.start()
+        assert_healthy([server])
+        assert value_of(server, "key") == "kept"
+
+
+@pytest.mark.etcd
+def test_a_directory_of_etcd_is_imported(tmp_path):
+    with start_server("etcd") as server:
+        write(server, "key", "kept")
+        server.terminate()
+        server.kind = "vard"
+        run(*advised(failure_of(server), "import", DIR=tmp_path / "imported"))
+        server.extra_flags = [f"--data-dir={tmp_path / 'imported'}"]
+        server.start()
+        assert_healthy([server])
+        assert value_of(server, "key") == "kept"
+
+
+def test_a_wrong_peer_url_is_updated():
+    unused = lease_port()
+    with closing(Cluster("vard", 3, [STABLE_LEADER])) as cluster:
+        cluster.start()
+        leader, _, victim = leader_first(cluster)
+        wrong = f"{victim.endpoint.member_id} http://127.0.0.1:{unused.port}"
+        run_advice(leader, f"`vardctl member update {wrong}`")
+        victim.kill()
+        victim.spawn()
+        wait_for_log(leader, "correct the URL with `vardctl member update`")
+        commands = []
+
+        def check():
+            with vardctl(leader, "check") as process:
+                output = " ".join(process.stdout.read().split())
+            commands[:] = re.findall("`vardctl member update .*?`", output)
+            return commands
+
+        wait_until(check, "vardctl check advises an update")
+        run_advice(leader, commands[0].replace("URL", victim.endpoint.peer_url))
+        assert_healthy(cluster.servers)
+    unused.release()

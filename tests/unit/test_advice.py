@@ -1,0 +1,73 @@
+"""Advice is code: each recovery that a member's log or a finding recommends has a test."""
+
+import ast
+import re
+import tomllib
+from pathlib import Path
+
+import vard_http
+
+PACKAGE = Path(vard_http.__file__).parent
+TESTS = Path(__file__).parents[1]
+
+MEMBER_PACKAGES = ("peer", "rejoin", "replica", "server", "standby", "storage", "v3")
+
+RECOVERY = re.compile(
+    r"vardctl (member (add|remove|update|promote)|alarm disarm|compact|standby (?!status))"
+    r"|`vard-http |--force-new-cluster|--initial-cluster-state|restore a|add it (again|with)"
+)
+
+FOLLOWED_BY = {
+    "To repair it, run": "test_by_default_it_exits_and_prints_the_commands_that_repair_it",
+    "in place of the removal": "test_two_lost_disks_are_replaced_without_self_repair",
+    "too many have lost": "test_the_advice_after_the_loss_of_two_disks_leads_to_a_healthy_cluster",
+    "add it with": "test_the_advice_after_the_loss_of_two_disks_leads_to_a_healthy_cluster",
+    "add NAME PEER_URL": "test_the_advice_after_the_loss_of_two_disks_leads_to_a_healthy_cluster",
+    "no other member has usable": "test_a_backup_is_restored_when_no_member_has_usable_data",
+    "permanently lost": "test_a_backup_is_restored_when_no_member_has_usable_data",
+    "listed as a learner": "test_the_log_names_the_ways_out_of_a_silent_promotion",
+    "cannot be merged": "test_a_machine_that_has_missed_the_second_restore_is_not_accepted",
+    "start all on their directories": "test_the_real_data_survives_a_boot_without_volumes",
+    "add it again": "test_a_member_that_is_damaged_or_restored_alone_is_replaced",
+    "replace only this one": "test_a_member_that_is_damaged_or_restored_alone_is_replaced",
+    "the one that differs": "test_a_member_that_is_damaged_or_restored_alone_is_replaced",
+    "vard-http salvage": "test_the_only_copy_is_salvaged",
+    "vard-http import": "test_a_directory_of_etcd_is_imported",
+    "correct the URL with": "test_a_wrong_peer_url_is_updated",
+    "or remove it from the cluster": "test_an_added_member_never_starts",
+    "Rebuild it": "test_data_differs_while_the_deciding_member_is_down",
+    "compares the members again": "test_a_corrupt_alarm_is_raised",
+    "started as a new cluster": "test_a_member_is_started_as_a_new_cluster",
+    "frees old revisions": "test_a_quota_fills",
+    "vard-http renew": "test_a_repetition_replaces_the_configuration_only_on_request",
+    "vardctl standby": "test_a_standby_loses_its_source",
+}
+"""Maps a phrase of the advice to the test that follows it."""
+
+
+def messages(node):
+    """Yields the strings below `node`, other than docstrings. An f-string counts as one."""
+    if isinstance(node, ast.JoinedStr):
+        yield "".join(part.value for part in node.values if isinstance(part, ast.Constant))
+    elif isinstance(node, ast.Constant) and isinstance(node.value, str):
+        yield node.value
+    elif not (isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant)):
+        for child in ast.iter_child_nodes(node):
+            yield from messages(child)
+
+
+def recoveries():
+    findings = tomllib.loads((PACKAGE / "monitoring/diagnosis/findings.toml").read_text())
+    texts = [each.get("advice", "") for check in findings.values() for each in check.values()]
+    for package in MEMBER_PACKAGES:
+        for path in (PACKAGE / package).rglob("*.py"):
+            texts += messages(ast.parse(path.read_text()))
+    return list(filter(RECOVERY.search, texts))
+
+
+def test_each_recommended_recovery_has_a_test():
+    texts = recoveries()
+    assert [text for text in texts if not any(phrase in text for phrase in FOLLOWED_BY)] == []
+    assert [phrase for phrase in FOLLOWED_BY if not any(phrase in text for text in texts)] == []
+    source = "".join(path.read_text() for path in TESTS.rglob("test_*.py"))
+    assert [name for name in FOLLOWED_BY.values() if f"def {name}(" not in source] == []
