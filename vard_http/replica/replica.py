@@ -212,9 +212,10 @@ class Replica(Generic[M]):
                     task = asyncio.create_task(self._run_once_current(job))
                     try:
                         await asyncio.wait([task])
-                    finally:
-                        if task.cancel():
-                            await asyncio.wait([task])
+                    except asyncio.CancelledError:
+                        on_change()
+                        await asyncio.wait([task])
+                        raise
                     if not task.cancelled():
                         task.result()
                 await changed.wait()

@@ -396,8 +396,13 @@ class Process:
         try:
             replica.accept_peer(frame.handshake, self.transport.connection_from(source))
         except HandshakeRejected as error:
-            require(error.status == GONE, "one_history_is_accepted", error)
-            self.world.notify_removed(source)
+            if error.status == GONE:
+                self.world.notify_removed(source)
+            else:
+                sender = self.world.hosts[source].replica
+                run = frame.handshake.claim.first_run
+                is_late = run and (sender is None or sender.machine.first_run != run)
+                require(is_late, "one_history_is_accepted", error)
             return
         replica.transport.count_received(source, len(frame.data))
         for message in frame.messages:
