@@ -13,6 +13,7 @@ from typing import Any, Final, Self, TypeAlias, cast
 
 from vard_http.dial import pem
 from vard_http.dial.hostnames import describe_certificate, is_valid_for
+from vard_http.dial.system_roots import load_system_roots
 from vard_http.dial.tls_errors import UNKNOWN_FILES, describe_missing_block, describe_tls_error
 from vard_http.dial.validity import Validity, first_to_expire
 from vard_http.util import system
@@ -100,7 +101,7 @@ def load_authorities(
     """
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     if bundle is None:
-        context.load_default_certs(purpose)
+        load_system_roots(context, purpose)
         return
     if problem := describe_missing_block(bundle, "CERTIFICATE"):
         raise ssl.SSLError(ssl.SSL_ERROR_SSL, f"trusted CA file {path} {problem}")
