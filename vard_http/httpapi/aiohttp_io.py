@@ -7,10 +7,10 @@ application.
 import asyncio
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing, suppress
-from typing import Final, Literal, Self
+from typing import Final, Literal, Self, cast
 
 from aiohttp import WSCloseCode, WSMsgType, web
-from aiohttp.http import HttpProcessingError
+from aiohttp.http import HttpProcessingError, StreamWriter
 from multidict import CIMultiDict
 
 from vard_http.httpapi.routing import subprotocol_of
@@ -18,6 +18,7 @@ from vard_http.httpapi.service import Service
 from vard_http.httpapi.streaming import chunks_of, is_streamed, send_timeout_seconds
 from vard_http.net.handler import BODY_TIMEOUT_SECONDS, LARGE_WRITE_BYTES, WRITE_SLICE_BYTES
 from vard_http.net.http1 import FIELD_OVERHEAD_BYTES
+from vard_http.net.render import frame_part
 from vard_http.net.responses import REASON_PHRASES, Response
 from vard_http.util.logger import Logger
 from vard_http.web.request import Request
@@ -149,9 +150,16 @@ async def _stream(
     # A generator cleans up only once it has started, so it runs even if the client has left.
     with suppress(ConnectionError):
         await response.prepare(request)
+    # aiohttp would make a chunk of each write, so the framing is done here until the last chunk.
+    writer = cast(StreamWriter, request.writer)
+    is_chunked = writer.chunked
+    writer.chunked = False
+    missing_bytes = 0
     try:
         async with aclosing(chunks):
             async for chunk in chunks:
+                if is_chunked:
+                    chunk, missing_bytes = frame_part(chunk, missing_bytes)
                 async with asyncio.timeout(timeout):
                     await response.write(chunk)
                 del chunk  # An idle stream must not keep its last chunk.
@@ -159,6 +167,8 @@ async def _stream(
         if not isinstance(error, ConnectionError):
             log.warning("aborted a streamed response", error=repr(error))
         _abort(request)
+    finally:
+        writer.chunked = is_chunked
 
 
 async def serve_websocket(

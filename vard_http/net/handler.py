@@ -78,7 +78,7 @@ class ResponseWriter(Protocol):
         """Starts a streamed response with status 200 and the header lines in `block`."""
 
     def send(self, part: bytes) -> None:
-        """Sends the next chunk of a streamed response."""
+        """Sends the next chunk of a streamed response, or a part of one after a ChunkStart."""
 
     def end(self, part: bytes = b"") -> None:
         """Ends a streamed response, with `part` as its last chunk unless it is empty."""

@@ -19,7 +19,14 @@ from vard_http.net.handler import (
 )
 from vard_http.net.http1 import Head
 from vard_http.net.limits import ConnectionLimiter
-from vard_http.net.render import LAST_CHUNK, chunk, render, render_stream, render_success
+from vard_http.net.render import (
+    LAST_CHUNK,
+    chunk,
+    frame_part,
+    render,
+    render_stream,
+    render_success,
+)
 from vard_http.net.responses import Response, SuccessResponse
 
 MAX_UNCHECKED_CHUNK_BYTES: Final = 1 << 20
@@ -59,6 +66,7 @@ class Http1Writer(ResponseWriter):
         """The head of the current request. It is None between requests."""
         self._must_close = False
         """True if the body was not read to its end, so no further request can be found."""
+        self._missing_chunk_bytes = 0
         self._drained: asyncio.Future[None] | None = None
 
     @abstractmethod
@@ -157,8 +165,9 @@ class Http1Writer(ResponseWriter):
             # The remaining memory is for responses to requests, which rank above streams.
             self.abort()
             return
-        # HTTP/1.0 has no chunked encoding.
-        self.write(chunk(part) if self._head.minor else part)
+        if self._head.minor:  # HTTP/1.0 has no chunked encoding.
+            part, self._missing_chunk_bytes = frame_part(part, self._missing_chunk_bytes)
+        self.write(part)
 
     def end(self, part: bytes = b"") -> None:
         head = self._head

@@ -9,6 +9,7 @@ from vard_http.net.http1 import Head
 from vard_http.net.responses import (
     MAX_UNCHUNKED_BODY_BYTES,
     REASON_PHRASES,
+    ChunkStart,
     Response,
     SuccessResponse,
 )
@@ -73,6 +74,21 @@ class DateClock:
 def chunk(data: bytes) -> bytes:
     """Frames `data` as one chunk of the chunked transfer encoding."""
     return b"%x\r\n%b\r\n" % (len(data), data)
+
+
+def frame_part(part: bytes, missing_bytes: int) -> tuple[bytes, int]:
+    """Frames a part of a streamed body, whose open chunk still lacks `missing_bytes`.
+
+    Returns the bytes to write, and how many the chunk lacks after them. A chunk is its size in
+    hexadecimal and its data, each followed by CRLF.
+    """
+    if type(part) is ChunkStart:
+        return b"%x\r\n%b" % (len(part) + part.rest_bytes, part), part.rest_bytes
+    if not missing_bytes:
+        return chunk(part) if part else b"", 0  # An empty chunk would end the body.
+    missing_bytes -= len(part)
+    assert missing_bytes >= 0, "a chunk is longer than its announced size"
+    return part if missing_bytes else part + b"\r\n", missing_bytes
 
 
 def render(

@@ -2,7 +2,7 @@
 
 from collections.abc import AsyncIterator, Iterator
 from http import HTTPStatus
-from typing import Final
+from typing import Final, Self
 
 import msgspec
 
@@ -30,6 +30,21 @@ def header_pairs(block: bytes) -> Headers:
     """Parses the result of `header_block` back into names and values."""
     lines = block.split(b"\r\n")[:-1]
     return tuple((name, value) for name, _, value in (line.partition(b": ") for line in lines))
+
+
+class ChunkStart(bytes):
+    """Begins an HTTP/1 chunk that is too large for memory, in a streamed body.
+
+    The following parts, which must have `rest_bytes` in total, go into the same chunk. To a
+    protocol without chunks, this is a part like any other.
+    """
+
+    rest_bytes: int
+
+    def __new__(cls, data: bytes, rest_bytes: int) -> Self:
+        start = super().__new__(cls, data)
+        start.rest_bytes = rest_bytes
+        return start
 
 
 class Response(msgspec.Struct):

@@ -18,7 +18,7 @@ from vard_http.config.claim import DEFAULT_CLAIM, Claim
 from vard_http.gocompat.gojson import GoJsonError
 from vard_http.net.http1_writer import MAX_UNCHECKED_CHUNK_BYTES
 from vard_http.net.memory import CALL_OVERHEAD_BYTES, LARGE_CALL_BYTES, MemoryBudget, Reservation
-from vard_http.net.responses import Response, SuccessResponse, header_block
+from vard_http.net.responses import ChunkStart, Response, SuccessResponse, header_block
 from vard_http.pb import jsonpb, plain_json, protojson
 from vard_http.pb.jsonpb import skip_whitespace, to_json
 from vard_http.pb.protobuf import Message, decode, encode
@@ -199,11 +199,18 @@ async def _stream_and_record(
 
 
 async def _stream_json(
-    response: LargeResponse, memory: MemoryBudget, prefix: bytes = b"", suffix: bytes = b""
+    response: LargeResponse, memory: MemoryBudget, *, as_line: bool = False
 ) -> AsyncGenerator[bytes, None]:
-    """Yields a large response in chunks, reading it as memory allows. Raises StatusError."""
+    """Yields a large response in parts, reading it as memory allows. Raises StatusError.
+
+    A line of a stream is one HTTP chunk, as in etcd, because clients such as etcd3gw parse each
+    chunk by itself. A chunk begins with its size, so the line is encoded twice.
+    """
     try:
-        parts = _unless_congested(response.json(prefix, suffix), memory)
+        suffix = b"}\n" if as_line else b""
+        if as_line:
+            yield ChunkStart(b'{"result":', await response.json_size() + len(suffix))
+        parts = _unless_congested(response.json(suffix=suffix), memory)
         while (part := await response.slices.next_part(parts)) is not None:
             for start in range(0, len(part), MAX_UNCHECKED_CHUNK_BYTES):
                 yield part[start : start + MAX_UNCHECKED_CHUNK_BYTES]
@@ -451,7 +458,7 @@ class JsonStream:
                     yield self._take_line()
                 else:
                     large = cast(LargeResponse, self._lines.popleft())
-                    parts = _stream_json(large, self._memory, b'{"result":', b"}\n")
+                    parts = _stream_json(large, self._memory, as_line=True)
                     async with aclosing(parts):
                         async for part in parts:
                             yield part

@@ -83,6 +83,14 @@ class LargeResponse:
         layout = _lay_out_json(self._pending.message)
         return self._timed(self._parts(chain([prefix], layout, [suffix])))
 
+    async def json_size(self) -> int:
+        """Encodes the message as JSON, and keeps only its length. Raises StatusError."""
+        sizes = map(_size_or_pause, self.json())
+        total = 0
+        while (size := await self.slices.next_part(sizes)) is not None:
+            total += size
+        return total
+
     async def read_all(self) -> Any:
         """Returns the complete message and closes the response. Raises StatusError."""
         try:
@@ -142,6 +150,10 @@ class LargeResponse:
                     yield separator + _drain(batch, item.render)
                     separator = item.separator
             yield Pause.SLICE
+
+
+def _size_or_pause(part: bytes | Pause) -> int | Pause:
+    return part if isinstance(part, Pause) else len(part)
 
 
 def _drain(pieces: list[bytes], join: Callable[[list[bytes]], bytes]) -> bytes:
