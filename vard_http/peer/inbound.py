@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Final, cast
 
 from vard_http.peer import handshake as hs
+from vard_http.peer import log_phrases
 from vard_http.peer.codec import FrameDecoder, FrameError
 from vard_http.peer.connection import switch_protocol
 from vard_http.peer.incoming_streams import IncomingStream, IncomingStreams
@@ -196,7 +197,7 @@ class PeerListener(asyncio.Protocol):
             self._drop("invalid frame from peer", error)
 
     def _drop(self, event: str, error: Exception) -> None:
-        log.warning(event, peer=self._peer, error=str(error))
+        log.warning(event, peer=self._peer, error=log_phrases.for_receiver(str(error)))
         self._frames = None
         if self._stream is not None:
             self.guard.streams.forget(self._stream.id)
@@ -209,9 +210,10 @@ class PeerListener(asyncio.Protocol):
     def _reject(self, error: hs.HandshakeRejected) -> None:
         self._end_handshake()
         transport = self._transport
+        address = transport.get_extra_info("peername")
         # A dual-stack socket reports an IPv4 peer as ::ffff:a.b.c.d.
-        host = transport.get_extra_info("peername")[0].removeprefix("::ffff:")
-        self.guard.log_rejection(host, str(error))
+        host = address[0].removeprefix("::ffff:") if isinstance(address, tuple) else "unix"
+        self.guard.log_rejection(host, log_phrases.for_receiver(str(error)))
         transport.write(hs.encode_rejection(error))
         transport.close()
 

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 
 from vard_http.dial.errors import describe_error
 from vard_http.peer import handshake as hs
+from vard_http.peer import log_phrases
 from vard_http.peer.codec import FrameDecoder, FrameError, encode_frame
 from vard_http.peer.connection import Connection
 from vard_http.peer.dialer import CONNECT_ERRORS, Dialer, Route
@@ -339,7 +340,7 @@ class Peer:
         """Logs `error` unless it repeats the previous one."""
         if error != self._last_error:
             self._last_error = error
-            fields = {"error": error}
+            fields = {"error": log_phrases.for_sender(error)}
             if hs.CLUSTER_MISMATCH in error:  # Bitnami's start script waits for exactly this field.
                 detail = error.replace(f"{hs.CLUSTER_MISMATCH} ", "")
                 fields = {
