@@ -107,3 +107,16 @@ def test_a_stale_socket_is_replaced_and_one_in_use_is_not() -> None:
             assert f"listen unix {SOCKET_NAME}: bind: address already in use" in other.log()
             other.directory = own_directory
         assert exchange(server.path, [CLOSING_GET])
+
+
+@pytest.mark.parametrize("address", ["localhost:2", "{}/peer.sock"])
+@pytest.mark.parametrize("scheme", ["unix", "unixs"])
+def test_a_single_member_may_have_a_unix_peer_url(scheme, address, tmp_path_factory):
+    url = f"{scheme}://{address.format(tmp_path_factory.mktemp('peer'))}"
+    flags = [f"--listen-peer-urls={url}", f"--initial-advertise-peer-urls={url}", "--peer-auto-tls"]
+    with UnixSocketServer("vard", *flags, f"--initial-cluster=default={url}") as server:
+        server.start()
+        exchange(server.path, [PUT, CLOSING_GET])
+        server.restart()
+        assert value_of(server, "a") == "1"
+        assert "Traceback" not in server.log()

@@ -66,6 +66,15 @@ SECTIONS: Final[Layout] = {
     },
 }
 
+_FLAG_PREFIXES: Final = {
+    "client-transport-security": ("", "client-"),
+    "peer-transport-security": ("peer-", ""),
+}
+"""In these sections, another key stands for the first flag that a prefix makes of it."""
+
+_OLD_CA_KEYS: Final = ("ca-file", "peer-ca-file")
+"""etcd 3.4 has replaced these with trusted-ca-file."""
+
 _TOP_LEVEL: Final[Layout] = {
     **{name: name for name in FILE_SETTINGS},
     # etcd spells this key differently from its flag.
@@ -105,6 +114,7 @@ def read_config_file(file: RawValue) -> tuple[dict[str, RawValue], list[str]]:
     reader = _Reader(path)
     for document in documents:
         reader.read_section(document, _TOP_LEVEL, "")
+    reader.apply_misplaced()
     return reader.values, reader.warnings
 
 
@@ -115,6 +125,7 @@ class _Reader:
         self._path = path
         self.values: dict[str, RawValue] = {}
         self.warnings: list[str] = []
+        self._misplaced: list[tuple[str, Setting, RawValue]] = []
 
     def read_section(self, node: Node, layout: Layout, section: str) -> None:
         """Reads a mapping. `section` is its dotted name, which is empty at the top level."""
@@ -128,7 +139,7 @@ class _Reader:
             dotted_key = f"{section}.{key}" if section else key
             target = layout.get(key)
             if key not in layout:
-                self._report_unknown(key, value, layout, section)
+                self._read_unknown(key, value, layout, section)
             elif isinstance(target, str):
                 setting = FILE_SETTINGS[target]
                 if raw := _to_raw_value(setting, value, self._location(dotted_key)):
@@ -154,18 +165,44 @@ class _Reader:
                 return
         self.values[setting.name] = raw
 
-    def _report_unknown(self, key: str, value: Node, layout: Layout, section: str) -> None:
-        """Warns about an unknown key. Raises ConfigError if it sets something about security."""
+    def apply_misplaced(self) -> None:
+        """Adds the security settings that etcd would ignore. None can weaken a proper key."""
+        for key, setting, raw in self._misplaced:
+            proper = self.values.get(setting.name)
+            if key in _OLD_CA_KEYS and proper and proper.text:
+                self.warnings.append(f"{raw.source} is ignored, because {setting.name} is set")
+                continue
+            if setting.name.endswith("client-cert-auth"):
+                self.values.pop(setting.name, None)  # A misplaced `false` does not get here.
+            self._store(setting, raw)
+            self.warnings.append(f"{raw.source} is read as {setting.name}; etcd ignores it there")
+
+    def _read_unknown(self, key: str, value: Node, layout: Layout, section: str) -> None:
+        """Handles a key that etcd ignores. Raises ConfigError if that could lose security."""
         if is_empty(value):
+            return
+        is_off = isinstance(value, Scalar) and value.value is False and "insecure" not in key
+        meant = _setting_meant_by(key, section)
+        if meant and meant.security and not is_off:
+            if raw := _to_raw_value(meant, value, self._location(f"{section}.{key}")):
+                self._misplaced.append((key, meant, raw))
             return
         unknown = f"{self._location(section)}: unknown key {_printable(key)}"
         inner_keys = [inner for inner, _ in value.entries] if isinstance(value, Section) else []
-        words = " ".join([section, key, *inner_keys]).lower().replace("_", "-")
-        if not (_SECURITY_WORDS.search(words) or misspelt_security_setting(key)):
+        words = " ".join([key, *inner_keys, "" if meant else section]).lower().replace("_", "-")
+        if is_off or not (_SECURITY_WORDS.search(words) or misspelt_security_setting(key)):
             self.warnings.append(f"{unknown} is ignored{hint(key, layout)}")
             return
         advice = f" ({section} takes {', '.join(layout)})" if section else hint(key, layout)
         raise verification_error(f"{unknown}{advice}; a security setting is never ignored")
+
+
+def _setting_meant_by(key: str, section: str) -> Setting | None:
+    """Recognizes a flag's name inside a TLS section, as in the sample file of etcd 3.3."""
+    if key in _OLD_CA_KEYS:
+        key = key.replace("ca-file", "trusted-ca-file")
+    names = (prefix + key for prefix in _FLAG_PREFIXES.get(section, ()))
+    return next((FILE_SETTINGS[name] for name in names if name in FILE_SETTINGS), None)
 
 
 def _printable(key: str) -> str:
@@ -184,6 +221,8 @@ def _to_raw_value(setting: Setting, node: Node, location: str) -> RawValue | Non
         if text is not None:
             return RawValue(text, location, is_number=type(node.value) is int)
         found = type(node.value).__name__
+    elif node == [] and setting.name == "log-outputs":
+        return None
     elif isinstance(node, list):
         items = tuple(item.text for item in node if isinstance(item, Scalar))
         if list in accepted_types and len(items) == len(node):

@@ -101,6 +101,7 @@ def _load_file(file: RawValue, flags: Flags, variables: Mapping[str, str]) -> Co
     """Loads the file, and warns about the flags and variables that are ignored because of it."""
     from_file, warnings = _read_file(file)
     raw_values = resolve_synonyms(from_file)
+    warnings += _drop_unused_invalid(raw_values)
     config = _parse_values(raw_values)
     # The warning below already names the unknown variables.
     environment.check_unknown_variables(variables, raw_values)
@@ -137,6 +138,7 @@ def _load_flags_and_variables(flags: Flags, variables: Mapping[str, str]) -> Con
     from_variables = environment.settings_from_variables(variables, flags)
     raw_values = resolve_synonyms(_last_values(flags) | from_variables)
     warnings = environment.check_unknown_variables(variables, raw_values)
+    warnings += _drop_unused_invalid(raw_values)
     for name, derived in translate_vard_flags(flags).items():
         # A setting may come from both vard's and etcd's flags only if they agree.
         setting = ETCD_SETTINGS[name]
@@ -154,6 +156,23 @@ def _load_flags_and_variables(flags: Flags, variables: Mapping[str, str]) -> Con
         # etcd drops the default here, so that validation demands an explicit value.
         config = replace(config, advertise_client_urls=())
     return _finalize(config, raw_values, warnings)
+
+
+def _drop_unused_invalid(raw_values: dict[str, RawValue]) -> list[str]:
+    """Removes the invalid values that nothing would read, and returns a warning for each."""
+    unused = [name for name, setting in ETCD_SETTINGS.items() if setting.no_effect]
+    rotates = raw_values.get("enable-log-rotation")
+    if not (rotates and parse_value(ETCD_SETTINGS["enable-log-rotation"], rotates)):
+        unused.append("log-rotation-config-json")
+    warnings = []
+    for name in filter(raw_values.__contains__, unused):
+        check_visible(raw_values[name])
+        try:
+            parse_value(ETCD_SETTINGS[name], raw_values[name])
+        except ConfigError:
+            allowed = ETCD_SETTINGS[name].allowed_description
+            warnings.append(f"{raw_values.pop(name).source} is invalid, but not used ({allowed})")
+    return warnings
 
 
 def _parse_values(raw_values: RawValues) -> Config:

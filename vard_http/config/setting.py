@@ -153,7 +153,7 @@ def _parse_cluster(text: str) -> Mapping[str, tuple[str, ...]]:
         name, _, url = pair.partition("=")
         urls.setdefault(name.strip(), []).append(url)
     try:
-        return MappingProxyType({name: parse_urls(texts) for name, texts in urls.items()})
+        return MappingProxyType({name: parse_client_urls(texts) for name, texts in urls.items()})
     except ValueError as error:
         raise ValueError(f"error setting up initial cluster: {error}") from None
 
@@ -206,7 +206,12 @@ KINDS: Final[Mapping[str, Kind[Any]]] = {
     "uint32": Kind(partial(_parse_at_most, 2**32 - 1), "a whole number below 2^32", (int,)),
     "signed": Kind(parse_signed, "a whole number", (int,)),
     "duration": Kind(parse_duration, 'a duration such as "300ms", "5s" or "1h30m"', (str, int)),
-    "retention": Kind(_parse_retention, 'a whole number or a duration such as "5m"', (str, int)),
+    "retention": Kind(
+        _parse_retention,
+        'a whole number or a duration such as "5m"',
+        (str, int),
+        empty_is_default=True,
+    ),
     "version": Kind(partial(_require_match, r"3\.[4-7]\.[0-9]{1,3}"), "3.4.N to 3.7.N"),
     "tls-version": Kind(_parse_tls_version, "TLS1.2 or TLS1.3", empty_is_default=True),
     "log-format": Kind(_parse_log_format, "json or console", empty_is_default=True),
@@ -215,7 +220,6 @@ KINDS: Final[Mapping[str, Kind[Any]]] = {
         lambda text: _require_match(r"(own|v3:(/[^/]+)+/?)?", text).rstrip("/"),
         "own, or v3: and a prefix such as /legacy",
     ),
-    "urls": _url_list_kind("http", "https", "unix", "unixs"),
     "client-urls": Kind(
         _list_parser(parse_client_urls),
         "a comma-separated list of scheme://host:port, scheme http, https, unix or unixs,"

@@ -24,6 +24,7 @@ class _Entry(msgspec.Struct, forbid_unknown_fields=True):
     default: str
     kind: str = ""
     choices: tuple[str, ...] = ()
+    empty_is_default: bool = False
     help: str = ""
     allowed: str = ""
     constraint: str = ""
@@ -37,7 +38,7 @@ class _Entry(msgspec.Struct, forbid_unknown_fields=True):
 
 def _kind_of(entry: _Entry) -> Kind[Any]:
     if entry.choices:
-        return choice(*entry.choices)
+        return replace(choice(*entry.choices), empty_is_default=entry.empty_is_default)
     if entry.no_effect and not entry.kind:
         # The parser still has to know whether the flag consumes the next argument.
         return _IGNORED_BOOLEAN if entry.default == "false" else _IGNORED_VALUE

@@ -82,6 +82,8 @@ def may_be_proxy(config: Config) -> bool:
 def collect_warnings(config: Config) -> Iterator[str]:
     """Yields warnings about settings that are valid but probably unintended."""
     yield from _ignored_tls_warnings(config)
+    if name := next(_unreachable_peer_settings(config), None):
+        yield f"--{name} has a Unix socket: change it to TCP before you add a member"
     if config.backup_dir and config.proxy != "off":
         yield "a proxy has no data: --backup-dir has no effect on it"
     if config.listen_vard_urls and config.proxy != "off":
@@ -278,9 +280,18 @@ def _url_violations(config: Config) -> Iterator[Violation]:
             if scheme_of(url) not in UNIX_SCHEMES and not split_host_port(address_of(url))[0]:
                 reason = f'must be "host:port" (unexpected empty host ({url}))'
                 yield f"--{name} {quote(','.join(urls))} {reason}", name
-    for name in ("listen-peer-urls", "initial-advertise-peer-urls", "initial-cluster"):
+    if len(config.initial_cluster) > 1 or config.uses_discovery:
+        for name in _unreachable_peer_settings(config):
+            yield "members reach each other by TCP, so only a single one can use a unix URL", name
+
+
+def _unreachable_peer_settings(config: Config) -> Iterator[str]:
+    """Yields the settings whose Unix sockets would keep other members from connecting."""
+    if all(scheme_of(url) in UNIX_SCHEMES for url in config.listen_peer_urls):
+        yield "listen-peer-urls"
+    for name in ("initial-advertise-peer-urls", "initial-cluster"):
         if any(scheme_of(url) in UNIX_SCHEMES for url in _urls_of(config, name)):
-            yield "unix sockets are for clients, members reach each other by TCP", name
+            yield name
 
 
 def _certificate_violations(config: Config) -> Iterator[Violation]:

@@ -87,8 +87,14 @@ def test_repeated_gate_flags_add_up() -> None:
         ("--log-format=xml", "unknown log format: xml"),
         ("--enable-log-rotation", "--log-outputs requires a single file path"),
         ("--enable-log-rotation --log-outputs=a,b", "--log-outputs requires a single file path"),
-        ("--log-rotation-config-json={", "improperly formatted log rotation config"),
-        ("""--log-rotation-config-json='{"maxsize":true}' """, "invalid log rotation config"),
+        (
+            "--enable-log-rotation --log-rotation-config-json={",
+            "improperly formatted log rotation config",
+        ),
+        (
+            """--enable-log-rotation --log-rotation-config-json='{"maxsize":true}' """,
+            "invalid log rotation config",
+        ),
         ("--listen-client-http-urls=http://a:1", "expected IP in URL for binding"),
         ("--compaction-sleep-interval=5", "takes a duration"),
         ("--v2-deprecation=soon", "v2-deprecation takes not-yet"),
@@ -133,3 +139,17 @@ def test_version_reports_the_claim_from_any_source(tmp_path: Path) -> None:
     assert "etcd Version: 3.5.24" in version_lines("--claim-version=3.5.24")
     assert "etcd Version: 3.6.5" in version_lines(ETCD_CLAIM_VERSION="3.6.5")
     assert "etcd Version: 3.7.1" in version_lines(f"--config-file={tmp_path}/etcd.yaml")
+
+
+@pytest.mark.parametrize("name", ["auto-compaction-mode", "auto-compaction-retention", "log-level"])
+def test_a_flag_that_a_template_left_empty_has_its_default(name):
+    assert load([f"--{name}="], {}) == load([], {})
+
+
+@pytest.mark.parametrize(
+    "name", ["log-rotation-config-json", "raft-read-timeout", "v2-deprecation"]
+)
+def test_an_invalid_value_that_nothing_uses_gives_a_warning(tmp_path, name):
+    (tmp_path / "file").write_text(f"{name}: x\nlog-outputs: []")
+    (warning,) = load([f"--config-file={tmp_path}/file"], {}).warnings
+    assert f"{name} is invalid, but not used" in warning

@@ -1,5 +1,7 @@
 """Checks that a security setting takes effect or ends the start."""
 
+import itertools
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -88,3 +90,32 @@ def test_a_file_cannot_override_a_flag_or_variable(tmp_path: Path) -> None:
 
 def test_the_discovery_password_is_never_shown() -> None:
     assert "hidden" not in repr(load(["--discovery-user=u:hidden"], {}))
+
+
+@pytest.mark.parametrize("values", [*itertools.product(["", "false", "true"], repeat=2)])
+@pytest.mark.parametrize(
+    "keys", [*itertools.permutations(["client-cert-auth", "peer-client-cert-auth"])]
+)
+def test_either_spelling_in_the_peer_section_requires_certificates(tmp_path, keys, values):
+    lines = "".join(f"\n  {key}: {value}" for key, value in zip(keys, values, strict=True))
+    config = load_file(tmp_path, f"peer-transport-security:{lines}")
+    assert (config.peer_client_cert_auth, config.client_cert_auth) == ("true" in values, False)
+
+
+@pytest.mark.parametrize(
+    ("side", "entries", "flags"),
+    [
+        ("peer", "peer-cert-file: c, peer-key-file: k", "--peer-cert-file=c --peer-key-file=k"),
+        ("peer", "ca-file: a, trusted-ca-file: ''", "--peer-trusted-ca-file=a"),
+        ("client", "ca-file: old, trusted-ca-file: a", "--trusted-ca-file=a"),
+        ("peer", "cert-allowed-cn: a, crl-file: r", "--peer-cert-allowed-cn=a --peer-crl-file=r"),
+        ("client", "crl-file: r", "--client-crl-file=r"),
+        ("client", "tls-min-version: TLS1.3", "--tls-min-version=TLS1.3"),
+        ("client", "enabled: false", ""),
+        ("peer", "force-new-cluster: true", ""),
+    ],
+)
+def test_of_the_keys_that_etcd_ignores_only_security_takes_effect(tmp_path, side, entries, flags):
+    config = load_file(tmp_path, f"{side}-transport-security: {{{entries}}}")
+    assert "ignore" in config.warnings[0]
+    assert replace(config, warnings=()) == replace(load(flags.split(), {}), warnings=())

@@ -140,14 +140,17 @@ ADVERTISE = ["--advertise-client-urls=http://a:1"]
             '--listen-vard-urls is "tls://127.0.0.1:1"',
         ),
         (
-            ["--listen-peer-urls=unix://localhost:1"],
-            "unix sockets are for clients, members reach each other by TCP",
+            [
+                "--listen-peer-urls=unix://localhost:1",
+                "--initial-cluster=a=http://a:1,b=http://b:1",
+            ],
+            "members reach each other by TCP, so only a single one can use a unix URL",
             '--listen-peer-urls is "unix://localhost:1"',
         ),
         (
-            ["--initial-cluster=default=unix://localhost:1"],
-            "unix sockets are for clients, members reach each other by TCP",
-            '--initial-cluster is "default=unix://localhost:1"',
+            ["--initial-cluster=default=unix://localhost:1,b=http://b:1"],
+            "members reach each other by TCP, so only a single one can use a unix URL",
+            '--initial-cluster is "default=unix://localhost:1,b=http://b:1"',
         ),
         (
             ["--listen-peer-urls=https://127.0.0.1:1", "--peer-key-file=k.pem"],
