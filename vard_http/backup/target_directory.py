@@ -92,9 +92,12 @@ def _require_vacant(data_dir: Path) -> None:
         if path.name != _LOST_AND_FOUND and not _is_scratch(path)
     )
     if names:
+        # Runbooks for etcd empty a data directory by removing member/.
+        has_database = os.fsencode(DATABASE) in names
+        note = f"; a member's data is in {DATABASE}*, not in member/" if has_database else ""
         raise TransferError(
             f"{data_dir} exists and is not empty (it has {summarize_paths(names)}); give an empty"
-            " directory, or a path that does not exist yet"
+            f" directory, or a path that does not exist yet{note}"
         )
 
 

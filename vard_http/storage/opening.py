@@ -69,12 +69,20 @@ def open_storage(
 
 def _reject_etcd_directory(data_dir: Path) -> None:
     for subdirectory in ("snap", "wal"):
-        if (data_dir / "member" / subdirectory).exists():
-            raise StorageError(
-                f"{data_dir} is an etcd data directory (it has member/{subdirectory}), and was left"
-                f" unchanged; `vard-http import --data-dir {data_dir} --into DIR` converts it into"
-                " a data directory that you can use instead"
-            )
+        if not (data_dir / "member" / subdirectory).exists():
+            continue
+        also_own = (
+            f"; it also has this server's {DATABASE}, which is used again if you move member/ away"
+            if exists(data_dir)
+            else ""
+        )
+        raise StorageError(
+            f"{data_dir} is an etcd data directory (it has member/{subdirectory}), and was left"
+            f" unchanged; `vard-http import --data-dir {data_dir} --into DIR` converts it into"
+            " a data directory that you can use instead. If `etcdutl snapshot restore` or etcdctl"
+            " has made it, move it away and run `vard-http snapshot restore` with the same"
+            f" arguments{also_own}"
+        )
 
 
 def _open_locked(

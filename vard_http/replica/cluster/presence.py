@@ -103,5 +103,8 @@ class Presence:
         """Logs etcd's messages for a removed member, and signals that the replica has finished."""
         if not self._finished.done():
             log.error("the member has been permanently removed from the cluster")
-            log.info("the data-dir used by this member must be removed.")
+            log.info(
+                "the data-dir used by this member must be removed.",
+                advice=f"move away all of {self._settings.data_dir}; the data is not in member/",
+            )
             self._finished.set_result(None)
