@@ -108,7 +108,7 @@ groups:
       - alert: VardSlowCheckpoints
         expr: >
           histogram_quantile(0.99,
-            rate(etcd_disk_backend_commit_duration_seconds_bucket{job="vard-http"}[5m])) > 1
+            rate(vard_checkpoint_duration_seconds_bucket{job="vard-http"}[5m])) > 1
         for: 10m
         labels: {severity: warning}
         annotations:

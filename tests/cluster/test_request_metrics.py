@@ -86,3 +86,9 @@ def test_peers_and_feature_gates_are_listed(leader: Server) -> None:
     assert sum(name == "etcd_network_known_peers" for name, _ in metric_samples(leader)) == 2
     gate = "etcd_server_feature_enabled"
     assert sample(leader, gate, name="InitialCorruptCheck", stage="ALPHA") == 1
+
+
+def test_a_single_write_gives_the_commit_latency_a_sample(leader: Server) -> None:
+    commits = sample(leader, "etcd_disk_backend_commit_duration_seconds_count")
+    put(leader, "k", "v")
+    assert sample(leader, "etcd_disk_backend_commit_duration_seconds_count") > commits

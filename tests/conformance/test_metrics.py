@@ -30,7 +30,6 @@ UNSUPPORTED_NAME_PARTS = (
 
 ONLY_ETCD = {
     "etcd_debugging_lease_ttl_total",
-    "etcd_debugging_mvcc_pending_events_total",
     "etcd_debugging_mvcc_total_put_size_in_bytes",
     "etcd_debugging_mvcc_watch_stream_total",
     "etcd_mvcc_db_open_read_transactions",
@@ -45,6 +44,7 @@ COUNTERS_SERVED_AS_GAUGES = {"etcd_server_health_failures", "etcd_server_health_
 ONLY_OURS = {
     "vard_build_info",
     "vard_certificate_expires_in_seconds",
+    "vard_checkpoint_duration_seconds",
     "vard_member_rejoining",
     "vard_member_rejoins",
     "vard_peer_one_way",

@@ -362,7 +362,7 @@ def test_a_member_reports_a_condition_of_its_host_or_version(
     ("alert", "histogram"),
     [
         ("VardSlowPeers", "etcd_network_peer_round_trip_time_seconds"),
-        ("VardSlowCheckpoints", "etcd_disk_backend_commit_duration_seconds"),
+        ("VardSlowCheckpoints", "vard_checkpoint_duration_seconds"),
     ],
 )
 def test_a_member_reports_a_slow_network_or_checkpoint(alert, histogram, cluster, tmp_path):

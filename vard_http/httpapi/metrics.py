@@ -145,7 +145,13 @@ def _disk_metrics(replica: ServerReplica) -> Iterator[Metric]:
     yield family("etcd_mvcc_db_total_size_in_bytes", store.allocated_size)
     yield family("etcd_mvcc_db_total_size_in_use_in_bytes", store.size_in_use)
     yield family("etcd_debugging_snap_save_total_duration_seconds", counters.snapshot_save)
-    yield family("etcd_disk_backend_commit_duration_seconds", counters.backend_commit)
+    # The log and the keys share one database, so each append is a commit of the backend too.
+    commits = (counters.wal_fsync, counters.backend_commit)
+    yield family(
+        "etcd_disk_backend_commit_duration_seconds",
+        Histogram.merged(counters.wal_fsync.bounds, commits),
+    )
+    yield family("vard_checkpoint_duration_seconds", counters.backend_commit)
     yield family("etcd_disk_defrag_inflight", counters.defragmentations > 0)
     yield family("etcd_disk_wal_fsync_duration_seconds", counters.wal_fsync)
     yield family("etcd_disk_wal_write_bytes_total", counters.log_bytes_written)

@@ -39,6 +39,7 @@ async def test_a_lagging_reader_gets_all_changes_including_a_large_revision():
         await member.write(*(pb.PutRequest(key=b"/p" + key, value=value) for key in keys))
         await member.write(pb.PutRequest(key=b"/other"))
         assert member.hub.unsynced_count == 1
+        assert member.hub.pending_revisions > 0
         await member.write(pb.DeleteRangeRequest(key=b"/p/", range_end=b"/p0"))
         while len(seen) < 2 * len(keys):
             update = await anext(updates)

@@ -186,6 +186,7 @@ def store_metrics(applier: V3Applier) -> Iterator[Metric]:
         ("mvcc_compact_revision", revisions.compacted),
         ("mvcc_current_revision", revisions.revision),
         ("mvcc_keys_total", revisions.count(b"\0", b"\0")),  # This range means all keys.
+        ("mvcc_pending_events_total", hub.pending_revisions),
         ("mvcc_slow_watcher_total", hub.unsynced_count),
         ("mvcc_watcher_total", len(hub)),
         ("lease_granted_total", counters.granted),

@@ -92,6 +92,13 @@ class WatchHub:
     def unsynced_count(self) -> int:
         return len(self._unsynced)
 
+    @property
+    def pending_revisions(self) -> int:
+        """Sums how far the watchers are behind. Counting their events would take reading them."""
+        end = self.revisions.revision + 1
+        oldest = max(self.revisions.compacted, 1)
+        return sum(max(0, end - max(oldest, watcher.next_revision)) for watcher in self._unsynced)
+
     def is_unsynced(self, watcher: RangeWatcher) -> bool:
         return watcher in self._unsynced
 
