@@ -160,9 +160,10 @@ async def _stream(
             async for chunk in chunks:
                 if is_chunked:
                     chunk, missing_bytes = frame_part(chunk, missing_bytes)
+                await writer.write(chunk, drain=False)
+                del chunk  # A stream that waits must not keep its last chunk.
                 async with asyncio.timeout(timeout):
-                    await response.write(chunk)
-                del chunk  # An idle stream must not keep its last chunk.
+                    await writer.drain()
     except Exception as error:
         if not isinstance(error, ConnectionError):
             log.warning("aborted a streamed response", error=repr(error))
