@@ -112,6 +112,7 @@ system-deps: $(VENV)/.dev seaweedfs
 	@missing=; for program in chromium chromium-headless-shell curl openssl strace tmux wrk; do \
 	    command -v $$program >/dev/null || missing="$$missing $$program"; done; \
 	command -v pk12util >/dev/null || missing="$$missing libnss3-tools"; \
+	command -v ps >/dev/null || missing="$$missing procps"; \
 	command -v ip >/dev/null || missing="$$missing iproute2"; \
 	command -v cc >/dev/null || missing="$$missing gcc libc6-dev"; \
 	$(BIN)/playwright --version >/dev/null 2>&1 || missing="$$missing libatomic1"; \

@@ -34,6 +34,20 @@ jobs:
       - run: make lint
       - run: make test-all
 
+  macos:
+    runs-on: macos-latest
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.14"
+      - run: python -m venv .venv
+      - run: .venv/bin/pip install -c constraints.txt -e . hypothesis pytest-asyncio pytest-timeout trustme
+      - run: .venv/bin/pytest tests/portability/on_macos.py
+
   release:
     if: github.ref_type == 'tag'
     needs: test

@@ -71,7 +71,7 @@ def fsync(descriptor: int) -> None:
 
 def drop_from_page_cache(descriptor: int) -> None:
     """Evicts the synced pages of a file, where the system can."""
-    if hasattr(os, "posix_fadvise") and hasattr(os, "POSIX_FADV_DONTNEED"):
+    if sys.platform == "linux" and hasattr(os, "posix_fadvise"):
         os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
 
 

@@ -14,7 +14,6 @@ URLS = "http://127.0.0.1:1,http://127.0.0.1:2"
 CLEAN_BY_KIND = {
     "text": "word",
     "duration": "90s",
-    "urls": URLS,
     "client-urls": URLS,
     "origins": URLS,
     "vard-urls": URLS.replace("http", "tcp"),
