@@ -5,6 +5,7 @@ from __future__ import annotations
 from tests.simulation import profiles
 from tests.simulation.cores import play_cores
 from tests.simulation.failure import SimulationFailed
+from tests.simulation.members import world
 from tests.simulation.nodes import profiles as node_profiles
 from tests.simulation.nodes.run import run_replicas
 from tests.simulation.result import RunResult
@@ -12,7 +13,7 @@ from tests.simulation.schedule import Schedule
 
 __all__ = ["PROFILES", "RunResult", "SimulationFailed", "play"]
 
-PROFILES = (*profiles.PROFILES, node_profiles.NAME)
+PROFILES = (*profiles.PROFILES, node_profiles.NAME, world.NAME)
 
 
 def play(
@@ -29,4 +30,6 @@ def play(
     `full_trace`, the trace has every event except deliveries, instead of only the latest ones.
     """
     player = play_cores if profile in profiles.PROFILES else run_replicas
+    if profile == world.NAME:
+        player = world.run_members
     return player(profile, seed, steps, schedule or Schedule(), full_trace=full_trace)

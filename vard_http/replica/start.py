@@ -5,7 +5,6 @@ data, and --force-new-cluster.
 """
 
 import os
-import random
 import shutil
 import socket
 import time
@@ -50,6 +49,7 @@ from vard_http.statemachine.vard_sessions import ClientCache
 from vard_http.storage import Durable, Identity, Storage, StorageError, exists, open_storage
 from vard_http.storage.key_history import SqliteKeyHistory
 from vard_http.util.logger import Logger
+from vard_http.util.randomness import rng as process_rng
 
 log = Logger("start")
 
@@ -211,7 +211,7 @@ def _load_opened(
         storage,
         recovered,
         Transport(identity.cluster_id, identity.node_id, make_context),
-        random.Random(),
+        process_rng,
         time,
     )
 

@@ -1,0 +1,15 @@
+"""Runs `server.Member` itself, from real flags and on real files, on tests/simulation/system.
+
+Clients and the operator reach it only through its ports, its log and its data directory.
+
+| module | role |
+| --- | --- |
+| `choices` | what a seed decides about a run |
+| `host`, `site` | a machine with its service manager, and a cluster of them |
+| `api` | sends requests by gRPC and HTTP |
+| `ledger`, `workloads` | clients that check what they are told |
+| `nemesis` | injects the faults of machines and networks |
+| `operator`, `remedies` | makes mistakes, and follows the advice in the logs |
+| `invariants` | checks the members from within |
+| `world` | assembles all of these, and runs one seed |
+"""

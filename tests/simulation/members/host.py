@@ -1,0 +1,165 @@
+"""A member's machine, with a service manager that restarts the member as systemd does."""
+
+import asyncio
+import sys
+from functools import partial
+
+from tests.simulation.nodes.loop import SECOND
+from tests.simulation.system import disk
+from tests.simulation.system.process import Machine, Process, System
+from vard_http.cli import _FATAL_ERRORS
+from vard_http.config import load
+from vard_http.server.member import Member
+
+REMOVED = "the member has been permanently removed"
+
+COUNTED_EVENTS = ("snapshot installed", "a member has rejoined", "hash check passed")
+
+
+def log_event(logger, level, event, fields):
+    """Replaces `Logger._log`. An exception that the server logs is a bug."""
+    process = System.running
+    if level == "debug" or process.is_dead:
+        return
+    if fields.get("exc_info"):
+        process.system.fail(sys.exception())
+    text = " ".join([event, *(f"{key}={value}" for key, value in fields.items())])
+    process.system.trace(process.machine.name, text)
+    if isinstance(process.machine, Host):
+        process.machine.on_log(event, fields)
+
+
+class Host(Machine):
+    def __init__(self, world, name, address, flags):
+        super().__init__(world.system, name, address, world.choices.skew)
+        self.world = world
+        self.turn_times = world.choices.turn_times
+        self.directory = world.root / address
+        self.client_url = f"http://{address}:2379"
+        self.peer_url = f"http://{address}:2380"
+        self.flags = {
+            "name": name,
+            "data-dir": self.directory,
+            "listen-client-urls": self.client_url,
+            "advertise-client-urls": self.client_url,
+            "listen-peer-urls": self.peer_url,
+            "initial-advertise-peer-urls": self.peer_url,
+            "enable-v2": "true",
+            "bcrypt-cost": 4,
+            **flags,
+        }
+        self.process = None
+        self.member = None
+        self.is_enabled = False
+        self.is_serving = False
+        self.advice = ""
+        """Why the member has last exited or is waiting."""
+        self.has_lost_data = False
+        """True from an operator's mistake until the member serves again."""
+        self.old_disk = None
+        """While the directory is an earlier image: "unnoticed" or "detected"."""
+        self._task = None
+        self._is_stopping = False
+        self._rng = world.system.stream(f"service of {address}")
+
+    @property
+    def replica(self):
+        return self.member.replica if self.member and self.member.is_loaded else None
+
+    def start(self):
+        self.is_enabled = True
+        self._start_if_enabled()
+
+    def _start_if_enabled(self):
+        if self.is_enabled and self.process is None:
+            self.process = process = Process(self)
+            process.after_turn = partial(self.world.invariants.check, self)
+            self._is_stopping = False
+            self._task = process.create_task(self._main())
+            self._task.add_done_callback(lambda _: self.kill_soon(process, "exits"))
+
+    def stop(self):
+        """Kills the member, and keeps it down."""
+        self.is_enabled = False
+        self.advice = ""
+        self.kill()
+
+    def terminate(self):
+        if self.is_serving and not self._is_stopping:
+            self._is_stopping = True
+            self.process.call_soon(self._task.cancel)
+
+    def kill_soon(self, process, how):
+        """Is for code that runs within `process`."""
+        self.system.scheduler.after(0, lambda: self.process is process and self.kill(how))
+
+    def kill(self, how="is killed"):
+        process = self.process
+        if process is None:
+            return
+        self.system.trace(self.name, how)
+        self.check_tasks()
+        self.process = self.member = None
+        self.is_serving = False
+        process.kill()
+        disk.abandon_files(process, self.directory)
+        downtime = self._rng.randrange(SECOND // 10, 2 * SECOND)
+        self.system.scheduler.after(downtime, self._start_if_enabled)
+
+    def check_tasks(self):
+        """A background job that has raised would otherwise end in silence."""
+        for task in [self._task, *(self.member._tasks if self.member else ())]:
+            if task.done() and not task.cancelled() and task.exception():
+                self.system.fail(task.exception())
+
+    def set_disk(self, image):
+        self.stop()
+        self.old_disk = None
+        disk.write_image(self.directory, image)
+
+    def on_log(self, event, fields):
+        if event in COUNTED_EVENTS:
+            self.system.counts[event] += 1
+        if event == "this member has no usable data and is waiting":
+            self.advice = fields["reason"]
+        elif "advice" in fields and not self.is_serving:
+            self.advice = fields["advice"]
+        elif event == "joining the cluster":
+            self.advice = ""
+            self.old_disk = None
+        elif event.startswith("forcing a new cluster"):
+            del self.flags["force-new-cluster"]
+
+    async def _main(self):
+        """Is `server.standalone.run_member`, without what would affect the real process."""
+        self.member = Member(load([f"--{name}={value}" for name, value in self.flags.items()], {}))
+        while True:
+            try:
+                await self._run(self.member)
+            except _FATAL_ERRORS as error:
+                self.world.invariants.check_exit(self, error)
+                self.member = self.member.successor(error)
+                if self.member is not None:
+                    continue
+                self.advice = str(error)
+                self.system.trace(self.name, self.advice)
+            else:
+                self.advice = REMOVED
+                self.is_enabled = False
+            return
+
+    async def _run(self, member):
+        try:
+            member.bind()
+            await member.answer_probes()
+            await member.discover()
+            await member.load_in_thread()
+            if await member.serve():
+                self.is_serving = True
+                self.has_lost_data = False
+                self.advice = ""
+                await asyncio.shield(member.finished)
+        finally:
+            self.is_serving = False
+            self.check_tasks()
+            await member.stop()

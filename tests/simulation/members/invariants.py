@@ -1,0 +1,65 @@
+"""Checks each member from within, after every iteration of its event loop."""
+
+from tests.simulation.durability import require
+from vard_http.replica.errors import DataLost, OtherHistory
+from vard_http.storage import StorageError
+from vard_http.storage.errors import is_damage
+
+
+class Undetectable(Exception):
+    """Ends a run that has met a documented limit, after which Raft guarantees nothing."""
+
+
+class Invariants:
+    def __init__(self, world):
+        self._world = world
+        self._checked = {}
+        self.entries = {}
+        self.leaders = {}
+
+    def check(self, host):
+        replica = host.replica
+        if replica is None:
+            return
+        if host.old_disk and replica.transport.peers:
+            require(host.old_disk != "detected", "verdicts_hold", f"{host.name} takes part again")
+            raise Undetectable("no member that knows of the loss has responded")
+        checked = self._checked.get(replica, 0)
+        if replica.applied == checked or replica.applied < replica.raft.snapshot_index:
+            return
+        self._checked[replica] = replica.applied
+        if len(replica.cluster.members) < replica.applied:  # All founders are listed by then.
+            self._check_roles(replica)
+        if history := replica.history_id:
+            self._check_log(host, history, checked)
+
+    def _check_roles(self, replica):
+        configuration = replica.raft.state.log.configuration_at(replica.applied)
+        listed = replica.cluster.members
+        require(
+            listed.keys() == {*configuration.voters, *configuration.learners}
+            and not any(listed[voter].learner for voter in configuration.voters),
+            "roles_agree",
+            configuration,
+        )
+
+    def _check_log(self, host, history, checked):
+        replica = host.replica
+        log = replica.raft.state.log
+        for entry in log.slice(max(checked, log.offset) + 1, replica.applied + 1):
+            known = self.entries.setdefault((history, entry.index), entry)
+            require(known == entry, "state_machine_safety", f"{host.name} at {entry.index}")
+        if replica.is_leader:
+            leader = self.leaders.setdefault((history, replica.term), replica.me)
+            require(leader == replica.me, "one_leader_per_term", replica.term)
+
+    def check_exit(self, host, error):
+        """A member gives up its data only for a cause that the simulator has injected."""
+        self._world.count(f"exit with {type(error).__name__}")
+        if isinstance(error, DataLost) or is_damage(error):
+            require(host.has_lost_data, "intact_data_is_kept", f"{host.name}: {error}")
+            host.old_disk = host.old_disk and "detected"
+        elif isinstance(error, OtherHistory):
+            require(self._world.operator.has_forked, "one_history_is_accepted", error)
+        elif isinstance(error, StorageError):
+            require("simulated disk" in str(error), "intact_data_is_kept", f"{host.name}: {error}")

@@ -1,0 +1,262 @@
+"""An operator who administers the cluster and makes mistakes, also while other things go on.
+
+Each action may raise Failed at any step, and is then abandoned there. Mistakes with single disks
+spare a majority, so they must not lose a write. An action that begins another history says what
+that must have.
+"""
+
+import asyncio
+import contextlib
+from pathlib import Path
+
+from tests.simulation.members.api import PASSWORD, Failed
+from tests.simulation.system.disk import read_image
+from vard_http.backup.archive import read_backup
+from vard_http.backup.new_cluster import make_data_directory, plan_cluster
+from vard_http.pb import administration as admin
+from vard_http.pb import messages as pb
+
+MAX_HOSTS = 5
+
+
+class Operator:
+    def __init__(self, world):
+        self.has_forked = False
+        """True once there may be more than one history."""
+        self.is_busy = False
+        """True during an action on the whole cluster, which leaves no time to read the logs."""
+        self.wanted_history = 0
+        """The one that must serve in the end, or 0 if it does not exist yet."""
+        self.inherited = set()
+        """The writes of earlier histories that it must have."""
+        self._world = world
+        self._is_changing_members = False
+        self._backup = None
+
+    def _can_spare(self, site, host):
+        """Counts a learner against the majority, because it may be promoted meanwhile."""
+        if self.is_busy or self._is_changing_members or not host.is_serving:
+            return False
+        voters = {each.peer_urls[0] for each in host.replica.cluster.voters}
+        intact = [
+            each
+            for each in site.hosts
+            if each is not host and each.peer_url in voters and not each.has_lost_data
+        ]
+        return 2 * len(intact) > len(site.hosts)
+
+    # Mistakes with one machine
+
+    def _replace_disk(self, site, host, image):
+        if not self._can_spare(site, host):
+            raise Failed("that would be a second mistake")
+        host.set_disk(image)
+        host.has_lost_data = True
+        host.start()
+
+    async def wipe_disk(self, site, rng):
+        self._replace_disk(site, site.any_host(), {})
+
+    async def damage_disk(self, site, rng):
+        host = site.any_host()
+        image = read_image(host.directory)
+        image[Path("vard.db")] = image[Path("vard.db")][:5000]
+        self._replace_disk(site, host, image)
+
+    async def return_old_disk(self, site, rng):
+        host = site.any_host()
+        replica = host.replica
+        image = read_image(host.directory)
+        await asyncio.sleep(rng.uniform(1, 3))
+        if host.replica is not replica or replica.is_leader:
+            raise Failed("the image of a leader is a documented limit")
+        self._replace_disk(site, host, image)
+        host.old_disk = "unnoticed"
+
+    async def start_duplicate(self, site, rng):
+        """Starts another machine with a member's settings."""
+        real = site.any_host()
+        if not self._world.choices.auto_rejoin:
+            raise Failed("it would exit at once")
+        copy = site.new_host()
+        for name in ("name", "initial-cluster", "initial-advertise-peer-urls"):
+            copy.flags[name] = real.flags[name]
+        copy.has_lost_data = True
+        copy.start()
+        await asyncio.sleep(rng.uniform(1, 6))
+        copy.stop()
+
+    # The membership
+
+    @contextlib.contextmanager
+    def _changing_members(self):
+        if self.is_busy or self._is_changing_members:
+            raise Failed("the operator does one of these at a time")
+        self._is_changing_members = True
+        try:
+            yield
+        finally:
+            self._is_changing_members = False
+
+    async def add_member(self, site, rng):
+        with self._changing_members():
+            if len(site.hosts) == MAX_HOSTS or site.may_force or self._awaits_settings(site):
+                raise Failed("the cluster cannot grow now")
+            host = site.new_host()
+            host.has_lost_data = True
+            site.hosts.append(host)
+            site.configure("existing")
+            try:
+                await site.add(host, learner=rng.random() < 0.6)
+                await asyncio.sleep(rng.uniform(0, 2))
+            finally:
+                host.start()
+
+    def _awaits_settings(self, site):
+        """Without --auto-rejoin, a joining member needs the exact list of the members."""
+        is_joining = any(host.has_lost_data for host in site.hosts)
+        return is_joining and not self._world.choices.auto_rejoin
+
+    async def remove_member(self, site, rng):
+        """The machine stays, so a remedy has to add it again."""
+        host = site.any_host()
+        if not self._can_spare(site, host):
+            raise Failed("that would be a second mistake")
+        with self._changing_members():
+            request = admin.MemberRemoveRequest(host.replica.me)
+            try:
+                await site.call("Cluster/MemberRemove", request)
+            finally:
+                host.has_lost_data = True
+
+    # The whole cluster
+
+    @contextlib.asynccontextmanager
+    async def _forking(self, site):
+        """Yields the writes so far. Two copies of a broken cluster would be two mistakes."""
+        world = self._world
+        written = await world.ledger.check(site.any_host(), self.inherited)
+        is_whole = all(host.is_serving and not host.has_lost_data for host in site.hosts)
+        if self.is_busy or self._is_changing_members or not is_whole or world.standby:
+            raise Failed("the cluster is not whole")
+        self.is_busy = self.has_forked = True
+        try:
+            yield written
+        finally:
+            self.is_busy = False
+
+    def _begin_history(self, inherited):
+        self.wanted_history = 0
+        self.inherited = inherited
+
+    async def boot_without_disks(self, site, rng):
+        """An empty cluster forms. The volumes then return, one machine at a time."""
+        async with self._forking(site):
+            self.wanted_history = site.any_host().replica.history_id
+            site.stop()
+            volumes = {host: read_image(host.directory) for host in site.hosts}
+            site.configure("new")
+            for host in site.hosts:
+                host.set_disk({})
+            site.start()
+            await asyncio.sleep(rng.uniform(0, 8))
+            for host in site.hosts:
+                host.has_lost_data = True  # The empty cluster's members may be found out.
+            for host in rng.sample(site.hosts, len(site.hosts)):
+                host.set_disk(volumes[host])
+                host.has_lost_data = False
+                host.start()
+                await asyncio.sleep(rng.uniform(0, 3))
+            for host in site.hosts:
+                host.advice = ""
+
+    async def lose_most_disks(self, site, rng):
+        async with self._forking(site):
+            survivor = site.any_host()
+            if len(site.hosts) == 1 or not self._world.choices.auto_rejoin:
+                raise Failed("no member would name the survivor")
+            self._begin_history(await self._world.ledger.check(survivor))
+            site.may_force = True
+            for host in site.hosts:
+                if host is not survivor:
+                    host.set_disk({})
+                    host.has_lost_data = True
+            site.start()
+
+    async def force_new_cluster(self, site, rng):
+        """The other machines return later with their data."""
+        async with self._forking(site):
+            survivor = site.any_host()
+            self._begin_history(await self._world.ledger.check(survivor))
+            site.stop()
+            await self.force(site, survivor)
+            for host in site.hosts:
+                host.start()
+                while host is not survivor and not host.advice:  # noqa: ASYNC110
+                    await asyncio.sleep(0.2)
+
+    async def force(self, site, survivor):
+        for host in site.hosts:
+            host.has_lost_data = host is not survivor
+        survivor.stop()
+        survivor.flags["force-new-cluster"] = "true"
+        survivor.start()
+        await site.until_serving([survivor])
+        self.wanted_history = survivor.replica.history_id
+
+    async def restore(self, site, rng):
+        """Always restores the same backup, and may miss a machine that is off."""
+        world = self._world
+        path = world.root / "manual.backup"
+        async with self._forking(site) as written:
+            if self._backup is None:
+                path.write_bytes(await world.api.request(site.any_host(), "GET", "/vard/backup"))
+                self._backup = written
+            site.stop()
+            site.configure("existing")
+            self._begin_history(self._backup)
+            restored = list(site.hosts)
+            if len(restored) > 2 and rng.random() < 0.5:
+                restored.pop(rng.randrange(len(restored))).has_lost_data = True
+            for host in restored:
+                host.set_disk({})
+                content = read_backup(path)
+                plan = plan_cluster(host.name, site.initial_cluster, "", content)
+                make_data_directory(host.directory, plan, content)
+            site.start()
+            await site.until_serving(restored)
+            self.wanted_history = restored[0].replica.history_id
+
+    # Administration
+
+    async def enable_auth(self, site, rng):
+        with contextlib.suppress(Failed):  # The user may exist.
+            await site.call("Auth/UserAdd", admin.AuthUserAddRequest("root", PASSWORD))
+        await site.call("Auth/UserGrantRole", admin.AuthUserGrantRoleRequest("root", "root"))
+        await site.call("Auth/AuthEnable", admin.AuthEnableRequest())
+
+    async def compact(self, site, rng):
+        revision = (await site.call("KV/Range", pb.RangeRequest(b"k"))).header.revision
+        await site.call("KV/Compact", pb.CompactionRequest(revision, physical=rng.random() < 0.5))
+        await site.call("Maintenance/Defragment", admin.DefragmentRequest())
+
+    async def move_leader(self, site, rng):
+        request = admin.MoveLeaderRequest(site.any_host().replica.me)
+        await site.call("Maintenance/MoveLeader", request)
+
+
+ACTIONS = (
+    Operator.wipe_disk,
+    Operator.damage_disk,
+    Operator.return_old_disk,
+    Operator.start_duplicate,
+    Operator.add_member,
+    Operator.remove_member,
+    Operator.boot_without_disks,
+    Operator.lose_most_disks,
+    Operator.force_new_cluster,
+    Operator.restore,
+    Operator.enable_auth,
+    Operator.compact,
+    Operator.move_leader,
+)

@@ -1,0 +1,55 @@
+"""Does what a member that does not serve has advised, and nothing that it has not."""
+
+import contextlib
+import re
+
+from tests.simulation.durability import require
+from tests.simulation.members.api import Failed
+from tests.simulation.members.host import REMOVED
+from vard_http.pb import administration as admin
+
+_REPLACE = ("To repair it, run", "add it again with an empty", "replace the one that differs")
+_ADD = ("add it with `vardctl member add", "error validating peerURLs")
+
+
+async def apply_remedies(world, site):
+    for host in list(site.hosts):
+        if not world.operator.is_busy:
+            with contextlib.suppress(Failed):
+                await _follow_advice(world, site, host)
+
+
+async def _follow_advice(world, site, host):
+    advice = host.advice
+    if host.is_serving:
+        if host.replica.me in host.replica.learners:
+            await site.call("Cluster/MemberPromote", admin.MemberPromoteRequest(host.replica.me))
+            world.count("remedy: promote")
+    elif match := re.search(r"the member at (\S+) once with --force-new-cluster", advice):
+        require(site.may_force, "forcing_is_the_last_resort", f"{host.name}: {advice}")
+        (survivor,) = (each for each in site.hosts if each.peer_url == match[1])
+        await world.operator.force(site, survivor)
+        site.may_force = False
+        for each in site.hosts:
+            each.advice = ""
+        world.count("remedy: force")
+    elif "cannot be merged" in advice or advice == REMOVED:
+        if advice == REMOVED or host.has_lost_data:
+            _start_empty(host)
+            world.count("remedy: move the directory away")
+    elif any(text in advice for text in _REPLACE) and host.has_lost_data:
+        member = (await site.members()).get(host.peer_url)
+        if member is not None and member.name:
+            await site.call("Cluster/MemberRemove", admin.MemberRemoveRequest(member.ID))
+        _start_empty(host)
+        world.count("remedy: replace")
+    elif any(text in advice for text in _ADD):
+        await site.add(host)
+        world.count("remedy: add")
+
+
+def _start_empty(host):
+    host.set_disk({})
+    host.has_lost_data = True
+    host.flags["initial-cluster-state"] = "existing"
+    host.start()

@@ -1,0 +1,80 @@
+"""The machines that an operator means to be one cluster."""
+
+import asyncio
+from itertools import count
+
+from tests.simulation.members.api import Failed
+from tests.simulation.members.host import Host
+from vard_http.pb import administration as admin
+from vard_http.pb import messages as pb
+
+
+class Site:
+    def __init__(self, world, name, subnet, size, flags):
+        self.hosts = []
+        self.may_force = False
+        """True if the operator has destroyed a quorum. Otherwise forcing is bad advice."""
+        self._world = world
+        self._name = name
+        self._subnet = subnet
+        self._flags = flags
+        self._numbers = count(1)
+        self._rng = world.system.stream(f"site {name}")
+        self.hosts += [self.new_host() for _ in range(size)]
+        self.configure("new")
+
+    def new_host(self):
+        number = next(self._numbers)
+        return Host(self._world, f"{self._name}{number}", f"{self._subnet}.{number}", self._flags)
+
+    @property
+    def initial_cluster(self):
+        return ",".join(f"{host.name}={host.peer_url}" for host in self.hosts)
+
+    def configure(self, state):
+        for host in self.hosts:
+            host.flags |= {"initial-cluster": self.initial_cluster, "initial-cluster-state": state}
+
+    def start(self):
+        for host in self.hosts:
+            host.start()
+
+    def stop(self):
+        for host in self.hosts:
+            host.stop()
+
+    def any_host(self):
+        """Returns one that serves, as a load balancer would. Raises Failed."""
+        serving = [host for host in self.hosts if host.is_serving]
+        if not serving:
+            raise Failed("no member serves")
+        return self._rng.choice(serving)
+
+    async def call(self, method, request, response_type=pb.Headed):
+        return await self._world.api.call(self.any_host(), method, request, response_type)
+
+    async def members(self):
+        """Returns the members by peer URL, as of a linearizable read."""
+        host = self.any_host()
+        api = self._world.api
+        await api.call(host, "KV/Range", pb.RangeRequest(b"barrier"))
+        reply = await api.call(
+            host, "Cluster/MemberList", pb.MemberListRequest(), pb.MemberListResponse
+        )
+        return {member.peerURLs[0]: member for member in reply.members}
+
+    async def add(self, host, *, learner=False):
+        """Runs `vardctl member add`, and gives the host the settings that it prints."""
+        urls = {*await self.members()}
+        is_listed = host.peer_url in urls
+        urls.add(host.peer_url)
+        listed = (f"{each.name}={each.peer_url}" for each in self.hosts if each.peer_url in urls)
+        host.flags["initial-cluster-state"] = "existing"
+        if not self._world.choices.auto_rejoin:
+            host.flags["initial-cluster"] = ",".join(listed)
+        if not is_listed:
+            await self.call("Cluster/MemberAdd", admin.MemberAddRequest([host.peer_url], learner))
+
+    async def until_serving(self, hosts=None):
+        while not all(host.is_serving for host in hosts or self.hosts):  # noqa: ASYNC110
+            await asyncio.sleep(0.2)

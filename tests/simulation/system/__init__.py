@@ -1,0 +1,12 @@
+"""What a program gets from its operating system, in one thread and in virtual time.
+
+Nothing here knows about Raft. Times are in microseconds unless stated.
+
+| module | replaces |
+| --- | --- |
+| `process` | the event loop and the clocks |
+| `threads` | threads, and the ways in which they wait |
+| `tcp` | sockets |
+| `disk` | the timing and the failures of SQLite's real files |
+| `seams` | puts all of these in the place of the real ones |
+"""
