@@ -7,7 +7,8 @@ from contextlib import closing
 import pytest
 
 from tests.cluster.client import list_keys, value_of, wait_converged, write
-from tests.cluster.clusters import STABLE_LEADER, stable_cluster
+from tests.cluster.clusters import STABLE_LEADER, leader_first, stable_cluster
+from tests.cluster.membership import add_member
 from tests.cluster.repairs import (
     EXISTING,
     REJOIN,
@@ -38,6 +39,16 @@ def mount(server):
         server.kill()
     shutil.rmtree(server.directory / "data")
     (server.directory / "volume").rename(server.directory / "data")
+
+
+def restore(cluster, servers, backup):
+    for server in servers:
+        wipe(server)
+    for server in servers:
+        run(
+            *("restore", backup, "--data-dir", server.directory / "data"),
+            *("--name", server.endpoint.name, "--initial-cluster", cluster.initial_cluster),
+        )
 
 
 def assert_exits_and_keeps_its_data(server, *histories):
@@ -96,23 +107,13 @@ def test_a_machine_that_has_missed_the_second_restore_is_not_accepted(returns, t
     backup = tmp_path / "all.backup"
     with stable_cluster() as cluster:
         *others, absent = cluster.servers
-
-        def restore(servers):
-            for server in servers:
-                wipe(server)
-            for server in servers:
-                run(
-                    *("restore", backup, "--data-dir", server.directory / "data"),
-                    *("--name", server.endpoint.name, "--initial-cluster", cluster.initial_cluster),
-                )
-
         write(absent, "key", "backed up")
         run("backup", "--endpoint", absent.endpoint.client_url, backup)
-        restore(cluster.servers)
+        restore(cluster, cluster.servers, backup)
         cluster.start()
         write(absent, "key", "used")
         absent.kill()
-        restore(others)
+        restore(cluster, others, backup)
         if returns == "first":
             absent.spawn()
         for server in others:
@@ -131,13 +132,55 @@ def test_a_machine_that_has_missed_the_second_restore_is_not_accepted(returns, t
         assert value_of(absent, "key", quorum=True) == "backed up"
 
 
+def test_self_repair_does_not_undo_a_restore_of_one_member_at_a_time(tmp_path):
+    backup = tmp_path / "all.backup"
+    with stable_cluster(REJOIN) as cluster:
+        run("backup", "--endpoint", cluster.leader().endpoint.client_url, backup)
+        restore(cluster, cluster.servers, backup)
+        cluster.start()
+        *others, first = leader_first(cluster)
+        write(first, "key", "used")
+        restore(cluster, [first], backup)
+        first.spawn()
+        assert_exits_and_keeps_its_data(first, "a restored backup")
+        restore(cluster, others, backup)
+        cluster.start()
+        assert value_of(first, "key", quorum=True) is None
+
+
+def test_the_members_that_were_forced_out_do_not_serve_again():
+    with stable_cluster(REJOIN) as cluster:
+        survivor, intact, damaged = cluster.servers
+        damage(damaged)
+        intact.kill()
+        force(survivor)
+        damaged.spawn()
+        assert_exits_and_keeps_its_data(damaged, history_of(survivor))
+        assert "member add" not in damaged.log(), "that would cost the survivor its quorum"
+
+        add_member(survivor, intact.endpoint)
+        intact.spawn()
+        assert intact.wait_end() == 0
+        survivor.kill()
+        intact.spawn()
+        assert_exits_and_keeps_its_data(intact, history_of(survivor))
+        unmount(intact)
+        survivor.spawn()
+        intact.spawn()
+        assert_healthy([survivor, intact])
+
+
 def test_a_rolling_upgrade_gives_an_id_that_only_forcing_changes(tmp_path):
-    with closing(Cluster("vard", 3, [STABLE_LEADER, "--snapshot-count=2"])) as cluster:
+    with closing(Cluster("vard", 3, [STABLE_LEADER, REJOIN, "--snapshot-count=2"])) as cluster:
         first = cluster.servers[0]
         for server in cluster.servers:
             server.source = unpack("0.8.0", tmp_path)
         cluster.start()
         for server in cluster.servers:
+            if server is cluster.servers[-1]:
+                server.terminate()
+                unmount(server)
+                server.start()
             assert "the data belongs to" not in first.log()
             server.terminate()
             server.source = None
@@ -147,6 +190,8 @@ def test_a_rolling_upgrade_gives_an_id_that_only_forcing_changes(tmp_path):
         first.terminate()
         first.start()
         assert history_of(first) == upgraded
+        for server in cluster.servers:
+            server.kill()
         seen = {upgraded}
         for _ in range(2):
             force(first)

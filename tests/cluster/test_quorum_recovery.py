@@ -7,9 +7,9 @@ from contextlib import closing, contextmanager
 
 import pytest
 
-from tests.cluster.client import value_of, wait_converged, wait_until, write
+from tests.cluster.client import value_of, wait_converged, wait_until, write, write_with_retry
 from tests.cluster.clusters import leader_first, stable_cluster
-from tests.cluster.membership import NO_RECONFIG_CHECK, add_member, joining_server
+from tests.cluster.membership import NO_RECONFIG_CHECK, add_member, dynamic_cluster, joining_server
 from tests.cluster.repairs import (
     REJOIN,
     assert_healthy,
@@ -119,6 +119,25 @@ def test_a_forced_learner_is_listed_as_a_voter():
             server.kill()
             force(learner)
             assert_healthy([learner])
+
+
+def test_a_forgotten_force_does_not_end_the_cluster_that_has_grown_again():
+    with dynamic_cluster() as cluster:
+        first = cluster.bootstrap([NO_RECONFIG_CHECK])
+        first.extra_flags = [NO_RECONFIG_CHECK, "--force-new-cluster"]
+        first.restart()
+        second = cluster.join("n2")
+        cluster.join("n3")
+        for restarted in ([first], cluster.servers):
+            first.terminate()
+            write_with_retry(second, "key", str(len(restarted)))
+            for server in restarted[1:]:
+                server.kill()
+            for server in restarted:
+                server.spawn()
+            assert_healthy(cluster.servers)
+            assert value_of(first, "key") == str(len(restarted))
+        assert first.log().count("ignoring --force-new-cluster") == 2
 
 
 def test_the_advice_after_the_loss_of_two_disks_leads_to_a_healthy_cluster():

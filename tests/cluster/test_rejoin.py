@@ -167,12 +167,12 @@ def test_a_verdict_does_not_outlast_its_remedy(remedy):
         victim.spawn()
         assert victim.wait_end() == 1
         if remedy == "force":
+            leader.kill()
             victim.extra_flags = ["--force-new-cluster"]
         else:
             (data / "vard.db").write_bytes(current)
         victim.start()
         assert value_of(victim, "key") == (None if remedy == "force" else "9")
-        assert value_of(leader, "key") == "9"
 
 
 def test_a_second_machine_with_the_settings_of_a_member_never_replaces_it():

@@ -26,6 +26,7 @@ FOLLOWED_BY = {
     "no other member has usable": "test_a_backup_is_restored_when_no_member_has_usable_data",
     "permanently lost": "test_a_backup_is_restored_when_no_member_has_usable_data",
     "listed as a learner": "test_the_log_names_the_ways_out_of_a_silent_promotion",
+    "ignoring --force": "test_a_forgotten_force_does_not_end_the_cluster_that_has_grown_again",
     "cannot be merged": "test_a_machine_that_has_missed_the_second_restore_is_not_accepted",
     "start all on their directories": "test_the_real_data_survives_a_boot_without_volumes",
     "add it again": "test_a_member_that_is_damaged_or_restored_alone_is_replaced",

@@ -10,11 +10,12 @@ from vard_http.config.identity import format_id
 from vard_http.peer import Handshake
 from vard_http.raft import NOBODY, Raft
 from vard_http.raft.configuration import is_quorum
+from vard_http.raft.history import History
 from vard_http.rejoin.decision import find_loss
 from vard_http.rejoin.report import BOOTSTRAP_TERM, Query, Report
 from vard_http.rejoin.survey import survey
 from vard_http.replica import ServerReplica
-from vard_http.replica.cluster.history import describe_history
+from vard_http.replica.cluster.history import describe_history, describe_peers
 from vard_http.replica.cluster.logged import read_logged
 from vard_http.replica.errors import DataLost, OtherHistory
 from vard_http.storage.notes import NOTES, Notes, Verdict, read_notes, write_notes
@@ -56,13 +57,19 @@ class LossDetector:
         self._paused = asyncio.Queue[tuple[Sequence[str], asyncio.Transport]]()
 
     def check_verdict(self) -> None:
-        """Raises DataLost if an earlier process has found this data outdated, or StorageError."""
+        """Raises DataLost or OtherHistory if an earlier process has found that, or StorageError."""
         replica = self._replica
         notes = read_notes(self._data_dir)
         verdict = notes.verdict
+        history = replica.history_guard.claim().history
+        if notes.superseded_by is not None and history == notes.history:
+            theirs = (
+                f"it was removed by {describe_history(notes.superseded_by)}; to go back all the"
+                f" same, delete {NOTES} there"
+            )
+            raise OtherHistory(replica.settings.data_dir, describe_history(history), theirs)
         if verdict is None:
             return
-        history = replica.history_guard.claim().history
         is_same_data = (
             (verdict.cluster_id, verdict.member_id) == (replica.cluster_id, replica.me)
             and history in (notes.history, None)  # --force-new-cluster begins another.
@@ -70,17 +77,18 @@ class LossDetector:
         )
         if is_same_data:
             raise self._data_lost(verdict.cause)
-        self._store(None)
+        self._store()
 
     def note_history(self) -> None:
         """Lets a repair know the history even if the database is damaged by then."""
         history = self._replica.history_guard.claim().history
         if read_notes(self._data_dir).history != history:
-            self._store(None)
+            self._store()
 
-    def _store(self, verdict: Verdict | None) -> None:
+    def _store(self, verdict: Verdict | None = None, superseded_by: History | None = None) -> None:
+        history = self._replica.history_guard.claim().history
         try:
-            write_notes(self._data_dir, Notes(self._replica.history_guard.claim().history, verdict))
+            write_notes(self._data_dir, Notes(history, verdict, superseded_by))
         except OSError as error:
             log.error("cannot write", path=str(self._data_dir / NOTES), cause=str(error))
 
@@ -168,11 +176,11 @@ class LossDetector:
             if claim.conflicts_with(report.claim):
                 foreign[url] = report
             else:
-                self._check_log(report)
+                self._check_log(url, report)
         if foreign:
-            self._check_quorum_remains(foreign)
+            self._meet_other_history(foreign)
 
-    def _check_log(self, report: Report) -> None:
+    def _check_log(self, url: str, report: Report) -> None:
         replica = self._replica
         me = format_id(replica.me)
         state = self._raft.state
@@ -181,6 +189,12 @@ class LossDetector:
         first_run = replica.machine.first_run
         proof = find_loss(report, me, last_index, self._is_mine, is_new=is_new, first_run=first_run)
         if proof is None:
+            return
+        if replica.history_guard.is_restored and not replica.published.done():
+            # A repair would undo the restore. Without a leader, the others may be restored next.
+            if report.is_leader:
+                theirs = describe_peers({url: report.claim.history})
+                raise OtherHistory(replica.settings.data_dir, "a restored backup", theirs)
             return
         replica.halt()  # The log must not grow beyond what the verdict is about.
         what = "lost its data" if is_new else "started from an earlier copy of its data"
@@ -194,22 +208,32 @@ class LossDetector:
         replica = self._replica
         return DataLost(cause, format_id(replica.me), replica.settings.name, self._own_urls)
 
-    def _check_quorum_remains(self, foreign: Mapping[str, Report]) -> None:
-        """Raises OtherHistory only on the side that cannot serve, so that the other continues."""
+    def _meet_other_history(self, foreign: Mapping[str, Report]) -> None:
+        """Only the side that is removed or cannot serve exits, so that the other continues."""
         replica = self._replica
         ours = describe_history(replica.history_guard.claim().history)
-        theirs = " and ".join(
-            f"the member at {url} has {describe_history(report.claim.history)}"
-            for url, report in foreign.items()
-        )
+        theirs = describe_peers({url: report.claim.history for url, report in foreign.items()})
+        self._warn(f"this member has data of {ours}, but {theirs}; it accepts only its own history")
+        members = read_logged(replica).members
+        for report in foreign.values():
+            history = report.claim.history
+            is_forced = history is not None and history.origin == "forced"
+            if is_forced and format_id(replica.me) in report.removed:
+                # The removed members may be a majority, and must not serve again beside it.
+                replica.halt()
+                self._store(superseded_by=history)
+                replica.presence.leave()
+                return
+        # A machine with a removed member's directory may be about to become a new member.
+        foreign_ids = {report.member_id for report in foreign.values()}
         remaining = [
-            member.id
-            for member in read_logged(replica).members.values()
-            if foreign.keys().isdisjoint(member.peer_urls)
+            id
+            for id, member in members.items()
+            if format_id(id) not in foreign_ids
+            and (not member.name or foreign.keys().isdisjoint(member.peer_urls))
         ]
         if not is_quorum(self._raft.configuration, remaining):
             raise OtherHistory(replica.settings.data_dir, ours, theirs)
-        self._warn(f"this member has data of {ours}, but {theirs}; it accepts only its own history")
 
     def _is_mine(self, urls: Sequence[str]) -> bool:
         return sorted(urls) == sorted(self._own_urls)

@@ -20,7 +20,7 @@ from vard_http.rejoin.report import Query, Report, Reports
 from vard_http.rejoin.survey import survey
 from vard_http.rejoin.waiting_port import WaitingPort
 from vard_http.replica import ServerReplica
-from vard_http.replica.cluster.history import describe_history, random_id
+from vard_http.replica.cluster.history import describe_history, describe_peers, random_id
 from vard_http.replica.cluster.succession import rejoining
 from vard_http.replica.errors import OtherHistory, StartError, add_command
 from vard_http.replica.start import resolve_address
@@ -82,6 +82,7 @@ class Repair:
                 )
                 query = Query(confirm=True)
                 self._check_not_duplicate(reports)
+                self._check_history(reports)
                 trusts_minority = self._has_waited(reports) and not has_had_data
                 # Comparing URLs may need DNS.
                 match await asyncio.to_thread(
@@ -91,11 +92,11 @@ class Repair:
                         if await self._is_unclaimed(port, reports):
                             return self._as_founder
                     case Join(cluster, member):
-                        await self._set_aside(reports)
+                        await self._set_aside()
                         log.info("joining the cluster", id=member)
                         return Identity(int(cluster, 16), int(member, 16), self._config.name)
                     case Replace(member):
-                        await self._set_aside(reports)
+                        await self._set_aside()
                         rejection = "".join(report.rejection for report in received(reports))
                         self._explain(rejection or f"the leader has to replace member {member}")
                         query = Query(confirm=True, replace=member, token=token)
@@ -157,18 +158,16 @@ class Repair:
     def _check_history(self, reports: Reports) -> None:
         """Raises OtherHistory. Even a damaged database may be all that is left of its history."""
         ours = read_notes(self._data_dir).history if exists(self._data_dir) else None
-        has_leader = any(report.is_confirmed for report in received(reports))
-        for url, report in reports.items():
-            if ours is None or isinstance(report, str):
-                continue
-            theirs = report.claim.history
-            is_relevant = report.is_confirmed if has_leader else theirs is not None
-            if is_relevant and theirs != ours:
-                other = f"the member at {url} has {describe_history(theirs)}"
-                raise OtherHistory(str(self._data_dir), describe_history(ours), other)
+        theirs = {
+            url: report.claim.history
+            for url, report in reports.items()
+            if isinstance(report, Report) and (report.claim.history or report.is_confirmed)
+        }
+        leaders = [report.claim.history for report in received(reports) if report.is_confirmed]
+        if ours is not None and theirs and ours not in (leaders or theirs.values()):
+            raise OtherHistory(str(self._data_dir), describe_history(ours), describe_peers(theirs))
 
-    async def _set_aside(self, reports: Reports) -> None:
-        self._check_history(reports)
+    async def _set_aside(self) -> None:
         if place := await asyncio.to_thread(set_aside.move_database, self._data_dir):
             log.warning("the old files are set aside, and may be deleted", directory=str(place))
 

@@ -28,6 +28,7 @@ from vard_http.replica.cluster.join import (
     is_bootstrapped,
     join,
 )
+from vard_http.replica.cluster.logged import LoggedState, read_stored
 from vard_http.replica.errors import StartError
 from vard_http.replica.peer_calls import PeerCalls
 from vard_http.replica.replica import Replica
@@ -57,6 +58,8 @@ EMPTY_SNAPSHOT = raft.SnapshotMeta(0, 0, raft.Configuration(()))
 
 HISTORY_DISK_DIVISOR = 32
 """The key history may use at most 1/32 of the disk, because a snapshot can hold another copy."""
+
+MayForce = Callable[[Identity, LoggedState], bool]
 
 
 class ServerReplica(Replica[ServerMachine]):
@@ -151,7 +154,10 @@ def start_replica(
 
 
 def load_replica(
-    config: Config, make_context: SslContextFactory, new_identity: Identity | None
+    config: Config,
+    make_context: SslContextFactory,
+    new_identity: Identity | None,
+    may_force: MayForce = lambda me, logged: True,
 ) -> Callable[[], ServerReplica]:
     """Does the slow part of `start_replica`, in any thread. Call the result in the event loop."""
     data_dir = Path(config.data_dir)
@@ -160,7 +166,7 @@ def load_replica(
         data_dir, None if existed else new_identity or _identity(config, make_context), quick=True
     )
     try:
-        return _load_opened(config, storage, make_context, existed=existed)
+        return _load_opened(config, storage, make_context, may_force, existed=existed)
     except BaseException:
         # This process may go on to repair the directory, for which it needs the lock.
         with suppress(StorageError):
@@ -169,14 +175,20 @@ def load_replica(
 
 
 def _load_opened(
-    config: Config, storage: Storage, make_context: SslContextFactory, *, existed: bool
+    config: Config,
+    storage: Storage,
+    make_context: SslContextFactory,
+    may_force: MayForce,
+    *,
+    existed: bool,
 ) -> Callable[[], ServerReplica]:
     recovered = storage.recover()
     # Term 0 means that the directory is new, or that its first start was interrupted.
     if recovered.hard_state.term == 0:
         _write_initial_state(config, storage)
         recovered = storage.recover()
-    if existed and config.force_new_cluster:
+    wants_force = existed and config.force_new_cluster
+    if wants_force and may_force(storage.identity, read_stored(storage, recovered)):
         force_new_cluster(storage, recovered, time)
         recovered = storage.recover()
     max_history_bytes = shutil.disk_usage(config.data_dir).total // HISTORY_DISK_DIVISOR
@@ -426,7 +438,7 @@ def force_new_cluster(storage: Storage, recovered: Durable, clock: Clock | None 
         entries.append(raft.Entry(index, state.term, raft.NORMAL, no_request + command))
     storage.append(entries, raft.HardState(state.term, state.vote, index))
     log.warning(
-        "forcing a new cluster; remove that setting now, or each start removes all other members",
+        "forcing a new cluster; remove that setting before the next start",
         member=format_id(me),
         commit_index=index,
     )

@@ -24,6 +24,7 @@ from vard_http.net.listeners import bound_urls
 from vard_http.net.tls import TlsContexts, TlsSettings, client_settings, peer_settings
 from vard_http.peer import HandshakeGuard, PeerListener
 from vard_http.rejoin.detection import LossDetector
+from vard_http.rejoin.forcing import may_force
 from vard_http.rejoin.repair import Repair, wait_until_rejoined
 from vard_http.replica import ServerReplica, StartError
 from vard_http.replica.errors import DataLost
@@ -213,7 +214,9 @@ class Member:
     def _read_data(self) -> Callable[[], ServerReplica]:
         config = self.config
         self._connections, self._vard_connections = divide_connections(max_connections(), config)
-        return load_replica(config, self.peer_tls.client_context, self._identity)
+        make_context = self.peer_tls.client_context
+        check = partial(may_force, config.initial_advertise_peer_urls, make_context)
+        return load_replica(config, make_context, self._identity, check)
 
     def _assemble(self, make_replica: Callable[[], ServerReplica]) -> None:
         self.replica = make_replica()

@@ -25,6 +25,8 @@ class Verdict(msgspec.Struct, frozen=True):
 class Notes(msgspec.Struct, frozen=True, omit_defaults=True):
     history: History | None = None
     verdict: Verdict | None = None
+    superseded_by: History | None = None
+    """The history of a forced cluster that has removed this member."""
 
 
 def read_notes(data_dir: Path) -> Notes:

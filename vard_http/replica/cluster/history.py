@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+from collections.abc import Mapping
 from datetime import UTC, datetime
 from functools import partial
 from http import HTTPStatus
@@ -11,6 +12,7 @@ from vard_http.peer import Handshake, HandshakeRejected
 from vard_http.raft.history import History, HistoryClaim
 from vard_http.replica.callbacks import await_callback
 from vard_http.replica.cluster.logged import read_logged
+from vard_http.replica.cluster.succession import rejoining
 from vard_http.replica.errors import ReplicaError
 from vard_http.replica.replica import Replica
 from vard_http.statemachine import ApplierCommand, ServerMachine, history_id
@@ -39,6 +41,12 @@ def describe_history(history: History | None) -> str:
     return f"history {history.id:x} ({event} {date:%Y-%m-%d %H:%M:%S} UTC)"
 
 
+def describe_peers(histories: Mapping[str, History | None]) -> str:
+    return " and ".join(
+        f"the member at {url} has {describe_history(history)}" for url, history in histories.items()
+    )
+
+
 class HistoryGuard:
     """A member belongs to one history for life: forcing a cluster removes all other members."""
 
@@ -53,7 +61,8 @@ class HistoryGuard:
         self._applier = replica.machine.history_id
         self._members_at_start = read_logged(replica).members
         self._is_founder = bool(replica.machine.first_run and self._members_at_start)
-        self._has_started_on_snapshot = bool(replica.applied)
+        self.is_restored = bool(replica.machine.first_run and replica.applied)
+        """True if this process has started on a restored directory that had never been used."""
         self._claim = HistoryClaim(first_run=replica.machine.first_run)
         self.claim()
 
@@ -105,7 +114,7 @@ class HistoryGuard:
         replica = self._replica
         await asyncio.shield(replica.published)
         while not self._applier.is_confirmed:
-            if replica.quota.disk_full or not replica.machine.supports(history_id.KIND):
+            if replica.quota.disk_full or self._may_have_old_members():
                 self.settled.set()
                 self._is_founder = False
                 await asyncio.sleep(IDLE_POLL_SECONDS)
@@ -120,6 +129,12 @@ class HistoryGuard:
         self.settled.set()
         log.info(f"the data belongs to {describe_history(self.claim().history)}")
 
+    def _may_have_old_members(self) -> bool:
+        """A member that repairs itself has no published version for a while."""
+        replica = self._replica
+        is_unknown = any(not member.name for member in rejoining(replica.cluster))
+        return is_unknown or not replica.machine.supports(history_id.KIND)
+
     def _knows_all_versions(self) -> bool:
         replica = self._replica
         has_waited = replica.clock.monotonic() - replica.leadership.elected_at > START_WAIT_SECONDS
@@ -129,4 +144,4 @@ class HistoryGuard:
         draw = partial(History, random_id(), max(0, self._replica.clock.time_ns()))
         if not self._is_founder:
             return draw("continued")
-        return draw("restored" if self._has_started_on_snapshot else "created")
+        return draw("restored" if self.is_restored else "created")

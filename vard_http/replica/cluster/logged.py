@@ -4,7 +4,9 @@ After a restart, that end is not applied until there is a leader. Whether there 
 on what it says.
 """
 
+from collections.abc import Iterable
 from dataclasses import dataclass
+from itertools import groupby
 from typing import Final
 
 from msgspec.structs import replace
@@ -22,6 +24,7 @@ from vard_http.statemachine import (
 )
 from vard_http.statemachine.members import MEMBERS, attributes_path, with_attributes
 from vard_http.statemachine.v2.command import CommandError, Set, decode
+from vard_http.storage import Durable, Storage
 
 _HISTORY_PREFIX: Final = appliers.encode(history_id.KIND, b"")
 
@@ -39,11 +42,30 @@ class LoggedState:
 
 
 def read_logged(replica: Replica[ServerMachine]) -> LoggedState:
-    logged = LoggedState(dict(replica.cluster.members), replica.machine.history_id.history)
-    for entry in replica.entries_after(max(replica.applied, replica.raft.state.log.offset)):
+    entries = replica.entries_after(max(replica.applied, replica.raft.state.log.offset))
+    return _read(replica.machine, entries, replica.commit_index)
+
+
+def read_stored(storage: Storage, recovered: Durable) -> LoggedState:
+    """Works like `read_logged` before a replica exists, and does not load the v3 store."""
+    machine = ServerMachine()
+    entries = recovered.entries
+    if (snapshot := recovered.snapshot) is not None:
+        for kind, chunks in groupby(storage.read_snapshot(snapshot), appliers.chunk_kind):
+            if not kind:
+                machine.restore(chunks)
+            elif kind == history_id.KIND:
+                machine.history_id.restore(map(appliers.decode_chunk, chunks))
+        entries = [entry for entry in entries if entry.index > snapshot.index]
+    return _read(machine, entries, recovered.hard_state.commit)
+
+
+def _read(machine: ServerMachine, entries: Iterable[Entry], commit_index: int) -> LoggedState:
+    logged = LoggedState(dict(machine.cluster.members), machine.history_id.history)
+    for entry in entries:
         data = entry.data
         if entry.kind == CONFIGURATION:
-            _read_change(logged.members, entry, replica.commit_index)
+            _read_change(logged.members, entry, commit_index)
         elif data.startswith(_HISTORY_PREFIX, REQUEST_NUMBER_BYTES):
             logged.has_proposed_history = True
             history = history_id.decode(data[REQUEST_NUMBER_BYTES + len(_HISTORY_PREFIX) :])
