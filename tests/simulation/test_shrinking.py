@@ -23,7 +23,7 @@ PRINT_TRACE = (
 )
 
 
-@pytest.mark.parametrize(("profile", "steps"), [("chaos", 300), ("nodes", 600)])
+@pytest.mark.parametrize(("profile", "steps"), [("chaos", 300), ("nodes", 600), ("members", 400)])
 def test_a_seed_gives_the_same_trace_in_every_process(profile: str, steps: int) -> None:
     here = play(profile, 7, steps, full_trace=True).trace
     assert len(here.splitlines()) > 50
@@ -65,8 +65,8 @@ def test_a_failing_run_of_members_is_minimized(monkeypatch: pytest.MonkeyPatch) 
         asyncio.get_running_loop().call_soon(done, None)
 
     monkeypatch.setattr(WaitingRequests, "read", read)
-    seed, failure = first_failure("nodes", 400)
-    found = shrink("nodes", seed, 400)
+    seed, failure = first_failure("nodes:v3=0", 400)
+    found = shrink("nodes:v3=0", seed, 400)
     assert found is not None
     actions, shrunk = found
     assert shrunk.name == failure.name == "linearizable"

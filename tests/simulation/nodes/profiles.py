@@ -72,7 +72,7 @@ def _choose_freely(seed: int) -> Profile:
         pause=rng.choice((50, 100, 200, 1000)),
         no_rtc_fraction=rng.choice((0, 0.2, 1)),
         row=rng.choice((1, 3, 500)),
-        slice_time=rng.choice((10, 500, 2000)),
+        slice_time=rng.choice((10, 2000, 4000)),
         warm_up=rng.choice((0, 600, 600)),
         v3=rng.random() < 0.6,
         v3_pause=rng.choice((5, 20, 60)),

@@ -191,7 +191,11 @@ FAULTS: tuple[tuple[PlantBug, str, set[str]], ...] = (
     (respond_before_the_write, "nodes", {"durability_order"}),
     (continue_after_a_failed_write, "nodes", {"liveness", "write_errors_are_final"}),
     (read_without_confirmation, "nodes", {"linearizable"}),
-    (snapshot_later_than_its_index, "nodes:v3=0,pause=100,kill", {"state_machine_safety"}),
+    (
+        snapshot_later_than_its_index,
+        "nodes:v3=0,size=3,warm_up=600,pause=100,slow_disk,kill",
+        {"state_machine_safety"},
+    ),
     (
         skip_v2_watchers_after_a_snapshot,
         "nodes:size=3,v3=0,isolate,heal",
@@ -222,7 +226,11 @@ FAULTS: tuple[tuple[PlantBug, str, set[str]], ...] = (
     ),
     (apply_repeated_vard_requests, "nodes:v3=0,kill_leader", {"vard_once"}),
     (restore_without_the_client_cache, "nodes", {"state_machine_safety", "vard_once"}),
-    (report_not_leader_for_undecided_requests, "nodes:v3=0,size=3,kill_leader", {"vard_once"}),
+    (
+        report_not_leader_for_undecided_requests,
+        "nodes:v3=0,size=3,warm_up=600,pause=100,stop,slow_disk",
+        {"vard_once"},
+    ),
 )
 
 KNOWN_SEEDS = {

@@ -105,7 +105,7 @@ NODE = (
     caught(node.send_before_the_write, nodes("nodes", "durability_order")),
     caught(
         node.ignore_storage_errors,
-        nodes("nodes", "committed_by_quorum"),
+        nodes("nodes", "committed_by_quorum", "write_errors_are_final"),
         unit("replica/cycle/test_ready.py::test_no_request_completes_after_a_storage_failure"),
     ),
     caught(
@@ -137,7 +137,7 @@ NODE = (
     ),
     caught(
         node.respond_to_the_oldest_request,
-        nodes("nodes", "responded_once", "output_correct", "vard_once"),
+        nodes("nodes:v3=0", "responded_once", "output_correct", "vard_once"),
     ),
     caught(
         node.propose_timed_out_requests,
@@ -148,7 +148,8 @@ NODE = (
         unit("replica/test_clusters.py::test_all_members_accept_writes_and_converge"),
     ),
     caught(
-        node.expire_by_the_local_clock, nodes("nodes", "state_machine_safety", "output_correct")
+        node.expire_by_the_local_clock,
+        nodes("nodes:v3=0", "watch_complete", "state_machine_safety", "output_correct"),
     ),
     caught(node.expire_on_every_member, nodes("nodes", "output_correct", "state_machine_safety")),
 )
