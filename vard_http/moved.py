@@ -1,4 +1,4 @@
-"""Keeps modules importable under the paths that they had in earlier releases.
+"""Keeps modules, functions and classes importable under their paths of earlier releases.
 
 An old path yields the very module that the new path does, so classes compare equal and patches
 reach both. The project's own code uses only the new paths.
@@ -6,8 +6,9 @@ reach both. The project's own code uses only the new paths.
 
 import sys
 from collections.abc import Sequence
+from functools import partial
 from importlib import import_module
-from importlib.machinery import ModuleSpec
+from importlib.machinery import ModuleSpec, PathFinder
 from types import ModuleType
 from typing import TYPE_CHECKING, Final
 
@@ -280,6 +281,102 @@ NEW_PATHS: Final = {
 }
 """The present path of each moved module, by its old path. Both are relative to `vard_http`."""
 
+OLD_NAMES: Final[dict[str, dict[str, str]]] = {
+    "backup.directory": {"Draft": "legacy.files:Draft"},
+    "backup.etcd.bbolt": {"DatabaseWriter": "gocompat.bbolt:DatabaseWriter"},
+    "backup.etcd.database": {
+        "is_importable_hash": "legacy.passwords:is_importable_hash",
+        "remove_costly_hashes": "legacy.passwords:remove_costly_hashes",
+        "skipped_passwords_note": "legacy.passwords:skipped_passwords_note",
+    },
+    "client.legacy": {},
+    "client.legacy.asking": {
+        "Asking": "client.base:BaseClient",
+        "BlockingAsking": "client.base:BlockingBaseClient",
+        "AsynchronousAsking": "client.base:AsyncBaseClient",
+        "Tls": "dial.tls:Tls",
+        "Path": "dial.tls:Path",
+        "basic": "client.transport.authorization:basic_auth_header",
+    },
+    "client.legacy.asynchronous": {"AsyncClient": "client.operations:AsyncClient"},
+    "client.legacy.asynchronous_locks": {
+        "AsyncElection": "client.recipes.locks:AsyncElection",
+        "AsyncLock": "client.recipes.locks:AsyncLock",
+    },
+    "client.legacy.asynchronous_watch": {"AsyncWatch": "client.runtime.streams:AsyncWatch"},
+    "client.legacy.blocking": {"Client": "client.operations:Client"},
+    "client.legacy.blocking_locks": {
+        "Election": "client.recipes.locks:Election",
+        "Lock": "client.recipes.locks:Lock",
+    },
+    "client.legacy.blocking_watch": {"Watch": "client.runtime.streams:Watch"},
+    "client.legacy.electing": {
+        "Leader": "client.recipes.queueing:Leader",
+        "Observing": "client.recipes.queueing:LeaderObserver",
+    },
+    "client.legacy.faces": {
+        "SIGNAL_SECONDS": "client.runtime.sync:SIGNAL_CHECK_INTERVAL_SECONDS",
+        "wait_for": "client.runtime.sync:wait_for",
+        "Shared": "client.runtime.sync:ClientResource",
+        "Asynchronous": "client.runtime.sync:Asynchronous",
+        "Blocking": "client.runtime.sync:Blocking",
+        "Method": "client.runtime.methods:DualMethod",
+        "Done": "client.runtime.methods:AwaitableMethod",
+        "both": "client.runtime.methods:coroutine_method",
+        "calls": "client.runtime.methods:call_method",
+        "drives": "client.runtime.methods:operation_method",
+        "makes": "client.runtime.methods:factory_method",
+        "tells": "client.runtime.streams:stream_method",
+        "Telling": "client.runtime.streams:EventSource",
+        "Stream": "client.runtime.streams:Stream",
+        "Watch": "client.runtime.streams:Watch",
+        "AsyncWatch": "client.runtime.streams:AsyncWatch",
+    },
+    "client.legacy.living": {
+        "Keeping": "client.recipes.keepalive:BaseKeepAlive",
+        "Kept": "client.recipes.keepalive:KeepAlive",
+        "AsyncKept": "client.recipes.keepalive:AsyncKeepAlive",
+        "Mirroring": "client.recipes.mirror:BaseMirror",
+        "Mirror": "client.recipes.mirror:Mirror",
+        "AsyncMirror": "client.recipes.mirror:AsyncMirror",
+    },
+    "client.legacy.space": {"Space": "client.key_api:KeyApi", "Lease": "client.key_api:Lease"},
+    "ctl.dump_format": {"read_document": "legacy.files:read_document"},
+    "net.tls.contexts": {
+        "ReloadingContext": "dial.reloading_context:ReloadingContext",
+        "describe_error": "dial.errors:describe_error",
+    },
+    "server.v2_on_v3": {"LocalV3Client": "legacy.gateway:LocalV3Client"},
+    "storage.files": {"mark_merged": "legacy.files:mark_merged"},
+    "v2.on_v3.changes": {
+        "WatchCompacted": "gateway.protocol:WatchCompacted",
+        "first_change": "legacy.gateway:first_change",
+        "open_watch": "legacy.gateway:open_watch",
+    },
+    "v3.mvcc.apply": {
+        "empty_snapshot": "statemachine.mvcc.snapshot:empty_snapshot",
+        "snapshot_revision": "statemachine.mvcc.snapshot:snapshot_revision",
+        "with_revision": "statemachine.mvcc.snapshot:with_revision",
+    },
+    "v3.mvcc.commands": {"lease_change": "legacy.mvcc:lease_change"},
+    "v3.mvcc.transactions": {
+        "check_ranges": "statemachine.mvcc.log.old_limits:check_ranges",
+        "check_values": "statemachine.mvcc.log.old_limits:check_values",
+        "value_ranges": "statemachine.mvcc.log.old_limits:value_ranges",
+        "check_branch": "legacy.mvcc:check_branch",
+        "choose_branch": "legacy.mvcc:choose_branch",
+        "compare_holds": "legacy.mvcc:compare_holds",
+    },
+    "v3.rpc.calls": {"service_methods": "legacy.services:service_methods"},
+    "v3.services.health": {"health_methods": "legacy.services:health_methods"},
+    "v3.services.member": {"MemberHost": "legacy.services:MemberHost"},
+    "v3.services.range_stream": {"range_stream_methods": "legacy.services:range_stream_methods"},
+}
+"""The names that have left a module, by its released path, and where each of them is now."""
+
+_WITHOUT_SOURCE: Final = "client.legacy"
+"""This package and its modules consist only of their `OLD_NAMES`."""
+
 
 class MovedModules(Loader):
     """A finder and loader for `sys.meta_path`.
@@ -291,14 +388,52 @@ class MovedModules(Loader):
     def find_spec(
         self, name: str, path: Sequence[str] | None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
-        if name.startswith(_PREFIX) and name.removeprefix(_PREFIX) in NEW_PATHS:
+        if not name.startswith(_PREFIX):
+            return None
+        old_path = name.removeprefix(_PREFIX)
+        if old_path in NEW_PATHS:
             return ModuleSpec(name, self)
-        return None
+        if old_path not in OLD_NAMES:
+            return None
+        if old_path.startswith(_WITHOUT_SOURCE):
+            return ModuleSpec(name, self, is_package=old_path == _WITHOUT_SOURCE)
+        spec = PathFinder.find_spec(name, path)
+        if spec is not None and spec.loader is not None:
+            spec.loader = _OldNamesLoader(spec.loader)
+        return spec
 
     def create_module(self, spec: ModuleSpec) -> None:
         """Requests an empty module. The real one would have its `__spec__` overwritten."""
 
     def exec_module(self, module: ModuleType) -> None:
-        """Replaces the empty module. An import returns whatever `sys.modules` holds afterwards."""
-        new_path = NEW_PATHS[module.__name__.removeprefix(_PREFIX)]
-        sys.modules[module.__name__] = import_module(_PREFIX + new_path)
+        """Replaces or fills the empty module. An import returns what `sys.modules` holds then."""
+        old_path = module.__name__.removeprefix(_PREFIX)
+        if old_path in NEW_PATHS:
+            module = import_module(_PREFIX + NEW_PATHS[old_path])
+        for name in OLD_NAMES.get(old_path, ()):
+            setattr(module, name, _resolve(old_path, name))
+        sys.modules[_PREFIX + old_path] = module
+
+
+class _OldNamesLoader(Loader):
+    """Loads a module that is still in use, and resolves its old names only when they are read.
+
+    A `__getattr__` in the module's own source would make mypy accept every misspelt import.
+    """
+
+    def __init__(self, loader: Loader) -> None:
+        self._loader = loader
+
+    def __getattr__(self, name: str) -> object:
+        return getattr(self._loader, name)
+
+    def exec_module(self, module: ModuleType) -> None:
+        self._loader.exec_module(module)
+        vars(module)["__getattr__"] = partial(_resolve, module.__name__.removeprefix(_PREFIX))
+
+
+def _resolve(old_path: str, name: str) -> object:
+    if name not in OLD_NAMES[old_path]:
+        raise AttributeError(f"module {_PREFIX + old_path!r} has no attribute {name!r}")
+    new_path, _, new_name = OLD_NAMES[old_path][name].partition(":")
+    return getattr(import_module(_PREFIX + new_path), new_name)

@@ -19,14 +19,15 @@ def modules_in(root, package="vard_http"):
 
 
 def import_lines(root, version):
-    """Yields a release's modules, and the functions and classes in those of its client."""
+    """Yields a release's modules, and their functions and classes."""
     if version_key(version) < CLIENT_PATHS_KEPT_SINCE:
         return
     for module, file in modules_in(root).items():
         is_client = module.split(".")[1:2] == ["client"]
-        if is_client or version_key(version) >= ALL_PATHS_KEPT_SINCE:
-            yield f"import {module}"
-        for node in ast.parse(file.read_bytes()).body if is_client else ():
+        if not is_client and version_key(version) < ALL_PATHS_KEPT_SINCE:
+            continue
+        yield f"import {module}"
+        for node in ast.parse(file.read_bytes()).body:
             is_definition = isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef)
             if is_definition and not node.name.startswith("_"):
                 yield f"import {module}:{node.name}"

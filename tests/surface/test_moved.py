@@ -1,11 +1,14 @@
 """Checks the table of moved modules."""
 
+import pkgutil
 import re
+import subprocess
+import sys
 from importlib import import_module
 
 from tests.harness.fork_server import ROOT
 from tests.surface.import_paths import modules_in
-from vard_http.moved import NEW_PATHS
+from vard_http.moved import NEW_PATHS, OLD_NAMES
 
 MOVED = {f"vard_http.{old}": f"vard_http.{new}" for old, new in NEW_PATHS.items()}
 
@@ -17,6 +20,21 @@ def test_an_old_path_yields_the_very_module_of_the_new_one():
     for old, new in MOVED.items():
         assert import_module(old) is import_module(new)
         assert import_module(old).__spec__.name == new
+
+
+def test_an_old_name_yields_the_very_object_of_the_new_one():
+    for path, names in OLD_NAMES.items():
+        module = import_module(f"vard_http.{path}")
+        assert not hasattr(module, "misspelt")
+        for name, target in names.items():
+            assert getattr(module, name) is pkgutil.resolve_name(f"vard_http.{target}")
+
+
+def test_present_paths_load_no_legacy_code():
+    present = {f"vard_http.{NEW_PATHS.get(path, path)}" for path in OLD_NAMES}
+    program = f"import sys, {', '.join(sorted(present))}; print(*sys.modules)"
+    loaded = subprocess.check_output([sys.executable, "-c", program], text=True)
+    assert "vard_http.legacy" not in loaded
 
 
 def test_no_module_is_hidden_by_an_old_path():

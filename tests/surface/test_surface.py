@@ -24,7 +24,7 @@ def labelled_family(line: str) -> str:
 def test_nothing_that_a_release_had_is_missing(today: set[str]) -> None:
     comparable = {"", *map(labelled_family, today)}
     missing = sorted(line for line in recorded() - today if labelled_family(line) in comparable)
-    assert not missing, "restore these, a module in vard_http/moved.py:\n" + "\n".join(missing)
+    assert not missing, "restore these, an import in vard_http/moved.py:\n" + "\n".join(missing)
 
 
 def test_additions_are_recorded(today: set[str]) -> None:

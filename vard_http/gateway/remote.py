@@ -51,7 +51,7 @@ class RemoteUpstream:
         self, prefix: bytes, after: int, on_data: Callable[[], None]
     ) -> AsyncGenerator[WatchUpdate, None]:
         lines = v3.LineSplitter()
-        async for piece in self._client.stream(_watch_request(prefix, after)):
+        async for piece in self._client.stream(watch_request(prefix, after)):
             on_data()
             for line in lines.feed(piece):
                 if len(line) > _LARGE_RESPONSE_BYTES:
@@ -95,7 +95,7 @@ class _StreamMessage(msgspec.Struct):
     result: _WatchResponse | None = None
 
 
-def _watch_request(prefix: bytes, after: int) -> Request:
+def watch_request(prefix: bytes, after: int) -> Request:
     create_request = {
         "key": v3.to_base64(prefix + b"/"),
         "range_end": v3.to_base64(subtree_end(prefix)),

@@ -1,0 +1,151 @@
+"""Uses the code in vard_http/legacy/ as a program that was written for 0.7.0 does."""
+
+import asyncio
+import json
+import sqlite3
+from contextlib import aclosing, closing
+from urllib.request import urlopen
+
+import pytest
+from vard_http.ctl.dump_format import read_document
+from vard_http.v2.on_v3.changes import first_change, open_watch
+from vard_http.v3.mvcc import commands
+from vard_http.v3.mvcc.transactions import check_branch, choose_branch, compare_holds
+from vard_http.v3.services.member import MemberHost
+
+from tests.unit.statemachine.mvcc.support import Member
+from vard_http.backup.archive import TransferError
+from vard_http.backup.directory import Draft
+from vard_http.backup.etcd.database import (
+    is_importable_hash,
+    remove_costly_hashes,
+    skipped_passwords_note,
+)
+from vard_http.client.requests import Call, json_request
+from vard_http.client.v3.messages import read_response, to_base64
+from vard_http.embed import Server
+from vard_http.net.memory import MemoryBudget
+from vard_http.pb import messages as pb
+from vard_http.pb.administration import AuthUserAddRequest, UserAddOptions
+from vard_http.server.v2_on_v3 import LocalV3Client
+from vard_http.statemachine.mvcc.errors import StatusError
+from vard_http.storage.files import mark_merged, wal_path
+from vard_http.v3.backend.authorizer import Authorizer
+from vard_http.v3.rpc.calls import LocalCall, service_methods
+from vard_http.v3.rpc.local_stream import LocalStream
+from vard_http.v3.services.health import health_methods
+from vard_http.v3.services.range_stream import range_stream_methods
+
+
+@pytest.fixture
+async def member():
+    async with Server(shared_loop=True) as server:
+        yield server.member
+
+
+async def put(member, key):
+    request = json_request("POST", "/v3/kv/put", {"key": to_base64(key)})
+    response = await LocalV3Client(lambda: member.v3).call(Call(request, read_response))
+    return int(response["header"]["revision"])
+
+
+async def test_a_local_client_watches_a_prefix(member):
+    client = LocalV3Client(lambda: member.v3)
+    await put(member, b"/other/k")
+    revision = await put(member, b"/app/k")
+    assert await first_change(client, b"/app", after=1) == revision
+    async with aclosing(open_watch(client, b"/app", after=1)) as lines:
+        assert json.loads(await anext(lines))["result"]["created"]
+
+
+async def test_a_member_host_serves_a_range_stream_and_reports_compactions(member):
+    await put(member, b"k")
+    with closing(MemberHost(member.replica, 1 << 20, 1 << 30, MemoryBudget())) as host:
+        method = range_stream_methods(host, Authorizer(host))[b"/etcdserverpb.KV/RangeStream"]
+        with closing(LocalStream(method, pb.RangeRequest(key=b"k"), ())) as stream:
+            assert (await stream.read())[-1].range_response.count == 1
+        compacted = asyncio.Event()
+        host.when_compacted(compacted.set)
+        await compacted.wait()
+
+
+async def test_the_health_methods_report_serving():
+    check = health_methods()[b"/grpc.health.v1.Health/Check"]
+    response = await LocalCall({}, "").run(check.handle, pb.HealthCheckRequest())
+    assert response.status == pb.ServingStatus.SERVING
+    assert service_methods("my.Service", {"Check": check}) == {b"/my.Service/Check": check}
+
+
+def test_a_draft_publishes_a_verified_backup(tmp_path):
+    with Server() as server, urlopen(f"{server.endpoint}/vard/backup") as response:
+        backup = response.read()
+    draft = Draft(tmp_path / "partial")
+    draft.write([backup[:10], backup[10:]])
+    draft.verify()
+    draft.publish(tmp_path / "backup")
+    draft.discard()
+    assert {path.name: path.read_bytes() for path in tmp_path.iterdir()} == {"backup": backup}
+
+
+def test_a_damaged_draft_is_rejected_and_leaves_no_file(tmp_path):
+    draft = Draft(tmp_path / "partial")
+    draft.write([b"no backup"])
+    with pytest.raises(TransferError):
+        draft.verify()
+    draft.discard()
+    assert not list(tmp_path.iterdir())
+
+
+def test_a_dump_is_read():
+    text = b"format: vardctl-dump\nversion: 1\nkey: /\nnodes: [{key: /k, value: v}]"
+    assert read_document(text).tree[b"/k"].value == b"v"
+
+
+@pytest.mark.parametrize("has_wal", [False, True])
+def test_the_mark_stays_only_while_there_is_a_wal(tmp_path, has_wal):
+    path = tmp_path / "vard.db"
+    with closing(sqlite3.connect(path)) as database:
+        database.execute("PRAGMA user_version = 1")
+    if has_wal:
+        wal_path(path).touch()
+    mark_merged(path)
+    with closing(sqlite3.connect(path)) as database:
+        assert database.execute("PRAGMA user_version").fetchone() == (has_wal,)
+
+
+def test_only_costly_hashes_are_removed():
+    member = Member()
+    users = member.applier.store.auth.users
+    for name, cost in (("cheap", 14), ("costly", 15)):
+        member.apply(AuthUserAddRequest(name, options=UserAddOptions(no_password=True)), user="")
+        users[name].password = f"$2a${cost}${'a' * 53}".encode()
+    assert remove_costly_hashes(member.applier) == [skipped_passwords_note(["costly"])]
+    assert is_importable_hash(users["cheap"].password)
+    assert users["costly"].password == b""
+
+
+@pytest.mark.parametrize("range_end", [b"", b"z"])
+def test_a_branch_is_chosen_first_and_checked_separately(range_end):
+    member = Member()
+    revisions, leases = member.applier.store.revisions, member.applier.store.leases
+    compare = pb.Compare(key=b"k", range_end=range_end, target=pb.CompareTarget.VALUE, value=b"v")
+    failing = pb.RequestOp(request_put=pb.PutRequest(b"k", lease=7))
+    inner = pb.TxnRequest(compare=[compare], success=[failing])
+    request = pb.TxnRequest(success=[pb.RequestOp(request_txn=inner)])
+    assert not compare_holds(revisions, compare)
+    check_branch(revisions, leases, choose_branch(revisions, request))
+
+    member.apply(pb.PutRequest(b"k", b"v"))
+    branch = choose_branch(revisions, request)
+    assert branch.nested[0].succeeded
+    with pytest.raises(StatusError, match="lease not found"):
+        check_branch(revisions, leases, branch)
+
+
+def test_only_grants_and_revocations_are_lease_changes():
+    def change(request):
+        return commands.lease_change(commands.encode_command(request, 1, ""), commands.KIND_V3)
+
+    for request in (pb.LeaseGrantRequest(60, 7), pb.LeaseRevokeRequest(7)):
+        assert change(request) == request
+    assert change(pb.AlarmRequest()) is None
