@@ -167,8 +167,8 @@ def misspelt_security_setting(name: str) -> str | None:
 _HELP_TEMPLATE = Path(__file__).with_name("usage.txt").read_text("utf-8")
 """Holds the `--help` text, with the placeholder `{settings}` for the list of flags."""
 
-USAGE_LINE = _HELP_TEMPLATE.partition("\n{settings}")[0]
-"""Holds the start of the help text, which is printed after a command-line error."""
+USAGE_LINE = _HELP_TEMPLATE.partition("\nOther forms:")[0]
+"""Holds the first screen of the help text, which is printed after a command-line error."""
 
 _NO_EFFECT_HEADING = "Flags of etcd without an effect here (each gives a warning)"
 

@@ -42,7 +42,7 @@ def test_differences_from_etcd_are_documented() -> None:
 
 COMMAND_FORMS = (
     "[flags]",
-    "backup | restore | import",
+    "backup | restore | inspect",
     "--version",
     "-h | --help",
     "--config-file",
@@ -52,7 +52,18 @@ COMMAND_FORMS = (
 
 def test_usage_lists_every_form_of_the_command() -> None:
     for form in COMMAND_FORMS:
-        assert f"\n  vard-http {form}" in USAGE_LINE
+        assert f"\n  vard-http {form}" in usage()
+
+
+def test_the_help_opens_with_one_screen_of_real_flags() -> None:
+    assert usage().startswith(USAGE_LINE)
+    lines = USAGE_LINE.splitlines()
+    assert len(lines) < 24
+    assert max(map(len, lines)) <= 80
+    assert set(re.findall(r"--([\w-]+)", USAGE_LINE)) - ETCD_SETTINGS.keys() == {
+        "config-file",
+        "help",
+    }
 
 
 def test_version_has_the_line_that_installers_read() -> None:
