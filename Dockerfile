@@ -9,8 +9,8 @@
 #
 # This second image replaces etcd's image in an existing manifest. See docs/kubernetes.md.
 
-# The digest keeps the base the very same; a newer one is for --build-arg BASE=...
-ARG BASE=python:3.14.8-slim-bookworm@sha256:48b13b003dda20b16f9442b8475aa05fe21bf6579a8c881db92ffb4d8fd20f83
+# To pin the base, pass --build-arg BASE=python@sha256:...
+ARG BASE=python:3.14-slim-bookworm
 
 FROM $BASE AS build
 WORKDIR /src

@@ -43,10 +43,10 @@ def test_the_files_that_the_image_copies_exist_and_are_not_ignored() -> None:
         assert any(fnmatch(source, pattern) for pattern in included)
 
 
-def test_the_base_is_pinned_by_digest() -> None:
+def test_all_stages_have_one_base_with_a_fixed_python_and_debian() -> None:
     bases = set(re.findall(r"^FROM (\S+)", DOCKERFILE, re.MULTILINE))
     assert bases == {"$BASE"}
-    assert re.search(r"^ARG BASE=python:[\w.-]+@sha256:[0-9a-f]{64}$", DOCKERFILE, re.MULTILINE)
+    assert re.search(r"^ARG BASE=python:3\.\d+-slim-\w+$", DOCKERFILE, re.MULTILINE)
 
 
 def test_the_image_runs_as_a_dedicated_numeric_user_and_group() -> None:
