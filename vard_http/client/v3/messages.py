@@ -16,19 +16,24 @@ from vard_http.client.requests import Call, Request, json_request
 from vard_http.client.transport.connections import COMMON_NAME_REJECTION
 from vard_http.client.transport.endpoints import Endpoints
 from vard_http.client.transport.exchange import BodyReader, Operation, exchange
+from vard_http.pb.status import Code
 
-UNKNOWN = 2
-INVALID_ARGUMENT = 3
-NOT_FOUND = 5
-PERMISSION_DENIED = 7
-AUTH_NOT_ENABLED = 9
-COMPACTED = 11
-"""These are gRPC status codes. etcd uses FailedPrecondition (9) when auth is not enabled, and
-OutOfRange (11) for a compacted revision."""
+UNKNOWN = Code.UNKNOWN.value
+INVALID_ARGUMENT = Code.INVALID_ARGUMENT.value
+NOT_FOUND = Code.NOT_FOUND.value
+PERMISSION_DENIED = Code.PERMISSION_DENIED.value
+AUTH_NOT_ENABLED = Code.FAILED_PRECONDITION.value
+COMPACTED = Code.OUT_OF_RANGE.value
 
-_TRANSIENT_CODES = (1, UNKNOWN, 4, 8, 13, 14)
-"""A member that is stopping, overloaded or without a leader responds with Canceled (1), Unknown,
-DeadlineExceeded (4), ResourceExhausted (8), Internal (13) or Unavailable (14)."""
+_TRANSIENT_CODES = (
+    Code.CANCELLED,
+    Code.UNKNOWN,
+    Code.DEADLINE_EXCEEDED,
+    Code.RESOURCE_EXHAUSTED,
+    Code.INTERNAL,
+    Code.UNAVAILABLE,
+)
+"""A member that is stopping, overloaded or without a leader responds with one of these."""
 
 _MAX_QUOTED_BYTES = 200
 

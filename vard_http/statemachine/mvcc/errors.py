@@ -5,21 +5,23 @@ Clients recognize an error by its exact text, so the texts must not change (v3 c
 
 from typing import Final, NamedTuple
 
-# These are the gRPC status codes.
-CANCELED: Final = 1
-UNKNOWN: Final = 2
-INVALID_ARGUMENT: Final = 3
-DEADLINE_EXCEEDED: Final = 4
-NOT_FOUND: Final = 5
-PERMISSION_DENIED: Final = 7
-RESOURCE_EXHAUSTED: Final = 8
-FAILED_PRECONDITION: Final = 9
-OUT_OF_RANGE: Final = 11
-UNIMPLEMENTED: Final = 12
-INTERNAL: Final = 13
-UNAVAILABLE: Final = 14
-DATA_LOSS: Final = 15
-UNAUTHENTICATED: Final = 16
+from vard_http.pb.status import Code
+
+# Plain integers, because looking up a member of an enum is slow.
+CANCELED: Final = Code.CANCELLED.value
+UNKNOWN: Final = Code.UNKNOWN.value
+INVALID_ARGUMENT: Final = Code.INVALID_ARGUMENT.value
+DEADLINE_EXCEEDED: Final = Code.DEADLINE_EXCEEDED.value
+NOT_FOUND: Final = Code.NOT_FOUND.value
+PERMISSION_DENIED: Final = Code.PERMISSION_DENIED.value
+RESOURCE_EXHAUSTED: Final = Code.RESOURCE_EXHAUSTED.value
+FAILED_PRECONDITION: Final = Code.FAILED_PRECONDITION.value
+OUT_OF_RANGE: Final = Code.OUT_OF_RANGE.value
+UNIMPLEMENTED: Final = Code.UNIMPLEMENTED.value
+INTERNAL: Final = Code.INTERNAL.value
+UNAVAILABLE: Final = Code.UNAVAILABLE.value
+DATA_LOSS: Final = Code.DATA_LOSS.value
+UNAUTHENTICATED: Final = Code.UNAUTHENTICATED.value
 
 
 class Status(NamedTuple):
