@@ -112,8 +112,8 @@ class V3Api:
         self._quota_bytes = config.quota_backend_bytes or DEFAULT_QUOTA_BYTES
         """As in etcd, a negative quota means no limit."""
         store_limit = self._quota_bytes if self._quota_bytes > 0 else sys.maxsize
-        self._member = V3Backend(replica, config.max_request_bytes, store_limit, memory)
-        self._member.store.revisions.readers.max_memory_bytes = config.max_read_memory_bytes
+        self._backend = V3Backend(replica, config.max_request_bytes, store_limit, memory)
+        self._backend.store.revisions.readers.max_memory_bytes = config.max_read_memory_bytes
         _record_logins(replica, tokens)
         self._lessor = Lessor(
             replica, _retention(config), writes_checkpoints=config.enable_lease_checkpoint
@@ -145,7 +145,7 @@ class V3Api:
         tokens: SimpleTokens | JwtTokens,
     ) -> Methods:
         """Creates all services, and returns their methods behind the interceptors."""
-        member = self._member
+        backend = self._backend
         progress_interval = config.watch_progress_notify_interval
         limits = ServiceLimits(
             txn_ops=config.max_txn_ops,
@@ -155,29 +155,29 @@ class V3Api:
         )
         election_timeout = config.election_timeout / 1000  # The flag is in milliseconds.
         min_ttl = math.ceil(_MIN_TTL_ELECTION_TIMEOUTS * config.election_timeout / 1000)
-        authorizer = Authorizer(member, tokens)
-        executor = RequestExecutor(member, authorizer)
-        kv = KvService(member, authorizer, executor, limits)
-        watch = WatchService(member, authorizer, limits)
-        lease = LeaseService(member, authorizer, executor, self._lessor, self._forwarder, min_ttl)
+        authorizer = Authorizer(backend, tokens)
+        executor = RequestExecutor(backend, authorizer)
+        kv = KvService(backend, authorizer, executor, limits)
+        watch = WatchService(backend, authorizer, limits)
+        lease = LeaseService(backend, authorizer, executor, self._lessor, self._forwarder, min_ttl)
         methods = {
             **kv.methods(),
             **watch.methods(),
             **HealthService().methods(),
             **lease.methods(),
             **LockService(kv, watch, lease).methods(),
-            **AuthService(authorizer, executor, passwords, member.claim).methods(),
-            **ClusterService(replica, member, authorizer).methods(),
+            **AuthService(authorizer, executor, passwords, backend.claim).methods(),
+            **ClusterService(replica, backend, authorizer).methods(),
             **MaintenanceService(
-                replica, member, authorizer, executor, self._quota_bytes
+                replica, backend, authorizer, executor, self._quota_bytes
             ).methods(),
         }
         return intercept(
             methods,
-            lambda: member.has_leader,
+            lambda: backend.has_leader,
             election_timeout,
-            member.is_learner,
-            member.claim,
+            backend.is_learner,
+            backend.claim,
             lambda: replica.is_standby,
         )
 
@@ -189,14 +189,14 @@ class V3Api:
     async def close(self) -> None:
         """Aborts all gRPC connections and stops the background work."""
         self._server.close()
-        self._member.close()
+        self._backend.close()
         self._lessor.close()
         self._forwarder.close()
 
     def metrics(self) -> Iterable[Metric]:
         """Yields the v3 metrics for /metrics."""
         yield family("etcd_server_quota_backend_bytes", self._quota_bytes)
-        yield from store_metrics(self._member.applier)
+        yield from store_metrics(self._backend.applier)
         yield from call_metrics(self._methods, self.counters)
         extensive = self._config.metrics == "extensive"
         yield from duration_metrics(self._methods, self.counters, extensive=extensive)
@@ -217,7 +217,7 @@ class V3Api:
         return None if self._is_allowed(request) else plain_error(400, _COMMON_NAME_ERROR)
 
     def _is_allowed(self, request: Request) -> bool:
-        return not (request.peer_names and self._member.store.auth.enabled)
+        return not (request.peer_names and self._backend.store.auth.enabled)
 
     def shortcut(self, path: str) -> Shortcut | None:
         """Returns the faster way to serve a path of the gateway, if it has one."""
@@ -226,7 +226,7 @@ class V3Api:
         name = f"/{PATHS[path]}".encode()
         method = self._methods[name]
         assert isinstance(method, Unary)
-        claim = self._member.claim
+        claim = self._backend.claim
         return JsonShortcut(
             method, self.counters[name], self._memory, claim, self._is_allowed
         ).start
@@ -238,7 +238,7 @@ class V3Api:
         """
         if request.path == b"/v3":
             return redirect(request.method, request.prefix + b"/v3/", b"")
-        claim = self._member.claim
+        claim = self._backend.claim
         path = self._gateway_paths.get(request.path)
         if path is None:
             # etcd's gateway and its outer router word their 404 responses differently.
@@ -275,7 +275,7 @@ class V3Api:
             socket,
             peer,
             self._memory,
-            self._member.claim,
+            self._backend.claim,
             self.counters[path],
         )
 

@@ -21,7 +21,7 @@ class Authorizer:
     """Checks calls against the users and roles in the store."""
 
     def __init__(self, member: V3Backend, tokens: SimpleTokens | JwtTokens | None = None) -> None:
-        self._member = member
+        self._backend = member
         self.tokens = tokens or SimpleTokens()
 
     def caller(self, call: Call) -> Caller:
@@ -31,8 +31,8 @@ class Authorizer:
         every token is invalid or is ignored.
         """
         token = call.metadata.get(b"token") or call.metadata.get(b"authorization")
-        auth = self._member.applier.store.auth
-        if token and (auth.enabled or not self._member.claim.ignores_token_without_auth):
+        auth = self._backend.applier.store.auth
+        if token and (auth.enabled or not self._backend.claim.ignores_token_without_auth):
             return self.tokens.caller(
                 auth, token.removeprefix(b"Bearer ").decode("utf-8", "replace")
             )
@@ -46,7 +46,7 @@ class Authorizer:
         It records the caller in `call.trace.user`.
         """
         metadata = call.metadata
-        store = self._member.applier.store
+        store = self._backend.applier.store
         if not (store.auth.enabled or b"token" in metadata or b"authorization" in metadata):
             return None
         try:
@@ -70,7 +70,7 @@ class Authorizer:
         if rejection is None:
             done(None)
         else:
-            self._member.read(caught_up)
+            self._backend.read(caught_up)
 
     def admit(self, call: Call, request: Message, then: Callable[[], None]) -> None:
         """Calls `then` if `request` is allowed. A rejection or a StatusError ends the call."""
@@ -99,6 +99,6 @@ class Authorizer:
         rejection = self.rejection(call, request)
         if rejection is None:
             return
-        if self._member.claim.maintenance_has_auth_codes:
+        if self._backend.claim.maintenance_has_auth_codes:
             raise rejection.status.error()  # Raising a local variable would make a cycle.
         raise StatusError(UNKNOWN, rejection.text.replace("etcdserver", "auth", 1))

@@ -28,7 +28,7 @@ class RequestExecutor:
     """Authorizes and executes a request, then responds to its call."""
 
     def __init__(self, member: V3Backend, authorizer: Authorizer) -> None:
-        self._member = member
+        self._backend = member
         self._authorizer = authorizer
 
     # Reads.
@@ -38,7 +38,7 @@ class RequestExecutor:
         if serializable:
             self.finish_read(call, request, query, None)
         else:
-            self._member.read(partial(self.finish_read, call, request, query))
+            self._backend.read(partial(self.finish_read, call, request, query))
 
     def finish_read(
         self, call: Call, request: Message, query: Query, error: StatusError | None
@@ -52,12 +52,12 @@ class RequestExecutor:
 
     def _run_query(self, call: Call, query: Query) -> None:
         if not call.closed:
-            self._member.respond(call, query(self._member.store))
+            self._backend.respond(call, query(self._backend.store))
 
     async def current_store(self) -> MvccStore:
         """Returns the store once it has every acknowledged write. Raises StatusError."""
-        await await_callback(self._member.read)
-        return self._member.store
+        await await_callback(self._backend.read)
+        return self._backend.store
 
     # Writes.
 
@@ -79,14 +79,16 @@ class RequestExecutor:
                 call.end(status_of(error))
 
         # Only a client that may write can raise the alarm.
-        self._authorizer.admit(call, request, partial(self._member.confirm_space, request, decided))
+        self._authorizer.admit(
+            call, request, partial(self._backend.confirm_space, request, decided)
+        )
 
     def propose(self, call: Call, request: Message) -> None:
         """Authorizes and proposes `request`, and responds once it is applied."""
         # `admit` alone would do, but testing first saves closures in the common case.
         if self._authorizer.rejection(call, request) is None:
-            self._member.propose(
-                request, call.peer, partial(self._member.finish, call), call.trace.user
+            self._backend.propose(
+                request, call.peer, partial(self._backend.finish, call), call.trace.user
             )
         else:
             self._authorizer.admit(call, request, partial(self.propose_if_space, call, request))
@@ -96,9 +98,9 @@ class RequestExecutor:
 
         The quota does not count a write until it is proposed, so an earlier check no longer holds.
         """
-        if self._member.has_space(request):
-            self._member.propose(
-                request, call.peer, partial(self._member.finish, call), call.trace.user
+        if self._backend.has_space(request):
+            self._backend.propose(
+                request, call.peer, partial(self._backend.finish, call), call.trace.user
             )
         else:
             self.retry_if_space(call, request, self.propose_if_space)

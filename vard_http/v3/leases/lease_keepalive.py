@@ -44,7 +44,7 @@ class KeepAliveStream:
     def __init__(
         self, member: V3Backend, forwarder: LeaseForwarder, authorizer: Authorizer, call: Call
     ) -> None:
-        self._member = member
+        self._backend = member
         self._forwarder = forwarder
         self._authorizer = authorizer
         self._call = call
@@ -132,5 +132,5 @@ class KeepAliveStream:
         if isinstance(outcome, StatusError):
             self._call.end(outcome)
         else:
-            header = self._member.header()
+            header = self._backend.header()
             self._call.send(LeaseKeepAliveResponse(header=header, ID=lease, TTL=outcome))

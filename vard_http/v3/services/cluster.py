@@ -48,7 +48,7 @@ class ClusterService(RpcService):
 
     def __init__(self, replica: ServerReplica, member: V3Backend, authorizer: Authorizer) -> None:
         self._replica = replica
-        self._member = member
+        self._backend = member
         self._authorizer = authorizer
 
     @Rpc(
@@ -60,7 +60,7 @@ class ClusterService(RpcService):
     )
     async def list_members(self, call: Call, request: MemberListRequest) -> MemberListResponse:
         if request.linearizable:
-            await await_callback(self._member.read)
+            await await_callback(self._backend.read)
         return MemberListResponse(header=self._header(), members=self._members())
 
     @Rpc(
@@ -137,7 +137,7 @@ class ClusterService(RpcService):
 
     def _header(self) -> ResponseHeader:
         """Returns a header without a revision, as etcd's Cluster service sends it."""
-        header = self._member.header()
+        header = self._backend.header()
         header.revision = 0
         return header
 

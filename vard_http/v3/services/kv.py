@@ -34,7 +34,7 @@ class KvService(RpcService):
         executor: RequestExecutor,
         limits: ServiceLimits,
     ) -> None:
-        self._member = member
+        self._backend = member
         self._authorizer = authorizer
         self._executor = executor
         self._limits = limits
@@ -50,12 +50,12 @@ class KvService(RpcService):
     )
     def range(self, call: Call, request: pb.RangeRequest) -> None:
         validation.check_range(request)
-        if self._member.claim.rejects_unknown_sort_order:
+        if self._backend.claim.rejects_unknown_sort_order:
             validation.check_sort_orders(request)
         if request.serializable:
             self._finish_range(call, request, None)
         else:
-            self._member.read(partial(self._finish_range, call, request))
+            self._backend.read(partial(self._finish_range, call, request))
 
     def _finish_range(
         self, call: Call, request: pb.RangeRequest, error: StatusError | None
@@ -64,23 +64,23 @@ class KvService(RpcService):
         call.trace.decided_at = monotonic()
         response = None
         if error is None and self._authorizer.rejection(call, request) is None and not call.busy:
-            response = self._member.applier.store.try_read_key(request, SMALL_RESPONSE_BYTES)
+            response = self._backend.applier.store.try_read_key(request, SMALL_RESPONSE_BYTES)
         if response is None:
             self._read_in_slices(call, request, error)
         elif type(response) is UncachedKey:
-            self._member.slices.schedule(partial(self._fetched, call, request, response), response)
+            self._backend.slices.schedule(partial(self._fetched, call, request, response), response)
         else:
-            self._member.respond(call, response)
+            self._backend.respond(call, response)
 
     def _fetched(self, call: Call, request: pb.RangeRequest, key: UncachedKey) -> None:
         """Responds with a key that was read from the disk, or else starts the read again."""
         if call.closed:
             return
-        response = key.finish(self._member.store.revisions)
+        response = key.finish(self._backend.store.revisions)
         if response is None or call.busy:
             self._read_in_slices(call, request, None)
         else:
-            self._member.respond(call, response)
+            self._backend.respond(call, response)
 
     def _read_in_slices(
         self, call: Call, request: pb.RangeRequest, error: StatusError | None
@@ -97,11 +97,11 @@ class KvService(RpcService):
     )
     def range_stream(self, call: Call) -> RangeStreamCall:
         """On a learner the handler rejects a linearizable request, which arrives only later."""
-        return RangeStreamCall(self._member, self._authorizer, call)
+        return RangeStreamCall(self._backend, self._authorizer, call)
 
     @Rpc("Put", pb.PutRequest, "kv/put", Allow.PER_REQUEST)
     def put(self, call: Call, request: pb.PutRequest) -> None:
-        if not self._member.has_space(request):
+        if not self._backend.has_space(request):
             self._executor.retry_if_space(call, request, self.put)
             return
         validation.check_put(request)
@@ -118,7 +118,7 @@ class KvService(RpcService):
         if validation.count_operations(request) > validation.LARGE_TXN_OPERATIONS:
             self._offload(call, partial(self._check_large_txn, request), self._execute_large_txn)
             return
-        if not self._member.has_space(request):
+        if not self._backend.has_space(request):
             self._executor.retry_if_space(call, request, self.txn)
             return
         self._check_txn(request)
@@ -129,7 +129,7 @@ class KvService(RpcService):
 
     def _check_txn(self, request: pb.TxnRequest) -> None:
         validation.check_txn(request, self._limits.txn_ops)
-        if self._member.claim.rejects_unknown_sort_order:
+        if self._backend.claim.rejects_unknown_sort_order:
             validation.check_sort_orders(request)
 
     def _check_large_txn(self, request: pb.TxnRequest) -> pb.TxnRequest:
@@ -141,7 +141,7 @@ class KvService(RpcService):
         return request
 
     def _execute_large_txn(self, call: Call, request: pb.TxnRequest) -> None:
-        if self._member.store.revisions.readers.is_full:
+        if self._backend.store.revisions.readers.is_full:
             raise TOO_MANY_REQUESTS.error()
         if _is_read_only(request):
             self._read_txn(call, request)
@@ -163,7 +163,7 @@ class KvService(RpcService):
         """With `physical`, it responds once the rows are deleted locally."""
         response: Message = await call_locally(call, self._executor.propose, request)
         if request.physical:
-            await self._member.wait_until_compacted()
+            await self._backend.wait_until_compacted()
             call.trace.decided_at = monotonic()
         return response
 

@@ -36,7 +36,7 @@ class LeaseService(RpcService):
         forwarder: LeaseForwarder,
         min_ttl_seconds: int,
     ) -> None:
-        self._member = member
+        self._backend = member
         self._authorizer = authorizer
         self._executor = executor
         self._lessor = lessor
@@ -46,7 +46,7 @@ class LeaseService(RpcService):
     @Rpc("LeaseGrant", pb.LeaseGrantRequest, "lease/grant", Allow.PER_REQUEST)
     def grant(self, call: Call, request: pb.LeaseGrantRequest) -> None:
         """Proposes a lease. Its id and TTL are fixed here, so that all members apply the same."""
-        if not self._member.has_space(request):
+        if not self._backend.has_space(request):
             self._executor.retry_if_space(call, request, self.grant)
             return
         request.ID = request.ID or self._new_id()
@@ -72,10 +72,10 @@ class LeaseService(RpcService):
         shape=Shape.STREAM_HANDLER,
     )
     def keep_alive(self, call: Call) -> KeepAliveStream:
-        return KeepAliveStream(self._member, self._forwarder, self._authorizer, call)
+        return KeepAliveStream(self._backend, self._forwarder, self._authorizer, call)
 
     def _new_id(self) -> int:
-        member_bits = self._member.header().member_id & _ID_MEMBER_MASK
+        member_bits = self._backend.header().member_id & _ID_MEMBER_MASK
         return member_bits | 1 << _ID_RANDOM_BITS | rng.getrandbits(_ID_RANDOM_BITS)
 
     @Rpc(
@@ -93,7 +93,7 @@ class LeaseService(RpcService):
             if isinstance(seconds, StatusError):
                 call.end(seconds)
             else:
-                self._member.read(partial(self._finish_time_to_live, call, request, seconds))
+                self._backend.read(partial(self._finish_time_to_live, call, request, seconds))
 
         query = LeaseQuery(request.ID, renew=False, user=b"")
         self._authorizer.admit(call, request, partial(self._forwarder.submit, query, got_time))
@@ -105,10 +105,10 @@ class LeaseService(RpcService):
         seconds: int,
         error: StatusError | None,
     ) -> None:
-        store = self._member.store
+        store = self._backend.store
         if error is None and store.revisions.is_writing and not call.closed:
             # A large deletion is half applied, so the lease's set of keys is inconsistent.
-            self._member.when_free(partial(self._finish_time_to_live, call, request, seconds))
+            self._backend.when_free(partial(self._finish_time_to_live, call, request, seconds))
             return
         if error is None:
             # The lease may have keys now that it did not have when the call was authorized.
@@ -116,7 +116,7 @@ class LeaseService(RpcService):
         if error is not None:
             call.end(error)
             return
-        header = self._member.header()
+        header = self._backend.header()
         response = pb.LeaseTimeToLiveResponse(header=header, ID=request.ID, TTL=TTL_NOT_FOUND)
         lease = store.leases.get(request.ID)
         if lease is not None and seconds >= 0:
@@ -139,6 +139,6 @@ class LeaseService(RpcService):
 
         def respond() -> None:
             leases = [pb.LeaseStatus(ID=lease.id) for lease in self._lessor.leases()]
-            call.respond(pb.LeaseLeasesResponse(header=self._member.header(), leases=leases))
+            call.respond(pb.LeaseLeasesResponse(header=self._backend.header(), leases=leases))
 
         self._authorizer.admit(call, request, respond)

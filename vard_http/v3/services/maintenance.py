@@ -78,7 +78,7 @@ class MaintenanceService(RpcService):
         quota_bytes: int,
     ) -> None:
         self._replica = replica
-        self._member = member
+        self._backend = member
         self._authorizer = authorizer
         self._executor = executor
         self._quota_bytes = quota_bytes
@@ -92,7 +92,7 @@ class MaintenanceService(RpcService):
         self._authorizer.authorize_locally(call, request)
         response: AlarmResponse = await call_locally(call, self._execute_alarm, request)
         if self._claim.alarm_has_header:
-            response.header = self._member.header()
+            response.header = self._backend.header()
         return response
 
     def _execute_alarm(self, call: Call, request: AlarmRequest) -> None:
@@ -106,21 +106,21 @@ class MaintenanceService(RpcService):
     @Rpc("Status", StatusRequest, "maintenance/status", Allow.USERS, on_learner=OnLearner.SERVE)
     async def status(self, call: Call, request: StatusRequest) -> StatusResponse:
         replica = self._replica
-        problems = [] if self._member.has_leader else [errors.NO_LEADER.text]
-        for alarm, member_id in sorted(self._member.store.alarms.raised):
+        problems = [] if self._backend.has_leader else [errors.NO_LEADER.text]
+        for alarm, member_id in sorted(self._backend.store.alarms.raised):
             # etcd prints an AlarmMember in protobuf's text format, with the trailing space.
             problems.append(f"memberID:{member_id} alarm:{_ALARM_NAMES.get(alarm, alarm)} ")
         status = StatusResponse(
-            header=self._member.header(),
+            header=self._backend.header(),
             version=self._claim.version,
-            dbSize=self._member.store.allocated_size,
+            dbSize=self._backend.store.allocated_size,
             leader=replica.leader,
             raftIndex=replica.commit_index,
             raftTerm=replica.term,
             raftAppliedIndex=replica.applied,
             errors=problems,
-            dbSizeInUse=self._member.store.size_in_use,
-            isLearner=self._member.is_learner(),
+            dbSizeInUse=self._backend.store.size_in_use,
+            isLearner=self._backend.is_learner(),
             storageVersion=self._claim.storage_version,
         )
         if self._claim.status_has_quota:
@@ -166,7 +166,7 @@ class MaintenanceService(RpcService):
     async def defragment(self, call: Call, request: pb.DefragmentRequest) -> pb.Headed:
         """Returns this member's free space to the file system, while it keeps serving."""
         # Compacted rows must be deleted first, so that their space is reclaimed too.
-        await self._member.wait_until_compacted()
+        await self._backend.wait_until_compacted()
         self._replica.metrics.defragmentations += 1
         try:
             await shrink_file(self._replica)
@@ -180,8 +180,8 @@ class MaintenanceService(RpcService):
     async def hash(self, call: Call, request: pb.HashRequest) -> pb.HashResponse:
         """Hashes all buckets. etcd has this only for tests: members with equal keys may differ."""
         async with self._hash_slots:
-            with pinned(self._member.store) as store:
-                header = self._member.header()
+            with pinned(self._backend.store) as store:
+                header = self._backend.header()
                 database = EtcdDatabase(store, self._replica.cluster, self._replica.applied)
                 checksum = await self._final_checksum(database.checksums())
         return pb.HashResponse(header=header, hash=checksum)
@@ -197,8 +197,8 @@ class MaintenanceService(RpcService):
         """Hashes the keys as etcd does. `compact_revision` is -1 before the first compaction."""
         async with self._hash_slots:
             # The revision is chosen after this wait, during which it could have been compacted.
-            recorded = await self._member.compaction_hasher.hash_of(request.revision)
-            header = self._member.header()
+            recorded = await self._backend.compaction_hasher.hash_of(request.revision)
+            header = self._backend.header()
             revision = request.revision or header.revision
             result = recorded or await self._hash_keys(revision, is_current=not request.revision)
         response = pb.HashKVResponse(
@@ -210,7 +210,7 @@ class MaintenanceService(RpcService):
 
     async def _hash_keys(self, revision: int, *, is_current: bool) -> KeysHash:
         """Hashes the stored keys at `revision`. Raises StatusError if it cannot be read."""
-        with pinned(self._member.store) as store:
+        with pinned(self._backend.store) as store:
             revisions = store.revisions
             compacted = revisions.compacted
             if revision > revisions.revision:
@@ -240,7 +240,7 @@ class MaintenanceService(RpcService):
         rows cannot be deleted meanwhile, so a client that stalls or is very slow gets an error.
         """
         async with self._snapshot_slots:
-            with pinned(self._member.store) as store:
+            with pinned(self._backend.store) as store:
                 database = EtcdDatabase(store, self._replica.cluster, self._replica.applied)
                 try:
                     async with asyncio.timeout(download_timeout_seconds(self._replica, store.size)):

@@ -53,7 +53,7 @@ class RangeStreamCall:
     request_type = pb.RangeRequest
 
     def __init__(self, member: V3Backend, authorizer: Authorizer, call: Call) -> None:
-        self._member = member
+        self._backend = member
         self._authorizer = authorizer
         self._call = call
         self._has_request = False
@@ -67,13 +67,13 @@ class RangeStreamCall:
         if self._has_request:
             return
         self._has_request = True
-        if not request.serializable and self._member.is_learner():
-            raise errors.NOT_FOR_LEARNERS.error_with_code(self._member.claim.unsupported_code)
+        if not request.serializable and self._backend.is_learner():
+            raise errors.NOT_FOR_LEARNERS.error_with_code(self._backend.claim.unsupported_code)
         _validate(request)
         if request.serializable:
             self._confirmed(request, None)
         else:
-            self._member.read(partial(self._confirmed, request))
+            self._backend.read(partial(self._confirmed, request))
 
     def half_close(self) -> None:
         if not self._has_request:
@@ -99,10 +99,10 @@ class RangeStreamCall:
         """Fixes the revision, in the same state in which the request was authorized."""
         if self._call.closed:
             return
-        result = self._member.store.range(request)
+        result = self._backend.store.range(request)
         if isinstance(result, PendingResponse):
             steps = self._select_and_send(result)
-            self._read = LongRead(self._call, result, self._member.slices, steps)
+            self._read = LongRead(self._call, result, self._backend.slices, steps)
             self._read.step()
         else:
             self._send_last(result, result.kvs)
@@ -145,7 +145,7 @@ class RangeStreamCall:
     def _send_last(self, response: pb.RangeResponse, kvs: Sequence[bytes]) -> None:
         """Sends the only piece that has `header`, `more` and `count`, and ends the call."""
         self._unsent_keys = 0
-        self._member.fill_header(response)
+        self._backend.fill_header(response)
         last = msgspec.structs.replace(response, kvs=kvs)
         self._call.send(pb.RangeStreamResponse(range_response=last))
         self._call.end()

@@ -59,7 +59,7 @@ class WatchService(RpcService):
     name = "etcdserverpb.Watch"
 
     def __init__(self, member: V3Backend, authorizer: Authorizer, limits: ServiceLimits) -> None:
-        self._member = member
+        self._backend = member
         self._authorizer = authorizer
         self._limits = limits
         self._encoder = _SharedEncoder()
@@ -75,7 +75,7 @@ class WatchService(RpcService):
     )
     def watch(self, call: Call) -> "WatchCall":
         """Opens a watch stream for `call`."""
-        return WatchCall(self._member, self._authorizer, self._limits, self._encoder, call)
+        return WatchCall(self._backend, self._authorizer, self._limits, self._encoder, call)
 
 
 class WatchCall:
@@ -91,7 +91,7 @@ class WatchCall:
         encoder: _SharedEncoder,
         call: Call,
     ) -> None:
-        self._member = member
+        self._backend = member
         self._authorizer = authorizer
         self._encoder = encoder
         self.call = call
@@ -125,7 +125,7 @@ class WatchCall:
         create = request.create_request
         if create is None:
             self._execute(request, None)  # Cancel and progress requests need no permission.
-        elif create.start_revision < 0 and self._member.claim.rejects_negative_watch_revision:
+        elif create.start_revision < 0 and self._backend.claim.rejects_negative_watch_revision:
             self._stream.reject(COMPACTED.text)
         else:
             self._authorizing += 1
@@ -143,7 +143,7 @@ class WatchCall:
             return
         if rejection is None:
             self._stream.receive(request)
-            self._member.catch_up()
+            self._backend.catch_up()
         else:
             # etcd cancels only this watch, and gives Go's rendering of the status as the reason.
             reason = f"rpc error: code = {CODE_NAMES[rejection.code]} desc = {rejection.text}"
@@ -158,7 +158,7 @@ class WatchCall:
         if self._progress_due:
             self._progress_due = False
             self._stream.notify()
-        self._member.catch_up()
+        self._backend.catch_up()
 
     def close(self) -> None:
         self._closed = True
@@ -177,9 +177,9 @@ class WatchCall:
 
     def send_pending(self, response: PendingResponse) -> None:
         response.open()
-        self._member.fill_header(response.message)
+        self._backend.fill_header(response.message)
         try:
-            self.call.send_large(LargeResponse(response, self._member.slices))
+            self.call.send_large(LargeResponse(response, self._backend.slices))
         except StatusError as error:
             self.call.end(error)
 
@@ -189,7 +189,7 @@ class WatchCall:
         This runs while the log is being applied, which a broken connection must not interrupt.
         """
         try:
-            self._member.fill_header(response)
+            self._backend.fill_header(response)
             self.call.send(response, watch_ids, self._encoder.encode(response))
         except Exception:
             log.exception("a watch failed")
