@@ -281,6 +281,10 @@ NEW_PATHS: Final = {
 }
 """The present path of each moved module, by its old path. Both are relative to `vard_http`."""
 
+MOVED_PACKAGES: Final = NEW_PATHS.keys() & {path.rpartition(".")[0] for path in NEW_PATHS}
+"""These yield a copy of the new package. Otherwise `from old_package import module` would search
+the new one, which may lack that module or have another of the same name."""
+
 OLD_NAMES: Final[dict[str, dict[str, str]]] = {
     "backup.directory": {"Draft": "legacy.files:Draft"},
     "backup.etcd.bbolt": {"DatabaseWriter": "gocompat.bbolt:DatabaseWriter"},
@@ -392,7 +396,7 @@ class MovedModules(Loader):
             return None
         old_path = name.removeprefix(_PREFIX)
         if old_path in NEW_PATHS:
-            return ModuleSpec(name, self)
+            return ModuleSpec(name, self, is_package=old_path in MOVED_PACKAGES)
         if old_path not in OLD_NAMES:
             return None
         if old_path.startswith(_WITHOUT_SOURCE):
@@ -408,7 +412,9 @@ class MovedModules(Loader):
     def exec_module(self, module: ModuleType) -> None:
         """Replaces or fills the empty module. An import returns what `sys.modules` holds then."""
         old_path = module.__name__.removeprefix(_PREFIX)
-        if old_path in NEW_PATHS:
+        if old_path in MOVED_PACKAGES:
+            _fill_package(module, old_path)
+        elif old_path in NEW_PATHS:
             module = import_module(_PREFIX + NEW_PATHS[old_path])
         for name in OLD_NAMES.get(old_path, ()):
             setattr(module, name, _resolve(old_path, name))
@@ -432,8 +438,17 @@ class _OldNamesLoader(Loader):
         vars(module)["__getattr__"] = partial(_resolve, module.__name__.removeprefix(_PREFIX))
 
 
+def _fill_package(package: ModuleType, old_path: str) -> None:
+    for name, value in vars(import_module(_PREFIX + NEW_PATHS[old_path])).items():
+        if f"{old_path}.{name}" not in NEW_PATHS:
+            vars(package).setdefault(name, value)
+    vars(package)["__getattr__"] = partial(_resolve, old_path)
+
+
 def _resolve(old_path: str, name: str) -> object:
-    if name not in OLD_NAMES[old_path]:
+    if f"{old_path}.{name}" in NEW_PATHS:
+        return import_module(f"{_PREFIX}{old_path}.{name}")
+    if name not in OLD_NAMES.get(old_path, ()):
         raise AttributeError(f"module {_PREFIX + old_path!r} has no attribute {name!r}")
     new_path, _, new_name = OLD_NAMES[old_path][name].partition(":")
     return getattr(import_module(_PREFIX + new_path), new_name)

@@ -8,18 +8,38 @@ from importlib import import_module
 
 from tests.harness.fork_server import ROOT
 from tests.surface.import_paths import modules_in
-from vard_http.moved import NEW_PATHS, OLD_NAMES
+from vard_http.moved import MOVED_PACKAGES, NEW_PATHS, OLD_NAMES
 
 MOVED = {f"vard_http.{old}": f"vard_http.{new}" for old, new in NEW_PATHS.items()}
+
+PACKAGES = {f"vard_http.{old}" for old in MOVED_PACKAGES}
+MODULES = {old: new for old, new in MOVED.items() if old not in PACKAGES}
 
 FROM_IMPORT = re.compile(r"from (vard_http[\w.]*) import (\([^)]*\)|.*)")
 DOTTED_PATH = re.compile(r"vard_http(?:\.\w+)+")
 
 
 def test_an_old_path_yields_the_very_module_of_the_new_one():
-    for old, new in MOVED.items():
+    for old, new in MODULES.items():
         assert import_module(old) is import_module(new)
         assert import_module(old).__spec__.name == new
+
+
+def test_a_moved_module_and_its_old_names_can_be_imported_from_its_old_package():
+    """Needs a new process, because importing a full path makes it an attribute of its package."""
+    lines = [f"import {new}" for new in MOVED.values()]
+    for old, new in MODULES.items():
+        package, _, name = old.rpartition(".")
+        lines += [f"from {package} import {name}", f"assert {name}.__name__ == {new!r}, {old!r}"]
+        lines += [f"{name}.{each}" for each in OLD_NAMES.get(old.removeprefix("vard_http."), ())]
+    subprocess.run([sys.executable], input="\n".join(lines), text=True, check=True)
+
+
+def test_an_old_package_exports_the_classes_and_functions_of_the_new_one():
+    for old in PACKAGES:
+        for name, value in vars(import_module(MOVED[old])).items():
+            if callable(value):
+                assert getattr(import_module(old), name) is value
 
 
 def test_an_old_name_yields_the_very_object_of_the_new_one():
