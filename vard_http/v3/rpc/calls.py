@@ -309,7 +309,9 @@ class ServerStream:
         self._resumed.clear()
         self.call.send(response)
         if self.call.busy:
-            await asyncio.wait_for(self._resumed.wait(), timeout)
+            # In Python 3.11, `wait_for` loses a cancellation that coincides with `resume`.
+            async with asyncio.timeout(timeout):
+                await self._resumed.wait()
 
     def half_close(self) -> None:
         """Does nothing, because the responses continue after the only request."""

@@ -11,6 +11,7 @@ import threading
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import orjson
 import pytest
@@ -349,3 +350,13 @@ async def test_compactions_hashes_and_snapshots_read_no_row_in_the_event_loop(re
     assert len(changes(await Download(service).file())) == KEYS
     assert threads
     assert threading.main_thread() not in threads
+
+
+async def test_a_deadline_is_not_lost_if_the_client_resumes_at_that_moment() -> None:
+    stream = ServerStream(Mock(busy=True), pb.RangeRequest, Mock())
+    sending = asyncio.create_task(stream.send(pb.RangeResponse(), timeout=3600))
+    await asyncio.sleep(0)
+    stream.resume()
+    sending.cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await sending
