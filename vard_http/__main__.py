@@ -7,6 +7,7 @@ The kernel discards a signal for PID 1, the first process of a container, unless
 So there, handlers are installed before anything is imported.
 """
 
+import atexit
 import gc
 import importlib
 import os
@@ -15,7 +16,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-_CLEANUP_SECONDS = 15
+_CLEANUP_SECONDS = 5
 """A command that has got SIGTERM or SIGHUP is ended after this long, even if its cleanup hangs."""
 
 
@@ -90,11 +91,15 @@ def _unwind_on_termination() -> None:
         each for each in (signal.SIGTERM, signal.SIGHUP) if signal.getsignal(each) != signal.SIG_IGN
     ]
 
+    def give_up(number: int) -> None:
+        atexit._run_exitfuncs()  # This deletes the temporary directories that are left.
+        os._exit(128 + number)
+
     def unwind(number: int, _frame: object) -> None:
         # timeout(1) sends its signal twice, and the second must not interrupt the cleanup.
         for each in numbers:
             signal.signal(each, lambda *_: None)
-        signal.signal(signal.SIGALRM, lambda *_: os._exit(128 + number))
+        signal.signal(signal.SIGALRM, lambda *_: give_up(number))
         signal.alarm(_CLEANUP_SECONDS)
         raise _Terminated(number)
 

@@ -15,6 +15,7 @@ from tests.cluster.transfers import run
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.unit.statemachine.mvcc.rows import MemoryRows
 from vard_http.backup.stopped_member import read_member
+from vard_http.client import v3 as v3_client
 from vard_http.pb.messages import KeyValue
 from vard_http.pb.protobuf import decode
 from vard_http.statemachine.appliers import chunk_kind, decode_chunk
@@ -59,7 +60,11 @@ def restored(*arguments):
     """Runs `vard-http restore`, and returns what the new data directory holds."""
     with tempfile.TemporaryDirectory() as directory:
         run("restore", *arguments, "--data-dir", directory)
-        content = read_member(Path(directory))
+        return state_in(Path(directory))
+
+
+def state_in(data_dir):
+    content = read_member(data_dir)
     v3 = V3Applier(MemoryRows())
     v3.restore(decode_chunk(each) for each in content.chunks() if chunk_kind(each) == v3.kinds[0])
     revisions = v3.store.revisions
@@ -75,3 +80,26 @@ def restored(*arguments):
         "users": set(v3.store.auth.users),
         "v2": {name.decode(): node.value.decode() for name, node in v2_nodes.items()},
     }
+
+
+def put(server, key, value="value"):
+    with v3_client.Client([server.endpoint]) as client:
+        client.put(key, value)
+
+
+def ship(server, keys):
+    """Puts each key into a segment of its own."""
+    wait_until_shipped(server.endpoint)
+    for key in keys:
+        put(server, key)
+        wait_until_shipped(server.endpoint)
+
+
+def keys(*arguments):
+    return "".join(restored(*arguments)["keys"])
+
+
+def rejection(*arguments):
+    """Returns the message of a restore that must fail."""
+    with tempfile.TemporaryDirectory() as directory:
+        return run("restore", *arguments, "--data-dir", directory, status=1)

@@ -1,20 +1,31 @@
 """Backs up real members to SeaweedFS, and checks what errors reveal."""
 
 import http.server
+import json
 import os
+import re
 import shutil
 import subprocess
 import threading
+from fnmatch import fnmatch
+from pathlib import Path
+from unittest import mock
 
 import pytest
+from botocore.client import BaseClient
+from botocore.exceptions import ClientError
+from botocore.response import StreamingBody
 
 from loadtest.s3 import ACCESS_KEY, BUCKET, SECRET_KEY, aws_environment, find_weed, running_s3
 from tests.backups.support import (
     fetch,
     inspect,
+    keys,
     metric,
     new_key,
+    rejection,
     restored,
+    ship,
     wait_until,
     wait_until_shipped,
 )
@@ -24,6 +35,8 @@ from tests.harness import v3
 from tests.harness.cluster import running_cluster
 from tests.harness.ports import lease_port
 from tests.harness.processes import start_server
+from tests.unit.backup.test_sample import SAMPLES
+from vard_http.backup.places import s3 as s3_place
 from vard_http.backup.places.address import open_place
 from vard_http.backup.places.encryption import Recipients
 from vard_http.backup.places.s3 import PART_BYTES
@@ -117,6 +130,147 @@ def test_only_own_unfinished_uploads_are_discarded(s3):
     assert not s3.list_multipart_uploads(Bucket=BUCKET).get("Uploads")
 
 
+def reject_requests(monkeypatch, error_code):
+    """`error_code(operation, arguments)` adds the behaviour of AWS that SeaweedFS lacks."""
+    call = BaseClient._make_api_call
+
+    def guarded(client, operation, arguments):
+        if code := error_code(operation, arguments):
+            raise ClientError({"Error": {"Code": code}}, operation)
+        return call(client, operation, arguments)
+
+    monkeypatch.setattr(BaseClient, "_make_api_call", guarded)
+
+
+def test_the_manuals_policy_is_enough(s3, member, monkeypatch):
+    page = (Path(__file__).parents[2] / "docs/backups-reference.md").read_text()
+    policy = json.loads(re.search(r'(?s)\{"Version".*?\n\n', page)[0])
+    actions = {"ListObjectsV2": "ListBucket", "ListMultipartUploads": "ListBucketMultipartUploads"}
+
+    def error_code(operation, arguments):
+        resource = "/".join(filter(None, ["arn:aws:s3:::BUCKET", arguments.get("Key")]))
+        for each in policy["Statement"]:
+            prefix = each["Condition"]["StringLike"]["s3:prefix"] if "Condition" in each else "*"
+            if (
+                f"s3:{actions.get(operation, operation)}" in each["Action"]
+                and fnmatch(resource, each["Resource"])
+                and fnmatch(arguments.get("Prefix", ""), prefix)
+            ):
+                return None
+        return "AccessDenied"
+
+    reject_requests(monkeypatch, error_code)
+    place = f"{URL}/PREFIX"
+    with member(backup_dir=place, backup_interval="100ms", backup_keep=1) as server:
+        ship(server, "ab")
+        wait_until(lambda: not any("-r1-" in file.name for file in open_place(place).files()))
+        run("backup", "--endpoint", server.endpoint, place)
+        assert not metric(server.endpoint, "failures_total")
+    assert keys(place) == "ab"
+    assert all(report["verified"] for report in inspect(place)["backups"])
+    assert "AccessDenied" in rejection(f"{URL}/other")
+
+
+def test_a_manual_backup_does_not_take_the_name_of_a_place(s3, member):
+    place = f"{URL}/prod.example"
+    with member(backup_dir="", backup_continuous=False) as server:
+        assert f"{place}/manual-" in run("backup", "--endpoint", server.endpoint, place)
+        run("backup", "--endpoint", server.endpoint, f"{place}.backup")
+    assert s3.head_object(Bucket=BUCKET, Key="prod.example.backup")
+    with member(backup_dir=place) as server:
+        ship(server, "a")
+    assert keys(place) == "a"
+
+
+def test_a_place_wins_over_an_object_of_its_name(s3):
+    files = sorted((SAMPLES / "plain").iterdir())
+    s3.put_object(Bucket=BUCKET, Key="both", Body=files[0].read_bytes())
+    assert "is a single object" in run("inspect", f"{URL}/both")
+    for file in files:
+        s3.put_object(Bucket=BUCKET, Key=f"both/{file.name}", Body=file.read_bytes())
+    assert keys(f"{URL}/both") == "abc"
+
+
+def test_archived_objects_block_only_what_needs_them(s3, member, monkeypatch):
+    place = f"{URL}/glacier"
+    with member(backup_dir=place) as server:
+        run("backup", "--endpoint", server.endpoint, place)
+        ship(server, "a")
+    for name in ("old.backup", "notes"):
+        s3.put_object(Bucket=BUCKET, Key=f"glacier/{name}", Body=b"x")
+    archived = "manual|old|notes"
+    reject_requests(
+        monkeypatch,
+        lambda _, request: re.search(archived, request.get("Key", "")) and "InvalidObjectState",
+    )
+    assert keys(place) == "a"
+    assert inspect(place, status=1)["backups"][0]["verified"]
+    archived = "full"
+    label = inspect(place, status=1)["backups"][0]["timeline"]
+    assert "from its archive" in rejection(place, "--cluster", label)
+
+
+def test_a_download_resumes_while_it_makes_progress(s3, monkeypatch):
+    data = os.urandom(5_500_000)
+    s3.put_object(Bucket=BUCKET, Key="download", Body=data)
+    read = StreamingBody.read
+
+    def breaking(body, size):
+        if limit <= body.tell() < int(body._content_length):
+            raise ConnectionResetError
+        return read(body, size)
+
+    monkeypatch.setattr(StreamingBody, "read", breaking)
+    limit = 1
+    assert open_place(URL).open("download").read() == data
+    limit = 0
+    with pytest.raises(OSError, match="ConnectionResetError"):
+        open_place(URL).open("download").read()
+
+
+def test_a_deleted_bucket_is_no_backup(s3, member, monkeypatch):
+    with member(backup_dir=f"{URL}/deleted") as server:
+        ship(server, "a")
+        with monkeypatch.context() as patch:
+            reject_requests(patch, lambda *_: "NoSuchBucket")
+            wait_until(lambda: metric(server.endpoint, "failing"))
+            assert metric(server.endpoint, "age_seconds") == float("inf")
+        wait_until_shipped(server.endpoint)
+
+
+def test_a_rotated_credentials_file_is_read_again(s3, tmp_path, monkeypatch):
+    file = tmp_path / "credentials"
+    monkeypatch.delenv("AWS_ACCESS_KEY_ID")
+    monkeypatch.setenv("AWS_SHARED_CREDENTIALS_FILE", str(file))
+    place = open_place(URL)
+    file.write_text(f"[default]\naws_access_key_id={ACCESS_KEY}\naws_secret_access_key=expired")
+    with pytest.raises(OSError, match="SignatureDoesNotMatch"):
+        place.stat("ready")
+    file.write_text(file.read_text().replace("expired", SECRET_KEY))
+    assert place.stat("ready")
+
+
+def test_sts_gets_the_region(rejecting_store, tmp_path):
+    (tmp_path / "token").write_text("token")
+    del os.environ["AWS_ACCESS_KEY_ID"]
+    os.environ["AWS_REGION"] = "eu-north-1"
+    os.environ["AWS_ROLE_ARN"] = "arn:aws:iam::000000000000:role/backup"
+    os.environ["AWS_WEB_IDENTITY_TOKEN_FILE"] = str(tmp_path / "token")
+    spy = mock.patch.object(
+        BaseClient, "_make_api_call", autospec=True, side_effect=BaseClient._make_api_call
+    )
+    with spy as call:
+        run("inspect", URL, status=1)
+    client, operation, _ = call.call_args.args
+    assert (operation, client.meta.region_name) == ("AssumeRoleWithWebIdentity", "eu-north-1")
+
+
+def test_parts_are_equal_up_to_70_gib_and_hold_400():
+    sizes = list(map(s3_place._part_bytes, range(10_000)))
+    assert sizes.count(PART_BYTES) * PART_BYTES > 70 << 30
+    assert sum(sizes) > 400 << 30
+
+
 class QuotingHandler(http.server.BaseHTTPRequestHandler):
     """Rejects every request, and quotes its headers as AWS does for a wrong signature."""
 
@@ -126,7 +280,7 @@ class QuotingHandler(http.server.BaseHTTPRequestHandler):
         body = f"<Error><Code>SignatureDoesNotMatch</Code><Message>{self.headers}</Message></Error>"
         self.wfile.write(body.encode())
 
-    do_PUT = do_GET
+    do_PUT = do_POST = do_GET
 
     def log_message(self, *_):
         pass

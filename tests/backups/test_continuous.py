@@ -10,42 +10,23 @@ from unittest import mock
 
 import pytest
 
-from tests.backups.support import fetch, inspect, metric, restored, wait_until, wait_until_shipped
+from tests.backups.support import (
+    fetch,
+    inspect,
+    keys,
+    metric,
+    put,
+    restored,
+    ship,
+    wait_until,
+)
 from tests.cluster.transfers import run
 from tests.ctl.in_process import run_with_environment
-from vard_http.backup.continuous import backlog, shipper
+from vard_http.backup.continuous import backlog, service, shipper
 from vard_http.backup.places.local import Draft, LocalDirectory
 from vard_http.backup.places.times import format_time
 from vard_http.client import Client, v3
 from vard_http.embed import Server
-
-
-@pytest.fixture
-def place(tmp_path):
-    return tmp_path / "place"
-
-
-@pytest.fixture
-def member(place, tmp_path):
-    def member(name="data", **settings):
-        return Server(
-            data_dir=tmp_path / name, backup_dir=place, backup_continuous=True, **settings
-        )
-
-    return member
-
-
-def put(server, key, value="value"):
-    with v3.Client([server.endpoint]) as client:
-        client.put(key, value)
-
-
-def ship(server, keys):
-    """Puts each key into a segment of its own."""
-    wait_until_shipped(server.endpoint)
-    for key in keys:
-        put(server, key)
-        wait_until_shipped(server.endpoint)
 
 
 def raft_index(server):
@@ -54,10 +35,6 @@ def raft_index(server):
 
 def last_index(place, kind):
     return int(max(place.glob(f"*-{kind}-*")).name.split("-")[3])
-
-
-def keys(*arguments):
-    return "".join(restored(*arguments)["keys"])
 
 
 def test_an_idle_cluster_uploads_nothing_although_its_log_grows(member, place):
@@ -94,6 +71,7 @@ def test_a_long_outage_ends_with_a_full_backup(member, place, tmp_path, monkeypa
 
 
 def test_a_store_that_hangs_delays_neither_writes_nor_the_stop(member, monkeypatch):
+    monkeypatch.setattr(service, "STOP_TIMEOUT_SECONDS", 0.1)
     entered = threading.Event()
     released = threading.Event()
     with member() as server:
@@ -169,7 +147,7 @@ def test_a_copy_that_ran_beside_its_original_is_not_the_default(member, place, t
 def test_the_predecessor_does_not_serve_moments_after_a_restore(member, place, tmp_path):
     with member() as server:
         ship(server, "abcd")
-    before = format_time(time.time_ns())
+        before = format_time(time.time_ns())
     run("restore", place, "--to-revision=2", "--data-dir", tmp_path / "restore")
     outage = mock.patch.object(LocalDirectory, "files", side_effect=OSError(errno.EIO, "down"))
     with outage, member("restore") as server:
@@ -196,8 +174,8 @@ def test_a_single_backup_of_a_wiped_cluster_is_not_the_newest_state(member, plac
             run("backup", "--endpoint", server.endpoint, place)
             server.stop()
     error = run("restore", place, "--data-dir", tmp_path / "new", status=1)
-    assert "has lost data" in error
-    assert keys(place, *error.split()[-2:]) == "ab"
+    assert "several clusters" in error
+    assert keys(place, "--cluster", inspect(place)["backups"][0]["timeline"]) == "ab"
 
 
 def test_the_advice_at_a_gap_leads_to_the_state_before_it(member, place, tmp_path):

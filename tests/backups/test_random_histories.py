@@ -147,7 +147,8 @@ def test_every_moment_of_a_history_can_be_restored(seed, tmp_path, monkeypatch):
 
     place = (tmp_path / "place", "--identity", tmp_path / "key")
     (report,) = inspect(*place)["backups"]
-    (span,) = report["restorable"]
+    span, *ahead = report["restorable"]  # The last full backup can be ahead of the segments.
+    assert all(each["from_revision"] == history.state["revision"] for each in ahead)
     assert (span["from_revision"], span["to_revision"]) == (1, history.state["revision"])
     assert restored(*place) == history.state
     for revision, state in rng.sample(sorted(history.by_revision.items()), RESTORES):

@@ -1,8 +1,10 @@
 import shutil
+import time
+from unittest import mock
 
 import pytest
 
-from tests.backups.support import restored, wait_until_shipped
+from tests.backups.support import keys, rejection, restored, wait_until, wait_until_shipped
 from tests.cluster.transfers import run
 from tests.ctl.in_process import run_with_environment
 from tests.harness.v3 import post_v3, put, to_base64
@@ -18,6 +20,8 @@ from tests.standby.support import (
     url_of,
 )
 from vard_http.backup.continuous import shipper
+from vard_http.backup.continuous.backlog import Backlog
+from vard_http.backup.places.times import format_time
 from vard_http.embed import Cluster, Server
 from vard_http.replica import StartError
 from vard_http.standby import seeding, session, source, spool
@@ -112,6 +116,30 @@ def test_a_revision_that_is_too_large_for_a_message_comes_from_a_snapshot(etcd, 
         await_status(standby, healthy=True)
         put(etcd, "k", "v" * 200_000)
         await_equal(etcd, standby)
+
+
+def test_a_backup_knows_when_the_standby_was_behind(etcd, tmp_path, monkeypatch):
+    monkeypatch.setattr(shipper, "SHIP_INTERVAL_SECONDS", 0.1)
+    place = tmp_path / "backups"
+    put(etcd, "a", "v")
+    witnessed = mock.patch.object(
+        Backlog, "mark_complete", autospec=True, side_effect=Backlog.mark_complete
+    )
+    with (
+        witnessed as mark,
+        Server(standby_of=url_of(etcd), backup_dir=place, backup_continuous=True) as standby,
+    ):
+        wait_until_shipped(standby.endpoint)
+        while_current = time.time_ns()
+        wait_until(lambda: mark.call_args.args[-1] > while_current)
+        standby.stop()
+        put(etcd, "b", "v")
+        while_behind = time.time_ns()
+        standby.start()
+        await_equal(etcd, standby)
+    assert keys(place, "--to-time", format_time(while_current)) == "a"
+    assert "may be missing" in rejection(place, "--to-time", format_time(while_behind))
+    assert keys(place) == "ab"
 
 
 def test_backups_and_rejoining_work_across_a_reseed(etcd, tmp_path, monkeypatch):

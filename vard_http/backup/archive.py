@@ -18,6 +18,7 @@ from typing import BinaryIO, Final, Protocol, TypeVar
 import msgspec
 
 from vard_http.backup.errors import DamagedFile, TransferError
+from vard_http.backup.history_tag import tag_of
 from vard_http.backup.recovery.spool import Spool
 from vard_http.gocompat.encoding import KEYS_PREFIX
 from vard_http.statemachine import ServerMachine, UnknownCommand
@@ -54,7 +55,8 @@ class Header(msgspec.Struct, frozen=True, omit_defaults=True):
     """Identifies the cluster, and the Raft and etcd indexes at which a backup was taken.
 
     `version` is the version of the file format. The fields with a default are 0 if unknown.
-    Releases before 0.8.0 do not write them, and ignore them.
+    Releases before 0.8.0 do not write them, and every release
+    ignores those that it does not know.
     """
 
     version: int
@@ -66,6 +68,7 @@ class Header(msgspec.Struct, frozen=True, omit_defaults=True):
     time_ns: int = 0
     timeline: int = 0
     estimated_bytes: int = 0
+    history_tag: int = 0
 
 
 def write_archive(header: Header, chunks: Iterable[bytes]) -> Generator[bytes, None, None]:
@@ -205,6 +208,8 @@ class Content(msgspec.Struct, frozen=True):
     seed: str
     applier_chunks: Chunks = ()
     notes: Sequence[str] = ()
+    time_ns: int = 0
+    """When the state was current, if its source says so."""
 
     @property
     def store(self) -> Store:
@@ -232,7 +237,13 @@ class Content(msgspec.Struct, frozen=True):
     def header(self) -> Header:
         version = VERSIONS[1] if self.applier_chunks else VERSIONS[0]
         return Header(
-            version, self.cluster_id, self.index, self.term, self.store.index, self.revision
+            version,
+            self.cluster_id,
+            self.index,
+            self.term,
+            self.store.index,
+            self.revision,
+            history_tag=tag_of(self.machine.history_id.history),
         )
 
 
@@ -262,7 +273,13 @@ def read_content(file: BinaryIO, name: str, applier_chunks: list[bytes] | Spool)
         raise TransferError(f"{name} is damaged: its header belongs to another snapshot")
     seed = reader.checksum[:8]
     return Content(
-        machine, header.cluster_id, header.raft_index, header.raft_term, seed, applier_chunks
+        machine,
+        header.cluster_id,
+        header.raft_index,
+        header.raft_term,
+        seed,
+        applier_chunks,
+        time_ns=header.time_ns,
     )
 
 

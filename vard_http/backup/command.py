@@ -3,7 +3,6 @@
 import getpass
 import json
 import sys
-import time
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
@@ -26,15 +25,16 @@ from vard_http.backup.new_cluster import (
 )
 from vard_http.backup.online import import_online
 from vard_http.backup.options import ConnectionOptions
-from vard_http.backup.places.address import locate
+from vard_http.backup.places.address import is_url, locate, looks_like_file
 from vard_http.backup.places.encryption import Identities, Recipients
+from vard_http.backup.places.place import Place, StoredFile
 from vard_http.backup.places.saving import file_address, save_backup
-from vard_http.backup.places.times import format_time, parse_time
+from vard_http.backup.places.times import parse_time
 from vard_http.backup.places.transfer import Source
 from vard_http.backup.recovery.inspection import inspect_file, inspect_place
 from vard_http.backup.recovery.report_text import render_report
 from vard_http.backup.recovery.restore import read_file, read_place
-from vard_http.backup.recovery.target import Target
+from vard_http.backup.recovery.target import Target, describe_state
 from vard_http.backup.salvage import salvage_member
 from vard_http.backup.status import print_status
 from vard_http.backup.stopped_member import read_member
@@ -191,7 +191,8 @@ def salvage(file: Path, data_dir: Path, allow_gaps: bool) -> None:
     "--to-time",
     type=parse_time,
     metavar="TIME",
-    help="Restore the state at TIME, such as 2026-03-01T14:30:00Z. Without a zone, it is local.",
+    help="Restore the state at TIME, such as 2026-03-01T14:30:00Z, 9:30 or 10m (ago)."
+    " Without a zone, it is local.",
 )
 @options.identity_option
 @options.cluster_option
@@ -260,19 +261,17 @@ def restore(
         raise click.UsageError("--bump-revision needs --mark-compacted, and the other way round")
     if to_revision is not None and to_time is not None:
         raise click.UsageError("--to-revision is not allowed with --to-time")
-    if to_time is not None and to_time > time.time_ns():
-        raise TransferError(
-            f"--to-time is in the future, at {format_time(to_time)}; check its zone"
-        )
     if wal_dir:
         print_status("--wal-dir has no effect: the log is in the data directory")
     data_dir = data_dir or Path(f"{name}.vard")
     prepare_target(data_dir)
     identities = Identities(identity_files)
-    place, stored = locate(file)
+    place, stored = _locate(file)
     source = Source(place, identities)
     if stored is None:
-        content = read_place(source, Target(to_revision, to_time), cluster, data_dir)
+        target = Target(to_revision, to_time)
+        print_status(f"looking for {target} in {place.path()}")
+        content = read_place(source, target, cluster, data_dir)
     elif to_time is not None or cluster:
         raise TransferError(f"--to-time and --cluster need a place, but {file} is a single file")
     else:
@@ -281,6 +280,10 @@ def restore(
             raise TransferError(
                 f"{file} holds only revision {content.revision}; other revisions need the place of"
                 " a continuous backup"
+            )
+        if content.time_ns:
+            print_status(
+                f"restoring {describe_state(content.revision, content.time_ns)}, in {file}"
             )
     if bump:
         content = bump_revision(content, bump)
@@ -311,7 +314,7 @@ def inspect(
     missing. The newest state is rebuilt in $TMPDIR. `vard-http snapshot status` does the same.
     """
     identities = Identities(identity_files)
-    place, stored = locate(address)
+    place, stored = _locate(address)
     source = Source(place, identities)
     reports = [inspect_file(source, stored)] if stored else inspect_place(source, cluster)
     problems = [problem for report in reports for problem in report.problems]
@@ -394,6 +397,16 @@ def import_(
         _create_member(into, plan, content)
     else:
         raise click.UsageError("give --from and --to, or --data-dir and --into")
+
+
+def _locate(address: str) -> tuple[Place, StoredFile | None]:
+    place, stored = locate(address)
+    if stored is not None and is_url(address) and not looks_like_file(stored.name):
+        print_status(
+            f"warning: {address} is a single object. On MinIO it hides any newer backups in"
+            f" {address}/; rename it to {stored.name}{archive.SUFFIX} to see them"
+        )
+    return place, stored
 
 
 def _create_member(data_dir: Path, plan: ClusterPlan, content: archive.Content) -> None:

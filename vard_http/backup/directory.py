@@ -1,19 +1,23 @@
 """Manages one member's files among the scheduled backups (--backup-dir).
 
-A file is named `NAME-ID-TIME.backup`, after the member and the UTC time at which the backup began.
-The names are all that the schedule depends on, and let several members share a place.
+A file is named `NAME-ID-TIME[-hTAG].backup`, after the member, the UTC time at which the backup
+began, and the history (history_tag.py). The names are all that the schedule depends on, and let
+several members and histories share a place.
 
 Every method blocks, so the member calls them in a thread.
 """
 
 import contextlib
 import re
-from collections.abc import Iterable
+import time
+from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
 
 from vard_http.backup.archive import SUFFIX, ArchiveReader
-from vard_http.backup.errors import KeyNeeded, TransferError
+from vard_http.backup.background.retention import count_expired
+from vard_http.backup.background.verifier import Verdict, Verifier
 from vard_http.backup.places import encryption
+from vard_http.backup.places.place import StoredFile
 from vard_http.backup.places.times import STAMP_PATTERN, format_stamp, parse_stamp, truncate_time
 from vard_http.backup.places.transfer import Destination, Source
 from vard_http.config.identity import format_id
@@ -23,7 +27,9 @@ log = Logger("backup")
 
 _UNSAFE_IN_NAME: Final = re.compile(r"[^A-Za-z0-9_.-]")
 _MAX_NAME_CHARACTERS: Final = 100
-_AFTER_PREFIX: Final = re.compile(rf"({STAMP_PATTERN})\{SUFFIX}(\{encryption.SUFFIX})?")
+_AFTER_PREFIX: Final = re.compile(
+    rf"({STAMP_PATTERN})(?:-h([0-9a-f]+))?\{SUFFIX}(\{encryption.SUFFIX})?"
+)
 
 
 class BackupFile(NamedTuple):
@@ -35,65 +41,77 @@ class BackupFile(NamedTuple):
 class BackupDirectory:
     """Lists, creates and deletes the backups of one member, and no other file."""
 
-    def __init__(self, destination: Destination, name: str, member_id: int) -> None:
+    def __init__(
+        self,
+        destination: Destination,
+        name: str,
+        member_id: int,
+        monotonic: Callable[[], float] = time.monotonic,
+    ) -> None:
         self._destination = destination
         self._place = destination.place
         safe_name = _UNSAFE_IN_NAME.sub("_", name)[:_MAX_NAME_CHARACTERS]
         self._prefix = f"{safe_name}-{format_id(member_id)}-"
-        self._is_intact: dict[BackupFile, bool] = {}
-        """Holds the result for each file that this process has read."""
+        self._verifier = Verifier(self._place, monotonic)
+        self.history_tag = 0
+        """A wiped or forced member has its old name and ID, but must leave the old files alone."""
 
     def newest(self, now_ns: int) -> BackupFile | None:
-        """Returns the newest intact backup, which is read once to find that out. Raises OSError.
+        """Returns the newest intact backup, which is read to find that out. Raises OSError.
 
         Files from the future do not count, or a clock that was set back would suspend the backups.
         """
-        candidates = (file for file in reversed(self._files()) if file.time_ns <= now_ns)
-        return next(filter(self._verify, candidates), None)
+        for file, stored in reversed(self._files().items()):
+            if file.time_ns <= now_ns and self._check(stored, thorough=True) is Verdict.INTACT:
+                return file
+        return None
 
     def write(self, time_ns: int, parts: Iterable[bytes]) -> BackupFile:
         """Stores a backup, after deleting what a kill has left of the last one. Raises OSError."""
         self._place.discard_unfinished(self._prefix)
-        name = f"{self._prefix}{format_stamp(time_ns)}{SUFFIX}{self._destination.recipients.suffix}"
-        file = BackupFile(truncate_time(time_ns), name, self._destination.store(name, parts))
-        self._is_intact[file] = True
-        return file
+        tag = f"-h{self.history_tag:x}" if self.history_tag else ""
+        suffix = SUFFIX + self._destination.recipients.suffix
+        name = f"{self._prefix}{format_stamp(time_ns)}{tag}{suffix}"
+        size = self._destination.store(name, parts)
+        self._verifier.record_written(name, size)
+        return BackupFile(truncate_time(time_ns), name, size)
 
-    def rotate(self, newest: BackupFile, keep: int) -> None:
-        """Deletes all but `keep` backups, and never `newest`. Raises OSError.
+    def rotate(self, newest: BackupFile, keep: int, interval_ns: int = 0) -> None:
+        """Deletes the damaged and the expired backups, and never `newest`. Raises OSError.
 
-        Files that are known to be damaged go first. Those with a time after `newest` are next,
-        because they were written before the clock was set back.
+        Those with a time after `newest` count as the oldest, because they were written before the
+        clock was set back.
         """
+        files = self._files()
+        if newest not in files:
+            return
+        verdicts = {file: self._check(stored, thorough=False) for file, stored in files.items()}
+        damaged = [file for file in files if verdicts[file] is Verdict.DAMAGED]
+        others = [file for file in files if file not in damaged]
+        others.sort(key=lambda file: file.time_ns <= newest.time_ns)
+        expired = others[: count_expired([file.time_ns for file in others], keep, interval_ns)]
+        self._place.delete(file.name for file in damaged + expired if file != newest)
 
-        def precedence(file: BackupFile) -> tuple[bool, bool, int]:
-            return self._is_intact.get(file, True), file.time_ns <= newest.time_ns, file.time_ns
-
-        self._place.delete(file.name for file in sorted(self._files(), key=precedence)[:-keep])
-
-    def _files(self) -> list[BackupFile]:
-        """Returns this member's backups, oldest first."""
-        files = []
+    def _files(self) -> dict[BackupFile, StoredFile]:
+        """Returns this member's backups, in the order of their times."""
+        files = {}
         for stored in self._place.files(self._prefix):
             # The operator may have copied a file to a similar name.
-            if match := _AFTER_PREFIX.fullmatch(stored.name.removeprefix(self._prefix)):
+            match = _AFTER_PREFIX.fullmatch(stored.name.removeprefix(self._prefix))
+            if match and int(match[2] or "0", 16) == self.history_tag:
                 with contextlib.suppress(ValueError):
-                    files.append(BackupFile(parse_stamp(match[1]), stored.name, stored.size))
-        self._is_intact = {file: self._is_intact[file] for file in files if file in self._is_intact}
-        return sorted(files)
+                    files[BackupFile(parse_stamp(match[1]), stored.name, stored.size)] = stored
+        self._verifier.retain(file.name for file in files)
+        return files
 
-    def _verify(self, file: BackupFile) -> bool:
-        if file not in self._is_intact:
-            source = Source(self._place, encryption.Identities())
-            try:
-                # An encrypted file was checked when it was written, and cannot be checked again.
-                with contextlib.suppress(KeyNeeded), source.open(file.name) as opened:
-                    ArchiveReader(opened, self._place.path(file.name)).check()
-            except (TransferError, OSError) as error:
-                log.warning("ignoring an unreadable backup", error=str(error))
-                if isinstance(error, OSError):
-                    return False  # The store may only be down, which is no reason to delete it.
-                self._is_intact[file] = False
-            else:
-                self._is_intact[file] = True
-        return self._is_intact[file]
+    def _check(self, file: StoredFile, *, thorough: bool) -> Verdict:
+        def read(source: Source) -> None:
+            with source.open(file.name) as opened:
+                ArchiveReader(opened, self._place.path(file.name)).check()
+
+        try:
+            return self._verifier.check(file, read, thorough=thorough)
+        except OSError as error:
+            # One file that cannot be read must not prevent the next backup.
+            log.warning("ignoring an unreadable backup", error=str(error))
+            return Verdict.DOUBTFUL

@@ -4,6 +4,7 @@ from collections.abc import Generator, Iterator
 from itertools import chain
 
 from vard_http.backup.archive import VERSIONS, Header, write_archive
+from vard_http.backup.background.preconditions import history_tag
 from vard_http.backup.places.times import truncate_time
 from vard_http.httpapi.service import Service
 from vard_http.replica import ReplicaError, ServerReplica
@@ -49,6 +50,7 @@ async def backup_parts(replica: ServerReplica) -> Generator[bytes, None, None]:
         time_ns=truncate_time(replica.clock.time_ns()),
         timeline=machine.backup.progress.timeline,
         estimated_bytes=machine.snapshot_bytes,
+        history_tag=history_tag(replica),
     )
     chunks = unless_replaced(replica, chain(machine.freeze(), machine.freeze_persistent()))
     deadline = replica.clock.monotonic() + download_timeout_seconds(replica, machine.snapshot_bytes)

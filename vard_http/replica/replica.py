@@ -264,6 +264,10 @@ class Replica(Generic[M]):
         self.presence.publish()
         self._context.scheduler.wake()
 
+    @property
+    def is_halted(self) -> bool:
+        return self._raft_loop.stopped
+
     def halt(self) -> None:
         """Stops writing, applying and sending immediately, as a crash does."""
         self._raft_loop.stop()

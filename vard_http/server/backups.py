@@ -9,12 +9,16 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from vard_http.backup import TransferError
-from vard_http.backup.background.preconditions import require_current_data, require_space
+from vard_http.backup.background.preconditions import (
+    history_tag,
+    require_current_data,
+    require_space,
+)
 from vard_http.backup.background.status import BackupStatus
 from vard_http.backup.background.threads import in_thread, stream_to_thread
 from vard_http.backup.continuous.service import ContinuousBackup
@@ -35,7 +39,7 @@ if TYPE_CHECKING:
 
 log = Logger("backup")
 
-CHECK_INTERVAL_SECONDS: Final = 60.0
+CHECK_INTERVAL_SECONDS: Final = 30.0
 """The directory is read at least this often, to notice deleted files and a step of the clock."""
 
 FIRST_RETRY_SECONDS: Final = 2.0
@@ -73,11 +77,13 @@ def check_restored_members(replica: ServerReplica, config: Config) -> None:
         )
 
 
-def make_backups(replica: ServerReplica, config: Config) -> ScheduledBackups | ContinuousBackup:
+def make_backups(
+    replica: ServerReplica, config: Config, copied_until_ns: Callable[[], int] = lambda: 0
+) -> ScheduledBackups | ContinuousBackup:
     if not config.backup_continuous:
         return ScheduledBackups(replica, config)
     schedule = Schedule(config.backup_interval, config.backup_keep)
-    return ContinuousBackup(replica, _destination(replica, config), schedule)
+    return ContinuousBackup(replica, _destination(replica, config), schedule, copied_until_ns)
 
 
 def _destination(replica: ServerReplica, config: Config) -> Destination:
@@ -86,24 +92,28 @@ def _destination(replica: ServerReplica, config: Config) -> Destination:
 
 
 class ScheduledBackups:
-    """Keeps the newest --backup-keep backups of a member in --backup-dir."""
+    """Keeps a member's backups of the last --backup-keep intervals in --backup-dir."""
 
     def __init__(self, replica: ServerReplica, config: Config) -> None:
         self._replica = replica
         destination = _destination(replica, config)
         self._place = destination.place
-        self._directory = BackupDirectory(destination, config.name, replica.me)
+        self._directory = BackupDirectory(
+            destination, config.name, replica.me, replica.clock.monotonic
+        )
+        self._interval_ns = config.backup_interval
         self._interval_seconds = config.backup_interval / NANOSECONDS_PER_SECOND
         self._keep = config.backup_keep
         self._newest: BackupFile | None = None
+        self._is_rotation_due = False
         self._status = BackupStatus(config.backup_dir, config.backup_interval, continuous=False)
 
     async def run(self) -> None:
         """Writes backups until cancelled."""
         # The age is known, and in the metrics, even while the member waits for a quorum.
         with contextlib.suppress(OSError):
-            self._newest = await in_thread(self._directory.newest, self._now())
-        await asyncio.shield(self._replica.presence.published)
+            await self._find_newest()
+        await self._replica.history_guard.settled.wait()
         retry_seconds = FIRST_RETRY_SECONDS
         while True:
             started = self._replica.clock.monotonic()
@@ -121,11 +131,14 @@ class ScheduledBackups:
     async def back_up_if_due(self) -> None:
         """Writes a backup and deletes old ones, if that is due. A failure is logged and counted."""
         try:
-            self._newest = await in_thread(self._directory.newest, self._now())
+            await self._find_newest()
             if not self._seconds_until_due():
                 self._newest = newest = await self._write()
                 log.info("backup written", path=self._place.path(newest.name), bytes=newest.size)
-                await in_thread(self._directory.rotate, newest, self._keep)
+                self._is_rotation_due = True
+            if self._newest is not None and self._is_rotation_due:
+                await in_thread(self._directory.rotate, self._newest, self._keep, self._interval_ns)
+                self._is_rotation_due = False
         except Exception as error:
             self._status.record_failure("backup", error)
         else:
@@ -137,6 +150,14 @@ class ScheduledBackups:
         if newest is None:
             return self._status.metrics(None, 0, 0)
         return self._status.metrics(self._now() - newest.time_ns, newest.time_ns, newest.size)
+
+    async def _find_newest(self) -> None:
+        self._directory.history_tag = history_tag(self._replica)
+        try:
+            self._newest = await in_thread(self._directory.newest, self._now())
+        except OSError:
+            self._newest = None
+            raise
 
     def _now(self) -> int:
         return self._replica.clock.time_ns()

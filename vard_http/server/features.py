@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from vard_http.backup.continuous.service import ContinuousBackup
 from vard_http.config import Config
 from vard_http.httpapi.metrics import certificate_metrics
 from vard_http.httpapi.peers import PostHandler
@@ -56,6 +57,8 @@ class Feature:
     metrics: Sequence[Callable[[], Iterable["Metric"]]] = ()
     jobs: Sequence[BackgroundJob] = ()
     """These start with Raft, before the member serves clients, and are cancelled when it stops."""
+    last_jobs: Sequence[BackgroundJob] = ()
+    """These run at a stop, after the clients' connections are closed and before Raft ends."""
     on_stop: Sequence[Callable[[], object]] = ()
 
 
@@ -94,11 +97,15 @@ def stall_detection() -> Feature:
     return Feature(metrics=[stalls.metrics], jobs=[stalls.watch])
 
 
-def backups(replica: ServerReplica, config: Config) -> Feature:
+def backups(replica: ServerReplica, config: Config, standby: StandbyService) -> Feature:
     if not config.backup_dir:
         return Feature()
-    writer = make_backups(replica, config)
-    return Feature(metrics=[writer.metrics], jobs=[partial(once_seeded, replica, writer.run)])
+    writer = make_backups(replica, config, standby.copied_until_ns)
+    return Feature(
+        metrics=[writer.metrics],
+        jobs=[partial(once_seeded, replica, writer.run)],
+        last_jobs=[writer.finish] if isinstance(writer, ContinuousBackup) else [],
+    )
 
 
 def rejoin(

@@ -357,7 +357,7 @@ class Member:
         self._install(features.hash_check(replica, config))
         self._install(features.certificate_expiry(self.client_tls, self.peer_tls))
         self._install(features.stall_detection())
-        self._install(features.backups(replica, config))
+        self._install(features.backups(replica, config, self._standby))
         self._install(features.rejoin(replica, config, self.peer_tls, self._loss_detector))
         self._install(features.standby(self._standby))
         self._install(
@@ -371,6 +371,8 @@ class Member:
             self.peers.mount(path, handler)
         self.service.metric_sources += feature.metrics
         self._jobs += feature.jobs
+        for job in feature.last_jobs:
+            self._cleanup.push_async_callback(job)
         for close in feature.on_stop:
             self.on_stop(close)
 

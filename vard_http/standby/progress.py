@@ -19,6 +19,8 @@ class Progress:
         self.hash_problem = ""
         self.is_seeding = False
         self.source_revision = 0
+        self.reached_ns = 0
+        """The time of the last sample that the copy has reached."""
         self._now_ns = now_ns
         self._complete_at_ns = complete_at_ns or now_ns()
         """The standby has every write that the source had acknowledged by this time."""
@@ -35,6 +37,7 @@ class Progress:
     def reach(self, revision: int) -> None:
         while self._unreached and self._unreached[0][1] <= revision:
             self._complete_at_ns, _ = self._unreached.popleft()
+            self.reached_ns = self._complete_at_ns
 
     @property
     def lag_seconds(self) -> float:

@@ -143,6 +143,10 @@ class StandbyService:
                     status = await self._forward(_STATUS)
         self._leaders_status = status
 
+    def copied_until_ns(self) -> int:
+        """Returns up to when the copy has all writes of the source, or 0 if that is unknown."""
+        return self._progress.reached_ns if self._progress else 0
+
     def status(self) -> Status:
         if self._leaders_status and self._replica.is_standby and not self._replica.is_leader:
             return self._leaders_status

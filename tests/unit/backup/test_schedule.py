@@ -6,11 +6,14 @@ import errno
 import os
 import shutil
 import time
+from itertools import accumulate
 
 import pytest
+from hypothesis import given, strategies
 
 from tests.unit.httpapi.support import running_replica
 from vard_http.backup.archive import read_backup
+from vard_http.backup.background.retention import count_expired
 from vard_http.backup.directory import BackupDirectory
 from vard_http.backup.places import local
 from vard_http.backup.places.encryption import Recipients
@@ -165,3 +168,32 @@ def test_the_next_draft_replaces_what_a_kill_has_left(tmp_path, monkeypatch):
     written = BackupDirectory(Destination(place, Recipients()), "../n1", 1).write(0, [b"x"])
     assert files(tmp_path) == [tmp_path / written.name]
     abandoned.close()
+
+
+@given(strategies.lists(strategies.integers(0, 30), max_size=30), strategies.integers(1, 4))
+def test_a_backup_outlives_both_its_count_and_its_time(gaps, keep):
+    times = list(accumulate(gaps))
+    expired = count_expired(times, keep, 10)
+    if expired:
+        assert len(times) - expired >= keep
+        assert times[-1] - times[expired - 1] >= keep * 10
+    if all(gap >= 10 for gap in gaps):
+        assert len(times) - expired <= keep
+
+
+def test_a_burst_after_an_outage_ages_the_backups_by_one_interval():
+    assert count_expired([0, 10, 20, *[10**6] * 50], 3, 10) == 1
+
+
+async def test_a_failing_deletion_is_reported_until_it_works(start, monkeypatch):
+    def fail(*_):
+        raise PermissionError
+
+    backups = start()
+    with monkeypatch.context() as patch:
+        patch.setattr(BackupDirectory, "rotate", fail)
+        for _ in range(2):
+            await backups.back_up_if_due()
+            assert metric(backups, "failing").value
+    await backups.back_up_if_due()
+    assert not metric(backups, "failing").value

@@ -5,6 +5,7 @@ import shutil
 from pathlib import Path
 
 from vard_http.backup.errors import TransferError
+from vard_http.backup.history_tag import tag_of
 from vard_http.pb.messages import AlarmType
 from vard_http.replica import ServerReplica
 from vard_http.replica.disk.quota import RESERVE_BYTES
@@ -24,3 +25,8 @@ async def require_current_data(replica: ServerReplica) -> None:
     if (AlarmType.CORRUPT, replica.me) in replica.mvcc.alarms.raised:
         # Backups of wrong data would replace the good ones.
         raise TransferError("this member has the CORRUPT alarm")
+
+
+def history_tag(replica: ServerReplica) -> int:
+    """Before `replica.history_guard` has settled, a new cluster would pass for an upgraded one."""
+    return tag_of(replica.history_guard.claim().history)

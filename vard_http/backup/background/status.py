@@ -35,6 +35,9 @@ class BackupStatus:
         if self.reasons.pop(activity, None):
             log.info(f"{activity} works again", directory=self._address)
 
+    def forget_all_but(self, activity: str) -> None:
+        self.reasons = {each: why for each, why in self.reasons.items() if each == activity}
+
     def record_failure(self, activity: str, error: Exception) -> None:
         self._failures += 1
         reason = _public_reason(error)
@@ -68,4 +71,8 @@ def _public_reason(error: Exception) -> str:
         return "timed out"
     if isinstance(error, OSError) and error.strerror:
         return error.strerror
-    return str(error) if isinstance(error, _EXPECTED_ERRORS) else "internal error"
+    return (
+        (str(error) or type(error).__name__)
+        if isinstance(error, _EXPECTED_ERRORS)
+        else "internal error"
+    )

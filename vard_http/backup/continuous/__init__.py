@@ -2,5 +2,6 @@
 
 Every member keeps the entries that are not shipped yet (backlog.py, service.py), and the leader
 uploads them (shipper.py). pieces.py names the files, and segment.py is the format of the entries.
+audit.py checks what the place really holds.
 Entries are shipped as they are, so a new kind of command needs no new format.
 """

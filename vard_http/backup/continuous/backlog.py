@@ -26,6 +26,8 @@ class Backlog:
         self.checksum = 0
         """The `entry_checksum` of the entry `index`, or 0 if that came in a snapshot."""
         self.size = 0
+        self.complete_ns = 0
+        self._complete_term = 0
         self._records: deque[Record] = deque()
 
     @property
@@ -42,12 +44,21 @@ class Backlog:
             return
         entries = log.slice(self.index + 1, applied + 1)
         for entry in entries:
-            self._records.append(Record(entry.index, entry.term, entry.kind, entry.data, now_ns))
+            # A deposed leader may have vouched for a time at which its successor took writes.
+            not_before_ns = self.complete_ns if entry.term == self._complete_term else 0
+            self._records.append(
+                Record(entry.index, entry.term, entry.kind, entry.data, now_ns, not_before_ns)
+            )
             self.size += len(entry.data) + _RECORD_OVERHEAD_BYTES
         self.index = applied
         self.checksum = entry_checksum(entries[-1])
         while self.size > MAX_BACKLOG_BYTES:
             self.release(self.after + 1)
+
+    def mark_complete(self, term: int, time_ns: int) -> None:
+        """Notes that the leader of `term` has collected all writes up to `time_ns`."""
+        self._complete_term = term
+        self.complete_ns = time_ns
 
     def release(self, index: int) -> None:
         """Drops the entries up to `index`."""

@@ -1,8 +1,9 @@
 """Names the files of a continuous backup. The names are a format.
 
 A *piece* is a full backup, or a *segment* of the log. A *timeline* holds the pieces of one log. It
-has a random ID, because a cluster that is wiped or rolled back keeps its cluster ID. A *chain* is a
-run of pieces without a gap, and is identified by the index at which it began.
+has a random ID, because a cluster that is rolled back keeps all its other IDs. That ID begins with
+the tag of the history (backup/history_tag.py). A *chain* is a run of pieces without a gap, and is
+identified by the index at which it began.
 
     CLUSTER-TIMELINE-KIND-INDEX-TIME-rREVISION-aAFTER-cCHAIN-CHECKSUM-pPARENT
         [-first][-oREVISION-TIME].SUFFIX[.age]
@@ -11,7 +12,7 @@ The names are all that members and retention read, so neither needs a key.
 """
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from operator import attrgetter
 from typing import Final
 from zlib import crc32
@@ -128,3 +129,17 @@ def segments_after(index: int, pieces: Iterable[Piece]) -> Iterator[Piece]:
         if piece.kind == SEGMENT and piece.after <= index < piece.index:
             yield piece
             index = piece.index
+
+
+def plan_route(pieces: Collection[Piece], is_usable: Callable[[Piece], bool]) -> list[Piece]:
+    """Returns the newest usable full backup and the usable segments that continue it, if any.
+
+    Both a restore and the status use it. `is_usable` is not asked about older pieces.
+    """
+    fulls = (piece for piece in pieces if piece.kind == FULL)
+    newest_first = sorted(fulls, key=attrgetter("index", "time_ns"), reverse=True)
+    full = next(filter(is_usable, newest_first), None)
+    if full is None:
+        return []
+    later = (piece for piece in pieces if piece.kind == SEGMENT and piece.index > full.index)
+    return [full, *segments_after(full.index, filter(is_usable, later))]

@@ -26,6 +26,8 @@ class SegmentHeader(msgspec.Struct, frozen=True):
     """The `entry_checksum` of the entry before the first."""
     history_excluded: Sequence[bytes]
     """The leader's --history-exclude, which a replay has to respect too."""
+    complete_ns: int = 0
+    """The `Record.not_before_ns` that the next entry would have got."""
 
 
 class Record(msgspec.Struct, array_like=True, frozen=True, gc=False):
@@ -36,6 +38,11 @@ class Record(msgspec.Struct, array_like=True, frozen=True, gc=False):
     kind: int
     data: bytes
     seen_ns: int
+    not_before_ns: int = 0
+    """The earlier entries hold every write that was acknowledged by this time. It is 0 if unknown.
+
+    On a standby, these are the writes of its source. 0.8 does not write the field, and ignores it.
+    """
 
     @property
     def entry(self) -> Entry:

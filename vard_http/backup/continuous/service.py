@@ -1,16 +1,21 @@
 """The part of a continuous backup that every member runs."""
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Final
 
 from vard_http.backup.background.status import BackupStatus
+from vard_http.backup.continuous import shipper
+from vard_http.backup.continuous.audit import ACTIVITY, Audit
 from vard_http.backup.continuous.backlog import Backlog
+from vard_http.backup.continuous.last_segment import ship_last_segment
 from vard_http.backup.continuous.observer import observe
-from vard_http.backup.continuous.shipper import Schedule, Shipper
+from vard_http.backup.continuous.shipper import Schedule, Shipper, is_own
+from vard_http.backup.errors import TransferError
 from vard_http.backup.places.transfer import Destination
 from vard_http.replica import ServerReplica
 from vard_http.statemachine.backup_progress import Origin
+from vard_http.util.units import NANOSECONDS_PER_SECOND
 
 if TYPE_CHECKING:
     from prometheus_client import Metric
@@ -18,13 +23,30 @@ if TYPE_CHECKING:
 POLL_SECONDS: Final = 0.1
 """Raft keeps thousands of entries before a snapshot, so this is often enough to miss none."""
 
+STOP_TIMEOUT_SECONDS: Final = 10.0
+"""A member that stops waits this long for its last upload. systemd and Kubernetes allow 30."""
+
+_AUDIT_GRACE_SECONDS: Final = 120.0
+"""The result of an audit ceases to count when the next is this late, as on a hanging NFS mount."""
+
+_NOT_FOUND: Final = (
+    "files that the leader has written are missing or damaged in this member's --backup-dir, which"
+    " must be one bucket or shared directory for all members"
+)
+
 
 class ContinuousBackup:
     """Keeps the backlog, so that it can take over, and runs a Shipper while its member leads."""
 
     def __init__(
-        self, replica: ServerReplica, destination: Destination, schedule: Schedule
+        self,
+        replica: ServerReplica,
+        destination: Destination,
+        schedule: Schedule,
+        copied_until_ns: Callable[[], int] = lambda: 0,
     ) -> None:
+        """On a standby, `copied_until_ns` returns up to when it has all writes of its source."""
+        self._copied_until_ns = copied_until_ns
         self._replica = replica
         self._replicated = replica.machine.backup
         self._destination = destination
@@ -32,56 +54,100 @@ class ContinuousBackup:
         self._origin = Origin(replica.mvcc.revisions.revision, replica.clock.time_ns())
         self._backlog = Backlog()
         self._status = BackupStatus(destination.place.path(), schedule.interval_ns, continuous=True)
-        self._last_equal = (0, 0)
-        """The fingerprint of the backup when the data last equalled it, and that time."""
+        self._audit = Audit(replica, destination.place)
+        self._shipped = (0, 0)
+        """The time and the fingerprint of the last progress."""
+        self._current_at = 0.0
+        """When that state was last the current one, on the monotonic clock, which cannot jump."""
 
     async def run(self) -> None:
         """Runs until cancelled."""
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._ship_while_leading())
+            tasks.create_task(self._replica.while_leading(self._ship))
+            tasks.create_task(self._audit_while_following())
             while True:
                 self._poll()
                 await asyncio.sleep(POLL_SECONDS)
 
-    def metrics(self) -> Iterator["Metric"]:
-        age_ns = self._poll()
-        if age_ns is None:
-            return self._status.metrics(None, 0, 0)
-        progress = self._replicated.progress
-        return self._status.metrics(age_ns, progress.full_time_ns, progress.full_bytes)
+    async def finish(self) -> None:
+        """Uploads the last changes of a member that stops. A failure is only logged."""
+        has_run = self._backlog.index and not self._replica.is_halted
+        if not has_run or not is_own(self._replica, self._replicated.progress):
+            return
+        try:
+            async with asyncio.timeout(STOP_TIMEOUT_SECONDS):
+                await ship_last_segment(self._replica, self._backlog, self._destination)
+        except Exception as error:
+            self._status.record_failure("uploading the last changes", error)
 
-    def _poll(self) -> int | None:
-        """Updates the backlog. Returns how long ago the newest restorable state was current."""
-        now = observe(self._replica, self._backlog)
+    def metrics(self) -> Iterator["Metric"]:
+        lag_seconds = self._poll()
+        result = self._audit.result
+        progress = self._replicated.progress
+        is_known = is_own(self._replica, progress) and progress.time_ns
+        if (
+            not (is_known and result and result.route)
+            or result.progress.timeline != progress.timeline
+        ):
+            return self._status.metrics(None, 0, 0)
+        clock = self._replica.clock
+        late_seconds = clock.monotonic() - result.next_due(shipper.SURVEY_INTERVAL_SECONDS)
+        if late_seconds > _AUDIT_GRACE_SECONDS:
+            lag_seconds = max(lag_seconds, late_seconds)
+        age_ns = int(lag_seconds * NANOSECONDS_PER_SECOND)
+        if not result.is_complete:
+            age_ns = max(age_ns, abs(clock.time_ns() - result.route[-1].time_ns))
+        full = result.route[0]
+        return self._status.metrics(age_ns, full.time_ns, full.size)
+
+    def _poll(self) -> float:
+        """Updates the backlog. Returns how many seconds ago the last shipped state was current."""
+        replica = self._replica
+        now = observe(replica, self._backlog)
+        if replica.is_ready_leader:
+            complete_ns = self._copied_until_ns() if replica.is_standby else now.time_ns
+            self._backlog.mark_complete(replica.term, complete_ns)
         progress = self._replicated.progress
         self._backlog.release(progress.index)
-        if progress.cluster_id != self._replica.cluster_id or not progress.time_ns:
-            return None
+        monotonic = replica.clock.monotonic()
+        shipped = (progress.time_ns, progress.fingerprint)
         if now.version.fingerprint == progress.fingerprint:
-            self._last_equal = (progress.fingerprint, now.time_ns)
-        fingerprint, equal_ns = self._last_equal
-        return now.time_ns - (equal_ns if fingerprint == progress.fingerprint else progress.time_ns)
+            self._current_at = monotonic
+        elif shipped != self._shipped:
+            age_seconds = abs(now.time_ns - progress.time_ns) / NANOSECONDS_PER_SECOND
+            self._current_at = monotonic - age_seconds
+        self._shipped = shipped
+        return monotonic - self._current_at
 
-    async def _ship_while_leading(self) -> None:
-        replica = self._replica
-        changed = asyncio.Event()
-        replica.leadership.add_observer(changed.set)
-        await asyncio.shield(replica.presence.published)
+    async def _audit_while_following(self) -> None:
         while True:
             await asyncio.sleep(POLL_SECONDS)
-            if not replica.is_ready_leader:
+            progress = self._replicated.progress
+            is_due = self._audit.is_due(progress, shipper.SURVEY_INTERVAL_SECONDS)
+            if self._replica.is_leader or not (is_due and is_own(self._replica, progress)):
                 continue
-            changed.clear()
-            shipper = Shipper(
-                replica,
+            try:
+                result = await self._audit.run(progress, thorough=False)
+                # Without a fingerprint, the leader knows of the gap, and is closing it.
+                if progress.fingerprint and not result.is_complete:
+                    raise TransferError(_NOT_FOUND)
+            except Exception as error:
+                self._status.record_failure(ACTIVITY, error)
+                await asyncio.sleep(shipper.SHIP_INTERVAL_SECONDS)
+            else:
+                self._status.record_success(ACTIVITY)
+
+    async def _ship(self) -> None:
+        await self._replica.history_guard.settled.wait()
+        try:
+            await Shipper(
+                self._replica,
                 self._backlog,
                 self._destination,
                 self._schedule,
                 self._status,
                 self._origin,
-            )
-            async with asyncio.TaskGroup() as tasks:
-                shipping = tasks.create_task(shipper.run())
-                await changed.wait()
-                shipping.cancel()
-            self._status.reasons.clear()
+                self._audit,
+            ).run()
+        finally:
+            self._status.forget_all_but(ACTIVITY)

@@ -5,28 +5,31 @@ leader was deposed does no harm: it overlaps with those of the next leader.
 """
 
 import asyncio
-import secrets
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import closing
 from functools import partial
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from vard_http.backup.background.preconditions import require_current_data
+from vard_http.backup.background.preconditions import history_tag, require_current_data
 from vard_http.backup.background.status import BackupStatus
 from vard_http.backup.background.threads import in_thread, stream_to_thread
+from vard_http.backup.background.verifier import NotListed
+from vard_http.backup.continuous.audit import ACTIVITY, Audit, AuditResult
 from vard_http.backup.continuous.backlog import Backlog
 from vard_http.backup.continuous.observer import Moment, Version, observe
-from vard_http.backup.continuous.pieces import FULL, SEGMENT, Piece, segments_after
+from vard_http.backup.continuous.pieces import FULL, SEGMENT, Piece, entry_checksum
 from vard_http.backup.continuous.segment import VERSION, SegmentHeader, write_segment
 from vard_http.backup.continuous.timeline import TimelineFiles
 from vard_http.backup.endpoint import backup_parts
+from vard_http.backup.history_tag import new_timeline_id, tag_of_timeline
 from vard_http.backup.places.transfer import Destination
 from vard_http.replica import ServerReplica, await_callback
 from vard_http.statemachine import ApplierCommand, backup_progress
 from vard_http.statemachine.backup_progress import BackupProgress, Origin
 from vard_http.util.logger import Logger
+from vard_http.util.units import NANOSECONDS_PER_SECOND
 
 log = Logger("backup")
 
@@ -35,17 +38,16 @@ SHIP_INTERVAL_SECONDS: Final = 2.0
 SEGMENT_BYTES: Final = 8 << 20
 """A backlog of this size is shipped at once, even if its entries have changed nothing."""
 
-SURVEY_INTERVAL_SECONDS: Final = 60.0
-"""The files are listed this often, to notice that one was deleted."""
+SURVEY_INTERVAL_SECONDS: Final = 30.0
+"""Every member audits the place this often."""
 
-_SURVEY_SECONDS_PER_SEGMENT: Final = 0.05
-"""Spaces out long listings, so that they take well under 1% of the leader's time."""
+_MAX_UNLISTED_PAUSE_SECONDS: Final = 600.0
+_MAX_REST_SECONDS: Final = 60.0
 
 _RETRY_BYTES_PER_SECOND: Final = 4 << 20
 """Full backups that fail are repeated at this average rate, which clients do not notice."""
 
 _CHECKS_PER_INTERVAL: Final = 10
-_TIMELINE_BITS: Final = 48
 
 
 class Schedule(NamedTuple):
@@ -53,8 +55,14 @@ class Schedule(NamedTuple):
     keep: int
 
 
+def is_own(replica: ServerReplica, progress: BackupProgress) -> bool:
+    """A restored or forced cluster has inherited the progress of its origin."""
+    owner = (progress.cluster_id, tag_of_timeline(progress.timeline))
+    return owner == (replica.cluster_id, history_tag(replica))
+
+
 class Shipper:
-    """Runs three loops, so that neither a full backup nor its deletions delay the segments."""
+    """Runs four loops, so that no full backup, deletion or audit delays the segments."""
 
     def __init__(
         self,
@@ -64,6 +72,7 @@ class Shipper:
         schedule: Schedule,
         status: BackupStatus,
         origin: Origin,
+        audit: Audit | None = None,
     ) -> None:
         """The replica must be a leader that has applied the entries of all earlier terms."""
         self._replica = replica
@@ -79,17 +88,25 @@ class Shipper:
         self._full: Piece | None = None
         self._full_version: Version | None = None
         self._shipped_version: Version | None = None
-        self._next_survey = 0.0
+        self._audit = audit or Audit(replica, destination.place)
+        self._has_audited = False
+        self._compared: set[Piece] = set()
+        """These pieces are known not to contradict the log."""
+        self._children: set[int] = set()
+        self._is_full_wanted = False
         self._next_full_attempt = 0.0
+        self._unlisted_pause = SHIP_INTERVAL_SECONDS
         self._pruned_for: Piece | None = None
 
     async def run(self) -> None:
         """Runs until cancelled. A failure is recorded, and its step is repeated."""
-        while not await self._attempt("continuous backup", self._resume):  # noqa: ASYNC110
+        while not await self._attempt("continuous backup", self._resume):
+            self._audit.result = None
             await asyncio.sleep(SHIP_INTERVAL_SECONDS)
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._ship_forever())
             tasks.create_task(self._repeat("backup", self._back_up_if_due))
+            tasks.create_task(self._audit_forever())
             tasks.create_task(self._repeat("deleting old backups", self._prune))
 
     async def _attempt(self, activity: str, step: Callable[[], Awaitable[None]]) -> bool:
@@ -114,7 +131,11 @@ class Shipper:
     @property
     def _has_base(self) -> bool:
         """Returns whether the current chain has a full backup, without which it is of no use."""
-        return self._full is not None and self._full.chain == self._progress.chain
+        return self._full is not None and self._is_current(self._full)
+
+    def _is_current(self, piece: Piece) -> bool:
+        """A new chain or timeline can begin while a piece is being uploaded."""
+        return (piece.timeline, piece.chain) == (self._progress.timeline, self._progress.chain)
 
     def _observe(self) -> Moment:
         return observe(self._replica, self._backlog)
@@ -123,47 +144,93 @@ class Shipper:
 
     async def _resume(self) -> None:
         self._replica.machine.require_supported(backup_progress.KIND)
-        if self._progress.cluster_id != self._replica.cluster_id or await self._has_diverged():
-            # The member noted its origin before it had applied its stored log.
-            revision = max(self._origin.revision, self._progress.revision)
-            self._progress = BackupProgress(
-                cluster_id=self._replica.cluster_id,
-                timeline=secrets.randbits(_TIMELINE_BITS) + 1,
-                parent=self._progress.timeline,
-                origin=Origin(revision, self._origin.time_ns) if self._progress.timeline else None,
-            )
-            self._start_chain("this is a new timeline")
+        if not is_own(self._replica, self._progress):
+            self._start_timeline(self._origin.time_ns)
             # The origin must survive a restart, even if the place is down until then.
             await self._replicate()
-        await self._survey()
+        full, segments = await in_thread(self._files.newest)
+        if await self._has_diverged(filter(None, [full, *segments])):
+            self._start_timeline(self._origin.time_ns)
+        else:
+            self._full = full  # The first audit will tell whether it is intact.
         await self._replicate()
         await in_thread(self._files.discard_unfinished, SEGMENT)
 
-    async def _has_diverged(self) -> bool:
-        """Returns whether the files have entries that this cluster has lost.
+    async def _has_diverged(self, pieces: Iterable[Piece]) -> bool:
+        """Returns whether the files have entries that this cluster has not.
 
-        That happens after --force-new-cluster, and if all disks go back to an earlier image.
+        That happens if all disks go back to an earlier image, or a clone of the machines has run.
         """
-        full, segments = await in_thread(self._files.newest)
         await self._replica.read_barrier()
         self._observe()
-        pieces = filter(None, [full, *segments])
-        return any(self._backlog.contradicts(piece.index, piece.checksum) for piece in pieces)
+        listed = set(pieces)
+        if any(map(self._contradicts, listed - self._compared)):
+            return True
+        self._compared = listed
+        return False
 
-    async def _survey(self) -> None:
-        """Starts a new chain unless the files lead to where this one has come."""
-        before = self._progress
-        full, segments = await in_thread(self._files.newest)
-        pause = max(SURVEY_INTERVAL_SECONDS, len(segments) * _SURVEY_SECONDS_PER_SEGMENT)
-        self._next_survey = self._clock.monotonic() + pause
-        self._full = full
-        if full is None:
-            self._progress = replace(self._progress, time_ns=0, fingerprint=0)
+    def _contradicts(self, piece: Piece) -> bool:
+        entries = self._replica.raft.state.log
+        if piece.checksum and entries.offset < piece.index <= self._backlog.after:
+            (entry,) = entries.slice(piece.index, piece.index + 1)
+            return entry_checksum(entry) != piece.checksum
+        return self._backlog.contradicts(piece.index, piece.checksum)
+
+    async def _audit_forever(self) -> None:
+        while True:
+            has_succeeded = await self._attempt(ACTIVITY, self._audit_if_due)
+            # The status waits for the audit of a new full backup.
+            checks = _CHECKS_PER_INTERVAL if has_succeeded else 1
+            await asyncio.sleep(SHIP_INTERVAL_SECONDS / checks)
+
+    async def _audit_if_due(self) -> None:
+        if self._has_audited and not self._audit.is_due(self._progress, SURVEY_INTERVAL_SECONDS):
             return
-        *_, last = full, *segments_after(full.index, segments)
-        if last.index < before.index:
-            self._progress = replace(self._progress, time_ns=last.time_ns, fingerprint=0)
-            self._start_chain(f"the files end at entry {last.index}")
+        self._has_audited = False
+        full = self._full
+        result = await self._audit.run(self._progress, thorough=True)
+        if not is_own(self._replica, self._progress) or await self._has_diverged(result.listed):
+            self._start_timeline(self._clock.time_ns())
+        elif full == self._full:
+            self._repair(result)
+        if result.route:
+            await self._outlast_children(result.route[-1])
+        self._has_audited = True
+
+    def _repair(self, result: AuditResult) -> None:
+        """Asks for a full backup unless the files lead to where this chain has come."""
+        if not self._has_base:
+            return
+        if result.is_complete:
+            self._is_full_wanted |= (
+                self._full is not None and result.route[0].index < self._full.index
+            )
+            return
+        time_ns = result.route[-1].time_ns if result.route else 0
+        self._progress = replace(self._progress, time_ns=time_ns, fingerprint=0)
+        self._full = None
+        self._start_chain("a file that the newest state needs is missing or damaged")
+
+    async def _outlast_children(self, last: Piece) -> None:
+        """Shows that an idle cluster goes on, or a restore would take a drill for its successor."""
+        if self._clock.time_ns() - last.time_ns < SHIP_INTERVAL_SECONDS * NANOSECONDS_PER_SECOND:
+            return
+        for child in await in_thread(self._files.children):
+            if child.timeline not in self._children and child.time_ns >= last.time_ns:
+                self._children.add(child.timeline)
+                self._shipped_version = None
+
+    def _start_timeline(self, time_ns: int) -> None:
+        # The member noted its origin before it had applied its stored log.
+        revision = max(self._origin.revision, self._progress.revision)
+        self._progress = BackupProgress(
+            cluster_id=self._replica.cluster_id,
+            timeline=new_timeline_id(history_tag(self._replica)),
+            parent=self._progress.timeline,
+            origin=Origin(revision, time_ns) if self._progress.timeline else None,
+        )
+        self._full = None
+        self._start_chain("this is a new timeline")
 
     def _start_chain(self, reason: str) -> None:
         log.info("continuous backup starts with a full backup", reason=reason)
@@ -199,14 +266,21 @@ class Shipper:
         elif now.index > before.index and (is_due or self._backlog.size >= SEGMENT_BYTES):
             piece = self._piece(SEGMENT, now, after=before.index)
             excluded = self._replica.key_history.excluded
-            header = SegmentHeader(VERSION, piece.stem, before.checksum, excluded)
+            header = SegmentHeader(
+                VERSION, piece.stem, before.checksum, excluded, self._backlog.complete_ns
+            )
             # A traceback would keep the entries alive until the next garbage collection.
             with closing(write_segment(header, self._backlog.records_after(before.index))) as parts:
-                await in_thread(self._destination.store, piece.name, parts)
-            if self._progress.chain == piece.chain:
+                await in_thread(self._store, piece.name, parts)
+            if self._is_current(piece):
                 self._progress = replace(self._progress, index=now.index, checksum=now.checksum)
                 self._record_restorable(now)
         await self._replicate()
+
+    def _store(self, name: str, parts: Iterable[bytes]) -> int:
+        size = self._destination.store(name, parts)
+        self._audit.verifier.record_written(name, size)
+        return size
 
     def _record_restorable(self, moment: Moment) -> None:
         if self._has_base:
@@ -238,8 +312,6 @@ class Shipper:
     # Full backups.
 
     async def _back_up_if_due(self) -> None:
-        if self._clock.monotonic() >= self._next_survey:
-            await self._survey()
         if not self._is_full_due():
             return
         await asyncio.sleep(max(0, self._next_full_attempt - self._clock.monotonic()))
@@ -250,13 +322,22 @@ class Shipper:
         with closing(await backup_parts(self._replica)) as parts:
             moment = self._observe()
             piece = self._piece(FULL, moment)
-            store = partial(self._destination.store, piece.name)
-            size = await stream_to_thread(self._replica, self._charge_retry(parts), store)
+            store = partial(self._store, piece.name)
+            try:
+                size = await stream_to_thread(self._replica, self._charge_retry(parts), store)
+            except NotListed:
+                # Each attempt leaves a file that retention cannot delete, so back off.
+                self._next_full_attempt += self._unlisted_pause
+                self._unlisted_pause = min(2 * self._unlisted_pause, _MAX_UNLISTED_PAUSE_SECONDS)
+                raise
         # Backups that take longer than the interval must leave time for compactions.
         finished = self._clock.monotonic()
-        self._next_full_attempt = finished + min(finished - started, SURVEY_INTERVAL_SECONDS)
+        self._next_full_attempt = finished + min(finished - started, _MAX_REST_SECONDS)
         log.info("backup written", path=self._destination.place.path(piece.name), bytes=size)
+        if piece.timeline != self._progress.timeline:
+            return
         had_base = self._has_base
+        self._is_full_wanted = False
         self._full = replace(piece, size=size)
         self._full_version = moment.version
         self._progress = replace(self._progress, full_time_ns=piece.time_ns, full_bytes=size)
@@ -265,7 +346,7 @@ class Shipper:
         await self._replicate()
 
     def _is_full_due(self) -> bool:
-        if self._full is None or not self._has_base:
+        if self._full is None or not self._has_base or self._is_full_wanted:
             return True
         now = self._observe()
         # A clock that was set back must not suspend the backups.
@@ -279,6 +360,7 @@ class Shipper:
 
     async def _prune(self) -> None:
         full = self._full
-        if full != self._pruned_for:
-            await in_thread(self._files.prune, self._schedule.keep)
+        if full is not None and full != self._pruned_for:
+            interval_ns, keep = self._schedule
+            await in_thread(self._files.prune, keep, interval_ns, self._audit.is_intact)
             self._pruned_for = full

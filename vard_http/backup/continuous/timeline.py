@@ -1,8 +1,9 @@
-"""Lists and deletes the pieces of one timeline, and no other file. Every method blocks."""
+"""Lists the pieces of one timeline, and deletes no other file. Every method blocks."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from itertools import takewhile
 
+from vard_http.backup.background.retention import count_expired
 from vard_http.backup.continuous.pieces import (
     FULL,
     SEGMENT,
@@ -11,12 +12,13 @@ from vard_http.backup.continuous.pieces import (
     name_prefix,
     parse_piece,
 )
-from vard_http.backup.places.place import Place
+from vard_http.backup.places.place import Place, StoredFile
 
 
 class TimelineFiles:
     def __init__(self, place: Place, cluster_id: int, timeline: int) -> None:
         self._place = place
+        self._timeline = timeline
         self._prefixes = {kind: name_prefix(cluster_id, timeline, kind) for kind in (FULL, SEGMENT)}
 
     def newest(self) -> tuple[Piece | None, list[Piece]]:
@@ -26,21 +28,44 @@ class TimelineFiles:
             return None, list(self._list(SEGMENT))
         return fulls[-1], list(self._list(SEGMENT, fulls[-1].index + 1))
 
-    def prune(self, keep: int) -> None:
-        """Keeps `keep` full backups, and every segment that leads beyond the oldest of them."""
-        fulls = list(self._list(FULL))
-        if not fulls:
+    def prune(
+        self,
+        keep: int,
+        interval_ns: int = 0,
+        is_intact: Callable[[Piece, StoredFile], bool] = lambda piece, file: True,
+    ) -> None:
+        """Deletes the expired full backups, and the segments that lead beyond no other."""
+        fulls = dict(self.stored(FULL))
+        intact = [piece for piece, file in fulls.items() if is_intact(piece, file)]
+        if not intact:
             return
-        oldest = fulls[-keep:][0]
+        oldest = intact[count_expired([piece.time_ns for piece in intact], keep, interval_ns)]
+        if oldest is intact[0] and len(intact) < keep:
+            return  # Older files that do not count may be intact all the same.
         # In this order, an interruption leaves no full backup that lacks its segments.
-        self._place.delete(piece.name for piece in fulls[:-keep])
+        self._place.delete(piece.name for piece in takewhile(lambda each: each != oldest, fulls))
         unneeded = takewhile(lambda piece: piece.index <= oldest.index, self._list(SEGMENT))
         self._place.delete([piece.name for piece in unneeded])
 
     def discard_unfinished(self, kind: str) -> None:
         self._place.discard_unfinished(self._prefixes[kind])
 
-    def _list(self, kind: str, first_index: int = 0) -> Iterator[Piece]:
+    def children(self) -> list[Piece]:
+        """Returns the oldest full backup of each timeline that has branched off this one."""
+        firsts = []
+        after = ""
+        while first := next(filter(None, map(parse_piece, self._place.files("", after))), None):
+            firsts.append(first)
+            # "~" sorts after the digits, so the next listing skips the rest of that timeline.
+            after = name_prefix(first.cluster_id, first.timeline, SEGMENT) + "~"
+        return [piece for piece in firsts if piece.parent == self._timeline]
+
+    def stored(self, kind: str, first_index: int = 0) -> Iterator[tuple[Piece, StoredFile]]:
         prefix = self._prefixes[kind]
         after = prefix + format_index(first_index) if first_index else ""
-        return filter(None, map(parse_piece, self._place.files(prefix, after)))
+        for file in self._place.files(prefix, after):
+            if piece := parse_piece(file):
+                yield piece, file
+
+    def _list(self, kind: str, first_index: int = 0) -> Iterator[Piece]:
+        return (piece for piece, _ in self.stored(kind, first_index))

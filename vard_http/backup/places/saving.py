@@ -1,6 +1,7 @@
 """Saves a backup where a command was told to: in a file, a directory or a bucket."""
 
 import hashlib
+import os
 import time
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
@@ -52,7 +53,9 @@ def is_place(address: str) -> bool:
     """Returns whether `address` certainly names no file. Raises TransferError and OSError."""
     place = open_place(address)
     if not is_url(address):
-        return address.endswith("/") or Path(address).is_dir()
+        if address.endswith("/"):
+            os.stat(address)  # `Path` would drop the slash, and make a missing directory a file.
+        return Path(address).is_dir()
     _, name = split_address(address)
     return not name or has_files(place)
 

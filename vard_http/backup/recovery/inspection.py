@@ -7,12 +7,14 @@ import msgspec
 
 from vard_http.backup import archive
 from vard_http.backup.continuous.pieces import FULL, SEGMENT, Piece, parse_piece, segments_after
+from vard_http.backup.continuous.reading import load_segment, verify_piece
 from vard_http.backup.errors import KeyNeeded, TransferError
-from vard_http.backup.places.place import StoredFile
+from vard_http.backup.places.place import Archived, StoredFile
 from vard_http.backup.places.times import format_time
 from vard_http.backup.places.transfer import Source
 from vard_http.backup.recovery.catalog import Single, Timeline, file_time, read_catalog
-from vard_http.backup.recovery.rebuild import Rebuild, describe_gap, load_segment, open_full
+from vard_http.backup.recovery.forks import require_one_log
+from vard_http.backup.recovery.rebuild import Rebuild, describe_gap
 from vard_http.backup.recovery.replay import Replay, temporary_replay
 from vard_http.backup.recovery.restore import read_file
 from vard_http.backup.recovery.target import Target
@@ -36,6 +38,7 @@ class Report(msgspec.Struct, kw_only=True):
 
     kind: str
     cluster: str | None = None
+    history: str | None = None
     timeline: str | None = None
     time: str | None = None
     revision: int | None = None
@@ -98,8 +101,8 @@ def inspect_place(source: Source, cluster: str) -> list[Report]:
     if cluster:
         catalog = catalog.only(cluster)
     reports = [_inspect_timeline(source, timeline) for timeline in catalog.timelines]
-    for cluster_id in dict.fromkeys(single.cluster_id for single in catalog.singles):
-        singles = [single for single in catalog.singles if single.cluster_id == cluster_id]
+    for history in dict.fromkeys(single.history for single in catalog.singles):
+        singles = [single for single in catalog.singles if single.history == history]
         reports.append(_inspect_singles(source, singles))
     if unreadable := catalog.unreadable:
         report = Report(
@@ -107,7 +110,7 @@ def inspect_place(source: Source, cluster: str) -> list[Report]:
             time=format_time(max(each.time_ns for each in unreadable)),
             files=len(unreadable),
             size=sum(each.file.size for each in unreadable),
-            encrypted=all(source.is_encrypted(each.file.name) for each in unreadable),
+            encrypted=all(isinstance(each.error, KeyNeeded) for each in unreadable),
         )
         for each in unreadable:
             _record(report, source, each.error)
@@ -119,6 +122,7 @@ def _inspect_singles(source: Source, singles: Sequence[Single]) -> Report:
     report = Report(
         kind="backups",
         cluster=format_id(singles[0].cluster_id),
+        history=singles[0].history,
         files=len(singles),
         size=sum(single.file.size for single in singles),
         encrypted=all(source.is_encrypted(single.file.name) for single in singles),
@@ -133,6 +137,7 @@ def _inspect_singles(source: Source, singles: Sequence[Single]) -> Report:
     if intact:
         with _recording(report, source):
             _load_file(report, source, intact[-1].file)
+            require_one_log(source, intact)
     report.restorable = [_range(single, single) for single in intact]
     return report
 
@@ -141,6 +146,7 @@ def _inspect_timeline(source: Source, timeline: Timeline) -> Report:
     report = Report(
         kind="continuous backup",
         cluster=format_id(timeline.cluster_id),
+        history=timeline.history,
         timeline=timeline.label,
         files=len(timeline.pieces),
         size=sum(piece.size for piece in timeline.pieces),
@@ -168,11 +174,7 @@ def _verify(report: Report, source: Source, piece: Piece) -> bool:
     problems = len(report.problems)
     try:
         with _recording(report, source):
-            if piece.kind == SEGMENT:
-                load_segment(source, piece)
-            else:
-                with open_full(source, piece) as reader:
-                    reader.check()
+            verify_piece(source, piece)
     except FileNotFoundError:  # Retention has deleted it since the listing.
         return False
     return len(report.problems) == problems
@@ -184,11 +186,8 @@ def _spans(pieces: Sequence[Piece]) -> list[tuple[Piece, Piece]]:
     for piece in pieces:
         if piece.kind != FULL or (spans and piece.index <= spans[-1][1].index):
             continue
-        first = piece
         *_, last = piece, *segments_after(piece.index, pieces)
-        if spans and last is piece and spans[-1][1].revision == piece.revision:
-            first, _ = spans.pop()  # The segment up to this backup is still to come.
-        spans.append((first, last))
+        spans.append((piece, last))
     return spans
 
 
@@ -217,6 +216,8 @@ def _recording(report: Report, source: Source) -> Iterator[None]:
         yield
     except TransferError as error:
         _record(report, source, error)
+    except Archived as error:
+        _add_problem(report, str(error))
 
 
 def _record(report: Report, source: Source, error: TransferError) -> None:

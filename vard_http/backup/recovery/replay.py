@@ -7,27 +7,15 @@ from pathlib import Path
 
 from vard_http.backup.continuous.segment import Record
 from vard_http.backup.recovery.target import Target
+from vard_http.backup.recovery.write_times import write_time
 from vard_http.backup.target_directory import scratch_directory
-from vard_http.raft import NORMAL
 from vard_http.statemachine import (
-    REQUEST_NUMBER_BYTES,
-    ApplierCommand,
     ServerMachine,
-    backup_progress,
     replay,
 )
 from vard_http.statemachine.appliers import encode_chunk
-from vard_http.statemachine.key_history import AuthoredCommand, HistoryApplier
-from vard_http.statemachine.mvcc.lease.checkpoints import KIND_CHECKPOINTS
-from vard_http.statemachine.mvcc.log import commands
+from vard_http.statemachine.key_history import HistoryApplier
 from vard_http.statemachine.mvcc.log.apply import V3Applier
-from vard_http.statemachine.mvcc.log.batches import KIND_BATCH, decode_batch
-from vard_http.statemachine.mvcc.log.sliced_txn import KIND_TXN
-from vard_http.statemachine.mvcc.standby.commands import (
-    KIND_STANDBY,
-    Append,
-    decode_standby_command,
-)
 from vard_http.storage import Identity, Storage, open_storage
 
 
@@ -56,6 +44,8 @@ class Replay:
         self.index = 0
         self.term = 0
         self.is_finished = False
+        self.target_record: Record | None = None
+        """The entry that has made the target revision."""
         self._storage = storage
         self._target = target
         self._frozen: Iterator[bytes] | None = None
@@ -81,12 +71,14 @@ class Replay:
         for record in records:
             if record.index <= self.index:
                 continue
-            if target.time_ns is not None and self._time_of(record) > target.time_ns:
+            if self._is_beyond_target(record):
                 self.is_finished = True
                 return
             self.index = record.index
             self.term = record.term
             last_purge = history.purges[-1:]
+            if target.revision is not None and store.revisions.revision < target.revision:
+                self.target_record = record
             replay(self.machine, record.entry)
             self._storage.revisions.flush_excess()
             if target.revision is not None and store.revisions.revision > target.revision:
@@ -108,6 +100,15 @@ class Replay:
             sections.append(_section(next(iter(applier.kinds)), frozen or applier.freeze()))
         return chain.from_iterable(sections)
 
+    def _is_beyond_target(self, record: Record) -> bool:
+        target = self._target
+        if target.last_index is not None:
+            return record.index > target.last_index
+        if target.time_ns is None:
+            return False
+        write = write_time(self.machine, record)
+        return write is not None and write.time_ns > target.time_ns
+
     def _freeze_at_target(self) -> None:
         store = self.v3.store
         if store.revisions.revision == self._target.revision:
@@ -122,31 +123,6 @@ class Replay:
                 self._storage.clean_up()
             if self._storage.checkpoint_due:
                 self._storage.checkpoint()
-
-    def _time_of(self, record: Record) -> int:
-        """Returns when a write was made, as the key history shows it, or 0 for other entries.
-
-        `seen_ns` is late after a restart, but bounds the error of a proposer whose clock is ahead.
-        """
-        if record.kind != NORMAL:
-            return 0
-        command = self.machine.decode(record.data[REQUEST_NUMBER_BYTES:])
-        if isinstance(command, AuthoredCommand):
-            proposed_ns = command.command.now
-        elif not isinstance(command, ApplierCommand):
-            proposed_ns = command.now
-        elif command.kind in (KIND_BATCH, KIND_TXN):
-            proposed_ns = decode_batch(command.body).at
-        elif command.kind in (commands.KIND_V3, commands.KIND_ACCESS, commands.KIND_BOUNDED):
-            proposed_ns = commands.proposal_time(command.body, command.kind)
-        elif command.kind == KIND_STANDBY:
-            copied = decode_standby_command(command.body)
-            proposed_ns = copied.at_ns if isinstance(copied, Append) else record.seen_ns
-        elif command.kind in (KIND_CHECKPOINTS, backup_progress.KIND):
-            proposed_ns = 0
-        else:
-            proposed_ns = record.seen_ns
-        return min(proposed_ns, record.seen_ns)
 
 
 def _section(kind: str, chunks: Iterable[bytes]) -> Iterator[bytes]:

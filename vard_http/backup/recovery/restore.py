@@ -1,9 +1,9 @@
 """Reads the state that `vard-http restore` is asked for, from a file or a place."""
 
 import shutil
+import time
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Final
 
 from msgspec.structs import replace
 
@@ -17,16 +17,21 @@ from vard_http.backup.places.address import is_url
 from vard_http.backup.places.place import StoredFile
 from vard_http.backup.places.times import format_time
 from vard_http.backup.places.transfer import Source
-from vard_http.backup.recovery.catalog import Catalog, Single, Timeline, read_catalog
+from vard_http.backup.recovery.catalog import (
+    Catalog,
+    Single,
+    Timeline,
+    describe_end,
+    describe_single,
+    read_catalog,
+)
+from vard_http.backup.recovery.forks import MAX_CLOCK_SKEW_NANOSECONDS as MAX_CLOCK_SKEW_NANOSECONDS
+from vard_http.backup.recovery.forks import require_one_log, require_same_log
 from vard_http.backup.recovery.rebuild import Rebuild
 from vard_http.backup.recovery.spool import Spool
 from vard_http.backup.recovery.target import Target, describe_state
 from vard_http.backup.status import progress_bar
 from vard_http.backup.target_directory import scratch_directory
-from vard_http.util.units import NANOSECONDS_PER_SECOND
-
-MAX_CLOCK_SKEW_NANOSECONDS: Final = NANOSECONDS_PER_SECOND
-"""The backups of two members may be out of order by this much."""
 
 
 def read_file(
@@ -62,12 +67,62 @@ def read_place(source: Source, target: Target, cluster: str, data_dir: Path) -> 
         raise catalog.unreadable[-1].error
     if cluster:
         catalog = catalog.only(cluster)
-    timeline = _choose_timeline(catalog.lineage(), target)
-    singles = [each for each in catalog.singles if target.admits(each.revision, each.time_ns)]
-    if timeline is None or (singles and _is_closer(source, singles[-1], timeline, target)):
-        return _read_single(source, catalog, singles, target, data_dir)
-    _require_none_unreadable(catalog, timeline.pieces[-1], target)
-    return _read_timeline(source, timeline, target, data_dir)
+    lineage = catalog.lineage()
+    timeline = _choose_timeline(lineage, target)
+    singles = catalog.singles
+    if timeline is not None and target.time_ns is None:
+        others = {each.id for each in lineage if each is not timeline}
+        singles = [
+            each
+            for each in singles
+            if each.history == timeline.history and each.timeline not in others
+        ]
+    _require_past(catalog, target)
+    content = _read_state(source, catalog._replace(singles=singles), timeline, target, data_dir)
+    notes = [f"skipped: {each.error}" for each in catalog.unreadable]
+    if timeline is not None and timeline is not lineage[-1]:
+        parent = lineage[lineage.index(timeline) + 1].label
+        notes.append(f"this timeline succeeds {parent}; if it is a drill, give --cluster {parent}")
+    return replace(content, notes=[*content.notes, *notes])
+
+
+def _require_past(catalog: Catalog, target: Target) -> None:
+    """A time that `inspect` lists is valid even if it comes from a clock that was ahead."""
+    if target.time_ns is None or target.time_ns <= time.time_ns():
+        return
+    listed = [piece.time_ns for timeline in catalog.timelines for piece in timeline.pieces]
+    if target.time_ns not in (*listed, *(each.time_ns for each in catalog.singles)):
+        moment = format_time(target.time_ns)
+        raise TransferError(f"--to-time is in the future, at {moment}; check its zone")
+
+
+def _read_state(
+    source: Source, catalog: Catalog, timeline: Timeline | None, target: Target, data_dir: Path
+) -> Content:
+    """A single backup says nothing about later changes, so it serves only its own moment."""
+    matches = [
+        each
+        for each in catalog.singles
+        if target.revision in (None, each.revision) and target.time_ns in (None, each.time_ns)
+    ]
+    if timeline is None and not matches:
+        raise _no_single_matches(source, catalog.singles, target)
+    if matches:
+        require_one_log(source, matches)
+        if timeline is not None and target == Target():
+            require_same_log(source, matches, timeline)
+    if timeline is not None and not (matches and _is_preferred(matches[-1], timeline, target)):
+        last = timeline.pieces[-1]
+        _require_none_unreadable(catalog, target, last.time_ns, describe_end(timeline))
+        try:
+            return _read_timeline(source, timeline, target, data_dir)
+        except TransferError:
+            known = max((piece.index for piece in _admitted(timeline, target)), default=0)
+            if not matches or matches[-1].raft_index < known:
+                raise
+    single = matches[-1]
+    _require_none_unreadable(catalog, target, single.time_ns, describe_single(source, single))
+    return _read_single(source, catalog, single, timeline, data_dir)
 
 
 def _admitted(timeline: Timeline, target: Target) -> list[Piece]:
@@ -76,6 +131,9 @@ def _admitted(timeline: Timeline, target: Target) -> list[Piece]:
 
 def _choose_timeline(lineage: Sequence[Timeline], target: Target) -> Timeline | None:
     """Returns the latest timeline that had begun at the target."""
+    for timeline in lineage:
+        if any(piece.time_ns == target.time_ns for piece in timeline.pieces):
+            return timeline
     for timeline in lineage:
         oldest = timeline.pieces[0]
         # If retention has deleted its beginning, the parent may have other data at that revision.
@@ -86,20 +144,8 @@ def _choose_timeline(lineage: Sequence[Timeline], target: Target) -> Timeline | 
     return lineage[-1] if lineage else None
 
 
-def _is_closer(source: Source, single: Single, timeline: Timeline, target: Target) -> bool:
-    """Returns whether a single backup has what the timeline lacks. Raises TransferError."""
-    if not _admitted(timeline, target):
-        return True
-    last = timeline.pieces[-1]
-    if target.revision is not None:
-        return last.revision < single.revision == target.revision
-    is_newer = single.cluster_id == last.cluster_id and single.time_ns > last.time_ns
-    if is_newer and single.revision < last.revision:
-        raise TransferError(
-            f"the cluster has lost data between {describe_state(last.revision, last.time_ns)} and"
-            f" {_describe(source, single)}; give that file, or --cluster {timeline.label}"
-        )
-    return is_newer
+def _is_preferred(single: Single, timeline: Timeline, target: Target) -> bool:
+    return single.time_ns == target.time_ns or single.raft_index > timeline.pieces[-1].index
 
 
 def _read_timeline(source: Source, timeline: Timeline, target: Target, data_dir: Path) -> Content:
@@ -110,11 +156,12 @@ def _read_timeline(source: Source, timeline: Timeline, target: Target, data_dir:
             for chunk in replay.applier_chunks():
                 chunks.append(chunk)
                 advance(len(chunk))
-    note = f"restoring revision {replay.revision} from the continuous backup {timeline.label}"
-    if not replay.is_finished:
-        note += f", as of {format_time(last.time_ns)}"
-        if gap := rebuild.gap_after(last):
-            note += f"; {gap}"
+    state = describe_state(replay.revision, rebuild.reached_ns)
+    note = f"restoring {state}, from the continuous backup {timeline.label}"
+    if replay.v3.store.is_standby:
+        note += " of a standby, which lacks what it had not yet copied from its source"
+    if target.revision is not None and not replay.is_finished and (gap := rebuild.gap_after(last)):
+        note += f"; {gap}"
     notes = [*(f"skipped: {reason}" for reason in rebuild.damage.values()), note]
     seed = f"{timeline.id:x}-{replay.term}-{replay.index}-{replay.revision}"
     return Content(
@@ -122,61 +169,43 @@ def _read_timeline(source: Source, timeline: Timeline, target: Target, data_dir:
     )
 
 
+def _no_single_matches(source: Source, singles: Sequence[Single], target: Target) -> TransferError:
+    earlier = [each for each in singles if target.admits(each.revision, each.time_ns)]
+    if not earlier:
+        oldest = describe_single(source, singles[0])
+        return TransferError(f"cannot restore {target}: the oldest state is {oldest}")
+    return TransferError(
+        f"cannot restore {target}: no continuous backup covers it, so changes may be missing. The"
+        f" last state before it is {describe_single(source, earlier[-1])}; give that file"
+    )
+
+
 def _read_single(
-    source: Source, catalog: Catalog, admitted: Sequence[Single], target: Target, data_dir: Path
+    source: Source, catalog: Catalog, single: Single, timeline: Timeline | None, data_dir: Path
 ) -> Content:
-    if not admitted:
-        oldest = _describe(source, catalog.singles[0])
-        raise TransferError(f"cannot restore {target}: the oldest state is {oldest}")
-    single = admitted[-1]
-    if target.revision not in (None, single.revision):
-        raise TransferError(
-            f"cannot restore {target}: no continuous backup covers it. The last state before it is"
-            f" {_describe(source, single)}"
-        )
-    _require_none_unreadable(catalog, single, target)
-    if target == Target():
-        _require_one_history(source, admitted)
     try:
         content = read_file(source, single.file, data_dir)
     except DamagedFile as error:
-        for earlier in reversed(admitted[:-1]):
+        state = timeline and describe_end(timeline)
+        for earlier in reversed(catalog.singles[: catalog.singles.index(single)]):
+            if timeline is not None and earlier.raft_index <= timeline.pieces[-1].index:
+                break
             if _is_intact(source, earlier):
-                state = _describe(source, earlier)
-                raise DamagedFile(
-                    f"{error}. The last state that can be reached is {state}"
-                ) from None
+                state = describe_single(source, earlier)
+                break
+        if state:
+            raise DamagedFile(f"{error}. The last state that can be reached is {state}") from None
         raise
-    return replace(content, notes=[f"restoring {_describe(source, single)}"])
+    return replace(content, notes=[f"restoring {describe_single(source, single)}"])
 
 
-def _require_one_history(source: Source, singles: Sequence[Single]) -> None:
-    """Raises TransferError if the newest backup is behind a clearly older one of its cluster ID.
-
-    Members that lose their disks and start again with the same flags get the same IDs.
-    """
-    newest = singles[-1]
-    for older in reversed(singles):
-        is_ahead = older.revision > newest.revision or older.v2_index > newest.v2_index
-        is_older = older.time_ns < newest.time_ns - MAX_CLOCK_SKEW_NANOSECONDS
-        if is_ahead and is_older and older.cluster_id == newest.cluster_id:
-            raise TransferError(
-                f"the cluster has lost data between {_describe(source, older)} and"
-                f" {_describe(source, newest)}; give the file that you want"
-            )
-
-
-def _require_none_unreadable(catalog: Catalog, chosen: Single | Piece, target: Target) -> None:
-    """Raises TransferError if a file that cannot be read may be closer to the target."""
-    if target.revision is not None:
+def _require_none_unreadable(catalog: Catalog, target: Target, time_ns: int, state: str) -> None:
+    """Raises TransferError if a file that cannot be read may be newer than the chosen `state`."""
+    if target != Target():
         return
     for each in catalog.unreadable:
-        if each.time_ns > chosen.time_ns and target.admits(chosen.revision, each.time_ns):
-            raise TransferError(
-                f"{each.error}. The last state that can be reached is"
-                f" {describe_state(chosen.revision, chosen.time_ns)}:"
-                f" give --to-revision {chosen.revision}"
-            )
+        if each.may_be_newest and each.time_ns > time_ns:
+            raise TransferError(f"{each.error}. The last state that can be reached is {state}")
 
 
 def _is_intact(source: Source, single: Single) -> bool:
@@ -186,8 +215,3 @@ def _is_intact(source: Source, single: Single) -> bool:
     except DamagedFile:
         return False
     return True
-
-
-def _describe(source: Source, single: Single) -> str:
-    state = describe_state(single.revision, single.time_ns)
-    return f"{state}, in {source.place.path(single.file.name)}"

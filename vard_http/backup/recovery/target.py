@@ -10,6 +10,8 @@ class Target(NamedTuple):
 
     revision: int | None = None
     time_ns: int | None = None
+    last_index: int | None = None
+    """The last log entry at `time_ns`, once that has been found."""
 
     def admits(self, revision: int, time_ns: int) -> bool:
         """Returns whether a state is at or before the target."""

@@ -1,0 +1,93 @@
+"""Near misses of the commands' options, addresses and keys, and what a signal leaves behind."""
+
+import contextlib
+import os
+import signal
+import socket
+import subprocess
+import sys
+from pathlib import Path
+
+import click
+import pytest
+
+from loadtest.s3 import aws_environment
+from tests.backups.support import keys, rejection
+from tests.cluster.transfers import run
+from tests.unit.backup.test_sample import KEY, SAMPLES
+from vard_http.backup.command import COMMANDS
+from vard_http.config import ConfigError, load
+from vard_http.deploy.commands import _commands as deploy
+from vard_http.server.backups import check_backup_settings
+
+
+@pytest.fixture(autouse=True)
+def isolated(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with socket.socket() as refusing:
+        refusing.bind(("127.0.0.1", 0))
+        with aws_environment(f"http://127.0.0.1:{refusing.getsockname()[1]}"):
+            yield
+
+
+def test_a_mistyped_bucket_is_no_directory():
+    starts = ["s3:", "s3:/", "s3//", "S3://", "s3:///", "s3;//", "s3a://", "gs:/", "https://"]
+    starts += ["arn:aws:s3:::", "s3.amazonaws.com/", " s3://", "~/", "$BUCKET/", "s3:\\\\"]
+    addresses = [f"{start}b/p" for start in starts]
+    for address in (*addresses, '"s3://b/p"', "'s3://b/p'", "<s3://b/p>", "s3://b/p/*"):
+        with pytest.raises(ConfigError, match="--backup-dir"):
+            check_backup_settings(load([f"--backup-dir={address}"], {}))
+        for command in (["inspect"], ["restore"], ["backup", "--data-dir=none"]):
+            error = run(*command, address, status=1)
+            assert "s3://BUCKET/PREFIX" in error or "put ./ before it" in error
+    assert not any(Path().iterdir())
+    for address in ("s3", "s3/backups", "./s3:b/p", "/mnt/s3:b", "14:30", "s3://b/a b"):
+        check_backup_settings(load([f"--backup-dir={address}"], {}))
+
+
+def test_a_near_miss_of_a_typed_option_is_understood_or_rejected():
+    clean_values = {"DIR": "/a", "FILE": "/a", "N": "10", "TIME": "2026-03-01 14:30Z"}
+    checked = 0
+    for command in (*COMMANDS.values(), *deploy.commands.values()):
+        for option in command.params:
+            if option.type is click.STRING or not (clean := clean_values.get(option.metavar)):
+                continue
+            checked += 1
+            expected = option.type(clean)
+            for miss in ("", f'"{clean}"', f"'{clean}'", f" {clean}", f"s3://{clean}", f"~{clean}"):
+                with contextlib.suppress(click.BadParameter):
+                    assert option.type(miss) == expected, (option.name, miss)
+    assert checked > 20
+
+
+def test_a_post_quantum_key_is_explained_and_spoils_no_other():
+    with pytest.raises(ConfigError, match="-pq=false"):
+        check_backup_settings(load(["--backup-dir=x", "--backup-recipient=age1pq1qqqq"], {}))
+    Path("key").write_text("AGE-SECRET-KEY-PQ-1QQQQ\n")
+    assert "-pq=false" in rejection(SAMPLES / "encrypted", "--identity=key")
+    Path("key").write_text(Path("key").read_text() + KEY[1].read_text())
+    assert keys(SAMPLES / "encrypted", "--identity=key") == "abc"
+
+
+SIGNAL_DURING_REPLAY = """
+import signal, sys
+from vard_http.__main__ import main
+from vard_http.backup.recovery.replay import Replay
+number = int(sys.argv.pop())
+Replay.apply = lambda *_: signal.raise_signal(number)
+signal.signal(number, signal.SIG_DFL)
+main()
+"""
+
+
+@pytest.mark.parametrize(
+    ("command", "number"), [("inspect", signal.SIGTERM), ("restore", signal.SIGHUP)]
+)
+def test_a_signal_leaves_no_decrypted_data(command, number, tmp_path):
+    arguments = [command, SAMPLES / "encrypted", *KEY, str(number.value)]
+    result = subprocess.run(
+        [sys.executable, "-c", SIGNAL_DURING_REPLAY, *arguments],
+        env=os.environ | {"TMPDIR": str(tmp_path)},
+    )
+    assert result.returncode == -number
+    assert not any(tmp_path.iterdir())

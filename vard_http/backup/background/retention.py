@@ -1,0 +1,19 @@
+"""Decides which backups have had their time."""
+
+from collections.abc import Sequence
+from itertools import pairwise
+
+
+def count_expired(times_ns: Sequence[int], keep: int, interval_ns: int) -> int:
+    """Returns how many backups may be deleted, given the times of all, oldest first.
+
+    A backup lasts for `keep` intervals, and each later one ages it by at most one interval. So
+    neither a burst of backups nor a jump of the clock or an outage makes it expire early.
+    """
+    expired = 0
+    while len(times_ns) - expired > keep:
+        gaps = (later - earlier for earlier, later in pairwise(sorted(times_ns[expired:])))
+        if sum(min(gap, interval_ns) for gap in gaps) < keep * interval_ns:
+            break
+        expired += 1
+    return expired

@@ -1,0 +1,79 @@
+"""Knows which files of a place are intact, and reads each as rarely as it can. It blocks."""
+
+import errno
+from collections.abc import Callable, Iterable
+from enum import Enum, auto
+from typing import Final, NamedTuple
+
+from vard_http.backup.errors import KeyNeeded, TransferError
+from vard_http.backup.places.encryption import Identities
+from vard_http.backup.places.place import Archived, Place, StoredFile
+from vard_http.backup.places.transfer import Source
+from vard_http.util.logger import Logger
+
+log = Logger("backup")
+
+REREAD_SECONDS: Final = 24 * 3600.0
+"""A disk can damage a file without changing its size or time."""
+
+Read = Callable[[Source], object]
+"""Reads one file as a restore would. Raises TransferError and OSError."""
+
+
+class NotListed(OSError):
+    """A file has been stored, but neither a restore nor retention would find it."""
+
+
+class Verdict(Enum):
+    INTACT = auto()
+    DAMAGED = auto()
+    DOUBTFUL = auto()
+    """It is archived, or is encrypted and has changed. It does not count, but may be intact."""
+
+
+class _Known(NamedTuple):
+    file: StoredFile
+    verdict: Verdict
+    read_at: float | None
+
+
+class Verifier:
+    def __init__(self, place: Place, monotonic: Callable[[], float]) -> None:
+        self._place = place
+        self._monotonic = monotonic
+        self._known: dict[str, _Known] = {}
+
+    def record_written(self, name: str, size: int) -> None:
+        """Notes how the place lists a file that it has just verified. Raises OSError."""
+        file = self._place.stat(name)
+        if file is None or file.size != size:
+            raise NotListed(errno.EIO, "the place does not list the file as it was written")
+        self._known[name] = _Known(file, Verdict.INTACT, self._monotonic())
+
+    def retain(self, names: Iterable[str]) -> None:
+        """Forgets all other files."""
+        for name in set(self._known).difference(names):
+            self._known.pop(name, None)
+
+    def check(self, file: StoredFile, read: Read, *, thorough: bool) -> Verdict:
+        """Unless `thorough`, it reads only a file that is empty or has changed. Raises OSError."""
+        known = self._known.get(file.name) or _Known(file, Verdict.INTACT, None)
+        now = self._monotonic()
+        is_due = known.read_at is None or now - known.read_at >= REREAD_SECONDS
+        if file != known.file or (is_due and (thorough or not file.size)):
+            known = _Known(file, self._read(file, read, known), now)
+        self._known[file.name] = known
+        return known.verdict
+
+    def _read(self, file: StoredFile, read: Read, known: _Known) -> Verdict:
+        try:
+            read(Source(self._place, Identities()))
+        except KeyNeeded:
+            if file == known.file:
+                return known.verdict
+            log.warning("ignoring an encrypted backup that has changed", name=file.name)
+            return Verdict.DOUBTFUL
+        except (TransferError, Archived, FileNotFoundError) as error:
+            log.warning("ignoring an unreadable backup", error=str(error))
+            return Verdict.DAMAGED if isinstance(error, TransferError) else Verdict.DOUBTFUL
+        return Verdict.INTACT

@@ -1,0 +1,100 @@
+"""Finds out what a restore could reach from the files that this member sees.
+
+Every member does so, because a place that only the leader reaches is lost with the leader. Only the
+leader reads all files; the others go by the listing, and read what has changed.
+"""
+
+from functools import partial
+from typing import Final, NamedTuple
+
+from vard_http.backup.background.threads import in_thread
+from vard_http.backup.background.verifier import Verdict, Verifier
+from vard_http.backup.continuous.pieces import FULL, SEGMENT, Piece, plan_route
+from vard_http.backup.continuous.reading import verify_piece
+from vard_http.backup.continuous.timeline import TimelineFiles
+from vard_http.backup.places.place import Place, StoredFile
+from vard_http.replica import ServerReplica
+from vard_http.statemachine.backup_progress import BackupProgress
+
+ACTIVITY: Final = "checking the backup"
+
+_SECONDS_PER_PIECE: Final = 0.05
+"""Spaces out long listings, so that they take well under 1% of the member's time."""
+
+
+class AuditResult(NamedTuple):
+    progress: BackupProgress
+    """What the cluster had uploaded before the listing began."""
+    listed: list[Piece]
+    route: list[Piece]
+    """The pieces from which a restore would build the newest state."""
+    finished_at: float
+
+    @property
+    def is_complete(self) -> bool:
+        if not self.route:
+            return False
+        base = self.route[0]
+        # An older full backup can stand in for the last one only if it could be verified.
+        if base.is_encrypted and not self._is_latest(base):
+            return False
+        expected = max([self.progress.index, *(piece.index for piece in self.listed)])
+        return self.route[-1].index >= expected
+
+    def _is_latest(self, base: Piece) -> bool:
+        """Returns whether a full backup is the last that the cluster knows of, or follows it."""
+        earlier = (piece for piece in self.listed if piece.index <= base.index)
+        return self.progress.full_time_ns in (0, *(piece.time_ns for piece in earlier))
+
+    def next_due(self, interval_seconds: float) -> float:
+        return self.finished_at + max(interval_seconds, len(self.listed) * _SECONDS_PER_PIECE)
+
+
+class Audit:
+    def __init__(self, replica: ServerReplica, place: Place) -> None:
+        self.result: AuditResult | None = None
+        """Is None unless the last audit could read the place."""
+        self.verifier = Verifier(place, replica.clock.monotonic)
+        self._clock = replica.clock
+        self._place = place
+
+    def is_due(self, progress: BackupProgress, interval_seconds: float) -> bool:
+        if self.result is None or _base(self.result.progress) != _base(progress):
+            return True
+        return self._clock.monotonic() >= self.result.next_due(interval_seconds)
+
+    async def run(self, progress: BackupProgress, *, thorough: bool) -> AuditResult:
+        """Raises OSError."""
+        try:
+            listed, route = await in_thread(self._find_route, progress, thorough)
+        except Exception:
+            self.result = None
+            raise
+        self.result = AuditResult(progress, listed, route, self._clock.monotonic())
+        return self.result
+
+    def is_intact(self, piece: Piece, file: StoredFile, *, thorough: bool = False) -> bool:
+        """Blocks. Raises OSError."""
+        read = partial(verify_piece, piece=piece)
+        return self.verifier.check(file, read, thorough=thorough) is Verdict.INTACT
+
+    def _find_route(
+        self, progress: BackupProgress, thorough: bool
+    ) -> tuple[list[Piece], list[Piece]]:
+        def is_usable(piece: Piece) -> bool:
+            # Of an encrypted file from before this process, nothing but the size can be checked.
+            is_newest_full = piece.kind == FULL and piece.time_ns == progress.full_time_ns
+            if is_newest_full and piece.size != progress.full_bytes:
+                return False
+            return self.is_intact(piece, stored[piece], thorough=thorough)
+
+        files = TimelineFiles(self._place, progress.cluster_id, progress.timeline)
+        stored = dict(files.stored(FULL))
+        if base := plan_route(stored, is_usable):
+            stored.update(files.stored(SEGMENT, base[0].index + 1))
+        self.verifier.retain(file.name for file in stored.values())
+        return list(stored), plan_route(stored, is_usable)
+
+
+def _base(progress: BackupProgress) -> tuple[int, int, int]:
+    return progress.timeline, progress.chain, progress.full_time_ns

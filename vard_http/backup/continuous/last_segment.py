@@ -1,0 +1,60 @@
+"""Uploads what a stopping member has applied, and no leader has shipped yet.
+
+Every member does so, because the leader may have stopped first, and a write is acknowledged only by
+a member that has applied it. Segments may overlap, so this needs no quorum.
+"""
+
+from contextlib import closing
+
+from msgspec.structs import replace
+
+from vard_http.backup.background.threads import in_thread
+from vard_http.backup.continuous.backlog import Backlog
+from vard_http.backup.continuous.observer import observe
+from vard_http.backup.continuous.pieces import SEGMENT, segments_after
+from vard_http.backup.continuous.segment import VERSION, SegmentHeader, write_segment
+from vard_http.backup.continuous.timeline import TimelineFiles
+from vard_http.backup.errors import TransferError
+from vard_http.backup.places.transfer import Destination
+from vard_http.backup.recovery.write_times import write_time
+from vard_http.replica import ServerReplica
+
+
+async def ship_last_segment(
+    replica: ServerReplica, backlog: Backlog, destination: Destination
+) -> None:
+    """The member must have closed its clients' connections. Raises TransferError and OSError."""
+    now = observe(replica, backlog)
+    is_leader = replica.is_ready_leader
+    progress = replica.machine.backup.progress
+    if progress.index < backlog.after:
+        raise TransferError(f"the entries after {progress.index} are no longer in memory")
+    records = backlog.records_after(progress.index)
+    # Even without a write, the leader's segment shows that there was none until now.
+    if not any(is_leader or write_time(replica.machine, record) for record in records):
+        return
+    files = TimelineFiles(destination.place, progress.cluster_id, progress.timeline)
+    full, segments = await in_thread(files.newest)
+    if full is None:
+        raise TransferError("the place has no full backup")
+    *_, last = full, *segments_after(full.index, segments)
+    if last.index >= now.index:
+        return
+    if last.index < progress.index or backlog.contradicts(last.index, last.checksum):
+        raise TransferError("the files in the place do not lead up to them")
+    piece = replace(
+        last,
+        kind=SEGMENT,
+        index=now.index,
+        time_ns=now.time_ns if is_leader else records[-1].seen_ns,
+        revision=now.revision,
+        after=progress.index,
+        checksum=now.checksum,
+        is_first=False,
+        is_encrypted=bool(destination.recipients.suffix),
+    )
+    header = SegmentHeader(
+        VERSION, piece.stem, progress.checksum, replica.key_history.excluded, backlog.complete_ns
+    )
+    with closing(write_segment(header, records)) as parts:
+        await in_thread(destination.store, piece.name, parts)
