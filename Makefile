@@ -46,7 +46,8 @@ help:
 	@echo "make coverage      measure the line coverage of all tests"
 	@echo "make system-deps   install the Debian packages that 'make test-all' needs (root or sudo)"
 	@echo
-	@echo "make simulate      simulate clusters in virtual time; SEEDS=0:1000 FLAGS='--profile nodes'"
+	@echo "make simulate      simulate clusters in virtual time; SEEDS=0:1000 FLAGS='--profile members';"
+	@echo "                   STATEMENTS=1 prints the share of the statements that were executed"
 	@echo "make faults        inject kills, partitions, disk faults and clock jumps into real members;"
 	@echo "                   FLAGS='--nodes 5 --seconds 60 --seed 1 --faults kill,partition'"
 	@echo "make fuzz          fuzz each parser for a minute; FLAGS='--seconds 600 --target http'"
@@ -235,7 +236,7 @@ kubernetes: etcd seaweedfs
 	@$(BIN)/python -m tests.kubernetes $(FLAGS)
 
 simulate: $(VENV)/.dev
-	@$(BIN)/python -m tests.simulation $(if $(SEEDS),--seeds $(SEEDS)) $(FLAGS)
+	@$(BIN)/python -m tests.simulation$(if $(STATEMENTS),.statements) $(if $(SEEDS),--seeds $(SEEDS)) $(FLAGS)
 
 faults: $(VENV)/.dev
 	@$(BIN)/python -m tests.faults $(FLAGS)

@@ -10,6 +10,7 @@ Clients and the operator reach it only through its ports, its log and its data d
 | `ledger`, `workloads` | clients that check what they are told |
 | `nemesis` | injects the faults of machines and networks |
 | `operator`, `remedies` | makes mistakes, and follows the advice in the logs |
+| `backups`, `takeover` | a bucket with restore drills, and the steps of a standby's takeover |
 | `invariants` | checks the members from within |
 | `world` | assembles all of these, and runs one seed |
 """

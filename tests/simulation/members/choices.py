@@ -2,7 +2,7 @@
 
 from random import Random
 
-from tests.simulation.members import nemesis, operator, workloads
+from tests.simulation.members import backups, nemesis, operator, workloads
 
 
 class Choices:
@@ -26,6 +26,13 @@ class Choices:
             "auto-compaction-retention": rng.choice(("0", "0", "5s")),
             "corrupt-check-time": rng.choice(("0s", "5s")),
         }
+        self.backup_interval = rng.choice((None, None, None, "1m", "1h"))
+        self.standby_size = rng.choice((0, 0, 0, 0, 1, 3))
+        if self.backup_interval:
+            self.faults.append(nemesis.failing_bucket)
+            self.workloads.append(backups.restore_drill)
+        if self.standby_size:
+            self.actions += [operator.Operator.take_over] * 2
 
 
 def _some(rng, items):

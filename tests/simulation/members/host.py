@@ -51,6 +51,8 @@ class Host(Machine):
         self.process = None
         self.member = None
         self.is_enabled = False
+        self.is_retired = False
+        """If so, not even an unfinished action of the operator starts it."""
         self.is_serving = False
         self.advice = ""
         """Why the member has last exited or is waiting."""
@@ -71,7 +73,7 @@ class Host(Machine):
         self._start_if_enabled()
 
     def _start_if_enabled(self):
-        if self.is_enabled and self.process is None:
+        if self.is_enabled and self.process is None and not self.is_retired:
             self.process = process = Process(self)
             process.after_turn = partial(self.world.invariants.check, self)
             self._is_stopping = False

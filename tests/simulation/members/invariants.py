@@ -30,6 +30,10 @@ class Invariants:
         self._checked[replica] = replica.applied
         if len(replica.cluster.members) < replica.applied:  # All founders are listed by then.
             self._check_roles(replica)
+        standby = self._world.standby
+        if standby and host in standby.hosts and not replica.is_standby:
+            is_stopped = all(each.is_retired for each in self._world.site.hosts)
+            require(is_stopped, "one_cluster_serves", f"{host.name} is promoted")
         if history := replica.history_id:
             self._check_log(host, history, checked)
 

@@ -1,5 +1,6 @@
 """Writes keys that nothing deletes, by both APIs, and checks that no acknowledged one is lost."""
 
+import asyncio
 import json
 from collections import defaultdict
 from itertools import count
@@ -22,7 +23,11 @@ class Ledger:
         self.acknowledged = defaultdict(set)
         """By the ID of the history that must have them."""
         self._world = world
-        self._numbers = count()
+        self._numbers = count(step=2 if world.choices.standby_size else 1)  # It copies only v3.
+        self._times = {}
+
+    def acknowledged_before(self, time):
+        return {number for number, at in self._times.items() if at < time}
 
     async def write(self, host):
         api = self._world.api
@@ -33,6 +38,7 @@ class Ledger:
         else:
             await api.call(host, "KV/Put", pb.PutRequest(b"ledger/%d" % number))
         self.acknowledged[history].add(number)
+        self._times[number] = asyncio.get_running_loop().time()
         self._world.count("write acknowledged")
 
     async def check(self, host, also=frozenset()):
@@ -41,7 +47,10 @@ class Ledger:
         member = host.member
         expected = self.acknowledged[host.replica.history_id] | also
         found = numbers_in(await api.call(host, "KV/Range", ALL_KEYS, pb.RangeResponse))
-        listing = await api.request(host, "GET", "/v2/keys/ledger?quorum=true", allow=[404])
+        if self._world.choices.standby_size:
+            listing = b"{}"
+        else:
+            listing = await api.request(host, "GET", "/v2/keys/ledger?quorum=true", allow=[404])
         nodes = json.loads(listing).get("node", {}).get("nodes", ())
         found |= {int(node["key"].removeprefix("/ledger/")) for node in nodes}
         if host.member is member:

@@ -75,6 +75,11 @@ async def reset_connections(world, host, rng):
             connection.reset()
 
 
+async def failing_bucket(world, host, rng):
+    with _setting(world.bucket, "failure_rate", rng.choice((0.2, 1))):
+        await asyncio.sleep(rng.uniform(0, 5))
+
+
 @contextmanager
 def _setting(owner, name, value):
     """Of two faults that overlap, the first has the setting."""

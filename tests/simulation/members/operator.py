@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 from pathlib import Path
 
+from tests.simulation.members import takeover
 from tests.simulation.members.api import PASSWORD, Failed
 from tests.simulation.system.disk import read_image
 from vard_http.backup.archive import read_backup
@@ -31,6 +32,7 @@ class Operator:
         """The writes of earlier histories that it must have."""
         self._world = world
         self._is_changing_members = False
+        self._is_taking_over = False
         self._backup = None
 
     def _can_spare(self, site, host):
@@ -226,6 +228,15 @@ class Operator:
             site.start()
             await site.until_serving(restored)
             self.wanted_history = restored[0].replica.history_id
+
+    async def take_over(self, site, rng):
+        if self._world.standby is None or self._is_taking_over:
+            raise Failed("that has been done, or is being done")
+        self._is_taking_over = True
+        try:
+            await takeover.take_over(self._world, rng)
+        finally:
+            self._is_taking_over = False
 
     # Administration
 

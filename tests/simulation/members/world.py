@@ -11,7 +11,8 @@ import pytest
 from tests.simulation.budgets import choose_budgets
 from tests.simulation.durability import require
 from tests.simulation.failure import build_failure
-from tests.simulation.members.api import Api, Failed
+from tests.simulation.members.api import PASSWORD, Api, Failed
+from tests.simulation.members.backups import Bucket
 from tests.simulation.members.choices import Choices
 from tests.simulation.members.host import log_event
 from tests.simulation.members.invariants import Invariants, Undetectable
@@ -19,6 +20,7 @@ from tests.simulation.members.ledger import Ledger
 from tests.simulation.members.operator import Operator
 from tests.simulation.members.remedies import apply_remedies
 from tests.simulation.members.site import Site
+from tests.simulation.members.takeover import check_standby
 from tests.simulation.result import RunResult
 from tests.simulation.system.process import Machine, Process
 from tests.simulation.system.seams import simulated_system
@@ -37,7 +39,7 @@ _MEMORY_DISK = "/dev/shm" if os.path.isdir("/dev/shm") else None
 
 
 class World:
-    def __init__(self, system, schedule, root):
+    def __init__(self, system, schedule, root, patch):
         self.system = system
         self.root = root
         self.choices = Choices(system.seed)
@@ -45,14 +47,30 @@ class World:
         self.api = Api()
         self.ledger = Ledger(self)
         self.operator = Operator(self)
-        self.site = Site(self, "n", "127.0.1", self.choices.size, self.choices.flags)
-        self.standby = None
+        self.bucket = Bucket(patch, root / "bucket")
+        self.site = self._make_site()
+        """The cluster that clients use."""
+        self.standby = self._make_standby() if self.choices.standby_size else None
         self._schedule = schedule
         self._unfinished = []
 
+    def _make_site(self):
+        flags = dict(self.choices.flags)
+        if self.choices.backup_interval:
+            flags["backup-interval"] = self.choices.backup_interval
+            flags["backup-dir"] = self.bucket.directory
+            flags["backup-continuous"] = "true"
+        return Site(self, "n", "127.0.1", self.choices.size, flags)
+
+    def _make_standby(self):
+        flags = dict(self.choices.flags)
+        flags["standby-of"] = ",".join(host.client_url for host in self.site.hosts)
+        flags["standby-user"] = f"root:{PASSWORD}"
+        return Site(self, "s", "127.0.2", self.choices.standby_size, flags)
+
     @property
     def sites(self):
-        return [self.site]
+        return [self.site, self.standby] if self.standby else [self.site]
 
     @property
     def hosts(self):
@@ -136,8 +154,9 @@ class World:
     async def _recover(self):
         await asyncio.gather(*self._unfinished)
         while True:
-            await self.site.until_serving()
             try:
+                if self.standby:
+                    await check_standby(self)
                 return await self._check_site(self.site)
             except Failed as error:
                 self.system.trace("all", f"not recovered yet: {error}")
@@ -191,7 +210,7 @@ def run_members(profile, seed, steps, schedule, *, full_trace=False):
         patch.setattr(Logger, "_log", log_event)
         system = stack.enter_context(simulated_system(seed))
         choose_budgets(patch, seed)
-        world = World(system, schedule, root)
+        world = World(system, schedule, root, patch)
 
         def trace():
             lines = system.lines if full_trace else system.lines[-TRACE_LINES:]
