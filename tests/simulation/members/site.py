@@ -57,7 +57,10 @@ class Site:
         """Returns the members by peer URL, as of a linearizable read."""
         host = self.any_host()
         api = self._world.api
-        await api.call(host, "KV/Range", pb.RangeRequest(b"barrier"))
+        if self is self._world.standby:
+            await api.request(host, "POST", "/vard/standby", {"action": "progress"})
+        else:
+            await api.call(host, "KV/Range", pb.RangeRequest(b"barrier"))
         reply = await api.call(
             host, "Cluster/MemberList", pb.MemberListRequest(), pb.MemberListResponse
         )

@@ -4,8 +4,12 @@ import asyncio
 import contextlib
 import json
 
+from msgspec.structs import replace
+
 from tests.simulation.durability import require
 from tests.simulation.members.api import Failed
+from tests.simulation.members.ledger import ALL_KEYS, numbers_in
+from vard_http.pb.messages import RangeResponse
 
 
 async def ask(world, standby, action):
@@ -54,5 +58,6 @@ async def check_standby(world):
     if status["state"] != "following" or not status["healthy"]:
         raise Failed(f"the standby is {status['state']}: {status['problem']}")
     await standby.until_serving()
-    if expected - await world.ledger.check(standby.any_host()):
+    stale_read = replace(ALL_KEYS, serializable=True)
+    if expected - numbers_in(await standby.call("KV/Range", stale_read, RangeResponse)):
         raise Failed("the standby lags")

@@ -234,11 +234,11 @@ FAULTS: tuple[tuple[PlantBug, str, set[str]], ...] = (
 )
 
 KNOWN_SEEDS = {
-    snapshot_later_than_its_index: 243,
-    discard_unwritten_rows_immediately: 54,
-    number_requests_by_the_date: 164,
-    apply_repeated_vard_requests: 20,
-    report_not_leader_for_undecided_requests: 137,
+    snapshot_later_than_its_index: 12,
+    skip_v3_watchers_after_a_snapshot: 12,
+    discard_unwritten_rows_immediately: 27,
+    count_delivered_entries_as_applied: 99,
+    report_not_leader_for_undecided_requests: 108,
 }
 """These seeds expose the bugs that few seeds find. Trying them first only saves time."""
 
