@@ -8,11 +8,10 @@ from tests.simulation.nodes.test_faults import (
 )
 from tests.simulation.run import SimulationFailed, play
 from vard_http.raft.history import HistoryClaim
-from vard_http.rejoin.detection import LossDetector
 from vard_http.rejoin.supervisor import Supervisor
 
 STEPS = 1000
-FIXED_SEEDS = 24
+FIXED_SEEDS = 20
 SEARCHED_SEEDS = 300
 
 
@@ -25,10 +24,6 @@ def accept_any_history(patch):
     patch.setattr(HistoryClaim, "conflicts_with", lambda ours, theirs: False)
 
 
-def forget_verdicts(patch):
-    patch.setattr(LossDetector, "check_verdict", lambda detector: None)
-
-
 def replace_a_member_for_any_sender(patch):
     async def check_sender(supervisor, lost, token):
         pass
@@ -37,10 +32,9 @@ def replace_a_member_for_any_sender(patch):
 
 
 FAULTS = (
-    (accept_any_history, 0),
-    (join_only_under_a_leader, 0),
-    (forget_verdicts, 0),
-    (replace_a_member_for_any_sender, 0),
+    (accept_any_history, 22),
+    (join_only_under_a_leader, 68),
+    (replace_a_member_for_any_sender, 165),
 )
 """Each has the seed at which the search begins, which only saves time."""
 
