@@ -2,6 +2,7 @@
 
 import os
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 
@@ -23,6 +24,7 @@ from tests.harness import v3
 from tests.harness.cluster import running_cluster
 from tests.harness.processes import Endpoint, start_server
 from vard_http import raft
+from vard_http.rejoin import forcing
 from vard_http.storage import open_storage
 
 KEYS = 30_000
@@ -140,7 +142,23 @@ def test_a_forgotten_force_does_not_end_the_cluster_that_has_grown_again():
         assert first.log().count("ignoring --force-new-cluster") == 2
 
 
-def test_the_advice_after_the_loss_of_two_disks_leads_to_a_healthy_cluster():
+def test_a_needless_force_is_ignored_although_the_others_are_slow_and_its_url_differs():
+    with stable_cluster() as cluster:
+        *others, victim = leader_first(cluster)
+        victim.kill()
+        write(others[0], "key", "kept")
+        url = victim.endpoint.peer_url.replace("127.0.0.1", "localhost")
+        victim.extra_flags = ["--force-new-cluster", f"--initial-advertise-peer-urls={url}"]
+        others[1].pause()
+        victim.spawn()
+        time.sleep(1.5 * forcing.TIMEOUT_SECONDS)
+        others[1].resume()
+        assert_healthy(cluster.servers)
+        assert value_of(victim, "key") == "kept"
+
+
+@pytest.mark.parametrize("as_advised", [True, False], ids=["as a learner", "as a voter"])
+def test_the_advice_after_the_loss_of_two_disks_leads_to_a_healthy_cluster(as_advised):
     with running_cluster("vard", 3, [REJOIN]) as cluster:
         survivor, *victims = leader_first(cluster)
         write(survivor, "key", "kept")
@@ -154,7 +172,8 @@ def test_the_advice_after_the_loss_of_two_disks_leads_to_a_healthy_cluster():
         for victim in victims:
             wait_for_log(victim, "vardctl member add")
         for victim in victims:
-            run_advice(survivor, victim.log())
+            advice = victim.log()
+            run_advice(survivor, advice if as_advised else advice.replace(" --promote", ""))
             victim.wait_ready()
             assert "--force-new-cluster" not in victim.log().partition("vardctl member add")[2]
         assert_healthy(cluster.servers)

@@ -89,7 +89,7 @@ def _follow_leader(leader: Report, is_mine: IsMine, add_command: str) -> Decisio
             # An operator's removal must hold, and an unknown server must not admit itself.
             return Wait(
                 "the cluster has no member with these --initial-advertise-peer-urls; if it was"
-                f" removed, add it with `{add_command}`, one member at a time"
+                f" removed, add it with `{add_command} --promote`, one member at a time"
             )
         case [me] if not me.has_taken_part:
             return Join(leader.cluster_id, me.id)

@@ -21,6 +21,8 @@ from vard_http.replica.peer_calls import (
 
 MAX_REPORT_BYTES: Final = 4 << 20
 
+TIMED_OUT: Final = "timed out"
+
 REPORTS: Final = PeerMethod(PATH, Query, Report, MAX_REPORT_BYTES)
 """The only method without an addressee: its purpose is to learn who listens at a URL."""
 
@@ -39,7 +41,7 @@ async def survey(
     async with aclosing(HttpClient(make_context)) as client:
         names: dict[asyncio.Task[Report | str], str] = {}
         for urls in members:
-            reports[urls[0]] = "timed out"
+            reports[urls[0]] = TIMED_OUT
             names |= {asyncio.create_task(_ask(client, url, query)): urls[0] for url in urls}
         pending = set(names)
         try:

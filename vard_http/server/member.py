@@ -215,8 +215,7 @@ class Member:
         config = self.config
         self._connections, self._vard_connections = divide_connections(max_connections(), config)
         make_context = self.peer_tls.client_context
-        check = partial(may_force, config.initial_advertise_peer_urls, make_context)
-        return load_replica(config, make_context, self._identity, check)
+        return load_replica(config, make_context, self._identity, partial(may_force, make_context))
 
     def _assemble(self, make_replica: Callable[[], ServerReplica]) -> None:
         self.replica = make_replica()
