@@ -4,12 +4,14 @@ It finds out which of the v2 and v3 APIs each server has, and runs copy_v2.py an
 """
 
 from collections.abc import Sequence
+from contextlib import suppress
 
 from vard_http.backup.copy_accounts import copy_accounts
 from vard_http.backup.copy_leases import LeaseCopier
 from vard_http.backup.copy_v2 import BulkWriter, V2Copier, V2Missing
 from vard_http.backup.copy_v3 import V3Copier
 from vard_http.backup.errors import TransferError
+from vard_http.backup.etcd.apply_rules import OPEN_RPCS_WARNING, has_open_rpcs, parse_release
 from vard_http.backup.follow import follow_changes
 from vard_http.backup.options import ConnectionOptions
 from vard_http.backup.status import print_status
@@ -74,6 +76,7 @@ def import_online(
                 list(v2_copier.copy())
             _import_accounts(source_v3, target_v3, overwrite=overwrite)
         _report_alarms(source_v3)
+        _report_open_rpcs(source_v3)
     if target_lacks_v2:
         raise TransferError(f"v2's keys were left out: {target_url} does not serve the v2 API")
 
@@ -111,6 +114,17 @@ def _report_alarms(source: V3Server) -> None:
         return
     if names := sorted({str(alarm.get("alarm", "NONE")) for alarm in alarms}):
         print_status(f"{source.url} has alarms, which are not copied: {', '.join(names)}")
+
+
+def _report_open_rpcs(source: V3Server) -> None:
+    if not source.is_authenticated:
+        return
+    with suppress(
+        Refused, ValueError
+    ):  # The warning names the versions, so it fits an unknown one.
+        if not has_open_rpcs(parse_release(source.rpc("maintenance/status").get("version", ""))):
+            return
+    print_status(f"warning: {OPEN_RPCS_WARNING}")
 
 
 def _import_accounts(source: V3Server, target: V3Server, *, overwrite: bool) -> None:

@@ -30,6 +30,13 @@ _ROOT_SKIPS_LEASE_CHECK: Final = ((3, 4, 27), (3, 5, 10))
 _AUTHORIZES_NESTED_TXNS: Final = ((3, 4, 42), (3, 5, 28), (3, 6, 9))
 _AUTHORIZES_PUT_OPTIONS_IN_TXNS: Final = ((3, 4, 44), (3, 5, 30), (3, 6, 11))
 _CHARGES_NESTED_PUTS: Final = ((3, 5, 33), (3, 6, 14), (3, 7, 1))
+_CLOSES_OPEN_RPCS: Final = ((3, 4, 42), (3, 5, 28), (3, 6, 9))
+
+OPEN_RPCS_WARNING: Final = (
+    "etcd before 3.4.42, 3.5.28 and 3.6.9 serves MemberList and keepalives without a token, and"
+    " vard_http does not: upgrade clients that rely on that first. Patroni 4.1.0 would lose its"
+    " leader key; 4.1.5 does not"
+)
 
 _RELEASES_WITH_CHANGES: Final = (
     *_REJECTS_ALARM_NONE,
@@ -69,6 +76,17 @@ def possible_releases(cluster_version: str) -> list[Release]:
     return [first, *(release for release in _RELEASES_WITH_CHANGES if release[:2] == first[:2])]
 
 
+def has_open_rpcs(release: tuple[int, ...]) -> bool:
+    """Returns whether `OPEN_RPCS_WARNING` applies to a cluster of this release that has auth."""
+    return not _has_change(release, _CLOSES_OPEN_RPCS)
+
+
+def _has_change(release: tuple[int, ...], change: _Change) -> bool:
+    return release >= change[-1] or any(
+        release[:2] == first[:2] and release >= first for first in change
+    )
+
+
 class ApplyRules:
     """Follows one release from its start with the database in `store`."""
 
@@ -79,10 +97,7 @@ class ApplyRules:
         self._checks_auth = True
 
     def _has(self, change: _Change) -> bool:
-        release = self.release
-        return release >= change[-1] or any(
-            release[:2] == first[:2] and release >= first for first in change
-        )
+        return _has_change(self.release, change)
 
     def switch_alarm(self, kind: int, *, active: bool) -> None:
         """Must be called when the first alarm of a kind is raised, or the last one is disarmed."""

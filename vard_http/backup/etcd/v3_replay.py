@@ -11,7 +11,7 @@ from typing import Final
 
 import bcrypt
 
-from vard_http.backup.etcd.apply_rules import ApplyRules, Release
+from vard_http.backup.etcd.apply_rules import OPEN_RPCS_WARNING, ApplyRules, Release, has_open_rpcs
 from vard_http.backup.etcd.messages import EtcdEntry, Header, InternalRequest
 from vard_http.pb import messages as pb
 from vard_http.pb.administration import AuthUserAddRequest, AuthUserChangePasswordRequest
@@ -82,6 +82,10 @@ class V3Replay:
         store.revisions.rows.flush_excess()
 
     def notes(self) -> list[str]:
+        was_open = self._store.auth.enabled and has_open_rpcs(self._rules[0].release)
+        return self._release_notes() + ([f"warning: {OPEN_RPCS_WARNING}"] if was_open else [])
+
+    def _release_notes(self) -> list[str]:
         """Returns a warning if the result depends on the release."""
         if not self._first_differences:
             return []
