@@ -49,6 +49,7 @@ from vard_http.statemachine.mvcc.snapshot import (
 from vard_http.statemachine.mvcc.standby.apply import apply_standby_command
 from vard_http.statemachine.mvcc.standby.commands import (
     KIND_STANDBY,
+    KIND_STANDBY_STATE,
     Append,
     decode_standby_command,
 )
@@ -82,6 +83,7 @@ class V3Applier:
         KIND_CHECKPOINTS,
         KIND_TXN,
         KIND_STANDBY,
+        KIND_STANDBY_STATE,
     )
 
     def __init__(self, rows: Rows, history: KeyHistory | None = None) -> None:
@@ -141,7 +143,7 @@ class V3Applier:
             decode_checkpoints(body)
         elif kind == KIND_TXN:
             check_sliced_txn(body)
-        elif kind == KIND_STANDBY:
+        elif kind in (KIND_STANDBY, KIND_STANDBY_STATE):
             decode_standby_command(body)
         else:
             check_command(body, kind)
@@ -167,7 +169,7 @@ class V3Applier:
             outcome = store.checkpoint(decode_checkpoints(body))
         elif kind == KIND_TXN:
             outcome = self._apply_slice(self._unfinished or apply_sliced_txn(store, body))
-        elif kind == KIND_STANDBY:
+        elif kind in (KIND_STANDBY, KIND_STANDBY_STATE):
             outcome = self._apply_slice(self._unfinished or self._apply_standby(body))
         else:
             outcome = apply_command(store, body, kind)

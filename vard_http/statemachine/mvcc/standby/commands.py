@@ -16,6 +16,8 @@ from vard_http.statemachine.mvcc.lease.leases import MAX_TTL_SECONDS
 from vard_http.statemachine.mvcc.standby.state import StandbyState
 
 KIND_STANDBY: Final = "standby 0.8.0"
+KIND_STANDBY_STATE: Final = "standby state 0.9.0"
+"""A `SetState` whose state may have the fields that version 0.8 lacks."""
 
 _Count: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
 _Int64: TypeAlias = Annotated[int, msgspec.Meta(ge=-(1 << 63), le=(1 << 63) - 1)]

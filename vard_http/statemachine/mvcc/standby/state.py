@@ -48,6 +48,21 @@ class StandbyState(msgspec.Struct, frozen=True, kw_only=True):
     drained_revision: int = 0
     abort_reason: str = ""
 
+    # Version 0.8 would drop the following, so only KIND_STANDBY_STATE may set them.
+    is_paused: bool = False
+    source_bytes: int = 0
+    copy_bytes: int = 0
+    """The sizes of both sides at a time when they had the same data."""
+    has_compared_keys_only: bool = False
+    """The last verification did not cover past revisions."""
+    fence_urls: tuple[str, ...] = ()
+    """These reach members without a load balancer, and have accepted the removal of a fence."""
+    live_urls: tuple[str, ...] = ()
+    """The source responded at these before the fence."""
+    wait_ns: int = 0
+    """The time for the drain, and again for the stop."""
+    deadline_ns: int = 0
+
 
 encode_state: Final = msgspec.msgpack.Encoder().encode
 decode_state: Final = msgspec.msgpack.Decoder(StandbyState).decode
