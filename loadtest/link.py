@@ -1,4 +1,4 @@
-"""A TCP link to a local port, which delays its bytes and can be cut."""
+"""A TCP link to a local port, which delays and throttles its bytes, and can be cut."""
 
 import asyncio
 import time
@@ -8,6 +8,7 @@ from typing import Self
 from vard_http.embed.threads import LoopThread
 
 _READ_BYTES = 256 << 10
+_THROTTLED_READ_BYTES = 16 << 10
 _MAX_QUEUED_READS = 512
 
 
@@ -16,7 +17,10 @@ class Link:
 
     def __init__(self, port: int, delay_seconds: float = 0.0) -> None:
         self.is_cut = False
+        self.bytes_per_second: float | None = None
+        """Limits each connection."""
         self._port = port
+        self._is_closed = False
         self._delay_seconds = delay_seconds
         self._thread = LoopThread("link", asyncio.SelectorEventLoop)
         self._server = self._thread.submit(
@@ -28,33 +32,50 @@ class Link:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._server.get_loop().call_soon_threadsafe(self._server.close)
-        self._thread.close()
+        self.close()
+
+    def close(self) -> None:
+        if not self._is_closed:
+            self._is_closed = True
+            self._server.get_loop().call_soon_threadsafe(self._server.close)
+            self._thread.close()
+
+    def next_port(self) -> int:
+        """Chooses the target of a new connection."""
+        return self._port
+
+    def reaches(self, _port: int, /) -> bool:
+        return not self.is_cut
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with closing(writer), suppress(OSError, ExceptionGroup, asyncio.CancelledError):
-            far_reader, far_writer = await asyncio.open_connection("127.0.0.1", self._port)
+            port = self.next_port()
+            far_reader, far_writer = await asyncio.open_connection("127.0.0.1", port)
             with closing(far_writer):
                 async with asyncio.TaskGroup() as tasks:
                     for source, sink in ((reader, far_writer), (far_reader, writer)):
                         queue = asyncio.Queue[tuple[float, bytes]](_MAX_QUEUED_READS)
                         tasks.create_task(self._read(source, queue))
-                        tasks.create_task(self._write(queue, sink))
+                        tasks.create_task(self._write(queue, sink, port))
 
     async def _read(
         self, source: asyncio.StreamReader, queue: asyncio.Queue[tuple[float, bytes]]
     ) -> None:
-        while data := await source.read(_READ_BYTES):
+        while data := await source.read(
+            _THROTTLED_READ_BYTES if self.bytes_per_second else _READ_BYTES
+        ):
             await queue.put((time.monotonic() + self._delay_seconds, data))
         await queue.put((0.0, b""))
 
     async def _write(
-        self, queue: asyncio.Queue[tuple[float, bytes]], sink: asyncio.StreamWriter
+        self, queue: asyncio.Queue[tuple[float, bytes]], sink: asyncio.StreamWriter, port: int
     ) -> None:
         while True:
             due, data = await queue.get()
-            if self.is_cut or not data:
+            if not (data and self.reaches(port)):
                 raise ConnectionResetError
             await asyncio.sleep(due - time.monotonic())
             sink.write(data)
             await sink.drain()
+            if rate := self.bytes_per_second:
+                await asyncio.sleep(len(data) / rate)

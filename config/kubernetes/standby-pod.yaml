@@ -25,6 +25,7 @@ spec:
         - --claim-version=3.5.24
         - --client-cert-auth=true
         - --data-dir=/var/lib/vard-http
+        - --enable-v2=false
         - --experimental-initial-corrupt-check=true
         - --experimental-watch-progress-notify-interval=5s
         - --initial-advertise-peer-urls=https://10.0.0.1:2480

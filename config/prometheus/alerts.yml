@@ -220,6 +220,13 @@ groups:
           runbook: docs/troubleshooting.md#a-standby-does-not-follow
           summary: "The source of {{ $labels.instance }} is fenced, and rejects writes."
 
+      - alert: VardOldSourceServes
+        expr: vard_standby_old_source_serves{job="vard-http"} == 1
+        labels: {severity: critical}
+        annotations:
+          runbook: docs/troubleshooting.md#a-standby-does-not-follow
+          summary: "The cluster that {{ $labels.instance }} has replaced serves again."
+
       - alert: VardMemoryGrows
         expr: >
           process_resident_memory_bytes{job="vard-http"}

@@ -525,6 +525,9 @@ def test_a_standby_loses_its_source(tmp_path):
             drill.finds("standby.takeover")
             drill.expect(firing=["VardTakeoverUnfinished"])
             drill.vardctl("standby", "abort")
+            drill.vardctl("standby", "pause")
+            drill.finds("standby.paused")
+            drill.vardctl("standby", "resume")
             drill.finds("standby.ok")
             drill.expect(silent=alerts)
             source.stop()
@@ -540,6 +543,23 @@ def test_a_standby_loses_its_source(tmp_path):
             taken.close()
             drill.clears("standby.ports", "standby.stopped")
             drill.expect(silent=alerts)
+    drill.check_alerts()
+
+
+def test_the_old_source_of_a_standby_comes_back(tmp_path, monkeypatch):
+    monkeypatch.setattr("vard_http.standby.supervision.OLD_SOURCE_POLL_SECONDS", 0.1)
+    with Server() as source, Server(standby_of=source.endpoint) as standby:
+        drill = Drill([standby], tmp_path)
+        drain(standby)
+        source.stop()
+        drill.finds("standby.takeover")
+        drill.vardctl("standby", "takeover", "--yes")
+        source.start()
+        drill.finds("standby.old_source")
+        drill.expect(firing=["VardOldSourceServes"])
+        source.stop()
+        drill.clears("standby.old_source")
+        drill.expect(silent=["VardOldSourceServes"])
     drill.check_alerts()
 
 

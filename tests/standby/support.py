@@ -1,14 +1,18 @@
 """Works with embedded members and with processes alike."""
 
 import json
+import re
+import subprocess
 import time
+from contextlib import contextmanager
 
 import grpc
 
 from tests.cluster.etcd_histories import content_of, download
 from tests.ctl.in_process import run_with_environment
+from tests.harness.ports import lease_port
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from tests.harness.v3 import to_base64
+from tests.harness.v3 import post_v3, to_base64
 from tests.monitoring.support import send
 from vard_http.client import v3
 
@@ -64,6 +68,45 @@ def await_status(standby, **expected):
     return eventually(check)
 
 
+def await_problem(standby, words):
+    def check():
+        status = await_status(standby, healthy=False)
+        assert words in status["problem"], status
+        return status
+
+    return eventually(check)
+
+
+def etcdctl(server, *arguments):
+    command = ["etcdctl", f"--endpoints={url_of(server)}", "--user=root:secret", *arguments]
+    timeouts = [f"--{name}-timeout={TIMEOUT_SECONDS}s" for name in ("dial", "command")]
+    return subprocess.check_output([*command, *timeouts], text=True)
+
+
+def follow_advice(server, advice, *confirmation):
+    """Runs the one command that `advice` quotes."""
+    (command,) = re.findall("`(.*?)`", advice)
+    program, *arguments = command.split()
+    {"vardctl": succeeds, "etcdctl": etcdctl}[program](server, *arguments, *confirmation)
+
+
+def enable_auth(server):
+    post_v3(server, "auth/user/add", name="root", password="secret")
+    post_v3(server, "auth/role/add", name="root")
+    post_v3(server, "auth/user/grant", user="root", role="root")
+    assert "error" not in post_v3(server, "auth/enable")
+
+
+@contextmanager
+def hidden_address():
+    """Yields a flag that makes a member advertise a port where nobody listens, as behind NAT."""
+    unused = lease_port()
+    try:
+        yield f"--advertise-client-urls={url_of(unused)}"
+    finally:
+        unused.release()
+
+
 def content(server):
     """Has every stored revision, HashKV, the leases, the users and the roles."""
     return content_of(*download(server))
@@ -84,9 +127,9 @@ def kill_command(*servers):
     return "kill -9 " + " ".join(str(server.pid) for server in servers)
 
 
-def act(standby, action):
+def act(standby, action, **options):
     """Does one step of vardctl, which then is as good as killed."""
-    body = f'{{"action": "{action}"}}'
+    body = json.dumps({"action": action, **options})
     login = f"Basic {to_base64('root:secret')}"
     headers = {"Content-Type": "application/json", "Authorization": login}
     return send(standby, "POST", "/vard/standby", body, headers=headers)
@@ -94,5 +137,6 @@ def act(standby, action):
 
 def drain(standby):
     await_status(standby, healthy=True)
-    act(standby, "fence")
+    status, body = act(standby, "fence")
+    assert status == 200, body
     await_status(standby, state="drained")

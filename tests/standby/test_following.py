@@ -16,6 +16,7 @@ from tests.standby.support import (
     content,
     eventually,
     fails,
+    follow_advice,
     succeeds,
     url_of,
 )
@@ -24,7 +25,7 @@ from vard_http.backup.continuous.backlog import Backlog
 from vard_http.backup.places.times import format_time
 from vard_http.embed import Cluster, Server
 from vard_http.replica import StartError
-from vard_http.standby import seeding, session, source, spool
+from vard_http.standby import seeding, session, source, spool, verification
 
 pytestmark = pytest.mark.etcd
 
@@ -63,7 +64,7 @@ def test_clients_see_a_learner_with_a_history(etcd):
 )
 def test_another_history_is_never_followed(etcd, change, monkeypatch):
     if "large" in change:
-        monkeypatch.setattr(session, "SMALL_STORE_BYTES", 0)
+        monkeypatch.setattr(verification, "MAX_HASHED_BYTES", 0)
     put(etcd, "k", "old")
     with Server(standby_of=url_of(etcd)) as standby:
         await_equal(etcd, standby)
@@ -88,7 +89,7 @@ def test_another_history_is_never_followed(etcd, change, monkeypatch):
         original.rename(data)
         etcd.start()
         put(etcd, "k", "later")
-        succeeds(standby, "standby", "resume")
+        follow_advice(standby, await_status(standby, state="stopped")["advice"])
         await_equal(etcd, standby)
 
 

@@ -7,8 +7,10 @@ import pytest
 import yaml
 
 from tests.packaging.deployment import MACHINES, Deployment, as_machine, command_blocks, section
+from tests.standby.bystander import Bystander
 from tests.standby.support import eventually
 from vard_http.deploy.bundle import read_bundle
+from vard_http.dial.tls import Tls
 
 pytestmark = pytest.mark.etcd
 
@@ -34,7 +36,7 @@ def start_etcd(shell, directory):
 
 
 @pytest.fixture
-def shell(tmp_path):
+def shell(tmp_path, bystanders):
     with Deployment(tmp_path) as shell:
         own = re.sub(r":23(\d\d)", r":24\1", shell.create_site())
         for machine in MACHINES:
@@ -44,15 +46,21 @@ def shell(tmp_path):
         shell.type("vard-http issue operator --no-user\n. site/operator/env\n")
         for command in ("put k before", "user add root", "auth enable"):
             shell.type(f"{ETCDCTL} {command}")
+        files = shell.type("echo $ETCDCTL_CACERT $ETCDCTL_CERT $ETCDCTL_KEY").split()
+        port = int(shell.localize("10.0.0.1:2379", 1).rpartition(":")[2])
+        bystanders["etcd"] = Bystander(port, Tls(*files).context())
+        shell.callback(bystanders["etcd"].close)
         # This stands in for ssh and systemd.
         shell.type("mkdir bin; echo 'kill -9 $(cat $1.pid)' > bin/ssh; chmod +x bin/ssh")
         shell.type("export PATH=$PWD/bin:$PATH ETCDCTL_USER=root\n")
         eventually(lambda: shell.type(command_blocks("standby.md", MOVE)[0]))
+        bystanders["etcd"].expect_fence()
         yield shell
 
 
-def test_moving_from_etcd_and_back(shell):
+def test_moving_from_etcd_and_back(shell, bystanders):
     shell.type(command_blocks("standby.md", MOVE)[1])
+    bystanders["etcd"].close()
     assert "before" in shell.type(f"{ETCDCTL} put k after --prev-kv")
     assert "user name is empty" in shell.type(f"unset ETCDCTL_USER; ! {ETCDCTL} get k 2>&1")
     save, restore = command_blocks("standby.md", "The way back")

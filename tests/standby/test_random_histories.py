@@ -10,7 +10,14 @@ from loadtest.link import Link
 from tests.cluster.etcd_histories import History, log_in
 from tests.harness.cluster import running_cluster
 from tests.harness.rpc import Rpc
-from tests.standby.support import SOURCE_FLAGS, await_equal, content, kill_command, succeeds
+from tests.standby.support import (
+    SOURCE_FLAGS,
+    await_equal,
+    content,
+    hidden_address,
+    kill_command,
+    succeeds,
+)
 from vard_http.embed import Cluster
 from vard_http.pb import messages as pb
 
@@ -50,7 +57,8 @@ class SourceHistory(History):
 def test_the_copy_is_exact_after_every_fault_and_after_the_takeover(kind, seed):
     rng = random.Random(seed)
     with ExitStack() as stack:
-        source = stack.enter_context(running_cluster(kind, 3, SOURCE_FLAGS))
+        flags = [*SOURCE_FLAGS, stack.enter_context(hidden_address())]
+        source = stack.enter_context(running_cluster(kind, 3, flags))
         links = [stack.enter_context(Link(server.port)) for server in source.servers]
         first = source.servers[0]
         history = SourceHistory(stack.enter_context(Rpc(first)), rng)
@@ -95,7 +103,13 @@ def test_the_copy_is_exact_after_every_fault_and_after_the_takeover(kind, seed):
         write()
         expected = content(first)
         succeeds(
-            standby, "standby", "takeover", "-y", "--stop-source", kill_command(*source.servers)
+            standby,
+            "standby",
+            "takeover",
+            "-y",
+            "--source-direct",
+            "--stop-source",
+            kill_command(*source.servers),
         )
         for member in standby:
             assert content(member) == expected

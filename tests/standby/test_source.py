@@ -14,6 +14,7 @@ class UpgradingSource:
     user = ""
 
     def __init__(self, versions, cluster_version, url=None):
+        self.tokens = {}
         self._versions = versions
         self._cluster_version = cluster_version
         self._url = url
@@ -31,10 +32,12 @@ class UpgradingSource:
 
     async def call(self, path, request, response, **_):
         if response is pb.StatusResponse:
-            header = pb.ResponseHeader(member_id=self._versions.index(self._url))
+            header = pb.ResponseHeader(member_id=self._versions.index(self._url) + 1)
             return response(header=header, version=self._url)
         if response is pb.MemberListResponse:
-            members = [pb.Member(ID=id, clientURLs=[url]) for id, url in enumerate(self._versions)]
+            members = [
+                pb.Member(ID=id, clientURLs=[url]) for id, url in enumerate(self._versions, 1)
+            ]
             return response(members=members)
         return response()
 

@@ -10,6 +10,7 @@ from tests.harness.ports import lease_port
 from tests.harness.processes import start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.v3 import post_v3, put
+from tests.monitoring.support import send
 from tests.standby.support import (
     act,
     await_equal,
@@ -17,11 +18,13 @@ from tests.standby.support import (
     client,
     content,
     drain,
+    enable_auth,
     eventually,
     fails,
     kill_command,
     succeeds,
     url_of,
+    vardctl,
 )
 from vard_http.client import ClientError
 from vard_http.embed import Server
@@ -155,28 +158,18 @@ def test_nothing_is_promoted_while_the_source_may_serve(etcd, monkeypatch):
 
 
 @pytest.mark.etcd
-def test_a_password_that_changes_under_the_fence_survives(etcd):
-    post_v3(etcd, "auth/user/add", name="ann", password="")
-    with Server(standby_of=url_of(etcd)) as standby:
-        drain(standby)
-        post_v3(etcd, "auth/user/changepw", name="ann", password="secret")
-        users = content(etcd)["users"]
-        succeeds(standby, *TAKEOVER, kill_command(etcd))
-        assert content(standby)["users"] == users
-
-
-@pytest.mark.etcd
 def test_a_change_of_the_standbys_own_password_under_the_fence_aborts_it(etcd):
-    post_v3(etcd, "auth/user/add", name="root", password="secret")
-    post_v3(etcd, "auth/role/add", name="root")
-    post_v3(etcd, "auth/user/grant", user="root", role="root")
-    post_v3(etcd, "auth/enable")
+    enable_auth(etcd)
     with Server(standby_of=url_of(etcd), standby_user="root:secret") as standby:
         drain(standby)
         login = [f"--endpoints={url_of(etcd)}", "--user=root:secret"]
         change = ["etcdctl", *login, "user", "passwd", "root", "--interactive=false"]
         subprocess.run(change, input=b"new\n", check=True, timeout=TIMEOUT_SECONDS)
-        assert "authentication failed" in await_status(standby, state="aborting")["abort_reason"]
+
+        def is_aborted():
+            assert "own login fails" in await_status(standby)["abort_reason"]
+
+        eventually(is_aborted)
 
 
 @pytest.mark.etcd
@@ -215,7 +208,7 @@ def test_a_peer_port_that_has_always_refused_does_not_show_the_stop(etcd, monkey
 
 
 @pytest.mark.etcd
-def test_v2_keys_and_alarms_stop_it(etcd):
+def test_v2_keys_and_alarms_stop_it(etcd, bystanders):
     dry_run = ("standby", "takeover", "--dry-run")
     with Server(standby_of=url_of(etcd)) as standby:
         await_status(standby, healthy=True)
@@ -223,8 +216,14 @@ def test_v2_keys_and_alarms_stop_it(etcd):
         assert "v2 keys" in fails(standby, *dry_run)
         assert "ready" in succeeds(standby, *dry_run, "--discard-v2")
         put(etcd, "k", "not fenced")
+        bystanders[etcd].close()
+        bystanders[etcd].join()
         post_v3(etcd, "maintenance/alarm", action="ACTIVATE", memberID=1, alarm="NOSPACE")
         assert "NOSPACE" in fails(standby, *dry_run, "--discard-v2")
+        alarm = b'{"action": "ACTIVATE", "memberID": 1, "alarm": "CORRUPT"}'
+        send(standby, "POST", "/v3/maintenance/alarm", alarm)
+        assert "`vardctl alarm list`" in fails(standby, *dry_run)
+        assert "CORRUPT" in vardctl(standby, "alarm", "list").out
 
 
 @pytest.mark.etcd

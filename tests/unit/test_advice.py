@@ -41,7 +41,13 @@ FOLLOWED_BY = {
     "started as a new cluster": "test_a_member_is_started_as_a_new_cluster",
     "frees old revisions": "test_a_quota_fills",
     "vard-http renew": "test_a_repetition_replaces_the_configuration_only_on_request",
-    "vardctl standby": "test_a_standby_loses_its_source",
+    "or end it with": "test_a_standby_loses_its_source",
+    "Continue with": "test_a_standby_loses_its_source",
+    "run `vardctl standby resume`": "test_a_backlog_is_measured_in_bytes",
+    "the original source is back": "test_another_history_is_never_followed",
+    "tries again at once": "test_a_snapshot_ends_before_it_fills_the_quota",
+    "`vardctl standby takeover`": "test_the_deadline_spares_a_takeover_whose_source_has_stopped",
+    "only if it is lost": "test_a_source_that_dies_after_the_abort_is_replaced_as_advised",
 }
 """Maps a phrase of the advice to the test that follows it."""
 

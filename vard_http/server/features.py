@@ -28,6 +28,7 @@ from vard_http.replica.maintenance.scrub import scrub
 from vard_http.server.backups import make_backups
 from vard_http.server.routes import member_routes, standby_route
 from vard_http.server.stalls import StallMonitor
+from vard_http.standby.member_settings import SETTINGS as STANDBY_SETTINGS
 from vard_http.standby.messages import PATH as STANDBY_PATH
 from vard_http.standby.service import StandbyService
 from vard_http.standby.startup import (
@@ -138,7 +139,10 @@ def rejoin(
 def standby(service: StandbyService) -> Feature:
     return Feature(
         routes=[standby_route(service)],
-        peer_methods={STANDBY_PATH.encode(): service.handle_peer},
+        peer_methods={
+            STANDBY_PATH.encode(): service.handle_peer,
+            STANDBY_SETTINGS.path: service.handle_settings,
+        },
         metrics=[service.metrics],
         jobs=[service.run],
     )

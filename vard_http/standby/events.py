@@ -103,6 +103,8 @@ class EventCopier:
             if new != expected if change.version else not version:
                 reason = f"its revision {change.revision} does not follow from the standby's data"
                 raise Diverged(f"{REPLACED}: {reason}", [change.key])
+            if item is not None and item.lease and not change.version:
+                self._local.progress.doubtful_leases.add(item.lease)
             # Sharing the index's key saves memory in a large deletion.
             self._unapplied[change.key if item is None else item.key] = new
 

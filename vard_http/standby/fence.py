@@ -6,13 +6,16 @@ as long as the source responds, and a promotion also needs the source to be stop
 """
 
 import asyncio
+import contextlib
 from typing import Final
 
+from vard_http.dial.grpc import CallFailed
 from vard_http.pb import messages as pb
-from vard_http.standby.errors import Refused
+from vard_http.standby.errors import Postponed, Refused
 from vard_http.standby.local import LocalCopy
+from vard_http.standby.phases import FENCED
 from vard_http.standby.reconciler import Reconciler
-from vard_http.standby.source import ALL_KEYS, Connection
+from vard_http.standby.source import ALL_KEYS, CONCURRENT_CALLS, Connection
 from vard_http.standby.tasks import all_of, first_of
 from vard_http.statemachine.mvcc.standby.state import Phase
 from vard_http.util.logger import Logger
@@ -20,6 +23,8 @@ from vard_http.util.logger import Logger
 log = Logger("standby")
 
 CHECK_INTERVAL_SECONDS: Final = 0.1
+
+ACCOUNTS_CHANGED: Final = "users or roles were changed under the fence, and stay so in the source"
 
 _ATTEMPT_MASK: Final = 0xFFFF
 
@@ -34,7 +39,7 @@ def is_fence_of(cluster_id: int, member_id: int) -> bool:
 
 
 async def abort(local: LocalCopy, reason: str) -> None:
-    await local.update(Phase.FENCING, Phase.DRAINED, phase=Phase.ABORTING, abort_reason=reason)
+    await local.transition(to=Phase.ABORTING, only_from=FENCED, reason=reason)
 
 
 class Fence:
@@ -50,11 +55,11 @@ class Fence:
     async def run(self) -> None:
         local = self._local
         while True:
-            await local.until(lambda: local.state.phase not in (Phase.FOLLOWING, Phase.PROMOTED))
-            if local.state.phase is Phase.ABORTING:
-                await self.remove()
-                continue
-            await first_of(self.advance(), local.until(lambda: local.state.phase is Phase.ABORTING))
+            await local.until(lambda: local.state.phase in FENCED)
+            async with local.fence_lock:
+                if local.state.phase is Phase.FENCING:
+                    await self._connection.set_fence(pb.AlarmAction.ACTIVATE, self._id)
+            await first_of(self.advance(), local.until(lambda: local.state.phase not in FENCED))
             await asyncio.sleep(CHECK_INTERVAL_SECONDS)
 
     async def advance(self) -> None:
@@ -65,15 +70,22 @@ class Fence:
                 await self._drain()
             elif local.state.phase is Phase.DRAINED:
                 await self._check(local.state.drained_revision)
-                if await self._reconciler.has_same_accounts() is False:
-                    await local.update(Phase.DRAINED, phase=Phase.FENCING)
-        except Refused as error:
+        except (Refused, Postponed) as error:
             await abort(local, str(error))
 
     async def remove(self) -> None:
-        await self._connection.set_fence(pb.AlarmAction.DEACTIVATE, self._id)
-        await self._local.update(Phase.ABORTING, phase=Phase.FOLLOWING)
-        log.warning("the takeover is aborted", reason=self._local.state.abort_reason)
+        """Ends an abort. Changed accounts are named only afterwards, since that takes time."""
+        local = self._local
+        async with local.fence_lock:
+            await self._connection.set_fence(pb.AlarmAction.DEACTIVATE, self._id)
+        reason = local.state.abort_reason
+        with contextlib.suppress(CallFailed):
+            if reason == ACCOUNTS_CHANGED or await self._have_accounts_changed():
+                reason = "; ".join(dict.fromkeys((reason, ACCOUNTS_CHANGED)))
+                changes = await self._reconciler.describe_account_changes()
+                reason += f": {changes or 'a password was changed, or a change was undone'}"
+        await local.transition(to=Phase.FOLLOWING, only_from=(Phase.ABORTING,), reason=reason)
+        log.warning("the takeover is aborted", reason=reason)
 
     async def remove_if_late(self) -> None:
         """A request to raise the fence may arrive after the abort of its takeover."""
@@ -86,24 +98,35 @@ class Fence:
 
     async def _drain(self) -> None:
         local = self._local
-        await self._connection.set_fence(pb.AlarmAction.ACTIVATE, self._id)
         revision = (await local.observe(self._connection)).revision
         await local.until(lambda: local.revision >= revision)
         await all_of(
             (
                 self._reconciler.copy_compaction(),
-                self._reconciler.copy_accounts(),
+                self._compare_hidden_accounts(),
                 self._copy_leases(),
                 self._compare_counts(),
             )
         )
         await self._check(revision)
-        if await self._reconciler.has_same_accounts() is not False:
-            await local.update(Phase.FENCING, phase=Phase.DRAINED, drained_revision=revision)
-            log.info("the source is fenced and drained", revision=revision)
+        await local.transition(to=Phase.DRAINED, only_from=(Phase.FENCING,), revision=revision)
+        log.info("the source is fenced and drained", revision=revision)
+
+    async def _compare_hidden_accounts(self) -> None:
+        is_hidden = await self._reconciler.has_same_accounts() is None
+        if is_hidden and not await self._reconciler.snapshot_has_same_accounts():
+            raise Refused(ACCOUNTS_CHANGED)
+
+    async def _have_accounts_changed(self) -> bool:
+        is_same = await self._reconciler.has_same_accounts()
+        if is_same is None:
+            return bool(await self._reconciler.describe_account_changes())
+        return not is_same
 
     async def _copy_leases(self) -> None:
-        listed = await self._reconciler.copy_leases(all_ttls=True)
+        """All TTLs were read just before the fence. A few are cheap to read again."""
+        are_few = len(self._local.store.leases) <= CONCURRENT_CALLS
+        listed = await self._reconciler.copy_leases(all_ttls=are_few)
         if different := listed ^ {lease.id for lease in self._local.store.leases}:
             raise Refused(
                 f"the source's keys and leases disagree about lease {min(different):x}:"
@@ -112,8 +135,7 @@ class Fence:
 
     async def _compare_counts(self) -> None:
         """A hash would make the pause grow with the data. This finds what a watch can omit."""
-        request = pb.RangeRequest(ALL_KEYS, ALL_KEYS, count_only=True)
-        theirs = (await self._connection.call("KV/Range", request, pb.RangeResponse)).count
+        theirs = await self._connection.count_keys()
         ours = self._local.revisions.count(ALL_KEYS, ALL_KEYS)
         if theirs != ours:
             raise Refused(f"the source has {theirs} keys, but the standby has {ours}")
@@ -121,6 +143,8 @@ class Fence:
     async def _check(self, revision: int) -> None:
         connection = self._connection
         state = self._local.state
+        if await self._have_accounts_changed():
+            raise Refused(ACCOUNTS_CHANGED)
         # On etcd 3.4 and 3.5, NOSPACE lets writes through. Another fence is another standby's.
         if await connection.alarms() != {(pb.AlarmType.CORRUPT, self._id)}:
             raise Refused("the fence was removed, or the source has raised another alarm")

@@ -1,22 +1,28 @@
-"""Tries the source's members in turn during one term. All work follows from the stored state."""
+"""Chooses a member of the source, and follows it. All work follows from the stored state."""
 
 import asyncio
-import time
-from itertools import cycle
+import contextlib
 from typing import Final
 
-from vard_http.backup.errors import TransferError
 from vard_http.dial.grpc import CallFailed, Code
 from vard_http.pb.messages import AlarmType
 from vard_http.replica import ReplicaError
-from vard_http.standby.errors import Diverged, Interrupted, SnapshotNeeded
-from vard_http.standby.fence import abort, is_fence_of
-from vard_http.standby.local import LocalCopy
+from vard_http.standby import supervision
+from vard_http.standby.errors import (
+    Diverged,
+    Interrupted,
+    OtherCluster,
+    Postponed,
+    Replaced,
+    SnapshotNeeded,
+)
+from vard_http.standby.fence import ACCOUNTS_CHANGED, abort, is_fence_of
+from vard_http.standby.local import TRANSIENT_ERRORS, LocalCopy
+from vard_http.standby.probing import probe
 from vard_http.standby.session import Session
-from vard_http.standby.source import Source
-from vard_http.standby.tasks import first_of
+from vard_http.standby.source import Source, is_denial, is_unreachable
+from vard_http.standby.tasks import all_of, first_of, now
 from vard_http.standby.verification import MAX_NAMED_KEYS
-from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.statemachine.mvcc.standby import commands
 from vard_http.statemachine.mvcc.standby.state import Phase, StandbyState
 from vard_http.util.logger import Logger
@@ -29,16 +35,10 @@ RETRY_SECONDS: Final = 0.25
 MAX_LOGIN_RETRY_SECONDS: Final = 5.0
 MAX_SNAPSHOT_RETRY_SECONDS: Final = 300.0
 
-TRANSIENT_ERRORS: Final = (
-    CallFailed,
-    Interrupted,
-    OSError,
-    ReplicaError,
-    StatusError,
-    TransferError,
-    ValueError,
-)
+_STABLE_SECONDS: Final = 10.0
+"""A session that ends sooner counts as a failure, even if it has followed."""
 
+_CHOICE_SECONDS: Final = 1.0
 _MAX_NAMED_KEY_BYTES: Final = 1024
 _LOG_INTERVAL_SECONDS: Final = 60.0
 
@@ -48,6 +48,8 @@ class Follower:
         self._local = local
         self._source = source
         self._needs_snapshot = False
+        self._failures: dict[str, bool] = {}
+        """The URLs that have failed in this round, and whether each was unreachable."""
         self._logged: dict[str, tuple[str, float]] = {}
 
     async def run(self) -> None:
@@ -56,31 +58,76 @@ class Follower:
         if not self._source.urls:
             local.progress.problem = "the leader was started without --standby-of"
             await asyncio.Event().wait()
+        await first_of(
+            self._follow(),
+            supervision.enforce_deadline(local, self._source),
+            supervision.remove_fences(local, self._source),
+            supervision.detect_stopped_source(local, self._source),
+            supervision.detect_old_source(local, self._source),
+        )
+
+    async def _follow(self) -> None:
+        local = self._local
+        progress = local.progress
         pause = RETRY_SECONDS
-        for url in cycle(self._source.urls):
+        while True:
             await local.until(self._has_work)
-            local.progress.url = url
+            url = progress.url = await self._choose_url()
+            started = now()
             try:
                 await first_of(self._attempt(url), local.until(lambda: not self._has_work()))
+            except Postponed:
+                progress.problem = "the standby waits before it takes a snapshot"
+                self._failures[url] = False  # Another member may have more room.
             except Exception as error:
                 self._needs_snapshot = isinstance(error, SnapshotNeeded)
-                is_new = not (local.progress.problem or isinstance(error, OSError))
-                pause = RETRY_SECONDS if is_new else min(2 * pause, _longest_pause(error))
+                was_stable = not progress.problem and now() - started > _STABLE_SECONDS
+                if was_stable and not isinstance(error, OSError):
+                    self._failures.clear()
+                    pause = RETRY_SECONDS
+                else:
+                    pause = min(2 * pause, _longest_pause(error))
+                self._failures[url] = is_unreachable(error)
                 self._report(url, error)
             else:
                 self._needs_snapshot = False
+                self._failures.clear()
+                progress.problem = "the standby is connecting to the source"
                 pause = RETRY_SECONDS
-            await first_of(asyncio.sleep(pause), self._until_aborting())
-
-    async def _until_aborting(self) -> None:
-        await asyncio.sleep(RETRY_SECONDS)
-        await self._local.until(lambda: self._local.state.phase is Phase.ABORTING)
+            await asyncio.sleep(RETRY_SECONDS)
+            await first_of(
+                asyncio.sleep(pause - RETRY_SECONDS), local.until(lambda: local.is_in_takeover)
+            )
 
     def _has_work(self) -> bool:
         state = self._local.state
         if state.phase is Phase.PROMOTED:
             return self._local.store.alarms.has(AlarmType.CORRUPT)
-        return state.phase is Phase.ABORTING or not state.stop_reason
+        return not (state.stop_reason or state.is_paused)
+
+    async def _choose_url(self) -> str:
+        """Tries each URL once in a round, the best one first."""
+        local = self._local
+        urls = self._source.urls_in(local.state)
+        if all(url in self._failures for url in urls):
+            local.progress.is_source_unreachable = all(self._failures.values())
+            self._failures.clear()
+        untried = [url for url in urls if url not in self._failures]
+        if len(untried) == 1 or local.is_in_takeover:
+            return untried[0]
+        ranks = await all_of(map(self._rank, untried))
+        return untried[ranks.index(min(ranks))]
+
+    async def _rank(self, url: str) -> tuple[bool, bool, bool]:
+        """Lower is better. Work on a follower delays fewer clients than work on the leader."""
+        is_learned = url not in self._source.urls
+        with contextlib.suppress(*TRANSIENT_ERRORS):
+            async with asyncio.timeout(_CHOICE_SECONDS):
+                found = await probe(self._source, url)
+            is_source = found.cluster_id and self._local.state.source_id in (0, found.cluster_id)
+            if is_source and not found.is_learner:
+                return False, found.is_leader, is_learned
+        return True, True, is_learned
 
     async def _attempt(self, url: str) -> None:
         local = self._local
@@ -90,12 +137,34 @@ class Follower:
             async with self._source.connect(url) as connection:
                 await Session(local, connection).run(needs_snapshot=self._needs_snapshot)
         except Diverged as error:
+            if isinstance(error, Replaced) and await self._may_be_intact_elsewhere(url, error):
+                raise Interrupted("this member no longer has the source's history") from None
             await stop_following(local, error)
         except CallFailed as error:
-            if _is_denial(error):
-                # The source's accounts have changed, and the fence can no longer be checked.
-                await abort(local, describe(error))
+            if is_denial(error):
+                # The fence can no longer be checked.
+                await abort(local, f"{ACCOUNTS_CHANGED}: the standby's own login fails ({error})")
             raise
+
+    async def _may_be_intact_elsewhere(self, url: str, error: Replaced) -> bool:
+        """One reinstalled member is no reason to stop.
+
+        Members that cannot be reached are waited for only if this one has another cluster ID.
+        With the same ID, it might pass the copy's revision meanwhile.
+        """
+        for other in self._source.urls_in(self._local.state):
+            if other == url:
+                continue
+            try:
+                async with self._source.connect(other) as connection:
+                    await self._local.observe(connection)
+            except Replaced:
+                continue
+            except CallFailed:
+                if not (isinstance(error, OtherCluster) and other in self._source.urls):
+                    continue
+            return True
+        return False
 
     async def _become_standby(self, url: str) -> None:
         """A cluster with data follows only the one that has fenced it, once that serves."""
@@ -121,14 +190,14 @@ class Follower:
         reason = describe(error) if is_expected else "internal error"
         self._local.progress.problem = f"cannot follow {url}: {reason}"
         previous, logged_at = self._logged.get(url, ("", 0.0))
-        if reason != previous or time.monotonic() - logged_at > _LOG_INTERVAL_SECONDS:
-            self._logged[url] = reason, time.monotonic()
+        if reason != previous or now() - logged_at > _LOG_INTERVAL_SECONDS:
+            self._logged[url] = reason, now()
             log.warning("cannot follow", source=url, cause=reason, exc_info=not is_expected)
 
 
 def _longest_pause(error: Exception) -> float:
-    if isinstance(error, CallFailed) and error.code in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED):
-        return RETRY_SECONDS
+    if isinstance(error, CallFailed) and isinstance(error.__cause__, OSError):
+        return RETRY_SECONDS  # No connection was made, so the attempt cost the source nothing.
     if isinstance(error, CallFailed | Interrupted | ReplicaError):
         return MAX_LOGIN_RETRY_SECONDS
     return MAX_SNAPSHOT_RETRY_SECONDS
@@ -141,17 +210,12 @@ async def stop_following(local: LocalCopy, error: Diverged) -> None:
     await local.update(stop_reason=str(error), different_keys=keys)
 
 
-def _is_denial(error: Exception) -> bool:
-    denials = ("permission denied", "user name", "authentication failed")
-    return any(words in str(error) for words in denials)
-
-
 def describe(error: Exception) -> str:
     if isinstance(error, OSError):
         return error.strerror or str(error) or "timed out"
     text = str(error)
     if isinstance(error, CallFailed) and error.code == Code.UNIMPLEMENTED:
         return f"{text}; the source must be etcd 3.4 or later, or vard_http"
-    if _is_denial(error):
+    if is_denial(error):
         return f"{text}; --standby-user or --standby-cert must name a user with the root role"
     return text

@@ -3,23 +3,28 @@
 import asyncio
 import contextlib
 import errno
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from functools import partial
 from itertools import islice
-from typing import Any, Final
+from typing import Final, TypedDict, Unpack
 
 from msgspec.structs import replace
 
+from vard_http.backup.errors import TransferError
+from vard_http.dial.grpc import CallFailed
 from vard_http.pb import messages as pb
 from vard_http.replica import ReplicaError, ServerReplica, await_callback
-from vard_http.standby.errors import Diverged, Interrupted
+from vard_http.standby.errors import Interrupted, OtherCluster, Replaced
+from vard_http.standby.governor import Governor
+from vard_http.standby.phases import FENCED, Plan, next_state
 from vard_http.standby.progress import Progress
 from vard_http.standby.source import Connection
 from vard_http.statemachine import ApplierCommand
+from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.statemachine.mvcc.keys.revisions import Revisions
 from vard_http.statemachine.mvcc.standby import commands
 from vard_http.statemachine.mvcc.standby.commands import Change
-from vard_http.statemachine.mvcc.standby.state import Phase, StandbyState
+from vard_http.statemachine.mvcc.standby.state import Phase, SourceMember, StandbyState
 from vard_http.statemachine.mvcc.store import MvccStore
 
 ENTRY_BYTES: Final = 1 << 20
@@ -33,6 +38,35 @@ _RECHECK_SECONDS: Final = 0.5
 
 REPLACED: Final = "the source was wiped, restored or replaced"
 
+TRANSIENT_ERRORS: Final = (
+    CallFailed,
+    Interrupted,
+    OSError,
+    ReplicaError,
+    StatusError,
+    TransferError,
+    ValueError,
+)
+
+
+class _Fields(TypedDict, total=False):
+    """The fields of `StandbyState` that change without its phase."""
+
+    source_id: int
+    source_term: int
+    source_members: tuple[SourceMember, ...]
+    source_bytes: int
+    copy_bytes: int
+    is_seeded: bool
+    is_paused: bool
+    verified_revision: int
+    verified_at_ns: int
+    has_compared_keys_only: bool
+    stop_reason: str
+    different_keys: tuple[bytes, ...]
+    wait_ns: int
+    deadline_ns: int
+
 
 class LocalCopy:
     """Proposals raise ReplicaError, ValueError, OSError and Interrupted."""
@@ -40,6 +74,13 @@ class LocalCopy:
     def __init__(self, replica: ServerReplica) -> None:
         self.replica = replica
         self.progress = Progress(replica.clock.time_ns, self.state.verified_at_ns)
+        self.governor = Governor(self.progress, lambda: self.is_in_takeover)
+        # The session and an operator's action work side by side. With these, an older reading
+        # cannot overwrite a newer one, and the removal of a fence cannot overtake its raising.
+        self.leases_lock = asyncio.Lock()
+        self.accounts_lock = asyncio.Lock()
+        self.comparison_lock = asyncio.Lock()
+        self.fence_lock = asyncio.Lock()
         self._term = replica.term
         self._changed = asyncio.Event()
         self._state_lock = asyncio.Lock()
@@ -47,6 +88,19 @@ class LocalCopy:
     @property
     def is_leading(self) -> bool:
         return self.replica.is_leader and self.replica.term == self._term
+
+    @property
+    def is_upgraded(self) -> bool:
+        """Returns whether all members store the whole `StandbyState`."""
+        return self.replica.supports(commands.KIND_STANDBY_STATE)
+
+    @property
+    def is_in_takeover(self) -> bool:
+        return self.state.phase in (*FENCED, Phase.ABORTING)
+
+    @property
+    def peer_urls(self) -> list[str]:
+        return [url for each in self.replica.cluster.members.values() for url in each.peer_urls]
 
     @property
     def store(self) -> MvccStore:
@@ -79,7 +133,9 @@ class LocalCopy:
         adds_rows = isinstance(command, commands.Append | commands.Stage)
         if adds_rows and self.replica.quota.rejects_for_disk(len(body)):
             raise OSError(errno.ENOSPC, "the disk of the standby's leader is full")
-        entry = ApplierCommand(commands.KIND_STANDBY, body)
+        is_state = isinstance(command, commands.SetState) and self.is_upgraded
+        kind = commands.KIND_STANDBY_STATE if is_state else commands.KIND_STANDBY
+        entry = ApplierCommand(kind, body)
         start = partial(self.replica.propose_as_leader, entry, valid=lambda: self.is_leading)
         if not await await_callback(start):
             raise Interrupted("the standby's state has changed meanwhile")
@@ -96,13 +152,43 @@ class LocalCopy:
             if self.revisions.staged or self.revision != command.revision:
                 raise
 
-    async def update(self, *phases: Phase, **changes: Any) -> None:
-        """Changes fields of the state, but with `phases` only if it is in one of them."""
+    async def update(self, *only_in: Phase, **changes: Unpack[_Fields]) -> None:
+        """Changes fields of the state, but with `only_in` only during one of these phases."""
         async with self._state_lock:
-            state = self.state
-            new = replace(state, **changes)
-            if new != state and (not phases or state.phase in phases):
-                await self.propose(commands.SetState(replace(new, serial=state.serial + 1)))
+            if not only_in or self.state.phase in only_in:
+                await self._set_state(replace(self.state, **changes))
+
+    async def transition(
+        self,
+        *,
+        to: Phase,
+        only_from: Collection[Phase],
+        plan: Plan | None = None,
+        revision: int = 0,
+        reason: str = "",
+    ) -> None:
+        """Commits the result of `phases.next_state`."""
+        async with self._state_lock:
+            new = next_state(
+                self.state,
+                to=to,
+                only_from=only_from,
+                now_ns=self.now_ns(),
+                plan=plan,
+                revision=revision,
+                reason=reason,
+            )
+            await self._set_state(new)
+
+    async def _set_state(self, new: StandbyState) -> None:
+        if new != self.state:
+            await self.propose(commands.SetState(replace(new, serial=new.serial + 1)))
+
+    async def set_accounts(self, command: commands.SetAccounts) -> None:
+        """Has no effect during a takeover, when anybody may have changed the source's accounts."""
+        async with self._state_lock:
+            if not self.is_in_takeover:
+                await self.propose(command)
 
     async def set_leases(self, ttls: Mapping[int, int], ended: Iterable[int] = ()) -> None:
         get = self.store.leases.get
@@ -114,16 +200,16 @@ class LocalCopy:
             await self.propose(commands.SetLeases(ended=ids))
 
     async def observe(self, connection: Connection) -> pb.ResponseHeader:
-        """Returns the source's position. Raises Diverged if that is behind an earlier one."""
+        """Returns the source's position. Raises Replaced if that is behind an earlier one."""
         state = self.state
         known = max(self.revision, self.progress.source_revision)
         asked_at_ns = self.now_ns()
         header = await connection.header()
         if state.source_id not in (0, header.cluster_id):
             found = f"cluster {header.cluster_id:x}, not {state.source_id:x}"
-            raise Diverged(f"{REPLACED}: {connection.url} is {found}")
+            raise OtherCluster(f"{REPLACED}: {connection.url} is {found}")
         if header.revision < known:
-            raise Diverged(f"{REPLACED}: its revision fell from {known} to {header.revision}")
+            raise Replaced(f"{REPLACED}: its revision fell from {known} to {header.revision}")
         if header.raft_term < state.source_term:
             # etcd reports the term of the last entry that it has applied, which is outdated right
             # after a snapshot. Listing the alarms makes it apply another.
@@ -131,7 +217,8 @@ class LocalCopy:
             header = await connection.header()
         if header.raft_term < state.source_term:
             terms = f"{state.source_term} to {header.raft_term}"
-            raise Diverged(f"{REPLACED}: its Raft term fell from {terms}")
+            raise Replaced(f"{REPLACED}: its Raft term fell from {terms}")
+        self.progress.is_source_unreachable = False
         self.progress.sample(asked_at_ns, header.revision)
         self.progress.reach(self.revision)
         return header

@@ -4,27 +4,57 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
+from vard_http.util.units import NANOSECONDS_PER_SECOND
+
 PATH: Final = "/vard/standby"
 
 DEFAULT_BUMP: Final = 1_000_000_000
+DEFAULT_WAIT_SECONDS: Final = 60.0
+MAX_WAIT_SECONDS: Final = 1e9
 
 Action = Literal[
-    "status", "progress", "check", "fence", "finish", "abort", "check-force", "force", "resume"
+    "status",
+    "progress",
+    "check",
+    "fence",
+    "finish",
+    "abort",
+    "check-force",
+    "force",
+    "resume",
+    "pause",
+    "verify",
+    "hash",
 ]
 
+STANDBY_ACTIONS: Final = ("abort", "resume", "pause", "verify", "hash")
+"""A promoted cluster refuses these."""
 
-class Query(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+ABORTED_BY_OPERATOR: Final = "the operator aborted it"
+
+SHUTTING_DOWN: Final = "the source is shutting down"
+"""A takeover that waits for this will finish by itself."""
+
+
+class Query(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """Every action is safe to repeat. "progress" is a linearizable "status"."""
 
     action: Action
     discard_v2: bool = False
     source_isolated: bool = False
     bump_revision: Annotated[int, msgspec.Meta(ge=1)] = DEFAULT_BUMP
+    source_direct: bool = False
+    wait_seconds: Annotated[float, msgspec.Meta(ge=0, le=MAX_WAIT_SECONDS)] = 0.0
+    """Sets the deadline of "fence". Without it, each "finish" extends the default one."""
+
+    @property
+    def wait_ns(self) -> int:
+        return max(1, int((self.wait_seconds or DEFAULT_WAIT_SECONDS) * NANOSECONDS_PER_SECOND))
 
 
 class Status(msgspec.Struct, kw_only=True):
     state: str
-    """A `Phase`, "seeding" or "stopped", or "none" in a cluster that has never been a standby."""
+    """A `Phase`, "seeding", "paused" or "stopped", or "none" if it has never been a standby."""
     healthy: bool = False
     problem: str = ""
     source: str = ""
@@ -38,3 +68,15 @@ class Status(msgspec.Struct, kw_only=True):
     abort_reason: str = ""
     waiting_for: str = ""
     """After "finish", this says why the source does not count as stopped yet."""
+    advice: str = ""
+    """What the operator can do about the `problem`."""
+    verified_covers: str = ""
+    retry_seconds: float | None = None
+    """The time until the next attempt at a postponed snapshot."""
+    deadline_seconds: float | None = None
+    """The time until the standby aborts the takeover, if the source still runs then."""
+    old_source: str = ""
+    """The source serves at this URL in spite of the promotion."""
+    warnings: list[str] = []
+    pause_seconds: float | None = None
+    """These two follow a "check". The pause is an estimate, without the time for the stop."""

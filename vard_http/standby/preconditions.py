@@ -6,6 +6,7 @@ from typing import Final
 from vard_http.dial.grpc import CallFailed
 from vard_http.pb.messages import AlarmType
 from vard_http.standby.errors import Refused
+from vard_http.standby.headroom import MAX_QUOTA_USAGE
 from vard_http.standby.local import LocalCopy
 from vard_http.standby.probing import Probe, refuses_peers
 from vard_http.standby.source import Connection, Source
@@ -13,14 +14,24 @@ from vard_http.standby.tasks import all_of
 from vard_http.statemachine.mvcc.standby.state import SourceMember
 
 MAX_LAG_SECONDS: Final = 5.0
-MAX_QUOTA_USAGE: Final = 0.95
 
 _ALARM_NAMES: Final = {alarm.value: alarm.name for alarm in AlarmType}
 
 
-def check_standby(local: LocalCopy, quota_bytes: int) -> None:
+def check_upgraded(local: LocalCopy) -> None:
+    if not local.is_upgraded:
+        raise Refused("a member of the standby runs an older version: upgrade it, or remove it")
+
+
+def check_following(local: LocalCopy) -> None:
+    if local.state.is_paused:
+        raise Refused("the standby is paused: run `vardctl standby resume`")
     if problem := local.state.stop_reason or local.progress.problem:
-        raise Refused(problem)
+        raise Refused("; ".join(map(str, filter(None, (problem, local.progress.obstacle)))))
+
+
+def check_standby(local: LocalCopy, quota_bytes: int) -> None:
+    check_following(local)
     if local.progress.lag_seconds > MAX_LAG_SECONDS:
         raise Refused(f"the standby is {local.progress.lag_seconds:.0f} s behind")
     if local.store.alarms.raised:
@@ -34,10 +45,19 @@ async def check_alarms(connection: Connection) -> None:
         raise Refused(f"the source has the alarm {' and '.join(sorted(names))}: clear it first")
 
 
+async def list_members(connection: Connection) -> tuple[SourceMember, ...]:
+    if members := await connection.members():
+        return members
+    raise Refused(
+        f"{connection.url} is a gRPC proxy, which hides the source's members: list their own URLs"
+        " in --standby-of instead"
+    )
+
+
 async def check_quota(source: Source, url: str) -> None:
     async with source.connect(url) as connection:
         status = await connection.status()
-        quota = status.dbSizeQuota or await connection.metric("etcd_server_quota_backend_bytes")
+        quota = await connection.quota_bytes()
     if quota and 0 < MAX_QUOTA_USAGE * quota < status.dbSize:
         raise Refused(
             f"{url} is close to its quota, and a NOSPACE alarm would break the fence: compact and"
@@ -51,6 +71,7 @@ async def check_agreement(followed: Connection, url: str) -> None:
     try:
         async with followed.source.connect(url) as connection:
             revision = (await connection.header()).revision
+            await list_members(connection)
     except CallFailed:
         return  # Neither a learner nor a member that is cut off serves such a read.
     after = (await followed.header()).revision
@@ -73,7 +94,7 @@ async def check_v2(source: Source, urls: Sequence[str]) -> None:
 
 
 async def sees_peer_ports(members: Sequence[SourceMember], probes: Sequence[Probe]) -> bool:
-    """A firewall refuses for a running member too, as does "localhost" on another machine."""
+    """Stays for earlier callers. A takeover uses the stricter `Routes.sees_peer_ports`."""
     reached = {probe.member_id for probe in probes}
     refusals = await all_of(
         all_of(map(refuses_peers, member.peer_urls)) for member in members if member.id in reached

@@ -3,15 +3,25 @@
 import asyncio
 import contextlib
 import ssl
-from collections.abc import Iterable
+from collections.abc import Container, Iterable, Sequence
+from enum import Enum, auto
 from typing import Final, NamedTuple
 
 from vard_http.dial.dialing import create_connection, port_of, split_url
-from vard_http.dial.grpc import CallFailed
-from vard_http.standby.source import Source
+from vard_http.dial.grpc import CallFailed, Code
+from vard_http.standby.source import Source, header_of, is_denial
 from vard_http.standby.tasks import all_of
+from vard_http.statemachine.mvcc.standby.state import SourceMember
 
 _PEER_TIMEOUT_SECONDS: Final = 1.0
+_FORWARDER_SECONDS: Final = 0.2
+"""A forwarder whose target has ended closes a new connection within this time."""
+
+
+class Port(Enum):
+    OPEN = auto()
+    REFUSES = auto()
+    SILENT = auto()
 
 
 class Probe(NamedTuple):
@@ -23,30 +33,79 @@ class Probe(NamedTuple):
     error: str = ""
     cluster_id: int = 0
     member_id: int = 0
+    is_leader: bool = False
+    is_learner: bool = False
 
 
 async def probe_all(source: Source, urls: Iterable[str]) -> list[Probe]:
-    return await all_of(_probe(source, url) for url in dict.fromkeys(urls))
+    return await all_of(probe(source, url) for url in dict.fromkeys(urls))
+
+
+async def probe(source: Source, url: str) -> Probe:
+    """Logs in only if the server demands it, because that needs a quorum."""
+    found = await _probe(source if url in source.tokens else source.anonymous(), url)
+    if is_denial(found.error) and source.user:
+        return (await _probe(source, url))._replace(responds=True, refuses=False)
+    return found
 
 
 async def _probe(source: Source, url: str) -> Probe:
+    is_connected = False
     try:
         async with source.connect(url) as connection:
-            with contextlib.suppress(CallFailed):
-                if header := (await connection.status()).header:
-                    return Probe(
-                        url, responds=True, cluster_id=header.cluster_id, member_id=header.member_id
-                    )
-            return Probe(url, responds=True)
+            is_connected = True
+            status = await connection.status()
     except CallFailed as error:
-        cause = error.__cause__
-        # A server that rejects this client, or that this client rejects, may serve others.
-        is_rejection = isinstance(cause, ssl.SSLCertVerificationError) or "alert" in str(error)
-        refuses = isinstance(cause, ConnectionRefusedError | FileNotFoundError)
-        return Probe(url, responds=is_rejection, refuses=refuses, error=str(error))
+        # A load balancer without a target says "unavailable" in its own words.
+        is_from_member = error.code != Code.UNAVAILABLE or "etcdserver" in str(error)
+        responds = (is_connected and is_from_member) or _is_rejection(error)
+        refuses = isinstance(error.__cause__, ConnectionRefusedError | FileNotFoundError)
+        return Probe(url, responds=responds, refuses=refuses, error=str(error))
+    header = header_of(status)
+    return Probe(
+        url,
+        responds=True,
+        cluster_id=header.cluster_id,
+        member_id=header.member_id,
+        is_leader=status.leader == header.member_id,
+        is_learner=status.isLearner,
+    )
 
 
-async def refuses_peers(url: str) -> bool:
+def _is_rejection(error: Exception) -> bool:
+    """A server that rejects this client, or that this client rejects, may serve others."""
+    causes = (error, error.__cause__)
+    is_untrusted = any(isinstance(each, ssl.SSLCertVerificationError) for each in causes)
+    return is_untrusted or "alert" in str(error).lower()
+
+
+async def serves(source: Source, url: str, cluster_id: int) -> bool:
+    """Returns whether that cluster has a quorum behind `url`, and is not itself a standby."""
+    with contextlib.suppress(CallFailed):
+        async with source.connect(url) as connection:
+            return (await connection.header()).cluster_id == cluster_id
+    return False
+
+
+def peer_urls_of(
+    source: Source, members: Sequence[SourceMember], own_urls: Container[str]
+) -> list[str]:
+    """Leaves out the URLs at which somebody other than the source would respond."""
+    urls = (url for member in members for url in member.peer_urls)
+    return [url for url in urls if source.may_be_at(url) and url not in own_urls]
+
+
+async def responds_to_peers(source: Source, url: str) -> bool:
+    try:
+        async with asyncio.timeout(_PEER_TIMEOUT_SECONDS):
+            _, body = await source.anonymous().get(url, "/version")
+    except OSError as error:
+        return _is_rejection(error)
+    return b"etcdserver" in body
+
+
+async def probe_port(url: str) -> Port:
+    """Needs no certificate, and also finds a process that hangs."""
     try:
         parts = split_url(url)
         async with asyncio.timeout(_PEER_TIMEOUT_SECONDS):
@@ -54,6 +113,11 @@ async def refuses_peers(url: str) -> bool:
                 asyncio.Protocol, parts.hostname or "", port_of(parts), None
             )
     except OSError as error:
-        return isinstance(error, ConnectionRefusedError)
-    transport.close()
-    return False
+        return Port.REFUSES if isinstance(error, ConnectionRefusedError) else Port.SILENT
+    with contextlib.closing(transport):
+        await asyncio.sleep(_FORWARDER_SECONDS)
+        return Port.SILENT if transport.is_closing() else Port.OPEN
+
+
+async def refuses_peers(url: str) -> bool:
+    return await probe_port(url) is Port.REFUSES

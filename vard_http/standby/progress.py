@@ -2,8 +2,9 @@
 
 from collections import deque
 from collections.abc import Callable
-from typing import Final
+from typing import Final, NamedTuple
 
+from vard_http.standby.errors import Postponed
 from vard_http.util.units import NANOSECONDS_PER_SECOND
 
 _MAX_SAMPLES: Final = 10_000
@@ -12,12 +13,32 @@ _FRESH_SECONDS: Final = 1.0
 """A standby that has all of a sample which is at most this old has no lag."""
 
 
+class Comparison(NamedTuple):
+    """A comparison of keys that another connection can continue."""
+
+    started_ns: int
+    revision: int
+    next_key: bytes
+
+
 class Progress:
     def __init__(self, now_ns: Callable[[], int], complete_at_ns: int) -> None:
         self.url = ""
         self.problem = "the leader has not reached the source yet"
         self.hash_problem = ""
+        self.hash_problem_revision = 0
         self.is_seeding = False
+        self.lacks_passwords = False
+        self.postponed: Postponed | None = None
+        self.next_snapshot_at = 0.0
+        self.comparison: Comparison | None = None
+        self.compared_at: float | None = None
+        self.doubtful_leases: set[int] = set()
+        """These have lost a key, and so may have been revoked and granted with another TTL."""
+        self.is_source_unreachable = False
+        self.is_source_stopped = False
+        """Is known only during an abort."""
+        self.old_source_url = ""
         self.source_revision = 0
         self.reached_ns = 0
         """The time of the last sample that the copy has reached."""
@@ -32,6 +53,7 @@ class Progress:
 
     def forget_samples(self) -> None:
         self.source_revision = 0
+        self.comparison = self.compared_at = None
         self._unreached.clear()
 
     def reach(self, revision: int) -> None:
@@ -44,3 +66,8 @@ class Progress:
         """An upper bound, which keeps growing while the source cannot be reached."""
         seconds = max(0, self._now_ns() - self._complete_at_ns) / NANOSECONDS_PER_SECOND
         return seconds if self._unreached or seconds > _FRESH_SECONDS else 0.0
+
+    @property
+    def obstacle(self) -> Postponed | None:
+        """Returns why a snapshot that is still needed was given up."""
+        return self.postponed if self.is_seeding or self.lacks_passwords else None

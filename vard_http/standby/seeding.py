@@ -35,6 +35,7 @@ async def seed(local: LocalCopy, connection: Connection) -> None:
             staged += len(changes)
             local.progress.problem = "the source's snapshot is being loaded"
 
+    term = (await local.observe(connection)).raft_term
     log.info("seeding from a snapshot", source=connection.url, after_revision=after)
     local.progress.problem = "the source's snapshot is being downloaded"
     async with download(local, connection) as snapshot:
@@ -47,11 +48,12 @@ async def seed(local: LocalCopy, connection: Connection) -> None:
         # No key may become readable before the permissions that protect it.
         await local.propose(await asyncio.to_thread(snapshot.accounts))
         await local.set_leases(await asyncio.to_thread(snapshot.ttls))
+    local.progress.comparison = local.progress.compared_at = None
     await local.update(verified_at_ns=0)
     await local.commit(
         commands.Commit(after, staged, snapshot.revision, snapshot.compacted, snapshot.bumped_to)
     )
-    await local.update(is_seeded=True)
+    await local.update(is_seeded=True, source_term=term)
     log.info("seeded", revision=snapshot.revision, rows=staged)
 
 

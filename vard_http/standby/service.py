@@ -27,9 +27,10 @@ from vard_http.replica.peer_calls import (
     new_nonce,
 )
 from vard_http.standby.errors import Interrupted, Refused
-from vard_http.standby.messages import PATH, Query, Status
+from vard_http.standby.member_settings import MemberSettings
+from vard_http.standby.messages import PATH, STANDBY_ACTIONS, Query, Status
 from vard_http.standby.progress import Progress
-from vard_http.standby.status import metrics_of, status_of
+from vard_http.standby.status import metrics_of, status_of, with_old_source
 from vard_http.standby.tasks import first_of
 from vard_http.statemachine import history_id
 from vard_http.statemachine.v2 import Directory
@@ -87,8 +88,9 @@ class StandbyService:
         self._replica = replica
         self._config = config
         self._quota_bytes = quota_bytes
+        self._settings = MemberSettings.of(config, quota_bytes)
         self._progress: Progress | None = None
-        self._perform: Callable[[Query], Awaitable[str]] | None = None
+        self._perform: Callable[[Query], Awaitable[Status]] | None = None
         self._leaders_status: Status | None = None
 
     async def run(self) -> None:
@@ -113,7 +115,7 @@ class StandbyService:
 
         local = LocalCopy(self._replica)
         self._progress = local.progress
-        self._perform = Takeover(local, source, self._quota_bytes).perform
+        self._perform = Takeover(local, source, self._quota_bytes, self._settings).answer
         try:
             await Follower(local, source).run()
         finally:
@@ -136,7 +138,8 @@ class StandbyService:
 
     async def _fetch_status(self) -> None:
         status = None
-        if self._replica.is_standby and not self._replica.is_leader:
+        has_source = self._replica.is_standby or self._config.standby_of
+        if has_source and not self._replica.is_leader:
             with contextlib.suppress(Interrupted, Refused, TimeoutError):
                 # Python 3.11's `wait_for` loses a cancellation that arrives with the result.
                 async with asyncio.timeout(_STATUS_TIMEOUT_SECONDS):
@@ -151,7 +154,9 @@ class StandbyService:
         if self._leaders_status and self._replica.is_standby and not self._replica.is_leader:
             return self._leaders_status
         status = status_of(self._replica, self._progress)
-        if self.own_problem:
+        if self._leaders_status:
+            status = with_old_source(status, self._leaders_status.old_source)
+        if self.own_problem and not status.old_source:
             return replace(status, healthy=False, problem=self.own_problem)
         return status
 
@@ -180,6 +185,9 @@ class StandbyService:
             return message_response(403, "no member has confirmed this query")
         return await _respond(self._answer_as_leader(forwarded.query))
 
+    async def handle_settings(self, _: bytes) -> Response:
+        return Response(200, (CONTENT_JSON,), msgspec.json.encode(self._settings), cors=False)
+
     async def _is_from_member(self, forwarded: _Forwarded, body: bytes) -> bool:
         if forwarded.nonce:
             return await self._replica.calls.is_confirmed_by(forwarded.sender, body)
@@ -194,7 +202,7 @@ class StandbyService:
         if not replica.is_standby:
             if replica.mvcc.standby is None:
                 raise Refused("this cluster is not a standby")
-            if query.action in ("abort", "resume"):
+            if query.action in STANDBY_ACTIONS:
                 raise Refused("the cluster has been promoted")
             return self.status()
         if replica.is_leader:
@@ -206,8 +214,7 @@ class StandbyService:
     async def _answer_as_leader(self, query: Query) -> Status:
         if self._perform is None:
             raise Interrupted("the standby's leader is not ready, or lacks --standby-of")
-        waiting_for = "" if query.action == "status" else await self._perform(query)
-        return replace(status_of(self._replica, self._progress), waiting_for=waiting_for)
+        return await self._perform(query)
 
     async def _forward(self, query: Query) -> Status:
         """A check may take minutes, so it is not a timeout that ends the wait, but an election."""

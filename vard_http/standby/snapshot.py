@@ -5,6 +5,7 @@ import hashlib
 import tempfile
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
+from functools import partial
 from pathlib import Path
 from typing import BinaryIO, Final
 
@@ -70,10 +71,12 @@ class Snapshot:
 @asynccontextmanager
 async def download(local: LocalCopy, member: Connection) -> AsyncIterator[Snapshot]:
     """Uses a connection of its own, on which no short call has to wait behind the data."""
+    await local.governor.until_snapshot_is_due()
     with temporary_file(local.replica) as file:
         async with member.source.connect(member.url) as connection:
             await local.observe(connection)
-            await _receive(local.replica, connection, file)
+            receive = partial(_receive, local.replica, connection, file)
+            await local.governor.take_snapshot(connection, receive)
         yield await asyncio.to_thread(Snapshot, file)
 
 

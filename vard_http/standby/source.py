@@ -1,12 +1,17 @@
 """Calls to one member of the source. Only `set_fence` changes anything there."""
 
 import base64
+import ipaddress
+import math
 import re
 from collections.abc import AsyncIterator, Sequence
 from contextlib import aclosing, asynccontextmanager, closing, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from http import HTTPStatus
+from itertools import pairwise
 from typing import Final, Self, TypeVar
+
+import msgspec
 
 from vard_http.config import Config
 from vard_http.config.urls import UNIX_SCHEMES, address_of, scheme_of
@@ -17,8 +22,8 @@ from vard_http.pb import administration as admin
 from vard_http.pb import messages as pb
 from vard_http.pb.protobuf import Message
 from vard_http.standby.errors import Interrupted
-from vard_http.standby.tasks import all_of
-from vard_http.statemachine.mvcc.standby.state import SourceMember
+from vard_http.standby.tasks import all_of, now
+from vard_http.statemachine.mvcc.standby.state import SourceMember, StandbyState
 
 M = TypeVar("M", bound=Message)
 
@@ -34,10 +39,14 @@ ALL_KEYS: Final = b"\0"
 _SLOWEST_SCAN_BYTES_PER_SECOND: Final = 1 << 20
 _MIN_SCAN_SECONDS: Final = 30.0
 _MAX_HTTP_BYTES: Final = 4 << 20
-_CONCURRENT_CALLS: Final = 200
+CONCURRENT_CALLS: Final = 200
 
 _NEEDS_LOGIN: Final = re.compile("invalid auth token|user name is empty|revision .* is old")
 _AUTH_IS_OFF: Final = "authentication is not enabled"
+
+
+class _Variables(msgspec.Struct):
+    cmdline: list[str]
 
 
 @dataclass(frozen=True)
@@ -46,6 +55,10 @@ class Source:
     tls: Tls
     user: str
     password: str = field(repr=False)
+    quota_bytes: int = 0
+    """The operator's word, for a source that does not report its quota."""
+    tokens: dict[str, str] = field(default_factory=dict, repr=False)
+    """The last token of each URL. A login costs the source a bcrypt hash and a log entry."""
 
     @classmethod
     def of(cls, config: Config) -> Self:
@@ -55,13 +68,31 @@ class Source:
         tls = Tls(
             config.standby_cacert or None, config.standby_cert or None, config.standby_key or None
         )
-        return cls(config.standby_of, tls, user, password)
+        return cls(config.standby_of, tls, user, password, config.standby_source_quota_bytes)
+
+    def anonymous(self) -> Self:
+        return replace(self, user="", password="", tokens={})
+
+    def may_be_at(self, url: str) -> bool:
+        """A remote member that advertises "localhost" does not mean the standby's machine."""
+        return not is_local(url) or any(map(is_local, self.urls))
+
+    def trusts(self, url: str) -> bool:
+        """Returns whether `url` may get the password, and be followed."""
+        is_downgrade = not uses_tls(url) and any(map(uses_tls, self.urls))
+        return url in self.urls or (self.may_be_at(url) and not is_downgrade)
+
+    def urls_in(self, state: StandbyState) -> list[str]:
+        """Returns the configured and the advertised URLs. Those that pass a fence come first."""
+        advertised = (url for member in state.source_members for url in member.client_urls)
+        urls = filter(self.trusts, dict.fromkeys([*self.urls, *advertised]))
+        return sorted(urls, key=lambda url: url not in state.fence_urls)
 
     @asynccontextmanager
     async def connect(self, url: str) -> AsyncIterator["Connection"]:
         """Reads the certificates again, so that renewed ones take effect."""
         settings = ChannelSettings(
-            tls=self.tls.context() if scheme_of(url) in ("https", "unixs") else None,
+            tls=self.tls.context() if uses_tls(url) else None,
             dial_seconds=TIMEOUT_SECONDS,
             request_seconds=TIMEOUT_SECONDS,
             max_message_bytes=MAX_MESSAGE_BYTES,
@@ -76,13 +107,27 @@ class Source:
         origin = "http://localhost" if socket else url
         pair = f"{self.user}:{self.password}".encode(errors="surrogateescape")
         headers = [("Authorization", f"Basic {base64.b64encode(pair).decode()}")]
-        request = Request("GET", origin, path, headers if self.user else ())
+        request = Request("GET", origin, path, headers if self.user and self.trusts(url) else ())
         async with aclosing(HttpClient(self.tls.context, timeouts, unix_socket=socket)) as client:
             body = bytearray()
             with closing(await client.send(request)) as response:
                 while len(body) < _MAX_HTTP_BYTES and (piece := await response.read_some()):
                     body += piece
             return response.status, bytes(body)
+
+    async def flags(self, url: str) -> dict[str, str]:
+        """Returns the member's flags, if it shows them. Its environment and file are unknown."""
+        try:
+            _, body = await self.get(url, "/debug/vars")
+            words = msgspec.json.decode(body, type=_Variables).cmdline
+        except (OSError, msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+            return {}
+        flags = {}
+        for word, following in pairwise([*words, ""]):
+            if word.startswith("-"):
+                name, has_value, value = word.lstrip("-").partition("=")
+                flags[name] = value if has_value else following
+        return flags
 
     async def has_v2_keys(self, url: str) -> bool | None:
         """Returns None if that cannot be told. No listing shows a hidden key."""
@@ -101,9 +146,21 @@ class Connection:
     def __init__(self, source: Source, url: str, channel: Channel) -> None:
         self.source = source
         self.url = url
+        self.round_trip_seconds = math.inf
+        """The duration of the fastest call so far."""
         self._channel = channel
-        self._credentials: dict[str, str] | None = None
+        self._token = source.tokens.get(url)
+        """Is None before the first login, and empty if that was not needed."""
         self._may_ask_auth_status = False
+
+    @property
+    def has_jwt(self) -> bool:
+        """Every JWT begins with the base64 of a brace and a quote."""
+        return bool(self._token and self._token.startswith("eyJ") and self._token.count(".") > 1)
+
+    @property
+    def _credentials(self) -> dict[str, str]:
+        return {"token": self._token} if self._token else {}
 
     async def call(
         self, method: str, request: Message, response: type[M], timeout: float | None = None
@@ -112,22 +169,31 @@ class Connection:
 
         async def send() -> M:
             path = f"/etcdserverpb.{method}"
-            return await self._channel.call(
+            started = now()
+            result = await self._channel.call(
                 path, request, response, metadata=self._credentials, timeout=timeout
             )
+            self.round_trip_seconds = min(self.round_trip_seconds, now() - started)
+            return result
 
-        if self._credentials is not None:
+        if self._token is not None:
             try:
                 return await send()
             except CallFailed as error:
-                if not _NEEDS_LOGIN.search(str(error)):
+                needs_login = _NEEDS_LOGIN.search(str(error))
+                # A restored etcd hangs on a token whose index is ahead of its log.
+                if needs_login or error.code == Code.DEADLINE_EXCEEDED:
+                    self.source.tokens.pop(self.url, None)
+                if not needs_login:
                     raise
-        token = await self._log_in() if self.source.user else ""
-        self._credentials = {"token": token} if token else {}
+        has_user = self.source.user and self.source.trusts(self.url)
+        self._token = await self._log_in() if has_user else ""
+        if self._token:
+            self.source.tokens[self.url] = self._token
         return await send()
 
     async def _log_in(self) -> str:
-        """Returns no token while auth is off."""
+        """Returns no token while auth is off. A learner issues none, but accepts the others'."""
         request = admin.AuthenticateRequest(name=self.source.user, password=self.source.password)
         path = "/etcdserverpb.Auth/Authenticate"
         try:
@@ -135,7 +201,17 @@ class Connection:
         except CallFailed as error:
             if _AUTH_IS_OFF in str(error):
                 return ""
+            if "learner" in str(error):
+                return next(reversed(self.source.tokens.values()), "")
             raise
+
+    async def echo(self) -> None:
+        """Makes a round trip that takes none of the member's locks: the method does not exist."""
+        try:
+            await self._channel.call("/vard.Standby/Echo", pb.StatusRequest(), pb.Headed)
+        except CallFailed as error:
+            if is_unreachable(error):
+                raise
 
     def stream(self, method: str, response: type[M], timeout: float | None = None) -> Call[M]:
         """A unary call must precede it, which renews the token."""
@@ -149,6 +225,19 @@ class Connection:
 
     async def status(self) -> pb.StatusResponse:
         return await self.call("Maintenance/Status", pb.StatusRequest(), pb.StatusResponse)
+
+    async def count_keys(self) -> int:
+        request = pb.RangeRequest(ALL_KEYS, ALL_KEYS, count_only=True)
+        return (await self.call("KV/Range", request, pb.RangeResponse)).count
+
+    async def quota_bytes(self) -> int | None:
+        """Returns a negative number if the member has no quota, and None if that is unknown."""
+        return (
+            (await self.status()).dbSizeQuota
+            or await self.metric("etcd_server_quota_backend_bytes")
+            or self.source.quota_bytes
+            or None
+        )
 
     async def scan_seconds(self) -> float:
         """Returns how long the member may be silent while it reads its whole database."""
@@ -173,11 +262,13 @@ class Connection:
         raise Interrupted("the source did not report its compaction")
 
     async def members(self) -> tuple[SourceMember, ...]:
+        """Returns none for etcd's gRPC proxy, which lists only itself, without an ID."""
         request = pb.MemberListRequest()
         listed = await self.call("Cluster/MemberList", request, pb.MemberListResponse)
         return tuple(
             SourceMember(each.ID, each.name, tuple(each.clientURLs), tuple(each.peerURLs))
             for each in sorted(listed.members, key=lambda member: member.ID)
+            if each.ID
         )
 
     async def lease_ids(self) -> set[int]:
@@ -189,8 +280,8 @@ class Connection:
     async def granted_ttls(self, ids: Sequence[int]) -> dict[int, int]:
         """Leaves out the leases that have ended."""
         ttls: dict[int, int] = {}
-        for start in range(0, len(ids), _CONCURRENT_CALLS):
-            requests = map(pb.LeaseTimeToLiveRequest, ids[start : start + _CONCURRENT_CALLS])
+        for start in range(0, len(ids), CONCURRENT_CALLS):
+            requests = map(pb.LeaseTimeToLiveRequest, ids[start : start + CONCURRENT_CALLS])
             responses = await all_of(
                 self.call("Lease/LeaseTimeToLive", request, pb.LeaseTimeToLiveResponse)
                 for request in requests
@@ -222,8 +313,9 @@ class Connection:
                 return b'"etcdcluster":"3.5.' not in body
         # With --listen-client-http-urls, this port serves only gRPC.
         own_id = header_of(await self.status()).member_id
-        others = (member for member in await self.members() if member.id != own_id)
-        return any(await all_of(map(self._may_be_3_4, others)))
+        members = await self.members()
+        others = (member for member in members if member.id != own_id)
+        return not members or any(await all_of(map(self._may_be_3_4, others)))
 
     async def _may_be_3_4(self, member: SourceMember) -> bool:
         for url in member.client_urls:
@@ -263,3 +355,27 @@ def header_of(response: pb.Headed) -> pb.ResponseHeader:
     if response.header is None:
         raise Interrupted("the source sent a response without a header")
     return response.header
+
+
+def is_unreachable(error: Exception) -> bool:
+    codes = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED)
+    return isinstance(error, CallFailed) and error.code in codes
+
+
+def is_denial(error: Exception | str) -> bool:
+    denials = ("permission denied", "user name", "authentication failed")
+    return any(words in str(error) for words in denials)
+
+
+def uses_tls(url: str) -> bool:
+    return scheme_of(url) in ("https", "unixs")
+
+
+def is_local(url: str) -> bool:
+    """Returns whether `url` leads to whichever machine uses it."""
+    host = address_of(url).rpartition(":")[0].strip("[]")
+    try:
+        address = ipaddress.ip_address(host)
+    except ValueError:
+        return host == "localhost" or scheme_of(url) in UNIX_SCHEMES
+    return address.is_loopback or address.is_unspecified

@@ -1,12 +1,16 @@
-"""Reads a watch into a file while a snapshot is loaded, so that no compaction overtakes it."""
+"""Reads a watch as fast as it arrives, into a file while the copy is busy.
+
+So the source has no slow watcher, and no compaction overtakes the loading of a snapshot.
+"""
 
 import asyncio
+import contextlib
 import os
 import struct
 from collections import deque
 from typing import BinaryIO, Final
 
-from vard_http.dial.grpc import Call
+from vard_http.dial.grpc import Call, CallFailed
 from vard_http.pb.messages import WatchResponse
 from vard_http.replica import ServerReplica
 from vard_http.standby.snapshot import append_to, temporary_file
@@ -14,61 +18,117 @@ from vard_http.standby.tasks import cancel
 
 _LENGTH: Final = struct.Struct(">I")
 _BLOCK_BYTES: Final = 1 << 20
+_MAX_FILE_BYTES: Final = 4 << 30
 
 
 class Spool:
-    """Returns the watch's messages in order: those in the file, and then those of the call."""
+    """Returns the watch's messages in order, and then its end or its error."""
 
     def __init__(self, watch: Call[WatchResponse], replica: ServerReplica) -> None:
+        self.received_bytes = 0
+        self.newest = b""
+        """The last message that has arrived."""
         self._watch = watch
         self._replica = replica
-        self._file: BinaryIO | None = None
         self._filling: asyncio.Task[None] | None = None
-        self._writing = asyncio.Lock()
-        self._unwritten = bytearray()
+        self._has_ended = False
+        self._failure: Exception | None = None
+        self._arrived = asyncio.Event()
+        self._emptied = asyncio.Event()
+        # From the oldest to the newest, messages are in `_ready`, `_file` and `_unwritten`.
+        self._ready: deque[bytes] = deque()
+        self._file: BinaryIO | None = None
+        self._file_lock = asyncio.Lock()
         self._block_sizes: deque[int] = deque()
         self._offset = 0
-        self._ready: deque[bytes] = deque()
+        self._unwritten: list[bytes] = []
+        self._unwritten_bytes = 0
 
     def start(self) -> None:
-        self._file = temporary_file(self._replica)
-        self._filling = asyncio.create_task(self._fill(self._file))
+        self._filling = asyncio.create_task(self._fill())
+
+    def end(self, failure: Exception | None) -> None:
+        """Cancels the watch. What has arrived can still be received."""
+        if not self._has_ended:
+            self._has_ended = True
+            self._failure = failure
+            self._watch.cancel()
+            self._arrived.set()
 
     async def aclose(self) -> None:
-        if self._file is not None and self._filling is not None:
-            with self._file:
-                self._file = None
+        try:
+            if self._filling is not None:
                 await cancel(self._filling)
+        finally:
+            self._close_file()
 
     @property
     def has_response(self) -> bool:
-        return bool(self._ready) or (self._file is None and self._watch.has_response)
+        return bool(self._ready or self._block_sizes or self._unwritten)
 
     async def receive(self) -> bytes | None:
-        if self._file is not None and not self._ready:
-            async with self._writing:
-                self._split(await self._next_block(self._file))
-        return self._ready.popleft() if self._ready else await self._watch.receive_bytes()
+        while not (self.has_response or self._has_ended):
+            self._arrived.clear()
+            await self._arrived.wait()
+        if not self._ready:
+            async with self._file_lock:
+                await self._take_block()
+        if self._ready:
+            return self._ready.popleft()
+        if self._failure is not None:
+            raise self._failure
+        return None
 
-    async def _fill(self, file: BinaryIO) -> None:
-        """An error only ends the spooling. If it is the call's, `receive` meets it again."""
-        while (message := await self._watch.receive_bytes()) is not None:
-            self._unwritten += _LENGTH.pack(len(message)) + message
-            if len(self._unwritten) >= _BLOCK_BYTES:
-                async with self._writing:
-                    await asyncio.to_thread(append_to, file, self._replica, self._unwritten)
-                    self._block_sizes.append(len(self._unwritten))
-                    self._unwritten = bytearray()
+    async def _fill(self) -> None:
+        try:
+            while (message := await self._watch.receive_bytes()) is not None:
+                if self._unwritten_bytes >= _BLOCK_BYTES and not await self._write_block():
+                    self._emptied.clear()
+                    await self._emptied.wait()
+                self.newest = message
+                self.received_bytes += len(message)
+                self._unwritten.append(message)
+                self._unwritten_bytes += len(message)
+                self._arrived.set()
+        except CallFailed as error:
+            self.end(error)
+        else:
+            self.end(None)
 
-    async def _next_block(self, file: BinaryIO) -> bytes:
-        if not self._block_sizes:
-            await self.aclose()
-            block = bytes(self._unwritten)
-            self._unwritten.clear()
-            return block
-        size = self._block_sizes.popleft()
-        self._offset += size
-        return await asyncio.to_thread(os.pread, file.fileno(), size, self._offset - size)
+    async def _write_block(self) -> bool:
+        """Returns False if there is no room for it."""
+        async with self._file_lock:
+            if not self._unwritten:
+                return True
+            with contextlib.suppress(OSError):
+                self._file = self._file or temporary_file(self._replica)
+                if self._file.tell() < _MAX_FILE_BYTES:
+                    block = b"".join(_LENGTH.pack(len(each)) + each for each in self._unwritten)
+                    await asyncio.to_thread(append_to, self._file, self._replica, block)
+                    self._block_sizes.append(len(block))
+                    self._unwritten.clear()
+                    self._unwritten_bytes = 0
+                    return True
+            return False
+
+    async def _take_block(self) -> None:
+        if self._file is not None and self._block_sizes:
+            size = self._block_sizes.popleft()
+            self._split(await asyncio.to_thread(os.pread, self._file.fileno(), size, self._offset))
+            self._offset += size
+            return
+        self._close_file()
+        self._ready += self._unwritten
+        self._unwritten.clear()
+        self._unwritten_bytes = 0
+        self._emptied.set()
+
+    def _close_file(self) -> None:
+        if self._file is not None:
+            with contextlib.suppress(OSError):  # The rest of a failed write is not needed.
+                self._file.close()
+        self._file = None
+        self._offset = 0
 
     def _split(self, block: bytes) -> None:
         end = 0

@@ -2,25 +2,41 @@
 
 import asyncio
 import contextlib
-import time
-from typing import Final
+from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
+from typing import Final, TypeVar
+
+from msgspec.structs import replace
 
 from vard_http.backup.bump import MAX_REVISION
 from vard_http.dial.grpc import CallFailed
 from vard_http.standby import preconditions
-from vard_http.standby.errors import Diverged, Interrupted, Refused
-from vard_http.standby.fence import Fence, abort
-from vard_http.standby.follower import TRANSIENT_ERRORS, describe, stop_following
-from vard_http.standby.local import LocalCopy
-from vard_http.standby.messages import Query
-from vard_http.standby.probing import probe_all, refuses_peers
+from vard_http.standby.errors import Diverged, Interrupted, Postponed, Refused, Replaced
+from vard_http.standby.fence import ACCOUNTS_CHANGED, Fence, abort
+from vard_http.standby.follower import describe, stop_following
+from vard_http.standby.local import TRANSIENT_ERRORS, LocalCopy
+from vard_http.standby.member_settings import MemberSettings
+from vard_http.standby.messages import (
+    ABORTED_BY_OPERATOR,
+    SHUTTING_DOWN,
+    STANDBY_ACTIONS,
+    Query,
+    Status,
+)
+from vard_http.standby.phases import FENCED
+from vard_http.standby.planning import Assessment, assess
+from vard_http.standby.probing import Port, peer_urls_of, probe_all, probe_port, responds_to_peers
 from vard_http.standby.reconciler import Reconciler
-from vard_http.standby.source import Source
-from vard_http.standby.tasks import all_of, first_of
-from vard_http.standby.verification import verify
+from vard_http.standby.source import Connection, Source
+from vard_http.standby.status import status_of
+from vard_http.standby.supervision import can_abort
+from vard_http.standby.tasks import all_of, first_of, now
+from vard_http.standby.verification import is_cheap_to_hash, verify, verify_keys
 from vard_http.statemachine.mvcc.standby import commands
 from vard_http.statemachine.mvcc.standby.state import Phase
 from vard_http.util.logger import Logger
+
+T = TypeVar("T")
 
 log = Logger("standby")
 
@@ -30,20 +46,44 @@ SHUTDOWN_SECONDS: Final = 15.0
 Its peer port closes last. If that cannot be seen, the promotion waits this long instead.
 """
 
-HASH_VALID_SECONDS: Final = 60.0
-"""The hashes are compared again if the fence comes later than this after the check."""
+COMPARISON_VALID_SECONDS: Final = 600.0
+"""A check does not compare the keys of a large store again if that was done this recently."""
 
 _CONNECT_SECONDS: Final = 5.0
 """A check waits this long for a new leader or a new connection to follow the source."""
 
 
 class Takeover:
-    def __init__(self, local: LocalCopy, source: Source, quota_bytes: int) -> None:
+    def __init__(
+        self, local: LocalCopy, source: Source, quota_bytes: int, own: MemberSettings | None = None
+    ) -> None:
         self._local = local
         self._source = source
         self._quota_bytes = quota_bytes
-        self._hash_valid_until = 0.0
+        self._own = own
+        self._assessment: Assessment | None = None
+        self._aborts = 0
         self._closed_since: float | None = None
+
+    async def answer(self, query: Query) -> Status:
+        """Performs the action, and returns the status with its results."""
+        waiting_for = "" if query.action == "status" else await self.perform(query)
+        local = self._local
+        status = replace(status_of(local.replica, local.progress), waiting_for=waiting_for)
+        if (
+            query.action != "check"
+            or local.state.phase is not Phase.FOLLOWING
+            or not self._assessment
+        ):
+            return status
+        plan, warnings, seconds = self._assessment
+        if not (plan.sees_peer_ports or query.source_isolated):
+            seconds += SHUTDOWN_SECONDS
+            reason = "the standby cannot reach the source's peer ports"
+            warnings = [*warnings, f"the pause is {SHUTDOWN_SECONDS:g} s longer because {reason}"]
+        if ACCOUNTS_CHANGED in status.abort_reason:
+            warnings = [*warnings, f"the last takeover was aborted: {status.abort_reason}"]
+        return replace(status, warnings=warnings, pause_seconds=round(seconds, 3))
 
     async def perform(self, query: Query) -> str:
         """Returns what "finish" still waits for. Raises Refused and Interrupted."""
@@ -51,15 +91,19 @@ class Takeover:
             await self._local.replica.read_barrier()
             try:
                 return await self._perform(query)
+            except Replaced as error:
+                raise Refused(str(error)) from None  # The follower asks the other members.
             except Diverged as error:
                 await stop_following(self._local, error)
                 raise Refused(f"{error}; see `vardctl standby status`") from None
+        except Postponed as error:
+            raise Refused(f"the passwords cannot be copied: {error}; {error.remedy}") from None
         except TRANSIENT_ERRORS as error:
             raise Interrupted(describe(error)) from None
 
     async def _perform(self, query: Query) -> str:
         match query.action, self._local.state.phase:
-            case "abort" | "resume", Phase.PROMOTED:
+            case action, Phase.PROMOTED if action in STANDBY_ACTIONS:
                 raise Refused("the cluster has been promoted")
             case _, Phase.PROMOTED:
                 pass
@@ -67,73 +111,102 @@ class Takeover:
                 raise Refused("the last takeover is being aborted, which needs the source")
             case "check" | "fence", Phase.FOLLOWING:
                 await self._begin(query)
-            case "fence", Phase.DRAINED:
-                await self._recheck_fence(is_isolated=query.source_isolated)
+            case "fence", phase:
+                await self._extend_deadline(query)
+                if phase is Phase.DRAINED:
+                    await self._recheck_fence(is_isolated=query.source_isolated)
             case "finish", Phase.DRAINED:
-                return await self._finish(is_isolated=query.source_isolated)
+                return await self._finish(query)
             case "abort", _:
                 await self._abort()
             case "check-force" | "force", _:
                 await self._force(query)
-            case "resume", _ if self._local.state.stop_reason:
+            case "pause" | "verify" | "hash", _ if self._local.is_in_takeover:
+                raise Refused("a takeover is in progress")
+            case "pause", _:
+                preconditions.check_upgraded(self._local)
+                await self._local.update(Phase.FOLLOWING, is_paused=True)
+            case "verify", _:
+                await self._while_following(partial(self._verify, valid_seconds=0))
+            case "hash", _:
+                await self._while_following(partial(verify, self._local))
+            case "resume", _:
                 await self._resume()
         return ""
 
     async def _begin(self, query: Query) -> None:
         local = self._local
-        source = self._source
-        progress = local.progress
-        has_settled = local.until(lambda: bool(local.state.stop_reason) or not progress.problem)
-        await first_of(has_settled, asyncio.sleep(_CONNECT_SECONDS))
+        preconditions.check_upgraded(local)
+        before = (local.state.attempt, self._aborts)
+        self._assessment = assessment = await self._while_following(partial(self._prepare, query))
+        if local.progress.hash_problem:
+            raise Refused(local.progress.hash_problem)
         preconditions.check_standby(local, self._quota_bytes)
-        attempt = local.state.attempt
-        async with source.connect(progress.url) as connection:
-            await local.observe(connection)
-            await preconditions.check_alarms(connection)
-            members = await connection.members()
-            urls = [*source.urls, *(url for member in members for url in member.client_urls)]
-            probes = await probe_all(source, urls)
-            stop_urls = (
-                () if query.source_isolated else preconditions.find_stop_urls(members, probes)
-            )
-            reached = [each.url for each in probes if each.cluster_id == local.state.source_id]
-            await all_of(preconditions.check_quota(source, url) for url in reached)
-            await all_of(preconditions.check_agreement(connection, url) for url in reached)
-            if not query.discard_v2:
-                others = {each.url for each in probes if each.cluster_id} - set(reached)
-                await preconditions.check_v2(source, sorted(set(urls) - others))
-            if query.action == "check" or time.monotonic() > self._hash_valid_until:
-                await first_of(verify(local, connection), self._fail_when_not_following())
-                self._hash_valid_until = time.monotonic() + HASH_VALID_SECONDS
-        sees_peer_ports = await preconditions.sees_peer_ports(members, probes)
-        if progress.hash_problem:
-            raise Refused(progress.hash_problem)
-        preconditions.check_standby(local, self._quota_bytes)
-        if query.action == "fence" and local.state.attempt == attempt:
+        if query.action == "fence":
+            if before != (local.state.attempt, self._aborts):
+                raise Refused("the takeover was aborted before it had fenced the source")
             self._closed_since = None
-            await local.update(
-                Phase.FOLLOWING,
-                phase=Phase.FENCING,
-                attempt=attempt + 1,
-                discards_v2=query.discard_v2,
-                source_members=members,
-                stop_urls=stop_urls,
-                sees_peer_ports=sees_peer_ports,
-                abort_reason="",
-            )
+            plan = assessment.plan
+            await local.transition(to=Phase.FENCING, only_from=(Phase.FOLLOWING,), plan=plan)
 
-    async def _fail_when_not_following(self) -> None:
+    async def _prepare(self, query: Query, connection: Connection) -> Assessment:
+        """Does all that takes long while the source still accepts writes."""
         local = self._local
-        await local.until(
-            lambda: bool(local.progress.problem or local.state.stop_reason) or not local.is_leading
-        )
-        raise Interrupted("following was interrupted during the comparison")
+        preconditions.check_standby(local, self._quota_bytes)
+        reconciler = Reconciler(local, connection)
+        if query.action == "check":
+            await reconciler.copy_accounts()
+            assessment = await assess(local, connection, query, self._own)
+            await self._verify(connection, valid_seconds=COMPARISON_VALID_SECONDS)
+            return assessment
+        # A dry run reports what is quick to find first. A fence needs that to be current.
+        await self._verify(connection, valid_seconds=COMPARISON_VALID_SECONDS)
+        await reconciler.copy_leases(all_ttls=True)
+        await reconciler.copy_accounts()
+        await reconciler.copy_leases()
+        return await assess(local, connection, query, self._own)
+
+    async def _verify(self, connection: Connection, *, valid_seconds: float) -> None:
+        if await is_cheap_to_hash(self._local, connection):
+            await verify(self._local, connection)
+        else:
+            await verify_keys(self._local, connection, valid_seconds=valid_seconds)
+
+    async def _while_following(self, work: Callable[[Connection], Awaitable[T]]) -> T:
+        """Runs `work` on the followed member, and cancels it if the following ends."""
+        local = self._local
+        results = []
+
+        def is_halted() -> bool:
+            return bool(local.state.stop_reason) or local.state.is_paused or local.is_in_takeover
+
+        def is_interrupted() -> bool:
+            return is_halted() or bool(local.progress.problem) or not local.is_leading
+
+        async def run() -> None:
+            async with self._source.connect(local.progress.url) as connection:
+                await local.observe(connection)
+                results.append(await work(connection))
+
+        has_settled = local.until(lambda: is_halted() or not local.progress.problem)
+        await first_of(has_settled, asyncio.sleep(_CONNECT_SECONDS))
+        preconditions.check_following(local)
+        await first_of(run(), local.until(is_interrupted))
+        if not results:
+            raise Interrupted("following was interrupted during the checks")
+        return results[0]
+
+    async def _extend_deadline(self, query: Query) -> None:
+        local = self._local
+        if local.is_upgraded:
+            deadline_ns = local.now_ns() + query.wait_ns
+            await local.update(*FENCED, wait_ns=query.wait_ns, deadline_ns=deadline_ns)
 
     async def _recheck_fence(self, *, is_isolated: bool) -> None:
         """The fence may have been removed while the standby was down."""
         self._closed_since = None
         stop_urls = self._local.state.stop_urls
-        for url in dict.fromkeys([*self._source.urls, *stop_urls]):
+        for url in self._source.urls_in(self._local.state):
             with contextlib.suppress(CallFailed):
                 async with self._source.connect(url) as connection:
                     if self._local.state.phase is Phase.DRAINED:
@@ -142,17 +215,22 @@ class Takeover:
                     return
         if not is_isolated:
             # A stop that has already cost the source its quorum may be completed.
-            probes = await probe_all(self._source, stop_urls)
+            probes = await probe_all(self._source.anonymous(), stop_urls)
             if 2 * sum(probe.refuses for probe in probes) < len(probes):
                 raise Interrupted(
                     "the source may still serve, and its fence cannot be checked; if it is certain"
                     " that it stopped with the fence in place, give --source-isolated"
                 )
 
-    async def _finish(self, *, is_isolated: bool) -> str:
+    async def _finish(self, query: Query) -> str:
         local = self._local
+        if not query.wait_seconds and local.state.deadline_ns - local.now_ns() < query.wait_ns / 2:
+            await self._extend_deadline(query)
         state = local.state
-        waiting_for = await (self._find_running() if is_isolated else self._find_unstopped())
+        if state.phase is not Phase.DRAINED:
+            return ""
+        find = self._find_running if query.source_isolated else self._find_unstopped
+        waiting_for = await find()
         if max(local.revision, local.progress.source_revision) != state.drained_revision:
             await abort(local, "the source accepted a write in spite of the fence")
         elif not waiting_for:
@@ -164,7 +242,15 @@ class Takeover:
         """Returns a sentence about a member of the source that responds, if there is one."""
         state = self._local.state
         advertised = (url for member in state.source_members for url in member.client_urls)
-        for probe in await probe_all(self._source, [*self._source.urls, *advertised]):
+        if serving := await self._find_serving([*self._source.urls, *advertised]):
+            return serving
+        urls = peer_urls_of(self._source, state.source_members, self._local.peer_urls)
+        found = await all_of(responds_to_peers(self._source, url) for url in urls)
+        return f"the source still runs at {urls[found.index(True)]}" if any(found) else ""
+
+    async def _find_serving(self, urls: Iterable[str]) -> str:
+        state = self._local.state
+        for probe in await probe_all(self._source, urls):
             # A load balancer may lead here by now. An advertised "localhost" may be anything.
             is_named = probe.url in self._source.urls or probe.cluster_id in (0, state.source_id)
             if probe.responds and is_named and probe.cluster_id != self._local.replica.cluster_id:
@@ -176,7 +262,7 @@ class Takeover:
         state = self._local.state
         if not state.stop_urls:
             raise Refused("this takeover was started with --source-isolated, and needs it again")
-        for probe in await probe_all(self._source, state.stop_urls):
+        for probe in await probe_all(self._source.anonymous(), state.stop_urls):
             if not probe.refuses:
                 self._closed_since = None
                 if probe.responds:
@@ -185,28 +271,27 @@ class Takeover:
                     f"{probe.url} may still serve other clients ({probe.error}); if it is certain"
                     " that it does not, give --source-isolated"
                 )
-        self._closed_since = self._closed_since or time.monotonic()
-        if time.monotonic() - self._closed_since >= SHUTDOWN_SECONDS:
-            return ""
-        peer_urls = [url for member in state.source_members for url in member.peer_urls]
-        is_closed = state.sees_peer_ports and all(await all_of(map(refuses_peers, peer_urls)))
-        return "" if is_closed else "the source is shutting down"
+        others = (url for url in state.live_urls or self._source.urls if url not in state.stop_urls)
+        if serving := await self._find_serving(others):
+            self._closed_since = None
+            return serving
+        self._closed_since = self._closed_since or now()
+        urls = peer_urls_of(self._source, state.source_members, self._local.peer_urls)
+        ports = await all_of(map(probe_port, urls))
+        if Port.OPEN in ports:
+            return f"the source still runs at {urls[ports.index(Port.OPEN)]}"
+        has_ended = state.sees_peer_ports and Port.SILENT not in ports
+        has_waited = self._closed_since and now() - self._closed_since >= SHUTDOWN_SECONDS
+        return "" if has_ended or has_waited else SHUTTING_DOWN
 
     async def _abort(self) -> None:
-        if self._local.state.phase is Phase.DRAINED and not await self._has_quorum():
+        self._aborts += 1
+        if not await can_abort(self._local, self._source):
             raise Refused(
                 "the source is stopped or cannot be reached: finish with `vardctl standby"
                 " takeover`, or start the source and abort again"
             )
-        await abort(self._local, "the operator aborted it")
-
-    async def _has_quorum(self) -> bool:
-        for url in self._source.urls:
-            with contextlib.suppress(CallFailed):
-                async with self._source.connect(url) as connection:
-                    await connection.header()
-                    return True
-        return False
+        await abort(self._local, ABORTED_BY_OPERATOR)
 
     async def _force(self, query: Query) -> None:
         local = self._local
@@ -223,7 +308,13 @@ class Takeover:
             log.warning("promoted by force", copied_revision=copied, revision=bump_to)
 
     async def _resume(self) -> None:
-        """Without a verified revision, the next session compares everything before it copies."""
+        self._local.governor.end_backoff()
+        await self._local.update(is_paused=False)
+        if self._local.state.stop_reason:
+            await self._compare_again()
+
+    async def _compare_again(self) -> None:
+        """Without a known term, the next session compares everything before it copies."""
         progress = self._local.progress
         progress.forget_samples()
         progress.problem = "the standby is being compared with the source"

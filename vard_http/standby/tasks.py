@@ -7,6 +7,11 @@ from typing import Any, TypeVar
 T = TypeVar("T")
 
 
+def now() -> float:
+    """Reads the event loop's clock, which is virtual in a simulation."""
+    return asyncio.get_running_loop().time()
+
+
 async def all_of(jobs: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
     """Unlike `gather`, this does not lose a cancellation that arrives with a job's error."""
     return await _run(jobs, asyncio.FIRST_EXCEPTION)

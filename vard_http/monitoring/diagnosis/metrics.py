@@ -147,6 +147,7 @@ class StandbyStatus:
     lag_revisions: int
     lag_seconds: float
     verified_revision: int
+    has_old_source: bool = False
 
 
 @dataclass(frozen=True)
@@ -310,6 +311,7 @@ def _standby_status(metrics: Exposition) -> StandbyStatus | None:
         _count(metrics.value("vard_standby_lag_revisions")),
         _finite(metrics.value("vard_standby_lag_seconds")) or 0.0,
         _count(metrics.value("vard_standby_verified_revision")),
+        bool(metrics.value("vard_standby_old_source_serves")),
     )
 
 

@@ -102,6 +102,7 @@ _UNKNOWN_MEMBER: Final = "0"
 
 _STANDBY_OUTCOMES: Final = {
     "stopped": "stopped",
+    "paused": "paused",
     **dict.fromkeys(("fencing", "drained", "aborting"), "takeover"),
 }
 
@@ -628,6 +629,9 @@ def check_standby(observation: Observation) -> Iterator[Finding]:
         if status.state != "promoted":
             outcome = _STANDBY_OUTCOMES.get(status.state, "failing" if status.problem else "ok")
             yield make_finding("standby", outcome, **vars(status))
+            return
+        if status.has_old_source:
+            yield make_finding("standby", "old_source", problem=status.problem)
             return
         if status.problem:
             yield make_finding("standby", "ports", name, problem=status.problem)

@@ -1,7 +1,11 @@
 """`vardctl standby`. The cluster holds the state of a takeover, so any run can continue it."""
 
-import subprocess
+import contextlib
+import math
+import signal
+import threading
 import time
+from collections.abc import Iterator
 from http import HTTPStatus
 from typing import Final
 
@@ -12,6 +16,8 @@ from msgspec.structs import replace
 from vard_http.client import ApiError, ClusterUnavailable, Response
 from vard_http.client.model import raise_for_status
 from vard_http.client.requests import JSON, Call, Request
+from vard_http.ctl.commands.cluster.stop_command import StopCommand
+from vard_http.ctl.commands.coordination.processes import TERMINATING_SIGNALS
 from vard_http.ctl.goflags import GoGroup
 from vard_http.ctl.options import yes_option
 from vard_http.ctl.output.console import (
@@ -24,7 +30,16 @@ from vard_http.ctl.output.console import (
     echo_json,
 )
 from vard_http.ctl.session import Session, pass_session
-from vard_http.standby.messages import DEFAULT_BUMP, PATH, Query, Status
+from vard_http.standby.messages import (
+    ABORTED_BY_OPERATOR,
+    DEFAULT_BUMP,
+    DEFAULT_WAIT_SECONDS,
+    MAX_WAIT_SECONDS,
+    PATH,
+    SHUTTING_DOWN,
+    Query,
+    Status,
+)
 
 _POLL_SECONDS: Final = 0.02
 _RETRY_PAUSE_SECONDS: Final = 0.2
@@ -33,8 +48,13 @@ _RETRY_SECONDS: Final = 30.0
 
 _STATUS_TIMEOUT_SECONDS: Final = 5.0
 _ACTION_TIMEOUT_SECONDS: Final = 60.0
-_HASH_TIMEOUT_SECONDS: Final = 3600.0
-_DEFAULT_WAIT_SECONDS: Final = 60.0
+_COMPARISON_TIMEOUT_SECONDS: Final = 6 * 3600.0
+
+_LATE_STOP_SECONDS: Final = 2.0
+"""A stop on another machine cannot be recalled. It gets this long before and after an abort."""
+
+_DEADLINE_MARGIN_SECONDS: Final = 5.0
+"""The standby's own deadline is this much later, so that --stop-source has ended by then."""
 
 _STATUS: Final = Query("status")
 _IN_TAKEOVER: Final = ("fencing", "drained")
@@ -75,9 +95,15 @@ def _describe(status: Status) -> list[tuple[str, object]]:
             ("source", status.source),
             ("lag", f"{status.lag_revisions} revisions, {status.lag_seconds:.1f} s"),
             ("verified", verified),
+            ("covers", status.verified_covers),
             ("v2 keys", "not followed"),
         ]
     rows += [("problem", status.problem), *(("differs", key) for key in status.different_keys)]
+    if status.retry_seconds is not None:
+        rows.append(("retry", f"in {status.retry_seconds:.0f} s"))
+    if status.deadline_seconds is not None:
+        rows.append(("aborts", f"in {status.deadline_seconds:.0f} s, if the source still runs"))
+    rows += [("aborted", status.abort_reason), ("advice", status.advice)]
     return [(name, value) for name, value in rows if value]
 
 
@@ -97,11 +123,16 @@ def _describe(status: Status) -> list[tuple[str, object]]:
     " reach it, two clusters serve.",
 )
 @click.option(
+    "--source-direct",
+    is_flag=True,
+    help="The URLs of --standby-of are forwarded ports, which keep working while /health fails.",
+)
+@click.option(
     "--wait",
     type=click.FloatRange(min=0, min_open=True),
     metavar="SECONDS",
     help="Abort if the source is not drained, or not stopped, in this time."
-    " [default: 60; no limit for a stop by hand]",
+    " [default: 60; no limit for a stop by hand, while vardctl runs]",
 )
 @pass_session
 def takeover(
@@ -112,12 +143,13 @@ def takeover(
     wait: float | None,
     discard_v2: bool,
     source_isolated: bool,
+    source_direct: bool = False,
 ) -> None:
     """Fence and drain the source, have it stopped, and promote the standby. Nothing is lost.
 
     Ctrl-C aborts until the source is stopped. After a crash of anything, run it again.
     """
-    query = Query("check", discard_v2, source_isolated)
+    query = Query("check", discard_v2, source_isolated, source_direct=source_direct)
     _send(session, _STATUS)
     status = _ask(session, query)
     if status.state == "promoted":
@@ -126,30 +158,80 @@ def takeover(
     if status.state in _IN_TAKEOVER:
         echo("a takeover is in progress")
     else:
-        echo(f"ready: the standby equals its source at revision {status.verified_revision}")
+        _report_readiness(status)
     if dry_run:
         return
     if not yes:
         confirm("stop writes on the source and take over")
-    try:
-        _ask(session, replace(query, action="fence"))
-        status = _wait_until_drained(session, wait or _DEFAULT_WAIT_SECONDS)
-        if status.state == "drained":
-            echo(f"the source is fenced, and drained at revision {status.revision}")
-            status = _stop_and_finish(session, replace(query, action="finish"), stop_source, wait)
-    except (KeyboardInterrupt, _GiveUp) as error:
-        echo_error(str(error) or "interrupted")
-        _abort(session)
-        raise CommandError(ExitCode.SERVER_ERROR) from None
-    if status.state != "promoted":
-        echo_error(f"the takeover cannot continue: {status.abort_reason}")
-        _abort(session)
-        raise CommandError(ExitCode.SERVER_ERROR)
+    if stop_source is not None:
+        wait = wait or DEFAULT_WAIT_SECONDS
+    if wait:
+        query = replace(query, wait_seconds=min(MAX_WAIT_SECONDS, wait + _DEADLINE_MARGIN_SECONDS))
+    with contextlib.ExitStack() as stack:
+        command = None if stop_source is None else stack.enter_context(StopCommand(stop_source))
+        stack.enter_context(_signals_as_interrupt())
+        try:
+            status = _take_over(session, query, command, wait)
+        except KeyboardInterrupt:
+            status = _give_up(session, query, command, "interrupted")
+        except (_GiveUp, OSError) as error:
+            status = _give_up(session, query, command, str(error))
+        if command is not None:
+            command.release()
     echo(f"promoted at revision {status.revision}; do not start the source again as it was")
+
+
+def _report_readiness(status: Status) -> None:
+    for warning in status.warnings:
+        echo_error(f"warning: {warning}")
+    verdict = "ready, except for the warnings" if status.warnings else "ready"
+    echo(f"{verdict}: the standby equals its source at revision {status.verified_revision}")
+    if status.pause_seconds is not None:
+        seconds = math.ceil(status.pause_seconds)
+        echo(f"writes will pause for about {seconds} s, plus the time to stop the source")
 
 
 class _GiveUp(Exception):
     """The source must not stay fenced for a takeover that makes no progress."""
+
+
+@contextlib.contextmanager
+def _signals_as_interrupt() -> Iterator[None]:
+    """Only the first signal interrupts, or a second Ctrl-C: a closing terminal sends several."""
+    received: list[int] = []
+
+    def interrupt(number: int, _: object) -> None:
+        received.append(number)
+        if len(received) == 1 or number == signal.SIGINT:
+            raise KeyboardInterrupt
+
+    with contextlib.ExitStack() as stack:
+        if threading.current_thread() is threading.main_thread():
+            for number in TERMINATING_SIGNALS:
+                if signal.getsignal(number) != signal.SIG_IGN:  # as it is under nohup
+                    stack.callback(signal.signal, number, signal.signal(number, interrupt))
+        yield
+
+
+def _take_over(
+    session: Session, query: Query, command: StopCommand | None, wait: float | None
+) -> Status:
+    """Returns the status of the promoted cluster. Raises _GiveUp."""
+    _ask(session, replace(query, action="fence"))
+    status = _wait_until_drained(session, wait or DEFAULT_WAIT_SECONDS)
+    if status.state == "drained":
+        echo(f"the source is fenced, and drained at revision {status.revision}")
+        deadline = time.monotonic() + (wait or math.inf)
+        if command is None:
+            echo("stop all members of the source now, and keep them from restarting; Ctrl-C aborts")
+        else:
+            _run_stop_command(session, command, deadline)
+        status = _finish(session, query, deadline)
+    if status.state == "drained":
+        raise _GiveUp(f"the source has not stopped within --wait: {status.waiting_for}")
+    if status.state != "promoted":
+        raise _GiveUp("the takeover cannot continue")
+    return status
 
 
 def _wait_until_drained(session: Session, seconds: float) -> Status:
@@ -161,32 +243,60 @@ def _wait_until_drained(session: Session, seconds: float) -> Status:
     return status
 
 
-def _stop_and_finish(
-    session: Session, finish: Query, command: str | None, seconds: float | None
-) -> Status:
-    if command is None:
-        echo("stop all members of the source now, and keep them from restarting; Ctrl-C aborts")
-    else:
-        seconds = seconds or _DEFAULT_WAIT_SECONDS
-        try:
-            code = subprocess.run(command, shell=True, check=False, timeout=seconds).returncode
-        except subprocess.TimeoutExpired:
-            raise _GiveUp(f"--stop-source did not end within {seconds:g} s") from None
-        # In a repeated run, the command may fail because nothing is left to stop.
-        if code and (finish.source_isolated or _ask(session, finish).state != "promoted"):
-            raise _GiveUp(f"--stop-source failed with exit status {code}")
+def _run_stop_command(session: Session, command: StopCommand, deadline: float) -> None:
+    command.start()
+    while (code := command.wait(_RETRY_PAUSE_SECONDS)) is None:
+        if time.monotonic() > deadline:
+            raise _GiveUp("--stop-source did not end within --wait")
+        with contextlib.suppress(ClusterUnavailable):
+            if _send(session, _STATUS).state not in (*_IN_TAKEOVER, "promoted"):
+                raise _GiveUp("the takeover cannot continue")
+    if code:
+        raise _GiveUp(f"--stop-source failed with exit status {code}")
+
+
+def _finish(session: Session, query: Query, deadline: float) -> Status:
+    """Asks for the promotion until the deadline, and longer if only time has to pass."""
     started = time.monotonic()
     reported = set()
-    while (status := _ask(session, finish)).state in _IN_TAKEOVER:
-        reason = status.waiting_for or status.problem
-        waited = time.monotonic() - started
-        if seconds and waited > seconds:
-            raise _GiveUp(f"the source has not stopped within {seconds:g} s: {reason}")
-        if waited > 1 and reason not in reported:
+    while (status := _ask(session, replace(query, action="finish"))).state == "drained":
+        reason = status.waiting_for
+        if time.monotonic() > deadline and reason != SHUTTING_DOWN:
+            break
+        if time.monotonic() - started > 1 and reason not in reported:
             reported.add(reason)
-            echo_error(f"waiting: {reason}")
+            _tell(f"waiting: {reason}")
         time.sleep(_RETRY_PAUSE_SECONDS if reported else _POLL_SECONDS)
     return status
+
+
+def _give_up(session: Session, query: Query, command: StopCommand | None, reason: str) -> Status:
+    """Aborts and raises CommandError, unless the source turns out to have stopped."""
+    may_stop = command is not None and command.has_started
+    if command is not None:
+        command.end()
+    _tell(reason)
+    # Silence is not the result of a stop that has failed.
+    if may_stop and not query.source_isolated:
+        with contextlib.suppress(CommandError):
+            status = _finish(session, query, time.monotonic() + _LATE_STOP_SECONDS)
+            if status.state == "promoted":
+                return status
+    _abort(session)
+    if may_stop:
+        time.sleep(_LATE_STOP_SECONDS)
+        status = _send(session, _STATUS)
+        if status.advice:
+            _tell(f"{status.problem}: {status.advice}")
+        else:
+            _tell("a stop that has reached another machine may still happen: check the source")
+    raise CommandError(ExitCode.SERVER_ERROR)
+
+
+def _tell(text: str) -> None:
+    """A terminal that has been closed must not prevent the abort."""
+    with contextlib.suppress(OSError):
+        echo_error(text)
 
 
 @standby.command("abort")
@@ -199,15 +309,16 @@ def abort(session: Session) -> None:
 
 def _abort(session: Session) -> None:
     deadline = time.monotonic() + _RETRY_SECONDS
-    while _ask(session, Query("abort")).state == "aborting":
+    while (status := _ask(session, Query("abort"))).state == "aborting":
         if time.monotonic() > deadline:
             raise command_error(
                 ExitCode.SERVER_ERROR,
-                "the takeover is aborted, but the source cannot be reached, or rejects the"
-                " standby's user. Once that is solved, the standby removes the fence, as"
-                " `etcdctl alarm disarm` does",
+                f"the takeover is aborted ({status.abort_reason}), but the standby cannot remove"
+                f" the fence yet: {status.advice}",
             )
         time.sleep(_RETRY_PAUSE_SECONDS)
+    if status.abort_reason not in ("", ABORTED_BY_OPERATOR):
+        _tell(status.abort_reason)
     echo("aborted: the source is not fenced, and the standby is not promoted")
 
 
@@ -249,10 +360,40 @@ def promote(session: Session, yes: bool, force: bool, bump_revision: int) -> Non
     echo(f"promoted at revision {status.revision}")
 
 
+@standby.command("verify")
+@click.option(
+    "--hash",
+    "by_hash",
+    is_flag=True,
+    help="Also compare the past revisions of a large store. This blocks the writes of one member"
+    " of etcd, for seconds with a gigabyte.",
+)
+@pass_session
+def verify(session: Session, by_hash: bool) -> None:
+    """Compare the standby with its source now."""
+    _send(session, _STATUS)
+    status = _ask(session, Query("hash" if by_hash else "verify"))
+    if not status.healthy:
+        raise command_error(ExitCode.UNHEALTHY, status.problem)
+    echo(f"verified at revision {status.verified_revision}: {status.verified_covers}")
+
+
+@standby.command("pause")
+@pass_session
+def pause(session: Session) -> None:
+    """End all work on the source until `resume`, even across restarts."""
+    _send(session, _STATUS)
+    _ask(session, Query("pause"))
+    echo("paused: the standby falls behind until `vardctl standby resume`")
+
+
 @standby.command("resume")
 @pass_session
 def resume(session: Session) -> None:
-    """Make a stopped standby compare itself with the source again, and follow if they agree."""
+    """Continue after a pause, or try a postponed snapshot at once.
+
+    A stopped standby compares itself with the source again, and follows if they agree.
+    """
     _send(session, _STATUS)
     _ask(session, Query("resume"))
     echo("resumed; `vardctl standby status` shows the result")
@@ -275,8 +416,7 @@ def _ask(session: Session, query: Query) -> Status:
 def _send(session: Session, query: Query) -> Status:
     timeouts = {
         "status": _STATUS_TIMEOUT_SECONDS,
-        "check": _HASH_TIMEOUT_SECONDS,
-        "fence": _HASH_TIMEOUT_SECONDS,
+        **dict.fromkeys(("check", "fence", "verify", "hash"), _COMPARISON_TIMEOUT_SECONDS),
     }
     timeout = timeouts.get(query.action, _ACTION_TIMEOUT_SECONDS)
     request = Request("POST", PATH, msgspec.json.encode(query), JSON, repeatable=True)
