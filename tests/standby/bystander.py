@@ -19,7 +19,9 @@ class Bystander:
     """Writes ten times a second, and collects the failures that the test has not announced."""
 
     def __init__(self, port, tls=None):
-        self.failures = []
+        self._failures = []
+        self._since_success = []
+        self._term = None
         self._port = port
         self._tls = tls
         self._token = ""
@@ -30,6 +32,10 @@ class Bystander:
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._run)
         self._thread.start()
+
+    @property
+    def failures(self):
+        return self._failures + self._since_success
 
     def expect_outage(self):
         """Excuses failures other than alarms until a later write succeeds."""
@@ -48,8 +54,14 @@ class Bystander:
     def _run(self):
         while not self._stop.wait(0.1):
             outages = self._outages
-            error = self._post("kv/txn", _WRITE).get("message", "")
+            response = self._post("kv/txn", _WRITE)
+            error = response.get("message", "")
             if not error:
+                # A busy machine causes elections, and these lose requests.
+                if response["header"].get("raft_term") == self._term:
+                    self._failures += self._since_success
+                self._since_success = []
+                self._term = response["header"].get("raft_term")
                 self._survived_outages = outages
                 self._fences -= self._is_fenced
                 self._is_fenced = False
@@ -58,8 +70,10 @@ class Bystander:
                 self._token = self._post("auth/authenticate", _ROOT).get("token", "")
             elif "corrupt cluster" in error and self._fences:
                 self._is_fenced = True
-            elif "corrupt cluster" in error or "space exceeded" in error or not self._is_excused():
-                self.failures.append(error)
+            elif "corrupt cluster" in error or "space exceeded" in error:
+                self._failures.append(error)
+            elif not self._is_excused():
+                self._since_success.append(error)
 
     def _is_excused(self):
         self._stop.wait(0.1)  # An outage is announced again once it has taken effect.

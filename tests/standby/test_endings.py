@@ -10,6 +10,7 @@ from contextlib import contextmanager
 import pytest
 
 from loadtest.link import Link
+from tests.harness.cluster import running_cluster
 from tests.harness.processes import start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.v3 import post_v3, put
@@ -29,6 +30,7 @@ from tests.standby.support import (
     url_of,
     vardctl,
 )
+from vard_http.ctl.commands.cluster import standby as commands
 from vard_http.embed import Cluster, Server
 from vard_http.standby import fence, reconciler, source, supervision
 
@@ -209,3 +211,33 @@ def test_the_ttls_of_many_leases_are_read_before_the_fence(etcd, monkeypatch):
         expected = content(etcd)
         succeeds(standby, *TAKEOVER, kill_command(etcd))
         assert (content(standby), asked) == (expected, [])
+
+
+def test_a_source_that_hides_its_auth_revision_is_watched_too(etcd, monkeypatch):
+    async def unknown(*_):
+        return None
+
+    monkeypatch.setattr(source.Connection, "metric", unknown)
+    monkeypatch.setattr(source.Connection, "auth_status", unknown)
+    with Server(standby_of=url_of(etcd)) as standby:
+        drain(standby)
+        post_v3(etcd, "auth/user/add", name="eve", password="secret")
+        assert "'eve' was added" in await_status(standby, state="following")["abort_reason"]
+        expected = content(etcd)
+        succeeds(standby, *TAKEOVER, kill_command(etcd))
+        assert content(standby) == expected
+
+
+def test_a_stop_that_completes_after_the_loss_of_the_quorum_leads_to_the_promotion(monkeypatch):
+    abort = commands._abort
+    with running_cluster("etcd", 2, SOURCE_FLAGS) as cluster:
+        early, late = cluster.servers
+
+        def abort_too_late(session):
+            late.kill()
+            abort(session)
+
+        monkeypatch.setattr(commands, "_abort", abort_too_late)
+        with Server(standby_of=url_of(early)) as standby:
+            await_status(standby, healthy=True)
+            assert "promoted" in succeeds(standby, *TAKEOVER, f"{kill_command(early)}; false")

@@ -53,6 +53,9 @@ _COMPARISON_TIMEOUT_SECONDS: Final = 6 * 3600.0
 _LATE_STOP_SECONDS: Final = 2.0
 """A stop on another machine cannot be recalled. It gets this long before and after an abort."""
 
+_SLOW_STOP_SECONDS: Final = 10.0
+"""After SIGTERM, etcd runs for about 7 s more."""
+
 _DEADLINE_MARGIN_SECONDS: Final = 5.0
 """The standby's own deadline is this much later, so that --stop-source has ended by then."""
 
@@ -277,12 +280,16 @@ def _give_up(session: Session, query: Query, command: StopCommand | None, reason
         command.end()
     _tell(reason)
     # Silence is not the result of a stop that has failed.
-    if may_stop and not query.source_isolated:
-        with contextlib.suppress(CommandError):
-            status = _finish(session, query, time.monotonic() + _LATE_STOP_SECONDS)
-            if status.state == "promoted":
-                return status
-    _abort(session)
+    may_finish = may_stop and not query.source_isolated
+    if may_finish and (promoted := _finish_if_stopped(session, query, _LATE_STOP_SECONDS)):
+        return promoted
+    try:
+        _abort(session)
+    except CommandError:
+        # The abort is refused once the source has lost its quorum.
+        if may_finish and (promoted := _finish_if_stopped(session, query, _SLOW_STOP_SECONDS)):
+            return promoted
+        raise
     if may_stop:
         time.sleep(_LATE_STOP_SECONDS)
         status = _send(session, _STATUS)
@@ -291,6 +298,14 @@ def _give_up(session: Session, query: Query, command: StopCommand | None, reason
         else:
             _tell("a stop that has reached another machine may still happen: check the source")
     raise CommandError(ExitCode.SERVER_ERROR)
+
+
+def _finish_if_stopped(session: Session, query: Query, seconds: float) -> Status | None:
+    with contextlib.suppress(CommandError):
+        status = _finish(session, query, time.monotonic() + seconds)
+        if status.state == "promoted":
+            return status
+    return None
 
 
 def _tell(text: str) -> None:
