@@ -181,7 +181,7 @@ pre-vote: true
 # history-retention: 720h
 
 # No history is recorded for keys with one of these prefixes.
-# history-exclude: /registry/secrets/
+# history-exclude: /registry/secrets/,/registry/events/,/registry/leases/,/registry/masterleases/
 
 # Serve the web UI at /ui. If false, /ui returns 404.
 # enable-ui: true

@@ -25,3 +25,5 @@ etcd:
     extraArgs:
       - name: claim-version
         value: 3.5.24
+      - name: history-bytes  # See docs/kubernetes-undo.md.
+        value: "1073741824"

@@ -28,6 +28,7 @@ spec:
         - --enable-v2=false
         - --experimental-initial-corrupt-check=true
         - --experimental-watch-progress-notify-interval=5s
+        - --history-bytes=1073741824
         - --initial-advertise-peer-urls=https://10.0.0.1:2480
         - --initial-cluster=node1=https://10.0.0.1:2480,node2=https://10.0.0.2:2480,node3=https://10.0.0.3:2480
         - --key-file=/etc/kubernetes/pki/etcd/server.key

@@ -34,6 +34,7 @@ spec:
         - --data-dir=/var/lib/etcd
         - --experimental-initial-corrupt-check=true
         - --experimental-watch-progress-notify-interval=5s
+        - --history-bytes=1073741824
         - --initial-advertise-peer-urls=https://10.0.0.1:2380
         - --initial-cluster=node1=https://10.0.0.1:2380
         - --key-file=/etc/kubernetes/pki/etcd/server.key

@@ -11,13 +11,31 @@ from pathlib import Path
 
 from tests.compat.kubernetes import StoreError
 from tests.harness.processes import StartFailed
-from tests.kubernetes import faults, kubeadm, noisy_clients, restore, soak, stateful_set, takeover
+from tests.kubernetes import (
+    faults,
+    kubeadm,
+    noisy_clients,
+    restore,
+    soak,
+    stateful_set,
+    takeover,
+    undelete,
+)
 from tests.kubernetes.control_plane import ControlPlane
 from tests.kubernetes.loopback import isolate
 from tests.kubernetes.process import Failure
 from tests.kubernetes.programs import Programs, ProgramsMissing, find_programs
 
-SCENARIOS = ("kubeadm", "replace", "takeover", "statefulset", "faults", "restore")
+SCENARIOS = (
+    "kubeadm",
+    "replace",
+    "takeover",
+    "statefulset",
+    "faults",
+    "restore",
+    "undelete",
+    "undelete-on-etcd",
+)
 
 NEED_NAMESPACES = ("kubeadm", "replace", "takeover")
 """kubeadm needs a user namespace to change its root, and its sockets cannot be checked."""
@@ -79,6 +97,10 @@ def run_scenario(
                 faults.Scenario(plane, arguments).run()
         case "restore":
             restore.run(programs, directory)
+        case "undelete":
+            undelete.run(programs, directory, "vard")
+        case "undelete-on-etcd":
+            undelete.run(programs, directory, "etcd")
         case "soak":
             clients: dict[str, soak.Client] = {}
             if arguments.flood:

@@ -5,6 +5,7 @@ import re
 from playwright.sync_api import expect
 
 from tests.ui.steps import kubernetes_object, open_v3, put_v3, value_v3
+from tests.unit.kube.values import pod, secret
 from vard_http.client import v3
 from vard_http.pb.kubernetes import describe, is_owned
 
@@ -82,3 +83,28 @@ def test_the_page_recognizes_the_same_objects_as_the_server(page):
     for (key, value), result in zip(cases, found, strict=True):
         stored = describe(value)
         assert result == [stored and stored.summary, is_owned(key, value)], value
+
+
+def test_the_diff_of_a_pod_is_two_lines_of_yaml(cluster, page):
+    key = "/registry/pods/diff/web-0"
+    for value in (pod("nginx:1.29", "helm"), pod("nginx:1.29.1", "helm", "kubectl-edit")):
+        put_v3(cluster.leader(), key.encode(), value)
+    view = open_v3(page, key)
+    expect(view.get_by_label("Object", exact=True)).to_contain_text("- image: nginx:1.29.1")
+    expect(changes_in(view).locator(".by")).to_have_text(["kubectl-edit", "helm"])
+    changes_in(view).first.click()
+    changed = view.get_by_label("Difference").locator(".removed, .added")
+    expect(changed).to_have_text(["- - image: nginx:1.29", "+ - image: nginx:1.29.1"])
+
+
+def test_a_secret_is_masked_until_it_is_revealed(cluster, page):
+    key = "/registry/secrets/diff/database"
+    for password in ("hunter1", "hunter2"):
+        put_v3(cluster.leader(), key.encode(), secret(password))
+    view = open_v3(page, key)
+    changes_in(view).first.click()
+    panes = (view.get_by_label("Object", exact=True), view.get_by_label("Difference"))
+    for text, button in (("'***", "Reveal secrets"), ("aHVudGVyMg==", "Hide"), ("'***", "Show")):
+        for pane in panes:
+            expect(pane).to_contain_text(f"password: {text}")
+        view.get_by_role("button", name=button, exact=True).click()

@@ -50,6 +50,7 @@ SECTIONS: Final[Mapping[str, Mapping[str, str]]] = {
         "history": "commands.data.history:history",
         "diff": "commands.data.diff:diff",
         "restore": "commands.data.restore:restore",
+        "kubernetes": "commands.kubernetes.group:kubernetes",
     },
     "Cluster": {
         "cluster-health": "commands.cluster.cluster_health:cluster_health",

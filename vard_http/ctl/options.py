@@ -26,6 +26,10 @@ output_option = click.option(
 
 yes_option = click.option("--yes", "-y", is_flag=True, help="Do not prompt for confirmation.")
 
+show_secrets_option = click.option(
+    "--show-secrets", is_flag=True, help="Show the content of Kubernetes Secrets."
+)
+
 # Like etcdctl, this treats zero and negative values as no TTL.
 ttl_option = click.option(
     "--ttl",

@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import AsyncIterator, Iterable
 from contextlib import closing
 from functools import partial
-from typing import Any, Final, NamedTuple
+from typing import Annotated, Any, Final, NamedTuple
 
 import msgspec
 
@@ -59,6 +59,18 @@ class HistoryUnavailable(Exception):
     """Reports that the requested values cannot be determined. The message is for the client."""
 
 
+class Scan(msgspec.Struct):
+    """Selects the v3 keys with these bytes in them, for history_scan.py."""
+
+    contains: bytes = b""
+    suffix: bytes = b""
+    changes: bool = False
+    """Lists only the keys that have changed since, with their versions up to revision `until`."""
+    until: int = 0
+    after: tuple[bytes, int] | None = None
+    """Comes from the previous page."""
+
+
 class HistoryQuery(msgspec.Struct):
     """Describes the JSON body of POST /vard/history. For v2, a revision is an etcd index."""
 
@@ -79,6 +91,14 @@ class HistoryQuery(msgspec.Struct):
     """Adds the lease and the TTL that each key had at `then` or `at`."""
     undo: bool = False
     """Requests the writes that lead back to `then` or `at`, instead of the values."""
+    scan: Scan | None = None
+    """Requests all keys at `then` or `at`, in pages."""
+    objects: bool = False
+    """Names the Kubernetes object in each change, and its field manager."""
+    render: Annotated[list[int], msgspec.Meta(max_length=2)] = []
+    """Requests one revision of an object as YAML, or two for a diff, in which 0 means no object."""
+    secrets: bool = False
+    """Renders a Secret without masks."""
 
 
 class KeyState(NamedTuple):
@@ -158,6 +178,13 @@ async def list_changes(service: Service, query: HistoryQuery) -> dict[str, Any]:
         size += len(state.value or b"")
     compacted = service.replica.mvcc.revisions.compacted if query.api == V3 else 0
     return {"changes": changes, "more": more, "compacted": compacted}
+
+
+async def state_before(service: Service, query: HistoryQuery, revision: int) -> KeyState | None:
+    async for state in _key_states(service, msgspec.structs.replace(query, before=revision)):
+        if state.revision < revision:
+            return state
+    return None
 
 
 def _state_to_json(state: KeyState, max_value_bytes: int) -> dict[str, Any]:
@@ -280,7 +307,7 @@ async def read_past(replica: ServerReplica, query: HistoryQuery) -> Past:
     unknown: tuple[bytes, ...] = ()
     # The MVCC store alone covers every v3 revision that has not been compacted.
     if not (is_v3 and revision >= revisions.compacted):
-        unknown = _prefixes_without_history(replica, query)
+        unknown = prefixes_without_history(replica, query)
         if query.key.startswith(unknown):
             raise HistoryUnavailable(
                 "The history of this key was purged, or is not kept: see --history-exclude"
@@ -476,7 +503,7 @@ async def _oldest_change(replica: ServerReplica, api: int) -> Change | None:
     return None
 
 
-def _prefixes_without_history(replica: ServerReplica, query: HistoryQuery) -> tuple[bytes, ...]:
+def prefixes_without_history(replica: ServerReplica, query: HistoryQuery) -> tuple[bytes, ...]:
     """Returns the prefixes that overlap the query and are excluded, or were purged after it."""
     history = replica.key_history
     if query.then is None:

@@ -15,6 +15,8 @@ from vard_http.httpapi.history_queries import (
     list_changes,
     read_past,
 )
+from vard_http.httpapi.history_scan import scan_history
+from vard_http.httpapi.object_history import list_object_changes, render_revisions
 from vard_http.httpapi.service import Service
 from vard_http.httpapi.undo_plan import undo_plan
 from vard_http.replica import await_callback
@@ -81,14 +83,18 @@ def _parse_query(body: bytes) -> HistoryQuery | None:
         return None
     if query.api == V2:
         query.key = b"/" + query.key.strip(b"/")
-        return query
+        return None if query.scan else query  # v2's permissions must not open v3's keys.
     return query if query.api == V3 else None
 
 
 async def _run_query(service: Service, query: HistoryQuery) -> dict[str, Any]:
     """Returns the body of the response. Raises HistoryUnavailable."""
+    if query.scan:
+        return scan_history(service.replica, query, query.scan)
+    if query.render:
+        return await render_revisions(service, query)
     if query.then is None and query.at is None:
-        return await list_changes(service, query)
+        return await (list_object_changes if query.objects else list_changes)(service, query)
     past = await read_past(service.replica, query)
     if query.undo:
         return await undo_plan(service.replica, query.api, past)

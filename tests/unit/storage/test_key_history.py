@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 from sqlite_utils import Database as SqliteUtils
 
 from vard_http.statemachine.mvcc.keys.key_history import V2, V3, Change, Purge
@@ -54,6 +55,7 @@ def test_changes_are_read_back_packed_unpacked_and_after_a_restart(
 ) -> None:
     history = SqliteKeyHistory(opened)
     changes = [change(index, key=b"/%d\xff" % index) for index in range(1, 1001)]
+    changes[::2] = [replace(each, expires=HOUR, directory_expires=-1) for each in changes[::2]]
     write(history, opened, *changes[:700])
     unpack(history, opened, monkeypatch)
     write(history, opened, *changes[700:])

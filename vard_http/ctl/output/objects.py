@@ -1,4 +1,7 @@
-"""Shows a value that Kubernetes has stored by the kind and name of its object."""
+"""Shows a value that Kubernetes has stored by the name of its object, or as YAML.
+
+The decoders are slow to import, so that waits until there is such a value.
+"""
 
 from typing import TYPE_CHECKING
 
@@ -16,7 +19,7 @@ def object_in(value: bytes) -> "StoredObject | None":
     # Kubernetes starts protobuf and encrypted values with "k8s", and its JSON has an apiVersion.
     if not (value.startswith(b"k8s") or (value.startswith(b"{") and b'"apiVersion"' in value)):
         return None
-    from vard_http.pb.kubernetes import describe  # this is slow to import and rarely needed
+    from vard_http.pb.kubernetes import describe
 
     return describe(value)
 
@@ -48,3 +51,25 @@ def binary_object_notice(value: bytes) -> str | None:
     """Returns `binary_object_label` with the size, and with how to get the bytes."""
     label = binary_object_label(value)
     return label and f"{label} {format_size(len(value))}; redirect the output to get the bytes"
+
+
+def manager_of(key: str | bytes, old: bytes | None, new: bytes | None) -> str:
+    """Returns who has changed a Kubernetes object, such as `helm`, or an empty string."""
+    if not is_kubernetes_object(key, new):
+        return ""
+    from vard_http.kube.managers import changed_by
+
+    return printable_path(raw(changed_by(old, new)))
+
+
+def comparable(
+    key: bytes, old: bytes | None, new: bytes | None, *, show_secrets: bool
+) -> tuple[bytes | None, bytes | None]:
+    """Returns two values as YAML if one is a Kubernetes object, and otherwise as they are."""
+    if not (is_kubernetes_object(key, old) or is_kubernetes_object(key, new)):
+        return old, new
+    from vard_http.kube.display import render_pair
+
+    texts = render_pair(old, new, show_secrets=show_secrets)
+    before, after = (raw(text.removesuffix("\n")) or None for text in texts)
+    return before, after

@@ -23,6 +23,7 @@ from vard_http.raft import NOBODY
 from vard_http.replica import ReplicaError, await_callback
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.statemachine.v2 import StoreError
+from vard_http.util.units import NANOSECONDS_PER_SECOND
 from vard_http.web.accounting.model import Api, Scope
 from vard_http.web.request import CONTENT_JSON, Request, Response, message_response, without_cors
 from vard_http.web.route_table import Handler
@@ -134,6 +135,7 @@ class Insight:
             partial=partial,
             root=usage.tree(),
             largest=usage.largest,
+            history_since=store.revisions.history_start_time() // NANOSECONDS_PER_SECOND,
         )
 
     async def _search(self, request: Request, query: reports.SearchQuery) -> reports.SearchReport:

@@ -177,6 +177,8 @@ class UsageReport(msgspec.Struct):
     partial: bool
     root: UsageNode
     largest: list[LargeKey]
+    history_since: int = 0
+    """The key history is complete from this time on, in seconds since 1970. 0 means unknown."""
 
 
 # Search.

@@ -10,6 +10,7 @@ import { bytes, duration, integer, remainingSeconds } from "./measure.js";
 import { copyOrRename, exportFile, importFile } from "./transfer.js";
 import { KeyHistory } from "./history.js";
 import { USE_KUBECTL, isOwned } from "./kubernetes.js";
+import { Manifest } from "./manifest.js";
 import { planUndo, showPointInTime } from "./undo.js";
 import { Value } from "./value.js";
 
@@ -32,6 +33,7 @@ export class Editor {
     this.metadata = h("dl", { class: "metadata" });
     this.countdown = h("span", { class: "countdown", role: "timer" });
     this.value = new Value({ edited: () => this.#updateControls(), save: () => this.save() });
+    this.manifest = new Manifest(this.api, () => this.history.draw());
     this.ttl = h("input", {
       id: `ttl-${this.api.name}`,
       ...NUMBER,
@@ -68,6 +70,7 @@ export class Editor {
       "div",
       { class: "value" },
       this.value.element,
+      this.manifest.element,
       this.conflict,
       this.viewing,
       this.editing,
@@ -194,8 +197,10 @@ export class Editor {
           "warn",
         );
       if (node.escaped) this.#showMessage("The value is binary: \\xNN stands for a byte.");
-      if (isOwned(this.node)) this.#showMessage(USE_KUBECTL);
-      this.editButton.hidden = this.copyButton.hidden = isOwned(this.node);
+      const owned = isOwned(this.node);
+      if (owned) this.#showMessage(USE_KUBECTL);
+      this.manifest.show(owned ? this.node : null);
+      for (const part of [this.value.element, this.editButton, this.copyButton]) part.hidden = owned;
     }
     this.history.show(node.dir ? null : node.key);
     this.#renderMetadata();

@@ -4,10 +4,10 @@
 import { difference, rendered } from "./diff.js";
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { h, onPress, setText, syncChildren } from "./dom.js";
-import { describeObject } from "./kubernetes.js";
+import { describeObject, isOwned } from "./kubernetes.js";
 import { renderLease } from "./leases.js";
 import { bytes, integer } from "./measure.js";
-import { isRevealed, masked, preview, reveal } from "./secrets.js";
+import { isRevealed, masked, maskedYaml, preview, reveal } from "./secrets.js";
 import { value } from "./text.js";
 
 const LEASE_REFRESH_INTERVAL_MS = 2000;
@@ -16,7 +16,7 @@ const RELOAD_DELAY_MS = 200;
 // Formats a time. The Swedish locale gives the form YYYY-MM-DD HH:MM:SS.
 const moment = (ms) => (ms ? new Date(ms).toLocaleString("sv-SE") : "an earlier time");
 // For the oldest change, only the value may be known.
-const author = ({ at, by }) => by || (at ? "the cluster" : "an unknown client");
+const author = ({ at, by, manager }) => manager || by || (at ? "the cluster" : "an unknown client");
 
 // A KeyHistory lists the past changes of the key that the editor shows.
 export class KeyHistory {
@@ -129,7 +129,7 @@ export class KeyHistory {
       : preview({
           key: this.key,
           ...value(raw),
-          object: this.api.isV2 ? null : describeObject(raw),
+          object: change.object,
         });
   }
 
@@ -140,7 +140,7 @@ export class KeyHistory {
       {},
       h(
         "button",
-        { class: "quiet", title: `${moment(change.at)}, by ${by}` },
+        { class: "quiet", title: `${moment(change.at)}, by ${change.by || by}` },
         h("b", {}, integer(change.revision)),
         h("span", { class: "dim" }, moment(change.at)),
         h("span", { class: "dim by" }, by),
@@ -149,6 +149,21 @@ export class KeyHistory {
     );
     row.change = change;
     return row;
+  }
+
+  // Returns the texts of two nodes as they are `compared` and as they are `shown`, and whether
+  // secrets are `hidden`.
+  async #texts(nodes) {
+    const { key } = this;
+    const object = nodes.find((node) => node && isOwned(node))?.object;
+    const revisions = nodes.map((node) => node?.modifiedIndex);
+    const compared = object
+      ? await this.api.render(key, revisions).catch((error) => [undefined, error.message])
+      : nodes.map((node) => node?.value);
+    const shown = compared.map((text) => (object ? maskedYaml(key, object, text) : masked(key, text)));
+    const isMaskedSecret = object?.kind === "Secret" && !isRevealed(key);
+    const hidden = isMaskedSecret || shown.some((text, at) => text !== compared[at]);
+    return { compared, shown, hidden };
   }
 
   // Shows the diff of a change or, with `withNow`, the diff from that change to the current
@@ -161,7 +176,12 @@ export class KeyHistory {
     const { revision, deleted } = change;
     const node = (record) =>
       record && !record.deleted
-        ? { key, ...value(atob(record.value)), modifiedIndex: record.revision }
+        ? {
+            key,
+            ...value(atob(record.value)),
+            object: this.api.isV2 ? null : describeObject(atob(record.value)),
+            modifiedIndex: record.revision,
+          }
         : undefined;
     const page = await this.api.history(key, revision + 1, true).catch(() => null);
     if (!page?.changes.length || key !== this.key || this.chosen !== change) return;
@@ -169,13 +189,14 @@ export class KeyHistory {
     const old = deleted ? before : after;
     const now = this.editor.gone ? undefined : this.editor.node;
     const seen = this.editor.node?.modifiedIndex;
-    const compared = (withNow ? [old, now] : [before, after]).map((state) => state?.value);
-    const shown = compared.map((text) => masked(key, text));
-    const hidden = shown.some((text, at) => text !== compared[at]);
+    const revealed = isRevealed(key);
+    const { compared, shown, hidden } = await this.#texts(withNow ? [old, now] : [before, after]);
+    if (key !== this.key || this.chosen !== change || revealed !== isRevealed(key)) return;
     const lines = difference(...shown);
     const showSecrets = () => {
       reveal(key);
       this.editor.value.refresh();
+      this.editor.manifest.refresh();
       this.#choose(change, withNow);
     };
     const toggle = (text, since) =>

@@ -106,6 +106,10 @@ export function reveal(key, shown = true) {
 export const masked = (key, value) =>
   value && !revealed.has(key) ? withoutSecrets(key, value) : value;
 
+// Masks the passwords in a Kubernetes object's YAML. The server masks the content of a Secret.
+export const maskedYaml = (key, object, yaml) =>
+  yaml && !revealed.has(key) && object.kind !== "Secret" ? withoutSecrets("", yaml) : yaml;
+
 // Returns the start of a value for display in a list, or the summary of a Kubernetes object.
 export const preview = (node) =>
   node.object?.summary ??

@@ -144,7 +144,7 @@ export class Storage {
     }
   }
 
-  #show({ root, largest, size, quota, partial }) {
+  #show({ root, largest, size, quota, partial, history_since: since }) {
     this.root = toNode(root);
     expandDominant(this.root);
     this.body.hidden = false;
@@ -155,7 +155,8 @@ export class Storage {
     this.tiles.set("Keys", integer(root.keys));
     this.tiles.set("Live", bytes(root.bytes));
     this.tiles.set("Old revisions", bytes(root.old_bytes), plural(root.old_revisions, "revision"));
-    this.tiles.set("Key history", bytes(root.history_bytes), "not in the quota");
+    const reach = since ? `since ${new Date(1000 * since).toLocaleString("sv-SE")}; ` : "";
+    this.tiles.set("Key history", bytes(root.history_bytes), `${reach}not in the quota`);
     this.tiles.set("Whole database", bytes(size), quota ? `of ${bytes(quota)}` : "");
     this.largest.update(largest, "There are no keys.");
     this.#drawTree();

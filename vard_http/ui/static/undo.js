@@ -2,8 +2,12 @@
 
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { PLAIN, buttons, dialog, h, setText } from "./dom.js";
+import { isOwned } from "./kubernetes.js";
 import { integer } from "./measure.js";
 import { forEachNode, line, listed } from "./transfer.js";
+
+const USE_UNDELETE =
+  "For deleted objects, `vardctl kubernetes undelete` is safer: it checks owners, addresses and volumes.";
 
 // Returns the plan for a query of /ui/history. Each of `writes` has the key as it is `now` and as
 // it is `wanted`, or null for no key. `omissions` has a sentence for all that stays as it is.
@@ -47,6 +51,7 @@ function renderPlan(api, { writes, omissions }) {
   return [
     h("p", {}, summary),
     listed(lines),
+    writes.some(({ now, wanted }) => !now && isOwned(wanted)) ? h("p", {}, USE_UNDELETE) : "",
     omissions.length ? h("pre", attributes, omissions.join("\n")) : "",
   ];
 }

@@ -5,7 +5,7 @@ import { reason, unpath } from "./cluster.js";
 import { describeObject } from "./kubernetes.js";
 import { bytes as formatBytes } from "./measure.js";
 import { Range, below } from "./range.js";
-import { preview } from "./secrets.js";
+import { isRevealed, preview } from "./secrets.js";
 import { bytesOf, escapeBytes, toFragment, unescapeBytes, value as shownValue } from "./text.js";
 import { Watch } from "./watch.js";
 
@@ -413,7 +413,7 @@ export class V3Keys {
   // Returns the changes of a key, newest first, optionally only those before the revision
   // `before`. Values are truncated unless `whole` is set.
   async history(key, before, whole = false) {
-    const response = await this.call("history", { key: btoa(key), before, whole });
+    const response = await this.call("history", { key: btoa(key), before, whole, objects: !whole });
     return response.ok ? response.value : { changes: [], more: false };
   }
 
@@ -426,6 +426,16 @@ export class V3Keys {
       key: atob(key),
       old: value === null ? null : valueFields(atob(value)),
     }));
+  }
+
+  // Returns a Kubernetes object as YAML: at one revision, or at two for a diff. An undefined
+  // revision gives an undefined text.
+  async render(key, revisions) {
+    const render = revisions.map((revision) => revision ?? 0);
+    const response = await this.call("history", { key: btoa(key), render, secrets: isRevealed(key) });
+    if (!response.ok) throw new Error(reason(response));
+    if (!response.value.texts) throw new Error("This member's version cannot decode objects.");
+    return response.value.texts.map((text) => text.replace(/\n$/, "") || undefined);
   }
 
   // Returns the server's plan for an undo, which undo.js reads.

@@ -24,7 +24,7 @@ def changes(client: v3.Client, key: bytes, before: int | None) -> list[history.C
     try:
         return client.call(history.changes(key, before=before, api=3))
     except ApiError as error:
-        if not _lacks_history(error):
+        if not lacks_history(error):
             raise
     if before is not None and before <= 1:
         return []  # a read at revision 0 would return the current value
@@ -75,7 +75,7 @@ def _past(client: v3.Client, key: bytes, moment: Moment) -> Past:
     try:
         return client.call(history.past(key, revision=moment.revision, at=moment.at, api=3))
     except ApiError as error:
-        if not _lacks_history(error):
+        if not lacks_history(error):
             raise
     if moment.revision is None:
         reason = "this server does not record when keys change: use KEY@REVISION"
@@ -101,5 +101,5 @@ def creation_of(client: v3.Client, kv: v3.KeyValue) -> history.Change | None:
     return None
 
 
-def _lacks_history(error: ApiError) -> bool:
+def lacks_history(error: ApiError) -> bool:
     return error.status == HTTPStatus.NOT_FOUND and error.message in _UNKNOWN_PATH_MESSAGES

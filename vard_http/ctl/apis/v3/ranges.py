@@ -5,6 +5,7 @@ begin with KEY/. If KEY is empty or ends with a slash, it is a plain prefix.
 """
 
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import Final, NamedTuple
 
 from vard_http.client import v3
@@ -50,7 +51,8 @@ class Snapshot:
     It holds one page at a time. A read raises Refused if the revision has been compacted.
     """
 
-    def __init__(self, client: v3.Client, revision: int = 0) -> None:
+    def __init__(self, client: v3.Client, revision: int = 0, timeout: float | None = None) -> None:
+        self._timeout = timeout
         self._client = client
         self.revision = revision
 
@@ -111,6 +113,6 @@ class Snapshot:
     def _page(self, key_range: KeyRange, *, values: bool) -> Page:
         limit = None if values else _NAMES_PER_PAGE
         call = read_page(*key_range, self.revision, limit=limit, keys_only=not values)
-        page = self._client.call(call)
+        page = self._client.call(replace(call, timeout=self._timeout))
         self.revision = self.revision or page.revision
         return page

@@ -12,7 +12,9 @@ from vard_http.client import NotDirectory
 from vard_http.ctl.apis.backends import pass_keyspace
 from vard_http.ctl.apis.keyspace import Keyspace, KeyState, Moment
 from vard_http.ctl.completion import complete_key
+from vard_http.ctl.options import show_secrets_option
 from vard_http.ctl.output.console import ExitCode, command_error, echo_error
+from vard_http.ctl.output.objects import comparable, manager_of
 from vard_http.undo import Past
 from vard_http.util.terminal import Styled, write
 from vard_http.util.units import NANOSECONDS_PER_SECOND
@@ -30,16 +32,21 @@ class ChangedKey(NamedTuple):
 
 @click.command()
 @click.argument("key_at_time", metavar="KEY@WHEN", shell_complete=complete_key)
+@click.option("--raw", is_flag=True, help="Compare the stored bytes of Kubernetes objects.")
+@show_secrets_option
 @pass_keyspace
-def diff(keyspace: Keyspace, key_at_time: str) -> None:
+def diff(keyspace: Keyspace, key_at_time: str, raw: bool, show_secrets: bool) -> None:
     """Show how KEY and the keys below it have changed since WHEN.
 
     WHEN is an index from `vardctl history`, a time such as 2026-12-24T18:00, or an age such as
-    1h30m.
+    1h30m. Kubernetes objects are compared as YAML.
     """
     key, when = split_key_at_time(key_at_time)
     for changed in find_changed_keys(keyspace, key, when):
-        print_diff(changed.key, changed.old_value, changed.current.value, when, "now")
+        values = (changed.old_value, changed.current.value)
+        manager = "" if raw else manager_of(changed.key, *values)
+        now = f"now\tby {manager}" if manager else "now"  # In a diff, a tab ends the file's name.
+        print_diff(changed.key, *values, when, now, raw=raw, show_secrets=show_secrets)
 
 
 def split_key_at_time(argument: str) -> tuple[str, str]:
@@ -64,7 +71,7 @@ def find_changed_keys(
 
 def read_past(keyspace: Keyspace, key: str, when: str) -> Past:
     """Adds a hint if the user seems to mean the other API. Raises CommandError."""
-    past = keyspace.past(key, _parse_when(when))
+    past = keyspace.past(key, parse_when(when))
     if not past.keys and (hint := keyspace.miss_hint(key)):
         echo_error(f"Nothing has changed in {keyspace.name}{hint}")
     return past
@@ -85,7 +92,7 @@ def report_unknown(prefixes: Iterable[bytes]) -> None:
         )
 
 
-def _parse_when(when: str) -> Moment:
+def parse_when(when: str) -> Moment:
     """Parses an index, a time or an age. Raises CommandError."""
     if when.isascii() and when.isdigit():
         return Moment(revision=int(when))
@@ -96,9 +103,18 @@ def _parse_when(when: str) -> Moment:
 
 
 def print_diff(
-    key: bytes, old: bytes | None, new: bytes | None, old_label: str, new_label: str
+    key: bytes,
+    old: bytes | None,
+    new: bytes | None,
+    old_label: str,
+    new_label: str,
+    *,
+    raw: bool = False,
+    show_secrets: bool = False,
 ) -> None:
     """Prints the difference between two values in the format of `diff -u`."""
+    if not raw:
+        old, new = comparable(key, old, new, show_secrets=show_secrets)
     old_name, old_lines = _diff_side(key, old, old_label)
     new_name, new_lines = _diff_side(key, new, new_label)
     for line in difflib.unified_diff(old_lines, new_lines, old_name, new_name, lineterm=""):

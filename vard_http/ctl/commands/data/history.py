@@ -1,5 +1,6 @@
 """`vardctl history`, which lists the recorded changes of a key."""
 
+import sys
 from typing import Any, Final
 
 import click
@@ -9,11 +10,13 @@ from vard_http.client.history import Change
 from vard_http.client.requests import raw
 from vard_http.ctl.apis.backends import pass_keyspace
 from vard_http.ctl.apis.keyspace import Keyspace
+from vard_http.ctl.commands.data.diff import print_diff
 from vard_http.ctl.commands.data.purge import purge
 from vard_http.ctl.completion import complete_key
+from vard_http.ctl.options import show_secrets_option
 from vard_http.ctl.output.console import ExitCode, command_error, echo, echo_json
 from vard_http.ctl.output.formatting import encode_field, format_table, format_time
-from vard_http.ctl.output.objects import preview
+from vard_http.ctl.output.objects import is_kubernetes_object, manager_of, preview
 from vard_http.ctl.session import Session, pass_session
 
 _HEADER: Final = ("INDEX", "WHEN", "BY", "CHANGE", "VALUE")
@@ -49,9 +52,15 @@ class HistoryCommand(click.Command):
     default=20,
     help="Number of changes to show. [default: 20]",
 )
+@click.option(
+    "--decode", is_flag=True, help="Add diffs. [default: for a Kubernetes object on a terminal]"
+)
+@show_secrets_option
 @pass_keyspace
 @pass_session
-def history(session: Session, keyspace: Keyspace, key: str, count: int) -> None:
+def history(
+    session: Session, keyspace: Keyspace, key: str, count: int, decode: bool, show_secrets: bool
+) -> None:
     """Show who changed KEY, when, and to what, newest first.
 
     With `-o json`, values are not shortened. `diff` and `restore` accept an index from this list as
@@ -59,7 +68,8 @@ def history(session: Session, keyspace: Keyspace, key: str, count: int) -> None:
 
     See `vardctl history purge --help` for how to delete history.
     """
-    recent = _fetch_changes(keyspace, key, count)
+    fetched = _fetch_changes(keyspace, key, count + 1)  # The last is compared with one more.
+    recent = fetched[:count]
     if not recent:
         name = printable_path(raw(keyspace.normalize(key)))
         reason = f"no history for {name}{keyspace.miss_hint(key)}"
@@ -71,7 +81,29 @@ def history(session: Session, keyspace: Keyspace, key: str, count: int) -> None:
                 record |= encode_field("value", record.pop("value"))
             echo_json(record, ensure_ascii=False)
         return
-    echo(format_table(_HEADER, [_table_row(change) for change in recent]))
+    pairs = list(zip(recent, [*fetched[1:], None], strict=False))
+    is_object = any(is_kubernetes_object(key, change.value) for change in fetched)
+    if decode or (is_object and sys.stdout.isatty()):
+        _print_with_diffs(raw(keyspace.normalize(key)), pairs, show_secrets)
+    else:
+        echo(format_table(_HEADER, [_table_row(change) for change in recent]))
+
+
+def _print_with_diffs(
+    key: bytes, pairs: list[tuple[Change, Change | None]], show_secrets: bool
+) -> None:
+    """Each change comes with the one before it, if that is known."""
+    rows = [
+        _table_row(change, manager_of(key, earlier.value if earlier else None, change.value))
+        for change, earlier in pairs
+    ]
+    header, *lines = format_table(_HEADER, rows).split("\n")
+    echo(header)
+    for line, (change, earlier) in zip(lines, pairs, strict=True):
+        echo(line)
+        old, label = (earlier.value, str(earlier.revision)) if earlier else (None, "")
+        print_diff(key, old, change.value, label, str(change.revision), show_secrets=show_secrets)
+        echo()
 
 
 def _fetch_changes(keyspace: Keyspace, key: str, count: int) -> list[Change]:
@@ -87,7 +119,7 @@ def _fetch_changes(keyspace: Keyspace, key: str, count: int) -> list[Change]:
     return fetched[:count]
 
 
-def _table_row(change: Change) -> tuple[str, ...]:
+def _table_row(change: Change, manager: str = "") -> tuple[str, ...]:
     if change.at:
         when = format_time(change.at)
         author = change.by or "the cluster"  # no client is involved when a TTL expires
@@ -95,4 +127,10 @@ def _table_row(change: Change) -> tuple[str, ...]:
         when = "earlier"
         author = change.by or ""
     value = "" if change.value is None else preview(change.value, _VALUE_COLUMNS)
-    return str(change.revision), when, printable_path(author.encode()), change.action, value
+    return (
+        str(change.revision),
+        when,
+        manager or printable_path(author.encode()),
+        change.action,
+        value,
+    )

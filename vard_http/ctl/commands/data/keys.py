@@ -14,6 +14,7 @@ from vard_http.client.requests import raw
 from vard_http.ctl.apis.backends import pass_keyspace
 from vard_http.ctl.apis.events import print_event
 from vard_http.ctl.apis.keyspace import Conditions, Keyspace
+from vard_http.ctl.apis.v3.keyspace import V3Keyspace
 from vard_http.ctl.goflags import GO_INT, GoCommand
 from vard_http.ctl.options import (
     LEASE_ID,
@@ -22,6 +23,7 @@ from vard_http.ctl.options import (
     prefix_option,
     read_value,
     scope_of,
+    show_secrets_option,
     ttl_option,
 )
 from vard_http.ctl.output.console import ExitCode, command_error, echo, echo_error
@@ -39,6 +41,8 @@ _quorum_option = click.option(
 @_sort_option
 @_quorum_option
 @prefix_option
+@click.option("--decode", is_flag=True, help="Show Kubernetes objects as YAML. It implies --v3.")
+@show_secrets_option
 @positional("KEY")
 @pass_keyspace
 @pass_session
@@ -48,6 +52,8 @@ def get(
     sort: bool,
     quorum: bool,
     prefix: bool,
+    decode: bool,
+    show_secrets: bool,
     arguments: Sequence[str],
 ) -> None:
     """Show the value of a key.
@@ -57,6 +63,9 @@ def get(
     """
     keyspace.check_arguments(arguments, 1)
     key = first_key(arguments)
+    if decode:
+        _print_decoded(session, key, prefix=prefix, show_secrets=show_secrets)
+        return
     if not prefix:
         print_event(session, keyspace.get(key, quorum=quorum, sort=sort))
         return
@@ -64,6 +73,26 @@ def get(
         if session.options.output == "simple":
             echo(event.node["key"])
         print_event(session, event)
+
+
+def _print_decoded(session: Session, key: str, *, prefix: bool, show_secrets: bool) -> None:
+    from vard_http.kube.display import render  # this is slow to import
+
+    if session.options.output != "simple":
+        reason = f"--decode prints YAML, so it excludes --output {session.options.output}"
+        raise command_error(ExitCode.BAD_ARGUMENTS, reason)
+    keyspace = V3Keyspace(session)
+    events = keyspace.get_prefix(key) if prefix else [keyspace.get(key, quorum=True, sort=False)]
+    for event in events:
+        node = event.node
+        if prefix:
+            echo(f"--- # {printable_path(raw(node['key']))}")
+        if "object" in node:
+            echo(
+                render(raw(node["value"]), node["modifiedIndex"], show_secrets=show_secrets), end=""
+            )
+        else:
+            print_event(session, event)
 
 
 @click.command(cls=GoCommand)

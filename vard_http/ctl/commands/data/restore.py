@@ -25,8 +25,9 @@ from vard_http.ctl.commands.data.diff import (
     split_key_at_time,
 )
 from vard_http.ctl.completion import complete_key
-from vard_http.ctl.options import yes_option
+from vard_http.ctl.options import show_secrets_option, yes_option
 from vard_http.ctl.output.console import ExitCode, command_error, echo_error
+from vard_http.ctl.output.objects import is_kubernetes_object
 from vard_http.ctl.session import V3, Session, pass_session
 from vard_http.undo import CurrentKey, SkipReason, UndoPlan, Write, plan_undo
 
@@ -41,6 +42,7 @@ from vard_http.undo import CurrentKey, SkipReason, UndoPlan, Write, plan_undo
     is_flag=True,
     help="Skip no key for its lease or TTL. An expired key becomes permanent.",
 )
+@show_secrets_option
 @pass_keyspace
 @pass_session
 def restore(
@@ -51,6 +53,7 @@ def restore(
     dry_run: bool,
     history_from: str | None,
     ignore_leases: bool,
+    show_secrets: bool,
 ) -> None:
     """Reset KEY and the keys below it to their values at WHEN.
 
@@ -69,7 +72,7 @@ def restore(
     live_leases = {lease for lease in leases if session.v3.time_to_live(lease)}
     plan = plan_undo(past, present, live_leases, ignore_leases=ignore_leases)
 
-    _print_plan(plan, when)
+    _print_plan(plan, when, show_secrets)
     if not past.has_leases:
         echo_error("This member is too old to report leases and TTLs: keys return without them")
     if plan.writes and not dry_run:
@@ -85,15 +88,21 @@ def _read_current(keyspace: Keyspace, key: bytes) -> CurrentKey:
     return CurrentKey(state.value, state.index, state.lease, state.ttl, state.is_directory)
 
 
-def _print_plan(plan: UndoPlan, when: str) -> None:
+def _print_plan(plan: UndoPlan, when: str, show_secrets: bool) -> None:
     for write in sorted(plan.writes):
         current = write.current
-        print_diff(write.key, current.value, write.value, "now", when)
+        print_diff(write.key, current.value, write.value, "now", when, show_secrets=show_secrets)
         if write.value is not None and (write.lease, write.ttl) != (current.lease, current.ttl):
             echo_error(f"{printable_path(write.key)}: {_describe_expiry(write)}")
     for key, reason in plan.skipped.items():
         echo_error(f"{printable_path(key)}: skipped, because {reason}")
     report_unknown(plan.unknown_prefixes)
+    recreated = (write for write in plan.writes if write.current.value is None)
+    if any(is_kubernetes_object(write.key, write.value) for write in recreated):
+        echo_error(
+            "For deleted objects, `vardctl kubernetes undelete` is safer: it checks owners,"
+            " addresses and volumes"
+        )
     if not (plan.writes or plan.skipped or plan.unknown_prefixes):
         echo_error(f"Nothing to restore: no key here differs from what it was at {when}")
 

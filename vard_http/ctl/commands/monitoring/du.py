@@ -10,7 +10,12 @@ from vard_http.ctl.api import v3_only
 from vard_http.ctl.apis.reports import KEY_COLUMNS, fetch_report, format_name, to_json
 from vard_http.ctl.options import output_option
 from vard_http.ctl.output.console import echo, echo_error, echo_json
-from vard_http.ctl.output.formatting import format_filled_columns, format_table, shorten
+from vard_http.ctl.output.formatting import (
+    format_filled_columns,
+    format_table,
+    format_time,
+    shorten,
+)
 from vard_http.ctl.session import Session, pass_session
 from vard_http.monitoring.diagnosis.units import UNKNOWN, format_size
 from vard_http.monitoring.reports.messages import (
@@ -122,6 +127,8 @@ def _summary(report: UsageReport) -> str:
         text += f", {report.size / report.quota:.0%} of its {format_size(report.quota)} quota"
     compaction = f"compacted at {report.compacted}" if report.compacted else "never compacted"
     text += f". Revision {report.revision}, {compaction}."
+    if report.history_since:
+        text += f"\nThe key history reaches back to {format_time(report.history_since)}."
     if report.root.old_bytes > report.root.live_bytes:
         text += f"\n`vardctl compact` would free {format_size(report.root.old_bytes)} here."
     return text

@@ -17,8 +17,13 @@ import msgspec
 V2: Final = 2
 V3: Final = 3
 
-DEFAULT_EXCLUDED_PREFIXES: Final = (b"/registry/secrets/",)
-"""The default of --history-exclude. Kubernetes stores its Secrets there."""
+DEFAULT_EXCLUDED_PREFIXES: Final = (
+    b"/registry/secrets/",
+    b"/registry/events/",
+    b"/registry/leases/",
+    b"/registry/masterleases/",
+)
+"""The default of --history-exclude: Kubernetes' Secrets, and what would displace all else."""
 
 MAX_AUTHOR_NAME_BYTES: Final = 256
 """Every change repeats its author, and no quota counts that, so a longer name is cut off."""

@@ -588,6 +588,14 @@ class Revisions:
             return FIRST_REVISION
         return min(self.revision, next(self.rows.summaries(end - 1)).revision)
 
+    def history_start_time(self) -> int:
+        """Returns from when on the history is complete, in nanoseconds since 1970, or 0."""
+        start = self.obsolete.history_start
+        # Rows that were copied from etcd have no times.
+        number = self._first_row(lambda row: row.revision >= start and row.at > 0)
+        row = next(self.rows.summaries(number), None)
+        return 0 if row is None else row.at
+
     def _first_row(self, is_late: Callable[[RowSummary], bool], guesses: Sequence[int] = ()) -> int:
         """Returns the number after the last row that is not late, or 0. Late rows must be last.
 

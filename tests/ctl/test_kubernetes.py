@@ -1,0 +1,329 @@
+"""`vardctl kubernetes` and decoding, without controllers. `make kubernetes` has the real ones."""
+
+import json
+import random
+import re
+from base64 import b64decode
+
+import pytest
+import yaml
+
+from tests.backups.support import metric
+from tests.ctl.in_process import run_with_environment
+from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.packaging.distributions import ROOT
+from tests.standby.support import client, eventually, url_of
+from tests.unit.kube.values import in_json, metadata, pod, protobuf, secret
+from vard_http import embed
+from vard_http.ctl.commands.kubernetes import present, undelete
+from vard_http.httpapi import history_scan
+from vard_http.kube.decoding import decode
+
+TERMINATING = {"deletionTimestamp": "2026-01-01T00:00:00Z"}
+DEFINITION = "apiextensions.k8s.io/customresourcedefinitions/widgets.example.com"
+SERVICE = {"clusterIPs": ["10.96.0.5"], "ports": [{"nodePort": 30009}], "selector": {"a": "b"}}
+
+
+def volume(policy="Retain", claim="PersistentVolumeClaim/data"):
+    spec = {"persistentVolumeReclaimPolicy": policy, "claimRef": {"uid": claim}}
+    return in_json("PersistentVolume", "disk", spec=spec)
+
+
+CLUSTER = {
+    "namespaces/kube-system": in_json("Namespace", "kube-system"),
+    "persistentvolumes/disk": volume(),
+    "clusterroles/shop": in_json("ClusterRole", "shop"),
+    "configmaps/shop-2/shop": in_json("ConfigMap", "shop"),
+    "ranges/servicenodeports": protobuf("RangeAllocation", metadata(""), (2, "30000-32767")),
+    "ranges/serviceips": in_json("RangeAllocation", "", range="10.96.0.0/24", data="AQ=="),
+    DEFINITION: in_json("CustomResourceDefinition", "widgets.example.com"),
+}
+SHOP = {
+    "replicasets/shop/web-1": in_json("ReplicaSet", "web-1", "Deployment/web"),
+    "deployments/shop/web": in_json("Deployment", "web", status={"replicas": 1}),
+    "services/specs/shop/web": in_json("Service", "web", spec=SERVICE),
+    "secrets/shop/database": in_json("Secret", "database", data={"password": "c2VjcmV0"}),
+    "configmaps/shop/owned": in_json("ConfigMap", "owned", "ClusterRole/shop"),
+    "persistentvolumeclaims/shop/data": in_json(
+        "PersistentVolumeClaim", "data", spec={"volumeName": "disk"}
+    ),
+    "example.com/widgets/shop/blue": in_json("Widget", "blue"),
+    "namespaces/shop": in_json("Namespace", "shop"),
+}
+DERIVED = {
+    "pods/shop/web-1-a": in_json("Pod", "web-1-a", "ReplicaSet/web-1"),
+    "services/endpoints/shop/web": in_json("Endpoints", "web"),
+    "events/shop/web.1": in_json("Event", "web.1"),
+    "configmaps/shop/leaving": in_json("ConfigMap", "leaving", meta=TERMINATING),
+}
+
+
+class Store:
+    def __init__(self, server, connected):
+        self.url = url_of(server)
+        self.client = connected
+
+    def write(self, values):
+        """Deletes the keys whose value is None. Returns a revision after the writes."""
+        for key, value in values.items():
+            if value is None:
+                self.client.delete(f"/registry/{key}")
+            else:
+                self.client.put(f"/registry/{key}", value)
+        return self.client.put("clock", "")
+
+    def shop(self):
+        stored = {kv.name.removeprefix("/registry/"): kv for kv in self.client.range("/registry/")}
+        in_order = sorted(stored.items(), key=lambda item: item[1].revision)
+        return {key: kv.value for key, kv in in_order if "/shop/" in key or key in SHOP}
+
+    def delete_shop(self):
+        self.write({"namespaces/shop": in_json("Namespace", "shop", meta=TERMINATING)})
+        self.write({"deployments/shop/web": in_json("Deployment", "web", status={})})
+        return self.write(dict.fromkeys(self.shop()))
+
+    def vardctl(self, line):
+        timeouts = f"--timeout={TIMEOUT_SECONDS}s --total-timeout={TIMEOUT_SECONDS}s"
+        return run_with_environment(f"--endpoints {self.url} {timeouts} {line}".split(), {})
+
+    def undelete(self, options="--yes"):
+        return self.vardctl(f"kubernetes undelete namespace shop {options}")
+
+
+@pytest.fixture(autouse=True)
+def _without_pauses(monkeypatch):
+    monkeypatch.setattr(present, "PAUSE_SECONDS", 0)
+
+
+@pytest.fixture
+def store():
+    with embed.Server() as server, client(server) as connected:
+        store = Store(server, connected)
+        store.write(CLUSTER | SHOP | DERIVED)
+        yield store
+
+
+def test_a_namespace_returns_in_a_safe_order_with_its_addresses(store, monkeypatch):
+    monkeypatch.setattr(present, "_BATCH_PUTS", 1)
+    store.delete_shop()
+    store.write({"configmaps/shop-2/shop": None})
+    assert (store.undelete("--dry-run").status, store.undelete("").status) == (0, 1)
+    assert store.shop() == {}
+    assert store.undelete().status == 0
+    assert store.shop() == SHOP
+    order = [key.partition("/")[0] for key in store.shop()]
+    assert order[-4:] == ["namespaces", "deployments", "services", "replicasets"]
+    assert store.client.get("/registry/configmaps/shop-2/shop") is None
+    bitmaps = (decode(kv.value)["data"] for kv in store.client.range("/registry/ranges/"))
+    assert [int.from_bytes(b64decode(each)) for each in bitmaps] == [1 << 4 | 1, 1 << 9]
+    assert "Nothing to restore" in store.undelete().err
+
+
+@pytest.mark.parametrize(
+    ("key", "value", "lost", "reason"),
+    [
+        ("persistentvolumes/disk", None, "persistentvolumeclaim", "has been deleted"),
+        ("persistentvolumes/disk", volume("Delete"), "persistentvolumeclaim", "being reclaimed"),
+        ("persistentvolumes/disk", volume(claim="x"), "persistentvolumeclaim", "another claim"),
+        ("services/specs/a/b", in_json("Service", "b", spec=SERVICE), "service", "belongs to a/b"),
+        ("clusterroles/shop", None, "configmap", "garbage collected"),
+        (DEFINITION, None, "widget", "undelete crd widgets.example.com"),
+        (DEFINITION, in_json("C", "c", status={"storedVersions": ["v2"]}), "widget", "version v1"),
+    ],
+    ids=range(7),
+)
+def test_what_is_unsafe_is_listed_and_the_rest_returns(store, key, value, lost, reason):
+    store.delete_shop()
+    store.write({key: value})
+    result = store.undelete()
+    assert result.status == 4
+    assert re.search(f"cannot restore +{lost}/.*{reason}", result.out)
+    assert store.shop() == {key: value for key, value in SHOP.items() if lost not in key}
+
+
+def test_nothing_runs_a_second_time(store):
+    complete = {"conditions": [{"type": "Complete", "status": "True"}]}
+    done = {"jobs/shop/done": in_json("Job", "done", status=complete)}
+    store.write(done | {"jobs/shop/j": in_json("Job", "j"), "pods/shop/p": in_json("Pod", "p")})
+    store.delete_shop()
+    assert re.findall(r"cannot restore +(\S+)", store.undelete().out) == ["job/j", "pod/p"]
+    assert store.shop() == SHOP | done
+
+
+def test_nothing_is_written_into_a_terminating_namespace(store):
+    terminating = {"namespaces/shop": in_json("Namespace", "shop", meta=TERMINATING)}
+    store.write(terminating)
+    store.write(dict.fromkeys(store.shop()) | terminating)
+    assert "still being deleted" in store.undelete().err
+    assert store.shop() == terminating
+
+
+def test_an_object_that_appears_while_writing_is_not_overwritten(store, monkeypatch):
+    theirs = {"example.com/widgets/shop/blue": in_json("Widget", "blue", meta={"uid": "new"})}
+
+    def write_after_a_rival(*arguments):
+        store.write(theirs)
+        present.write(*arguments)
+
+    store.delete_shop()
+    monkeypatch.setattr(present, "_BATCH_PUTS", 1)
+    monkeypatch.setattr(undelete, "write", write_after_a_rival)
+    result = store.undelete()
+    assert (result.status, store.shop()) == (4, SHOP | theirs)
+    assert "a new one has taken its name" in result.out
+
+
+def test_the_garbage_collector_gets_time_to_see_an_owner_that_has_an_owner(store, monkeypatch):
+    middle, last = "statefulsets/shop/db", "configmaps/shop/db"
+    store.write({last: in_json("ConfigMap", "db", "StatefulSet/db")})
+    store.write({middle: in_json("StatefulSet", "db", "Widget/blue")})
+    store.delete_shop()
+    pauses = []
+    monkeypatch.setattr(present, "wait_for_controllers", lambda: pauses.append(store.shop()))
+    assert store.undelete().status == 0
+    assert [(middle in stored, last in stored) for stored in pauses] == [(True, False)]
+
+
+def test_an_object_that_is_deleted_again_is_reported(store, monkeypatch):
+    store.delete_shop()
+    deletion = {"configmaps/shop/owned": None}
+    monkeypatch.setattr(undelete, "wait_for_controllers", lambda: store.write(deletion))
+    result = store.undelete()
+    assert result.status == 4
+    assert "has deleted configmap/owned again" in result.err
+
+
+@pytest.mark.parametrize("words", ["deploy/web", "Deployments web"])
+def test_one_object_returns_with_its_dependents(store, words):
+    others = dict.fromkeys([*DERIVED, "configmaps/shop/owned"])
+    store.write({"deployments/shop/web": None, "replicasets/shop/web-1": None} | others)
+    assert store.vardctl(f"kubernetes undelete {words} -n shop -y").status == 0
+    assert store.shop().keys() == SHOP.keys() - others.keys()
+
+
+def test_deletions_just_before_that_of_the_namespace_are_pointed_out(store):
+    store.write({"services/specs/shop/web": None})
+    store.delete_shop()
+    (option,) = re.findall(r"service/web: .* (--at \d+)", store.undelete("--dry-run").err)
+    assert store.undelete(f"--yes {option}").status == 0
+    assert store.shop() == SHOP
+
+
+def test_compacted_secrets_come_from_the_backup_of_the_same_cluster(tmp_path):
+    server = embed.Server(backup_dir=str(tmp_path), backup_continuous=True)
+    encrypted = {"secrets/shop/sealed": b"k8s:enc:aescbc:v1:key1:data"}
+    with server, client(server) as connected:
+        store = Store(server, connected)
+
+        def has_backup():
+            assert metric(store.url, "age_seconds") < float("inf")
+
+        def restores_everything():
+            assert store.undelete(f"--yes --backup {tmp_path}").status == 0
+
+        eventually(has_backup)
+        store.write(CLUSTER | SHOP | encrypted)
+        connected.compact(store.delete_shop())
+        result = store.undelete()
+        assert (result.status, SHOP.keys() - store.shop().keys()) == (4, {"secrets/shop/database"})
+        assert "/registry/secrets/*" in result.out
+        eventually(restores_everything)  # The backup is a few seconds behind.
+        assert store.shop() == SHOP | encrypted
+        store.write({"namespaces/kube-system": in_json("Namespace", "other")})
+        assert "another Kubernetes cluster" in store.undelete(f"--backup {tmp_path}").err
+
+
+def test_a_moment_before_the_history_is_an_error():
+    with embed.Server(history_bytes=1) as server, client(server) as connected:
+        store = Store(server, connected)
+        then = store.write(CLUSTER | SHOP)
+        connected.compact(store.delete_shop())
+
+        def is_too_old():
+            assert "the history reaches back" in store.undelete(f"--dry-run --at {then}").err
+
+        eventually(is_too_old)
+        assert "Earlier changes are missing" in store.vardctl("kubernetes changes").err
+        assert "The key history reaches back to" in store.vardctl("du").out
+
+
+def test_an_export_lacks_what_the_cluster_assigns(store):
+    line = f"kubernetes export -n shop --at {store.write({})}"
+    store.delete_shop()
+    result = store.vardctl(line)
+    manifests = {each["kind"]: each for each in yaml.safe_load_all(result.out)}
+    kinds = ["Namespace", "ConfigMap", "PersistentVolumeClaim", "Deployment", "Widget", "Service"]
+    assert (result.status, list(manifests)) == (0, kinds)
+    assert not re.search("uid|status|clusterIP|nodePort|owner", result.out)
+    assert "secret/database: left out" in result.err
+    assert "c2VjcmV0" in store.vardctl(f"{line} --show-secrets secret database").out
+
+
+@pytest.mark.parametrize(("page_keys", "page_bytes"), [(1, 1), (3, 10_000), (1000, 1 << 20)])
+def test_every_change_is_listed_once_whatever_the_pages(store, monkeypatch, page_keys, page_bytes):
+    monkeypatch.setattr(history_scan, "PAGE_KEYS", page_keys)
+    monkeypatch.setattr(history_scan, "PAGE_BYTES", page_bytes)
+    rng = random.Random(page_keys)
+    existing = set()
+    expected = []
+    for _ in range(40):
+        name = rng.choice("abcd")
+        action = rng.choice(("updated", "deleted")) if name in existing else "created"
+        (existing.remove if action == "deleted" else existing.add)(name)
+        value = None if action == "deleted" else in_json("Role", name)
+        revision = store.write({f"roles/shop-2/{name}": value, f"roles/shop/{name}": value}) - 1
+        expected.append((revision, action, name))
+    store.client.compact(revision)
+    lines = store.vardctl(f"-o json kubernetes changes -n shop --since {expected[9][0]}").out
+    listed = map(json.loads, lines.splitlines())
+    assert [(each["revision"], each["action"], each["name"]) for each in listed] == expected[10:]
+
+
+def test_a_changed_image_is_two_lines_with_its_manager(store):
+    key = "/registry/pods/shop/web-0"
+    then = store.client.put(key, pod("nginx:1.29", "helm"))
+    store.client.put(key, pod("nginx:1.29.1", "helm", "kubectl-edit"))
+    diff = f"diff --v3 {key}@{then}"
+    for line in (
+        diff,
+        f"history --v3 --decode -n 1 {key}",
+        f"kubernetes changes --diff --since {then}",
+    ):
+        out = store.vardctl(line).out
+        assert re.findall(r"(?m)^[-+] .*", out) == [
+            "-  - image: nginx:1.29",
+            "+  - image: nginx:1.29.1",
+        ]
+        assert "kubectl-edit" in out
+    shown = store.vardctl(diff).out.replace(f"@{then}", "@10m").expandtabs(4)
+    assert shown in (ROOT / "README.md").read_text()
+    assert "image: nginx:1.29.1\n" in store.vardctl(f"get --decode {key}").out
+    assert store.vardctl(f"get --v3 {key}").out.startswith("k8s")
+
+
+def test_no_command_shows_a_secret_unless_asked(store):
+    key = "/registry/secrets/shop/database"
+    then = store.client.put(key, secret("hunter1"))
+    store.client.put(key, secret("hunter2"))
+    for line in (
+        f"get --decode {key}",
+        f"diff --v3 {key}@{then}",
+        f"restore --v3 --dry-run {key}@{then}",
+        f"history --v3 --decode {key}",
+        "kubernetes changes --diff",
+    ):
+        assert not re.search("hunter|aHVudGVy", store.vardctl(line).out)
+        assert "aHVudGVyMg==" in store.vardctl(f"{line} --show-secrets").out
+
+
+def test_a_key_whose_history_was_excluded_earlier_is_not_taken_for_a_new_one(tmp_path):
+    key = "/registry/leases/a"
+    with embed.Server(data_dir=tmp_path) as server, client(server) as connected:
+        then = connected.put(key, "1")
+        connected.compact(connected.put(key, "2"), physical=True)
+    with (
+        embed.Server(data_dir=tmp_path, history_exclude="/x") as server,
+        client(server) as connected,
+    ):
+        result = Store(server, connected).vardctl(f"restore --v3 --yes /registry/@{then}")
+        assert (result.status, connected.get(key).value) == (4, b"2")

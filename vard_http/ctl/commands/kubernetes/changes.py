@@ -1,0 +1,104 @@
+"""`vardctl kubernetes changes`."""
+
+from typing import Final, NamedTuple
+
+import click
+
+from vard_http.backup.tree import pluralize, text_of
+from vard_http.client.requests import raw
+from vard_http.ctl.commands.data.diff import parse_when, print_diff, report_unknown
+from vard_http.ctl.commands.kubernetes.options import namespace_option, pass_history, printable
+from vard_http.ctl.commands.kubernetes.past import History
+from vard_http.ctl.commands.kubernetes.scan import Change, Selection
+from vard_http.ctl.options import show_secrets_option
+from vard_http.ctl.output.console import echo, echo_error, echo_json
+from vard_http.ctl.output.formatting import format_table, format_time
+from vard_http.ctl.session import Session
+
+_HEADER: Final = ("REVISION", "WHEN", "BY", "CHANGE", "NAMESPACE", "OBJECT")
+
+
+class _Line(NamedTuple):
+    """What is kept of a change for sorting, because the history can have a gigabyte of values."""
+
+    revision: int
+    at: float
+    by: str
+    manager: str
+    action: str
+    kind: str
+    namespace: str
+    name: str
+    key: str
+
+
+@click.command()
+@namespace_option
+@click.option(
+    "--since", metavar="WHEN", default="1h", help="A revision, a time or an age. [default: 1h]"
+)
+@click.option("--diff", "with_diff", is_flag=True, help="Show each change as a diff of YAML.")
+@show_secrets_option
+@pass_history
+def changes(
+    session: Session,
+    history: History,
+    namespace: str,
+    since: str,
+    with_diff: bool,
+    show_secrets: bool,
+) -> None:
+    """List which objects changed, when, and by whom, oldest first.
+
+    Without --namespace, it covers the whole cluster. Events and Leases are left out. Kubernetes
+    does not store who deleted an object.
+    """
+    scan = history.since(Selection(namespace), parse_when(since))
+    found = {
+        _line(change, history.prefix): change.values if with_diff else None
+        for change in scan.changes()
+    }
+    lines = sorted(found)
+    if session.wants_json():
+        for line in lines:
+            echo_json(line._asdict())
+    elif lines:
+        header, *rows = format_table(_HEADER, [_table_row(line) for line in lines]).split("\n")
+        echo(header)
+        for line, row in zip(lines, rows, strict=True):
+            echo(row)
+            if values := found[line]:
+                labels = (str(line.revision - 1), str(line.revision))
+                print_diff(raw(line.key), *values, *labels, show_secrets=show_secrets)
+    report_unknown(history.prefix + raw(prefix) for prefix in scan.unknown)
+    if not scan.is_complete:
+        echo_error(f"Earlier changes are missing: {scan.reach}")
+    else:
+        echo_error(f"{pluralize(len(found), 'change', 'changes')} since {since}; {scan.reach}")
+
+
+def _line(change: Change, prefix: bytes) -> _Line:
+    subject = change.subject
+    return _Line(
+        change.new.object.revision,
+        change.new.at,
+        change.new.by,
+        change.manager,
+        change.action,
+        subject.kind,
+        subject.namespace,
+        subject.name,
+        text_of(prefix) + subject.key,
+    )
+
+
+def _table_row(line: _Line) -> list[str]:
+    cells = (
+        line.revision,
+        format_time(line.at) if line.at else "earlier",
+        line.manager or line.by or "-",
+        line.action,
+        line.namespace or "-",
+        f"{line.kind}/{line.name}",
+    )
+    return [printable(cell) for cell in cells]
