@@ -72,7 +72,7 @@ def test_a_deleted_key_is_restored(cluster: Cluster, page: Page) -> None:
     page.get_by_role("dialog").get_by_role("button", name="Delete").click()
     expect(view.locator(".message")).to_have_text("Deleted.")
     expect(node(page, "lost")).to_have_count(0)
-    view.get_by_role("list", name="History").get_by_role("listitem").first.click()
+    view.get_by_role("list", name="History").get_by_role("button", name="delete").click()
     view.get_by_role("button", name="Restore deleted value").click()
     expect(view.locator(".message")).to_contain_text("Saved")
     expect(node(page, "lost")).to_be_visible()
