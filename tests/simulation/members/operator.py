@@ -164,9 +164,10 @@ class Operator:
             await asyncio.sleep(rng.uniform(0, 8))
             for host in site.hosts:
                 host.has_lost_data = True  # The empty cluster's members may be found out.
-            for host in rng.sample(site.hosts, len(site.hosts)):
+            for returned, host in enumerate(rng.sample(site.hosts, len(site.hosts))):
                 host.set_disk(volumes[host])
-                host.has_lost_data = False
+                # Once a majority is back, it may have replaced this member.
+                host.has_lost_data = 2 * returned > len(site.hosts)
                 host.start()
                 await asyncio.sleep(rng.uniform(0, 3))
             for host in site.hosts:
