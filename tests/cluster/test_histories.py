@@ -186,6 +186,7 @@ def test_a_rolling_upgrade_gives_an_id_that_only_forcing_changes(tmp_path):
             server.source = None
             server.start()
         (upgraded,) = set(map(history_of, cluster.servers))
+        assert f"{upgraded} (begun before" in first.log()
         assert_healthy(cluster.servers)
         first.terminate()
         first.start()

@@ -59,8 +59,12 @@ class HistoryGuard:
         """
         self._replica = replica
         self._applier = replica.machine.history_id
-        self._members_at_start = read_logged(replica).members
-        self._is_founder = bool(replica.machine.first_run and self._members_at_start)
+        logged = read_logged(replica)
+        self._members_at_start = logged.members
+        has_whole_log = not any(member.name for member in replica.cluster.members.values())
+        self._is_founder = bool(logged.members) and has_whole_log and not logged.has_old_version
+        """If so, no client can have written yet."""
+        self._has_started_on_snapshot = bool(replica.applied)
         self.is_restored = bool(replica.machine.first_run and replica.applied)
         """True if this process has started on a restored directory that had never been used."""
         self._claim = HistoryClaim(first_run=replica.machine.first_run)
@@ -144,4 +148,4 @@ class HistoryGuard:
         draw = partial(History, random_id(), max(0, self._replica.clock.time_ns()))
         if not self._is_founder:
             return draw("continued")
-        return draw("restored" if self.is_restored else "created")
+        return draw("restored" if self._has_started_on_snapshot else "created")

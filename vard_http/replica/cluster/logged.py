@@ -39,6 +39,8 @@ class LoggedState:
     history: History | None
     """Is set only if it is known to be committed."""
     has_proposed_history: bool = False
+    has_old_version: bool = False
+    """In the unapplied log, a member has published a version that has no history IDs."""
 
 
 def read_logged(replica: Replica[ServerMachine]) -> LoggedState:
@@ -72,7 +74,7 @@ def _read(machine: ServerMachine, entries: Iterable[Entry], commit_index: int) -
             if history.index:
                 logged.history = history
         elif entry.kind == NORMAL and MEMBERS in data[:_HEAD_BYTES]:
-            _read_attributes(logged.members, data[REQUEST_NUMBER_BYTES:])
+            _read_attributes(logged, data[REQUEST_NUMBER_BYTES:])
     return logged
 
 
@@ -87,11 +89,12 @@ def _read_change(members: dict[int, Member], entry: Entry, commit_index: int) ->
         members[change.node] = replace(member, peer_urls=context.peer_urls, learner=context.learner)
 
 
-def _read_attributes(members: dict[int, Member], data: bytes) -> None:
+def _read_attributes(logged: LoggedState, data: bytes) -> None:
     try:
         command = decode(data)
     except CommandError:
         return  # A client's key may contain the path too, in a command of any kind.
-    for member in members.values():
+    for member in logged.members.values():
         if isinstance(command, Set) and command.path == attributes_path(member.id):
-            members[member.id] = with_attributes(member, command.value)
+            published = logged.members[member.id] = with_attributes(member, command.value)
+            logged.has_old_version |= history_id.KIND not in published.commands
