@@ -72,6 +72,11 @@ snapshot-count: 100000
 # Rejoin the cluster under a new ID after a loss of data. Set it on all members.
 # auto-rejoin: false
 
+# The Helm chart uses these to add members, to restore at the first start, and to enable auth.
+# auto-resize: false
+# initial-restore: ''
+# initial-root-password-file: ''
+
 # A new cluster follows this one until it is promoted, and then also serves the last URLs.
 # standby-of: https://10.0.1.1:2379
 # standby-cacert: /etc/vard-http/source-ca.pem

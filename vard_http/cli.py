@@ -66,6 +66,11 @@ def main(argv: Sequence[str] | None = None) -> int:
             from vard_http.server.commands import move
 
             return run_command(move, arguments)
+        case ["resize", *arguments]:
+            from vard_http.backup.command import run_command
+            from vard_http.resize.command import resize
+
+            return run_command(resize, arguments)
         case ["init" | "issue" | "add-member" | "renew" | "install", *_]:
             from vard_http.deploy import commands as deploy
 

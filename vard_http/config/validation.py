@@ -3,6 +3,7 @@
 The rules and their order are etcd's (v2 contract 16.2, 16.3).
 """
 
+import shlex
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import chain
 from typing import NamedTuple
@@ -132,6 +133,7 @@ def _violations(config: Config) -> Iterator[Violation]:
         yield "vard's protocol has no access to v3 keys", "v2-data", "listen-vard-urls"
     yield from _feature_violations(config)
     yield from _standby_violations(config)
+    yield from _first_start_violations(config)
     yield from _tls_version_violations(config)
     yield from _certificate_violations(config)
 
@@ -219,6 +221,27 @@ def _backup_violations(config: Config, raw_values: Mapping[str, RawValue]) -> It
         yield reason, "backup-recipient"
     if config.backup_keep == 0:
         yield "--backup-keep must be >0", "backup-keep"
+
+
+def _first_start_violations(config: Config) -> Iterator[Violation]:
+    if config.auto_resize and not config.auto_rejoin:
+        yield "--auto-resize needs --auto-rejoin", "auto-resize"
+    # A pod that is about to be deleted can be restarted with the list of those that stay.
+    own_urls = config.initial_cluster.get(config.name)
+    if config.auto_resize and own_urls != config.initial_advertise_peer_urls:
+        reason = "--auto-resize needs this member's name and advertised URLs in --initial-cluster"
+        yield reason, "initial-cluster", "name", "initial-advertise-peer-urls"
+    if config.initial_restore and not config.auto_resize:
+        yield "--initial-restore needs --auto-resize", "initial-restore"
+    if config.initial_restore and config.standby_of:
+        yield "a standby cannot start from a backup", "initial-restore", "standby-of"
+    try:
+        shlex.split(config.initial_restore)
+    except ValueError as error:
+        yield str(error).lower(), "initial-restore"
+    if config.initial_root_password_file and (config.enable_v2 or config.listen_vard_urls):
+        reason = "v3's root protects no other API; set --enable-v2=false and no --listen-vard-urls"
+        yield reason, "initial-root-password-file"
 
 
 def _standby_violations(config: Config) -> Iterator[Violation]:

@@ -17,6 +17,9 @@ class Settings(TypedDict, total=False):
     quota_backend_bytes: int
     auto_disarm_nospace: bool
     auto_rejoin: bool
+    auto_resize: bool
+    initial_restore: str
+    initial_root_password_file: str | PathLike[str]
     max_request_bytes: int
     max_connections: int
     max_concurrent_streams: int

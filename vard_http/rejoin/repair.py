@@ -64,6 +64,9 @@ class Repair:
         self._as_founder = Identity(
             cluster_id(founders), member_id(self._own_urls, token), config.name
         )
+        self._founder = min(config.initial_cluster) if config.initial_restore else config.name
+        self.is_first_start = False
+        """`run` has found that no member has any data."""
         self._logged = ("", 0.0)
         self._waiting_since: float | None = None
 
@@ -88,8 +91,11 @@ class Repair:
                 match await asyncio.to_thread(
                     self._decide, reports, new_cluster_id if is_first else None, trusts_minority
                 ):
+                    case Bootstrap() if self._founder != self._config.name:
+                        self._explain(f"{self._founder} has to restore the backup first")
                     case Bootstrap():
                         if await self._is_unclaimed(port, reports):
+                            self.is_first_start = True
                             return self._as_founder
                     case Join(cluster, member):
                         await self._set_aside()

@@ -25,6 +25,9 @@ from vard_http.web.request import CONTENT_JSON, Response, plain_error
 
 MAX_CONNECTIONS: Final = 32
 
+NO_DATA: Final = b"this member has no data yet"
+"""`vard-http resize` tells this 503 from a proxy's by its text."""
+
 
 class WaitingPort(RequestHandler):
     """Responds with one fixed report, and rejects Raft connections."""
@@ -46,7 +49,7 @@ class WaitingPort(RequestHandler):
     ) -> None:
         if route == handshake.PATH.encode():
             self.raft_connections += 1
-        unavailable = plain_error(503, b"this member has no data yet")
+        unavailable = plain_error(503, NO_DATA)
         writer.respond(self._report if route == PATH else unavailable)
 
     @asynccontextmanager

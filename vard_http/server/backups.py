@@ -69,7 +69,8 @@ def check_restored_members(replica: ServerReplica, config: Config) -> None:
     state = replica.raft.state
     names = [member.name for member in replica.cluster.members.values()]
     is_restored_alone = names == [""] and state.log.last_index == state.snapshot.index
-    if is_restored_alone and len(config.initial_cluster) > 1 and not config.force_new_cluster:
+    is_intended = config.force_new_cluster or config.initial_restore
+    if is_restored_alone and len(config.initial_cluster) > 1 and not is_intended:
         raise StartError(
             f"{config.data_dir} was restored as a cluster of one member, but --initial-cluster has"
             f" {len(config.initial_cluster)}; restore all of them with that --initial-cluster, or"

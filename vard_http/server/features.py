@@ -25,6 +25,8 @@ from vard_http.replica.maintenance.history_erasure import HistoryEraser
 from vard_http.replica.maintenance.indexing import keep_index_stored
 from vard_http.replica.maintenance.log_gap import close_log_gap
 from vard_http.replica.maintenance.scrub import scrub
+from vard_http.resize.messages import RESIZE
+from vard_http.resize.service import ResizeService
 from vard_http.server.backups import make_backups
 from vard_http.server.routes import member_routes, standby_route
 from vard_http.server.stalls import StallMonitor
@@ -134,6 +136,12 @@ def rejoin(
             detector.run,
         ],
     )
+
+
+def resize(replica: ServerReplica, config: Config) -> Feature:
+    if not config.auto_resize:
+        return Feature()
+    return Feature(peer_methods={RESIZE.path: ResizeService(replica, replica.raft).handle})
 
 
 def standby(service: StandbyService) -> Feature:

@@ -30,10 +30,12 @@ from vard_http.replica import ServerReplica, StartError
 from vard_http.replica.errors import DataLost
 from vard_http.replica.maintenance.history_erasure import HistoryEraser
 from vard_http.replica.start import load_replica
+from vard_http.resize.joining import JoinRequest, become_voter
 from vard_http.server import features
 from vard_http.server.backups import check_backup_settings, check_restored_members
 from vard_http.server.discovery import discover_cluster
 from vard_http.server.features import BackgroundJob
+from vard_http.server.first_start import enable_auth, read_root_password, restore_as_only_member
 from vard_http.server.http_service import make_service
 from vard_http.server.ports import VARD_CONNECTION_DIVISOR as VARD_CONNECTION_DIVISOR
 from vard_http.server.ports import (
@@ -102,6 +104,7 @@ class Member:
         self._is_loaded = False
         self._former_peers: Sequence[Sequence[str]] | None = None
         """Set if the data must not be used. These are the peer URLs that it had."""
+        self._join_request: JoinRequest | None = None
         self._identity: Identity | None = None
         self._jobs: list[BackgroundJob] = []
         self._tasks: list[asyncio.Task[object]] = []
@@ -163,6 +166,7 @@ class Member:
         self.peer_tls = TlsContexts(peer_settings(config))
         # Without a TLS listener the certificate files are ignored, even if they are missing.
         self.client_tls = TlsContexts(client_settings(config) if has_tls(config) else TlsSettings())
+        self._root_password = read_root_password(config)
         self._tokens = make_tokens(config)
         if config.http_server == "aiohttp":
             # The import takes long enough to delay heartbeats, so it precedes the start of Raft.
@@ -188,11 +192,18 @@ class Member:
 
         Raises ConfigError, DiscoveryError or StorageError.
         """
+        if self.config.auto_resize:
+            self._join_request = JoinRequest(self.config, self.peer_tls.client_context)
+            self.on_stop(self._join_request.close)
+            if not self.is_new:
+                await self._join_request.wait_while_refused()
         if self.is_new:
             self.config = await discover_cluster(self.config)
             if self.config.auto_rejoin:
                 repair = Repair(self.config, self.peer_tls, self._former_peers or ())
                 self._identity = await repair.run(self.sockets["peer"])
+                if repair.is_first_start and self.config.initial_restore:
+                    await restore_as_only_member(self.config)
         elif self.config.discovery or self.config.discovery_token:
             log.warning("discovery token ignored: this member already has data")
 
@@ -242,7 +253,7 @@ class Member:
         await self._serve_metrics()
         for job in self._jobs:
             self.spawn(job())
-        ready = self.spawn(_wait_until_ready(self.replica, self.config, self._v2_on_v3))
+        ready = self.spawn(self._prepare_for_clients())
         await asyncio.wait((ready, self.finished), return_when=asyncio.FIRST_COMPLETED)
         if not ready.done():
             self.finished.result()
@@ -358,6 +369,7 @@ class Member:
         self._install(features.stall_detection())
         self._install(features.backups(replica, config, self._standby))
         self._install(features.rejoin(replica, config, self.peer_tls, self._loss_detector))
+        self._install(features.resize(replica, config))
         self._install(features.standby(self._standby))
         self._install(
             features.http_api(self.service, config, self.v3, self.eraser, self.client_tls)
@@ -374,6 +386,14 @@ class Member:
             self._cleanup.push_async_callback(job)
         for close in feature.on_stop:
             self.on_stop(close)
+
+    async def _prepare_for_clients(self) -> None:
+        await _wait_until_ready(self.replica, self.config, self._v2_on_v3)
+        if self._join_request is not None:
+            self._join_request.close()
+            await become_voter(self.replica)
+        if self._root_password:
+            await enable_auth(self.replica, self.v3, self._root_password)
 
     async def _serve_peers(self) -> None:
         """Serves the peer ports, which carry Raft traffic and plain HTTP."""

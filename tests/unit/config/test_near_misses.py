@@ -26,8 +26,16 @@ CLEAN_BY_KIND = {
     "tls-version": "TLS1.3",
     "v2-data": "own",
 }
-CLEAN_BY_NAME = {"feature-gates": "InitialCorruptCheck=false", "discovery-endpoints": URLS}
+CLEAN_BY_NAME = {
+    "feature-gates": "InitialCorruptCheck=false",
+    "discovery-endpoints": URLS,
+    "auto-rejoin": "true",
+    "auto-resize": "true",
+    "enable-v2": "false",
+}
 COMPANIONS = [
+    ("initial-restore", "auto-resize", "auto-rejoin"),
+    ("initial-root-password-file", "enable-v2"),
     ("discovery-token", "discovery-endpoints"),
     ("discovery-cert", "discovery-key"),
     ("discovery-user", "discovery-password"),
@@ -71,9 +79,9 @@ def load_setting(request, tmp_path):
             return load(
                 [], {f"ETCD_{SETTINGS[key].variable_suffix}": values[key] for key in values}
             )
-        is_string = str in SETTINGS[name].kind.yaml_types
+        quoted = {key for key in values if str in SETTINGS[key].kind.yaml_types}
         lines = (
-            f"{key}: {json.dumps(each) if is_string else each}" for key, each in values.items()
+            f"{key}: {json.dumps(each) if key in quoted else each}" for key, each in values.items()
         )
         return load_file(tmp_path, "\n".join(lines))
 

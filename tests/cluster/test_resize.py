@@ -1,0 +1,110 @@
+"""The flags and the command that the Helm chart uses, on real members without Kubernetes."""
+
+import shutil
+import subprocess
+import sys
+from contextlib import closing, suppress
+
+import pytest
+
+from tests.cluster.client import CONNECTION_ERRORS, wait_until
+from tests.harness.cluster import Cluster
+from tests.harness.processes import Server, ServerDied, start_server
+from tests.harness.v3 import get, log_in, post_v3, put
+
+FLAGS = ["--auto-rejoin", "--auto-resize", "--strict-reconfig-check=false"]
+
+
+def command(*arguments):
+    arguments = [sys.executable, "-m", "vard_http", *arguments]
+    return subprocess.run(arguments, capture_output=True, text=True)
+
+
+def resize(keep, remove, *flags):
+    kept = (f"--keep={server.endpoint.peer_url}" for server in keep)
+    removed = (f"--remove={server.endpoint.peer_url}" for server in remove)
+    return command("resize", *kept, *removed, *flags)
+
+
+def voters(server):
+    members = post_v3(server, "cluster/member/list")["members"]
+    return {member["ID"] for member in members if not member.get("isLearner")}
+
+
+def await_value(server, value):
+    def has_value():
+        if not server.alive:  # A kubelet would do this.
+            server.spawn()
+        with suppress(AssertionError, ServerDied, *CONNECTION_ERRORS):
+            return get(server, "key") == value
+
+    wait_until(has_value, f"{server.endpoint.name} serves")
+
+
+def test_a_restored_cluster_grows_shrinks_and_grows_on_old_data(tmp_path):
+    with start_server("vard") as source:
+        put(source, "key", "saved")
+        command("backup", tmp_path / "a backup", "--endpoint", source.endpoint.client_url)
+    with closing(
+        Cluster("vard", 3, [*FLAGS, rf"--initial-restore={tmp_path}/a\ backup"])
+    ) as cluster:
+        first, second, third = servers = cluster.servers
+        for server in servers:
+            server.spawn()
+        for server in servers:
+            await_value(server, "saved")
+        members = voters(third)
+        assert len(members) == 3
+
+        third.kill()
+        refusal = resize([third], [first, second], "--wait=0")
+        assert refusal.returncode == 1
+        assert "cannot shrink safely" in refusal.stderr
+        assert voters(first) == members
+
+        assert resize([second], [first, third]).returncode == 0
+        assert first.wait_end() == 0
+        put(second, "key", "later")
+        shutil.rmtree(first.directory / "data")
+        first.spawn()
+        wait_until(lambda: "has excluded this URL" in first.log(), "it is refused")
+        assert len(voters(second)) == 1
+
+        assert resize(servers, []).returncode == 0
+        for server in servers:
+            await_value(server, "later")
+        assert len(voters(third)) == 3
+        assert (third.directory / "data/set-aside/vard.db").exists()
+
+
+def test_a_failed_restore_starts_no_empty_cluster(tmp_path):
+    with Server("vard", extra_flags=[*FLAGS, f"--initial-restore={tmp_path}"]) as server:
+        server.spawn()
+        assert server.wait_end() == 1
+        assert "--initial-restore has failed" in server.log()
+        assert not (server.directory / "data/vard.db").exists()
+
+
+@pytest.mark.parametrize("has_root", [False, True])
+def test_auth_is_on_for_the_first_client_and_root_keeps_its_password(tmp_path, has_root):
+    (tmp_path / "password").write_text("other" if has_root else "root\n")
+    with Server("vard") as server:
+        if has_root:
+            server.start()
+            post_v3(server, "auth/user/add", name="root", password="root")
+            server.kill()
+        server.extra_flags = (
+            "--enable-v2=false",
+            f"--initial-root-password-file={tmp_path}/password",
+        )
+        server.spawn()
+        responses = []
+
+        def responds():
+            with suppress(*CONNECTION_ERRORS):
+                responses.append(post_v3(server, "kv/put", key="YQ=="))
+            return bool(responses)
+
+        wait_until(responds, "it serves")
+        assert responses[0]["error"] == "etcdserver: user name is empty"
+        assert put(server, "key", "value", token=log_in(server, "root")) == 2

@@ -1,0 +1,91 @@
+"""`vard-http resize`, which removes members before their processes are stopped for good."""
+
+import asyncio
+from collections.abc import Sequence
+from typing import Final
+
+import click
+
+from vard_http.backup.status import print_status
+from vard_http.config.urls import parse_urls
+from vard_http.dial.tls import Tls
+from vard_http.resize.broadcast import broadcast
+from vard_http.resize.decision import objection
+from vard_http.resize.messages import Query, Remove
+
+RETRY_SECONDS: Final = 0.5
+
+_STEPS: Final = (
+    "Do not stop any member. 1. Keep the previous number of members (with Helm, replicaCount), or"
+    " go back to it. 2. Repair those that have to stay, until all are ready. 3. Try again."
+)
+
+
+def _peer_url(text: str) -> str:
+    (url,) = parse_urls([text], ("http", "https"))
+    return url
+
+
+@click.command("resize", context_settings={"help_option_names": ["-h", "--help"]})
+@click.option(
+    "--keep",
+    type=_peer_url,
+    multiple=True,
+    required=True,
+    metavar="URL",
+    help="Peer URL of a member that stays or joins. Repeat it for each.",
+)
+@click.option(
+    "--remove",
+    type=_peer_url,
+    multiple=True,
+    metavar="URL",
+    help="Peer URL, exactly as in the member list, at which no member may remain. Repeatable.",
+)
+@click.option("--cacert", metavar="FILE", help="The peers' CA.")
+@click.option("--cert", metavar="FILE", help="A peer certificate.")
+@click.option("--key", metavar="FILE", help="Its key.")
+@click.option(
+    "--wait",
+    type=click.IntRange(min=0),
+    default=60,
+    metavar="SECONDS",
+    help="Give up after this long (default: 60).",
+)
+def resize(
+    *,
+    keep: Sequence[str],
+    remove: Sequence[str],
+    cacert: str | None,
+    cert: str | None,
+    key: str | None,
+    wait: int,
+) -> None:
+    """Remove members from a cluster that runs with --auto-resize, one at a time.
+
+    The exit status is 0 once their processes may be stopped. The Helm chart runs this before each
+    upgrade and rollback.
+    """
+    if both := set(keep) & set(remove):
+        raise click.UsageError(f"{min(both)} is in both --keep and --remove")
+    if reason := asyncio.run(_shrink(keep, frozenset(remove), Tls(cacert, cert, key), wait)):
+        raise click.ClickException(f"the cluster cannot shrink safely: {reason!r}. {_STEPS}")
+    print_status("no member has to be removed any more")
+
+
+async def _shrink(
+    keep: Sequence[str], leaving: frozenset[str], tls: Tls, seconds: int
+) -> str | None:
+    """Returns the objection that remains after `seconds`, if any."""
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + seconds
+    last_reason = None
+    while True:
+        replies = await broadcast([*keep, *sorted(leaving)], Query(Remove(leaving)), tls.context)
+        reason = objection(replies, leaving)
+        if reason is None or loop.time() >= deadline:
+            return reason
+        if reason != last_reason:
+            print_status(f"waiting: {reason}")
+        last_reason = reason
+        await asyncio.sleep(RETRY_SECONDS)

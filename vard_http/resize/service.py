@@ -1,0 +1,129 @@
+"""The cluster's side: the leader makes at most one change for each query."""
+
+import asyncio
+import math
+from collections.abc import Set
+from typing import Final
+
+import msgspec
+
+from vard_http.config.urls import parse_peer_urls
+from vard_http.raft import Raft
+from vard_http.replica import MembershipError, ReplicaError, ServerReplica
+from vard_http.replica.cluster.logged import read_logged
+from vard_http.resize.decision import (
+    Refuse,
+    RemoveMember,
+    TransferLeadership,
+    members_at,
+    next_step,
+)
+from vard_http.resize.messages import RESIZE, Add, Remove, Reply
+from vard_http.web.request import CONTENT_JSON, Response, plain_error
+
+EXCLUSION_SECONDS: Final = 600.0
+"""The URLs of the latest Remove are not added for this long.
+
+The kubelet restarts a removed member until its pod is deleted, and it must not return just before
+that. If the pod stays, because the upgrade has failed, the member returns afterwards.
+"""
+
+ACKNOWLEDGEMENT_ELECTION_TIMEOUTS: Final = 2
+POLL_SECONDS: Final = 0.05
+
+
+class ResizeService:
+    def __init__(self, replica: ServerReplica, raft: Raft) -> None:
+        self._replica = replica
+        self._raft = raft
+        self._changing = asyncio.Lock()
+        self._excluded: Set[str] = frozenset()
+        """Followers record these too, as one of them may be the next leader."""
+        self._excluded_until = -math.inf
+
+    async def handle(self, body: bytes) -> Response:
+        """Serves RESIZE on the peer port."""
+        query = RESIZE.decode_query(body)
+        if query is None:
+            return plain_error(400, b"Bad Request")
+        return Response(200, (CONTENT_JSON,), msgspec.json.encode(await self.reply(query.change)))
+
+    async def reply(self, change: Add | Remove) -> Reply:
+        if isinstance(change, Remove):
+            self._excluded = change.leaving
+            self._excluded_until = self._replica.clock.monotonic() + EXCLUSION_SECONDS
+        async with self._changing:
+            if not await self._leads():
+                return Reply(self._is_done(change))
+            try:
+                if not self._is_done(change):
+                    await (self._add(change) if isinstance(change, Add) else self._remove(change))
+            except MembershipError as error:
+                return Reply(is_done=False, is_leader=True, refusal=str(error))
+            return Reply(self._is_done(change), is_leader=True)
+
+    async def _leads(self) -> bool:
+        try:
+            if self._replica.is_leader:
+                await self._replica.read_barrier()
+        except ReplicaError:
+            return False
+        return self._replica.is_leader
+
+    def _is_done(self, change: Add | Remove) -> bool:
+        # A change counts from the moment that it is in the log, until its reversal is applied.
+        replica = self._replica
+        members = [*replica.cluster.members.values()]
+        if isinstance(change, Add):
+            return bool(members_at(members, set(change.peer_urls)))
+        return not members_at([*members, *read_logged(replica).members.values()], change.leaving)
+
+    async def _add(self, change: Add) -> None:
+        replica = self._replica
+        try:
+            urls = parse_peer_urls(change.peer_urls)
+        except ValueError as error:
+            raise MembershipError(str(error)) from None
+        known = members_at(replica.cluster.members.values(), change.others)
+        if all(member.id != replica.me for member in known):
+            raise MembershipError("the leader is not in this member's --initial-cluster")
+        if replica.clock.monotonic() < self._excluded_until and not self._excluded.isdisjoint(urls):
+            raise MembershipError(
+                f"`vard-http resize` has excluded this URL for {EXCLUSION_SECONDS / 60:g} minutes,"
+                " or until it runs again"
+            )
+        for member in replica.cluster.members.values():
+            if member.learner:
+                raise MembershipError(f"the learner at {member.peer_urls[0]} joins first")
+        await replica.reconfiguration.add(urls, learner=True)
+
+    async def _remove(self, change: Remove) -> None:
+        replica = self._replica
+        term = replica.term
+        healthy = await self._healthy_members()
+        if not replica.is_leader or replica.term != term:
+            raise MembershipError("the leader has changed")
+        match next_step(replica.cluster.members.values(), change.leaving, replica.me, healthy):
+            case RemoveMember(member):
+                await replica.reconfiguration.remove(member)
+            case TransferLeadership(member):
+                await replica.transfer_leadership(member)
+            case Refuse(reason):
+                raise MembershipError(reason)
+
+    async def _healthy_members(self) -> set[int]:
+        """Returns who stores a new entry. A connection also survives a pause or a full disk."""
+        replica = self._replica
+        state = self._raft.state
+        index = state.log.last_index + 1
+        replica.presence.publish()  # This entry changes nothing.
+        seconds = ACKNOWLEDGEMENT_ELECTION_TIMEOUTS * replica.settings.election_timeout
+        deadline = replica.clock.monotonic() + seconds
+        while True:
+            await asyncio.sleep(POLL_SECONDS)
+            healthy = {
+                member for member, peer in state.progress.items() if peer.match_index >= index
+            }
+            healthy.add(replica.me)
+            if healthy >= replica.cluster.members.keys() or replica.clock.monotonic() >= deadline:
+                return healthy

@@ -1,0 +1,92 @@
+"""--initial-restore and --initial-root-password-file, for where no operator can run commands."""
+
+import asyncio
+import contextlib
+import os
+import shlex
+import sys
+from http import HTTPStatus
+from pathlib import Path
+from typing import Final
+
+import orjson
+
+from vard_http.config import Config
+from vard_http.config.setting import verification_error
+from vard_http.replica import ServerReplica, StartError
+from vard_http.statemachine.mvcc.auth.auth_store import ROOT
+from vard_http.storage import exists
+from vard_http.util.files import to_utf8
+from vard_http.util.logger import Logger
+from vard_http.v3.assembly import V3Api
+
+log = Logger("start")
+
+RETRY_SECONDS: Final = 1.0
+
+
+async def restore_as_only_member(config: Config) -> None:
+    """Runs `vard-http restore` for the empty data directory. Raises StartError.
+
+    The others then join this member, so they cannot restore different states of a place that is
+    still written. Unlike a thread, a child process can be stopped, and returns its memory.
+    """
+    log.info("no member has data; restoring a backup", arguments=config.initial_restore)
+    child = await asyncio.create_subprocess_exec(
+        *(sys.executable, "-m", "vard_http", "restore"),
+        *shlex.split(config.initial_restore),
+        f"--data-dir={config.data_dir}",
+        f"--name={config.name}",
+        f"--initial-advertise-peer-urls={','.join(config.initial_advertise_peer_urls)}",
+        stdin=asyncio.subprocess.DEVNULL,
+        stdout=asyncio.subprocess.PIPE,
+        stderr=asyncio.subprocess.STDOUT,
+    )
+    try:
+        output, _ = await child.communicate()
+    finally:
+        with contextlib.suppress(ProcessLookupError):
+            child.terminate()
+        await child.wait()
+    report = "; ".join(os.fsdecode(output).splitlines())
+    if child.returncode or not exists(Path(config.data_dir)):
+        raise StartError(f"--initial-restore has failed with status {child.returncode}: {report}")
+    log.info("restored", report=report)
+
+
+def read_root_password(config: Config) -> str:
+    """Returns "" without the flag. A final line ending is not part of it. Raises ConfigError."""
+    path = config.initial_root_password_file
+    if not path:
+        return ""
+    try:
+        password = to_utf8(Path(path).read_bytes()).decode().rstrip("\r\n")
+    except OSError as error:
+        raise verification_error(f"--initial-root-password-file: {error}") from None
+    except UnicodeError:
+        raise verification_error(f"--initial-root-password-file: {path} is not UTF-8") from None
+    if not password:
+        raise verification_error(f"--initial-root-password-file: {path} is empty")
+    return password
+
+
+async def enable_auth(replica: ServerReplica, v3: V3Api, password: str) -> None:
+    """Returns once v3 auth is on. An existing root keeps its password, and a standby its users.
+
+    All members do this at once, and any may crash, so a step that fails is usually already done.
+    """
+    steps: dict[str, dict[str, str]] = {
+        "auth/user/add": {"name": ROOT, "password": password},
+        "auth/role/add": {"name": ROOT},
+        "auth/user/grant": {"user": ROOT, "role": ROOT},
+        "auth/enable": {},
+    }
+    while not (replica.mvcc.auth.enabled or replica.is_standby):
+        failures = []
+        for path, request in steps.items():
+            response = await v3.call_in_process(path, orjson.dumps(request), "")
+            if response.status != HTTPStatus.OK:
+                failures.append(orjson.loads(response.body)["message"])
+        if not replica.mvcc.auth.enabled:
+            log.warning("clients are not served until auth is enabled", cause="; ".join(failures))
+            await asyncio.sleep(RETRY_SECONDS)
