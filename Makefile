@@ -104,9 +104,15 @@ seaweedfs:
 	    || micromamba create -qy -p "$$PWD/build/seaweedfs" -c conda-forge seaweedfs \
 	    || test -z "$(CI)"
 
+.PHONY: helm
+helm:
+	@command -v helm >/dev/null || test -x build/helm/bin/helm \
+	    || micromamba create -qy -p "$$PWD/build/helm" -c conda-forge kubernetes-helm \
+	    || test -z "$(CI)"
+
 # None of these packages runs a service. Tests that need a missing one are skipped.
 # HAProxy and nginx are only unpacked, so their shared libraries are installed if they do not start.
-system-deps: $(VENV)/.dev seaweedfs
+system-deps: $(VENV)/.dev seaweedfs helm
 	@$(call unpack,age,age) || test -z "$(CI)"
 	@$(call unpack,haproxy,haproxy) || test -z "$(CI)"
 	@$(call unpack,nginx,nginx) || test -z "$(CI)"
@@ -232,7 +238,7 @@ patroni: etcd
 	@$(BIN)/python -m tests.compat.patroni_failover $(FLAGS)
 	@test -n "$(FLAGS)" || $(BIN)/python -m tests.compat.patroni_failover --takeover
 
-kubernetes: etcd seaweedfs
+kubernetes: etcd seaweedfs helm
 	@$(BIN)/python -m tests.kubernetes $(FLAGS)
 
 simulate: $(VENV)/.dev

@@ -55,6 +55,7 @@ nav:
       - A standby: standby.md
       - Migration: migration.md
       - Kubernetes: kubernetes.md
+      - The Helm chart: helm.md
       - Undo in Kubernetes: kubernetes-undo.md
       - The v2 gateway: gateway.md
       - Reverse proxies: proxies.md

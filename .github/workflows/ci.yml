@@ -27,7 +27,7 @@ jobs:
         with:
           persist-credentials: false
       - run: .ci/install-packages
-      # `make` installs SeaweedFS with it.
+      # `make` installs SeaweedFS and Helm with it.
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none

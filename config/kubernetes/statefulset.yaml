@@ -3,6 +3,47 @@
 #   kubectl apply --namespace NAMESPACE -f statefulset.yaml
 #
 # Change the image's registry first. Clients connect to http://vard-http:2379.
+# `python -m scripts.statefulset_manifest` writes it from the chart in config/helm.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: vard-http
+  labels:
+    app.kubernetes.io/name: vard-http
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/name: vard-http
+  policyTypes: [Ingress]
+  ingress:
+    - ports: [{port: 2379}, {port: 2380}]
+      from:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: vard-http
+    - ports: [{port: 2379}]
+      from:
+        - podSelector:
+            matchLabels:
+              vard-http-client: "true"
+    - ports: [{port: 2381}]
+    - from:
+      - podSelector: {}
+      ports:
+      - port: 2379
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: vard-http
+  labels:
+    app.kubernetes.io/name: vard-http
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: vard-http
+---
 apiVersion: v1
 kind: Service
 metadata:
@@ -10,10 +51,11 @@ metadata:
   labels:
     app.kubernetes.io/name: vard-http
 spec:
+  type: ClusterIP
   selector:
     app.kubernetes.io/name: vard-http
   ports:
-    - {name: client, port: 2379}
+    - {name: client, port: 2379, targetPort: client}
 ---
 # This headless Service gives each member a stable name.
 apiVersion: v1
@@ -40,7 +82,7 @@ metadata:
   labels:
     app.kubernetes.io/name: vard-http
 spec:
-  replicas: 3  # Scaling does not change the cluster's membership.
+  replicas: 3  # `kubectl scale` does not change the cluster's membership.
   serviceName: vard-http-members
   podManagementPolicy: Parallel  # The first pod cannot become ready alone.
   minReadySeconds: 10
@@ -53,42 +95,53 @@ spec:
         app.kubernetes.io/name: vard-http
     spec:
       automountServiceAccountToken: false
-      enableServiceLinks: false  # The variables for this Service would start with VARD_.
+      enableServiceLinks: false
+      securityContext:
+        fsGroup: 2379
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 2379
+        runAsNonRoot: true
+        runAsUser: 2379
+        seccompProfile:
+          type: RuntimeDefault
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
+            - labelSelector:
                 matchLabels:
                   app.kubernetes.io/name: vard-http
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 2379
-        runAsGroup: 2379
-        fsGroup: 2379
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile:
-          type: RuntimeDefault
+              topologyKey: kubernetes.io/hostname
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: vard-http
       containers:
         - name: vard-http
           image: registry.example.com/vard-http:0.9.0
+          imagePullPolicy: IfNotPresent
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
           command:
             - etcd
-            - --name=$(POD_NAME)
-            - --data-dir=/var/lib/vard-http/data
-            - --claim-version=3.5.24
-            - --listen-client-urls=http://0.0.0.0:2379
-            - --listen-peer-urls=http://0.0.0.0:2380
-            - --listen-metrics-urls=http://0.0.0.0:2381
-            - --advertise-client-urls=http://$(POD_NAME).$(DOMAIN):2379
-            - --initial-advertise-peer-urls=http://$(POD_NAME).$(DOMAIN):2380
-            - "--initial-cluster=\
-              vard-http-0=http://vard-http-0.$(DOMAIN):2380,\
-              vard-http-1=http://vard-http-1.$(DOMAIN):2380,\
-              vard-http-2=http://vard-http-2.$(DOMAIN):2380"
-            - --auto-rejoin  # A pod that has lost its volume repairs itself.
-            - --auto-compaction-retention=1h
-            - --watch-progress-notify-interval=5s
+            - "--name=$(POD_NAME)"
+            - "--data-dir=/var/lib/vard-http/data"
+            - "--listen-client-urls=http://0.0.0.0:2379"
+            - "--listen-peer-urls=http://0.0.0.0:2380"
+            - "--listen-metrics-urls=http://0.0.0.0:2381"
+            - "--advertise-client-urls=http://$(POD_NAME).vard-http-members.$(POD_NAMESPACE).svc:2379"
+            - "--initial-advertise-peer-urls=http://$(POD_NAME).vard-http-members.$(POD_NAMESPACE).svc:2380"
+            - "--auto-rejoin"
+            - "--initial-cluster=vard-http-0=http://vard-http-0.vard-http-members.$(POD_NAMESPACE).svc:2380,vard-http-1=http://vard-http-1.vard-http-members.$(POD_NAMESPACE).svc:2380,vard-http-2=http://vard-http-2.vard-http-members.$(POD_NAMESPACE).svc:2380"
+            - "--auto-compaction-retention=1h"
+            - "--claim-version=3.5.24"
+            - "--watch-progress-notify-interval=5s"
           env:
             - name: POD_NAME
               valueFrom:
@@ -96,8 +149,6 @@ spec:
             - name: POD_NAMESPACE
               valueFrom:
                 fieldRef: {fieldPath: metadata.namespace}
-            - name: DOMAIN
-              value: vard-http-members.$(POD_NAMESPACE).svc
           ports:
             - {name: client, containerPort: 2379}
             - {name: peer, containerPort: 2380}
@@ -114,64 +165,23 @@ spec:
             timeoutSeconds: 10
             failureThreshold: 8
           readinessProbe:
-            httpGet: {port: metrics, path: /readyz}
+            httpGet: {port: metrics, path: "/readyz"}
             periodSeconds: 2
             timeoutSeconds: 5
             failureThreshold: 3
-          # There is no CPU limit, because throttling delays heartbeats.
           resources:
+            limits:
+              memory: 2Gi
             requests:
               cpu: 250m
               memory: 256Mi
-            limits:
-              memory: 2Gi
-          securityContext:
-            allowPrivilegeEscalation: false
-            capabilities:
-              drop: [ALL]
-            readOnlyRootFilesystem: true
           volumeMounts:
             - {name: data, mountPath: /var/lib/vard-http}
   volumeClaimTemplates:
     - metadata:
         name: data
       spec:
-        accessModes: [ReadWriteOnce]
+        accessModes: ["ReadWriteOnce"]
         resources:
           requests:
             storage: 8Gi
----
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: vard-http
-  labels:
-    app.kubernetes.io/name: vard-http
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels:
-      app.kubernetes.io/name: vard-http
----
-# There is no TLS, so only members may reach the peer port, and only this namespace the client port.
-apiVersion: networking.k8s.io/v1
-kind: NetworkPolicy
-metadata:
-  name: vard-http
-  labels:
-    app.kubernetes.io/name: vard-http
-spec:
-  podSelector:
-    matchLabels:
-      app.kubernetes.io/name: vard-http
-  policyTypes: [Ingress]
-  ingress:
-    - ports: [{port: 2379}]
-      from:
-        - podSelector: {}
-    - ports: [{port: 2380}]
-      from:
-        - podSelector:
-            matchLabels:
-              app.kubernetes.io/name: vard-http
-    - ports: [{port: 2381}]

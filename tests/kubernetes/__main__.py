@@ -13,6 +13,7 @@ from tests.compat.kubernetes import StoreError
 from tests.harness.processes import StartFailed
 from tests.kubernetes import (
     faults,
+    helm_scenario,
     kubeadm,
     noisy_clients,
     restore,
@@ -31,14 +32,15 @@ SCENARIOS = (
     "replace",
     "takeover",
     "statefulset",
+    "helm",
     "faults",
     "restore",
     "undelete",
     "undelete-on-etcd",
 )
 
-NEED_NAMESPACES = ("kubeadm", "replace", "takeover")
-"""kubeadm needs a user namespace to change its root, and its sockets cannot be checked."""
+NEED_NAMESPACES = ("kubeadm", "replace", "takeover", "helm")
+"""kubeadm changes its root, and its sockets cannot be checked. The chart's pods need /etc/hosts."""
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -92,6 +94,8 @@ def run_scenario(
         case "statefulset":
             stateful_set.run(directory)
             print("Passed: the StatefulSet's members keep their data.")
+        case "helm":
+            helm_scenario.run(programs, directory)
         case "faults":
             with contextlib.closing(ControlPlane(arguments.store, programs, directory)) as plane:
                 faults.Scenario(plane, arguments).run()

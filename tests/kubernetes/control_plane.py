@@ -29,6 +29,7 @@ class ControlPlane:
         directory: Path,
         compaction_interval: str = "30s",
         member_flags: Sequence[str] = (),
+        controllers: str = "*",
     ) -> None:
         self._directory = directory
         self._authority = Authority(directory)
@@ -39,7 +40,11 @@ class ControlPlane:
         """These members are down on purpose."""
         store = self.store_access("apiserver")
         self.apiserver = ApiServer(programs.apiserver, store, directory, compaction_interval)
-        manager = [programs.manager, *to_flags(self._manager_flags())]
+        manager = [
+            programs.manager,
+            f"--controllers={controllers}",
+            *to_flags(self._manager_flags()),
+        ]
         self._manager = Process("kube-controller-manager", manager, directory)
 
     def store_access(self, name: str) -> StoreAccess:

@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 _ISOLATED_VARIABLE = "KUBERNETES_TEST_ISOLATED"
-_UNSHARE = ("unshare", "--net", "--map-current-user", "--keep-caps")
+_UNSHARE = ("unshare", "--net", "--mount", "--map-current-user", "--keep-caps")
 
 _SIOCSIFFLAGS = 0x8914
 _IFF_UP = 1
@@ -24,7 +24,7 @@ _IFREQ = struct.Struct("16sH22x")
 
 
 def isolate() -> bool:
-    """Re-executes this program in a network namespace that has only loopback.
+    """Re-executes this program in a network namespace that has only loopback, with own mounts.
 
     Returns True inside the namespace, and False if the system does not allow one.
     """

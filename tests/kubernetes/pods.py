@@ -74,7 +74,7 @@ class Pod(Process):
         variables = self._variables(manifest["metadata"])
         program, *arguments = self._container["command"]
         assert program == "etcd"
-        self.arguments = [self.relocate(_expand(argument, variables)) for argument in arguments]
+        self.arguments = [self.relocate(expand(argument, variables)) for argument in arguments]
         super().__init__("member", [*ETCD_COMMAND, *self.arguments], root)
         self.environment = image_variables() | variables
 
@@ -82,7 +82,7 @@ class Pod(Process):
         variables: dict[str, str] = {}
         for entry in self._container.get("env", ()):
             if "value" in entry:
-                variables[entry["name"]] = _expand(entry["value"], variables)
+                variables[entry["name"]] = expand(entry["value"], variables)
             else:
                 field = entry["valueFrom"]["fieldRef"]["fieldPath"]
                 variables[entry["name"]] = metadata[field.removeprefix("metadata.")]
@@ -135,6 +135,6 @@ def start_all(pods: Sequence[Pod]) -> None:
         pod.await_probes()
 
 
-def _expand(text: str, variables: Mapping[str, str]) -> str:
+def expand(text: str, variables: Mapping[str, str]) -> str:
     """Replaces each `$(NAME)`, as the kubelet does."""
     return re.sub(r"\$\((\w+)\)", lambda match: variables[match[1]], text)

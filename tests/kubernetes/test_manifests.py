@@ -90,7 +90,7 @@ def test_the_etcd_command_keeps_the_variables_of_the_user(tmp_path):
 def test_a_file_has_the_current_version_and_the_advised_claim(name):
     text = (MANIFESTS / name).read_text()
     assert re.findall(r"image(?:Tag: |: \S+:)(\S+)", text) == [__version__]
-    assert re.findall(r"claim-version(?:=|\s+value: )(\S+)", text) == [CLAIM]
+    assert re.findall(r"claim-version(?:=|\s+value: )([\d.]+)", text) == [CLAIM]
     assert f"`--claim-version={CLAIM}`" in (ROOT / "docs/compatibility.md").read_text()
 
 

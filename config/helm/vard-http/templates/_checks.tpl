@@ -1,0 +1,94 @@
+{{/* Takes values, their defaults and their path. Gives the paths that the defaults lack. */}}
+{{- define "vard.unknownKeys" -}}
+{{- $defaults := index . 1 }}
+{{- $path := index . 2 }}
+{{- $passedOn := list "resources" "podSecurityContext" "containerSecurityContext" }}
+{{- range $key, $value := index . 0 }}
+{{- $default := get $defaults $key }}
+{{- if not (hasKey $defaults $key) }}
+{{- printf " %s%s" $path $key }}
+{{- else if and $default (kindIs "map" $default) (not (has $key $passedOn)) }}
+{{- include "vard.unknownKeys" (list $value $default (printf "%s%s." $path $key)) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- define "vard.ignoredValues" -}}
+{{ include "vard.unknownKeys" (list .Values (.Files.Get "files/defaults.yaml" | fromYaml) "") | trim }}
+{{- end }}
+
+{{/* Rejects what the schema cannot express. */}}
+{{- define "vard.checkValues" -}}
+{{- $values := .Values }}
+{{- $rbac := $values.auth.rbac }}
+{{- if ($values.disasterRecovery).enabled }}
+{{- fail "disasterRecovery is not supported: use backup and startFromSnapshot" }}
+{{- end }}
+{{- range $key, $value := pick $values "configuration" "existingConfigmap" "command" "args" }}
+{{- if $value }}
+{{- fail (printf "%s is not supported: use extraArgs" $key) }}
+{{- end }}
+{{- end }}
+{{- /* A parent chart keeps values of its own among ours, so only there are they tolerated. */}}
+{{- if not (contains "/charts/" .Template.BasePath) }}
+{{- with include "vard.ignoredValues" . }}
+{{- fail (printf "unknown values: %s; `helm show values` lists the known ones" .) }}
+{{- end }}
+{{- end }}
+{{- $hasRegistry := or $values.global.imageRegistry $values.image.registry (contains "/" $values.image.repository) }}
+{{- if or (not $hasRegistry) (contains "bitnami" $values.image.repository) }}
+{{- fail "set image.registry and image.repository to where you have pushed the image of vard-http" }}
+{{- end }}
+{{- if gt (len (include "vard.fullname" .)) 52 }}
+{{- fail "a StatefulSet's name may have 52 characters: set a shorter fullnameOverride" }}
+{{- end }}
+{{- range $side, $auth := pick $values.auth "client" "peer" }}
+{{- if and $auth.existingSecret $auth.issuerRef }}
+{{- fail (printf "auth.%s takes either existingSecret or issuerRef" $side) }}
+{{- end }}
+{{- if and (or $auth.existingSecret $auth.issuerRef $auth.enableAuthentication) (not $auth.secureTransport) }}
+{{- fail (printf "auth.%s has settings for TLS: set its secureTransport to true" $side) }}
+{{- end }}
+{{- end }}
+{{- if and $values.backup.url $values.backup.existingClaim }}
+{{- fail "backup takes either url or existingClaim" }}
+{{- end }}
+{{- with $values.startFromSnapshot }}
+{{- if and .enabled (eq (empty .url) (empty .existingClaim)) }}
+{{- fail "startFromSnapshot takes either url or existingClaim" }}
+{{- end }}
+{{- if and $.Release.IsInstall (not .enabled) (or .url .existingClaim) }}
+{{- fail "the cluster would start empty: set startFromSnapshot.enabled, or remove its url and existingClaim" }}
+{{- end }}
+{{- if and .enabled $values.standbyOf }}
+{{- fail "startFromSnapshot and standbyOf exclude each other" }}
+{{- end }}
+{{- end }}
+{{- if and $rbac.create (or $values.standbyOf $values.startFromSnapshot.enabled) }}
+{{- if not (or $rbac.rootPassword $rbac.existingSecret (lookup "v1" "Secret" .Release.Namespace (include "etcd.secretName" .))) }}
+{{- fail "the users come with the data: set auth.rbac.rootPassword or existingSecret to its root password, or auth.rbac.create=false if it has no auth" }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Rejects the changes that no rolling update can make. `helm template` sees no StatefulSets. */}}
+{{- define "vard.checkUpgrade" -}}
+{{- $steps := "1. Keep this release as it is. 2. Install a second one with standbyOf. 3. Run `vardctl standby takeover`. See docs/helm.md" }}
+{{- $url := include "vard.peerUrl" (list . "POD") }}
+{{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
+{{- $annotations := .metadata.annotations | default dict }}
+{{- $oldUrl := get $annotations "vard-http/peer-url" }}
+{{- $isOurs := eq (get $annotations "vard-http/owner") (include "vard.owner" $) }}
+{{- if and (or $isOurs (eq .metadata.name (include "vard.fullname" $))) (ne $oldUrl $url) }}
+{{- if $oldUrl }}
+{{- fail (printf "the members' URLs cannot change from %s to %s. %s" $oldUrl $url $steps) }}
+{{- end }}
+{{- fail (printf "the StatefulSet %s is not from this chart, and its pods cannot be replaced in place. %s" .metadata.name $steps) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Identifies the StatefulSet even if an upgrade would rename it, and so start an empty cluster. */}}
+{{- define "vard.owner" -}}
+{{ .Release.Name }}/{{ dir .Template.BasePath }}
+{{- end }}
