@@ -95,7 +95,7 @@ spec:
         app.kubernetes.io/name: vard-http
     spec:
       automountServiceAccountToken: false
-      enableServiceLinks: false
+      enableServiceLinks: false  # A Service's variables could start with VARD_ or ETCD_.
       securityContext:
         fsGroup: 2379
         fsGroupChangePolicy: OnRootMismatch

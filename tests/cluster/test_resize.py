@@ -76,6 +76,12 @@ def test_a_restored_cluster_grows_shrinks_and_grows_on_old_data(tmp_path):
         assert len(voters(third)) == 3
         assert (third.directory / "data/set-aside/vard.db").exists()
 
+        members = voters(third)
+        third.terminate()
+        third.extra_flags += ("--force-new-cluster", "--election-timeout=6000")
+        await_value(third, "later")
+        assert voters(third) == members
+
 
 def test_a_failed_restore_starts_no_empty_cluster(tmp_path):
     with Server("vard", extra_flags=[*FLAGS, f"--initial-restore={tmp_path}"]) as server:

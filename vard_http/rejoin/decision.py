@@ -49,7 +49,7 @@ def decide(
     """Decides for a member without usable data.
 
     `new_cluster_id` is the cluster that it may found, or None if it knows that one exists.
-    `_complete_quorum` explains `trusts_minority`.
+    `_complete_quorum` explains `trusts_minority`. A member that adds itself has no `add_command`.
     """
     for report in received(reports):
         if report.is_confirmed:
@@ -85,6 +85,8 @@ def decide(
 
 def _follow_leader(leader: Report, is_mine: IsMine, add_command: str) -> Decision:
     match [member for member in leader.members if is_mine(member.peer_urls)]:
+        case [] if not add_command:
+            return Wait("the leader has not added this member yet")
         case []:
             # An operator's removal must hold, and an unknown server must not admit itself.
             return Wait(

@@ -132,12 +132,13 @@ class Repair:
         for report in received(reports):
             listed = (member.peer_urls for member in report.members)
             self._peers |= {urls for urls in listed if urls and not self._is_mine(urls)}
+        config = self._config
         return decide(
             reports,
             self._is_mine,
             new_cluster_id,
             trusts_minority=trusts_minority,
-            add_command=add_command(self._config.name, self._own_urls),
+            add_command="" if config.auto_resize else add_command(config.name, self._own_urls),
         )
 
     def _is_mine(self, urls: Sequence[str]) -> bool:

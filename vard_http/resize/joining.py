@@ -6,6 +6,7 @@ In between, --auto-rejoin gives it its ID, and sets aside the data of an earlier
 import asyncio
 import contextlib
 from collections.abc import Callable
+from dataclasses import replace
 from ssl import SSLContext
 from typing import Final
 
@@ -22,6 +23,9 @@ RETRY_SECONDS: Final = 1.0
 FIRST_REPLY_SECONDS: Final = 2.0
 """A member with data starts after this long without a reply. The election may need its vote."""
 
+FORCE_ELECTION_TIMEOUTS: Final = 10
+"""The others have this long to elect a leader before --force-new-cluster takes effect."""
+
 
 class JoinRequest:
     """Asks for this member's addition from its creation until `close`."""
@@ -33,6 +37,7 @@ class JoinRequest:
         self._change = Add(config.initial_advertise_peer_urls, others)
         self._refusal = ""
         self._not_refused = asyncio.Event()
+        self._leader_replied = asyncio.Event()
         self._task = asyncio.create_task(self._keep_asking())
 
     def close(self) -> None:
@@ -45,10 +50,27 @@ class JoinRequest:
         if self._refusal:
             await self._not_refused.wait()
 
+    async def without_needless_force(self, config: Config) -> Config:
+        """Drops --force-new-cluster if the others have a leader.
+
+        A pod restarts unattended, so a forgotten setting would split the cluster some day.
+        """
+        if not (config.force_new_cluster and self._change.others):
+            return config
+        try:
+            async with asyncio.timeout(FORCE_ELECTION_TIMEOUTS * config.election_timeout / 1000):
+                await self._leader_replied.wait()
+        except TimeoutError:
+            return config
+        log.error("--force-new-cluster is ignored, because the others have a leader; remove it")
+        return replace(config, force_new_cluster=False)
+
     async def _keep_asking(self) -> None:
         change = self._change
         while True:
             leader = from_leader(await broadcast(change.others, Query(change), self._make_context))
+            if leader:
+                self._leader_replied.set()
             refusal = leader.refusal if leader else ""
             if not refusal:
                 self._not_refused.set()

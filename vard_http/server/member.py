@@ -196,6 +196,7 @@ class Member:
             self._join_request = JoinRequest(self.config, self.peer_tls.client_context)
             self.on_stop(self._join_request.close)
             if not self.is_new:
+                self.config = await self._join_request.without_needless_force(self.config)
                 await self._join_request.wait_while_refused()
         if self.is_new:
             self.config = await discover_cluster(self.config)

@@ -49,8 +49,8 @@ async def _run_once(member: Member) -> signal.Signals | None:
         member.bind()
         member.spawn(run_watchdog())
         await member.answer_probes()
-        # A member that does not wait here has no signal handler yet, so that
-        # a signal ends the process even while it loads a large data directory.
+        # A member that does not wait here has no signal handler yet, so that a signal ends the
+        # process even while it loads a large data directory.
         may_wait = member.is_new or member.config.auto_resize
         await (unless_stopped(member.discover()) if may_wait else member.discover())
         if member.config.auto_rejoin and member.is_new:

@@ -1,7 +1,7 @@
 {{/* What the members' pods and the Job's pod have in common. */}}
 {{- define "vard.podSettings" -}}
 automountServiceAccountToken: false
-enableServiceLinks: false
+enableServiceLinks: false  # A Service's variables could start with VARD_ or ETCD_.
 {{- with concat (.Values.global.imagePullSecrets | default list) .Values.image.pullSecrets }}
 imagePullSecrets:
   {{- range . }}
