@@ -9,7 +9,7 @@ import pytest
 
 from tests.cluster.client import CONNECTION_ERRORS, wait_until
 from tests.harness.cluster import Cluster
-from tests.harness.processes import Server, ServerDied, start_server
+from tests.harness.processes import Server, start_server
 from tests.harness.v3 import get, log_in, post_v3, put
 
 FLAGS = ["--auto-rejoin", "--auto-resize", "--strict-reconfig-check=false"]
@@ -33,9 +33,7 @@ def voters(server):
 
 def await_value(server, value):
     def has_value():
-        if not server.alive:  # A kubelet would do this.
-            server.spawn()
-        with suppress(AssertionError, ServerDied, *CONNECTION_ERRORS):
+        with suppress(AssertionError, *CONNECTION_ERRORS):
             return get(server, "key") == value
 
     wait_until(has_value, f"{server.endpoint.name} serves")
@@ -67,7 +65,13 @@ def test_a_restored_cluster_grows_shrinks_and_grows_on_old_data(tmp_path):
         put(second, "key", "later")
         shutil.rmtree(first.directory / "data")
         first.spawn()
+        third.spawn()
         wait_until(lambda: "has excluded this URL" in first.log(), "it is refused")
+        wait_until(
+            lambda: "has not added this member" in third.log().partition("was removed")[2],
+            "it waits",
+        )
+        assert (third.directory / "data/vard.db").exists()
         assert len(voters(second)) == 1
 
         assert resize(servers, []).returncode == 0
@@ -79,6 +83,7 @@ def test_a_restored_cluster_grows_shrinks_and_grows_on_old_data(tmp_path):
         members = voters(third)
         third.terminate()
         third.extra_flags += ("--force-new-cluster", "--election-timeout=6000")
+        third.spawn()
         await_value(third, "later")
         assert voters(third) == members
 

@@ -4,7 +4,6 @@ In between, --auto-rejoin gives it its ID, and sets aside the data of an earlier
 """
 
 import asyncio
-import contextlib
 from collections.abc import Callable
 from dataclasses import replace
 from ssl import SSLContext
@@ -20,9 +19,6 @@ log = Logger("resize")
 
 RETRY_SECONDS: Final = 1.0
 
-FIRST_REPLY_SECONDS: Final = 2.0
-"""A member with data starts after this long without a reply. The election may need its vote."""
-
 FORCE_ELECTION_TIMEOUTS: Final = 10
 """The others have this long to elect a leader before --force-new-cluster takes effect."""
 
@@ -35,20 +31,11 @@ class JoinRequest:
         cluster = config.initial_cluster
         others = frozenset(url for name in cluster if name != config.name for url in cluster[name])
         self._change = Add(config.initial_advertise_peer_urls, others)
-        self._refusal = ""
-        self._not_refused = asyncio.Event()
         self._leader_replied = asyncio.Event()
         self._task = asyncio.create_task(self._keep_asking())
 
     def close(self) -> None:
         self._task.cancel()
-
-    async def wait_while_refused(self) -> None:
-        """A removed member would only exit if it loaded its data before it is added again."""
-        with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(self._not_refused.wait(), FIRST_REPLY_SECONDS)
-        if self._refusal:
-            await self._not_refused.wait()
 
     async def without_needless_force(self, config: Config) -> Config:
         """Drops --force-new-cluster if the others have a leader.
@@ -67,16 +54,14 @@ class JoinRequest:
 
     async def _keep_asking(self) -> None:
         change = self._change
+        last_refusal = ""
         while True:
-            leader = from_leader(await broadcast(change.others, Query(change), self._make_context))
-            if leader:
+            replies = await broadcast(change.others, Query(change), self._make_context)
+            if leader := from_leader(replies):
                 self._leader_replied.set()
-            refusal = leader.refusal if leader else ""
-            if not refusal:
-                self._not_refused.set()
-            elif refusal != self._refusal:
-                log.warning("waiting to be added to the cluster", reason=refusal)
-            self._refusal = refusal
+                if leader.refusal not in ("", last_refusal):
+                    log.warning("waiting to be added to the cluster", reason=leader.refusal)
+                last_refusal = leader.refusal
             await asyncio.sleep(RETRY_SECONDS)
 
 

@@ -197,7 +197,6 @@ class Member:
             self.on_stop(self._join_request.close)
             if not self.is_new:
                 self.config = await self._join_request.without_needless_force(self.config)
-                await self._join_request.wait_while_refused()
         if self.is_new:
             self.config = await discover_cluster(self.config)
             if self.config.auto_rejoin:
@@ -258,6 +257,10 @@ class Member:
         await asyncio.wait((ready, self.finished), return_when=asyncio.FIRST_COMPLETED)
         if not ready.done():
             self.finished.result()
+            if self.config.auto_resize:  # A successor joins, without the backoff of a restart.
+                me = f"{self.replica.me:x}"
+                urls = self.config.initial_advertise_peer_urls
+                raise DataLost(f"member {me} was removed", me, self.config.name, urls)
             return False
         ready.result()
         await self._serve_clients()

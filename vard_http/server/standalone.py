@@ -49,10 +49,9 @@ async def _run_once(member: Member) -> signal.Signals | None:
         member.bind()
         member.spawn(run_watchdog())
         await member.answer_probes()
-        # A member that does not wait here has no signal handler yet, so that a signal ends the
-        # process even while it loads a large data directory.
-        may_wait = member.is_new or member.config.auto_resize
-        await (unless_stopped(member.discover()) if may_wait else member.discover())
+        # Only a new member waits here. For the others no signal handler is installed yet, so that
+        # a signal ends the process even while it loads a large data directory.
+        await (unless_stopped(member.discover()) if member.is_new else member.discover())
         if member.config.auto_rejoin and member.is_new:
             gc.collect()  # The connections of a predecessor have let go of it by now.
         with frozen_afterwards():
