@@ -78,6 +78,7 @@ async def download(local: LocalCopy, member: Connection) -> AsyncIterator[Snapsh
             receive = partial(_receive, local.replica, connection, file)
             await local.governor.take_snapshot(connection, receive)
         yield await asyncio.to_thread(Snapshot, file)
+        await asyncio.to_thread(file.close)  # Freeing a gigabyte would delay heartbeats.
 
 
 def temporary_file(replica: ServerReplica) -> BinaryIO:
