@@ -34,6 +34,9 @@ RETRY_SECONDS: Final = 0.25
 TIMEOUT_SECONDS: Final = 10.0
 LOG_INTERVAL_SECONDS: Final = 10.0
 
+QUEUED_SECONDS: Final = 2.0
+"""Several members may wait for their turn to join, and each survey costs all a TLS handshake."""
+
 QUIET_SECONDS: Final = 2.5
 """No member with data has tried to connect for this long before a new cluster is formed.
 
@@ -108,6 +111,9 @@ class Repair:
                         query = Query(confirm=True, replace=member, token=token)
                     case Wait(reason):
                         self._explain(reason)
+                        has_leader = any(report.is_confirmed for report in received(reports))
+                        if has_leader and self._config.auto_resize:
+                            await asyncio.sleep(QUEUED_SECONDS)
                 await asyncio.sleep(RETRY_SECONDS)
 
     def _check_not_duplicate(self, reports: Reports) -> None:

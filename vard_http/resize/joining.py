@@ -17,7 +17,7 @@ from vard_http.util.logger import Logger
 
 log = Logger("resize")
 
-RETRY_SECONDS: Final = 1.0
+RETRY_SECONDS: Final = 2.0
 
 FORCE_ELECTION_TIMEOUTS: Final = 10
 """The others have this long to elect a leader before --force-new-cluster takes effect."""
