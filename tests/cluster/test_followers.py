@@ -76,10 +76,10 @@ def test_the_first_indexes_match_etcd(size: int) -> None:
         stable_cluster(size=size) as ours,
     ):
         seen = []
-        for cluster in (theirs, ours):
+        # The ID of the history takes two entries.
+        for cluster, own_entries in ((theirs, 0), (ours, 2)):
             first = write(cluster.servers[-1], "first", "1")
             response = get(cluster.servers[-1], "/v2/keys/first")
-            seen.append(
-                (first, response.head.get("X-Etcd-Index"), response.head.get("X-Raft-Index"))
-            )
+            raft_index = int(response.head.get("X-Raft-Index")) - own_entries
+            seen.append((first, response.head.get("X-Etcd-Index"), raft_index))
         assert seen[0] == seen[1]
