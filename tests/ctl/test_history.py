@@ -9,11 +9,13 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.ctl.in_process import run
+from tests.ctl.in_process import run, run_with_environment
 from tests.harness.processes import Server, start_server
 from tests.packaging.distributions import ROOT
-from tests.standby.support import eventually
+from tests.standby.support import eventually, url_of
+from vard_http import embed
 from vard_http.client import Client, v3
+from vard_http.statemachine.mvcc.keys.key_history import Change
 
 
 @pytest.fixture(scope="module")
@@ -181,3 +183,25 @@ def test_the_history_of_another_cluster_is_rejected(server):
         assert run(other, "put", "--v3", "own", "1").status == 0
         assert run(other, "restore", *options, "foreign@1").status == 4
         assert run(other, "get", "--v3", "foreign").out == "1\n"
+
+
+@pytest.mark.parametrize("api", ["--v2", "--v3"])
+def test_the_default_exclusions_fail_a_restore_of_all_keys_only_if_they_are_in_use(api):
+    with start_server("vard") as server, v3.Client(server.endpoint.client_url) as client:
+        for key, status in (("/app", 0), ("/registry/secrets/a", 4)):
+            run(server, "put", api, key, "1")
+            client.compact(client.put("clock", ""))
+            assert run(server, "restore", api, "-y", "/@1").status == status
+
+
+def test_a_v2_key_keeps_its_ttl_if_an_old_version_has_recorded_the_change(monkeypatch):
+    def without_expiry(*fields):
+        return Change(*fields[: Change.__struct_fields__.index("expires")])
+
+    monkeypatch.setattr("vard_http.statemachine.key_history.Change", without_expiry)
+    with embed.Server() as server, Client(url_of(server)) as client:
+        then = client.set("/lock", "1", ttl=5000).node.modified_index
+        client.set("/lock", "2", ttl=5000)
+        run_with_environment(["--endpoints", url_of(server), "restore", "-y", f"/lock@{then}"], {})
+        node = client.get("/lock").node
+        assert (node.value, bool(node.ttl)) == ("1", True)

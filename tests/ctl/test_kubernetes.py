@@ -4,6 +4,7 @@ import json
 import random
 import re
 from base64 import b64decode
+from unittest import mock
 
 import pytest
 import yaml
@@ -11,9 +12,10 @@ import yaml
 from tests.backups.support import metric
 from tests.ctl.in_process import run_with_environment
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.inputs.output import _Terminal
 from tests.packaging.distributions import ROOT
 from tests.standby.support import client, eventually, url_of
-from tests.unit.kube.values import in_json, metadata, pod, protobuf, secret
+from tests.unit.kube.values import in_json, message, metadata, pod, protobuf, secret
 from vard_http import embed
 from vard_http.ctl.commands.kubernetes import present, undelete
 from vard_http.httpapi import history_scan
@@ -85,6 +87,10 @@ class Store:
     def vardctl(self, line):
         timeouts = f"--timeout={TIMEOUT_SECONDS}s --total-timeout={TIMEOUT_SECONDS}s"
         return run_with_environment(f"--endpoints {self.url} {timeouts} {line}".split(), {})
+
+    def on_terminal(self, line):
+        with mock.patch("tests.ctl.in_process._pipe", _Terminal):
+            return self.vardctl(line)
 
     def undelete(self, options="--yes"):
         return self.vardctl(f"kubernetes undelete namespace shop {options}")
@@ -229,6 +235,12 @@ def test_compacted_secrets_come_from_the_backup_of_the_same_cluster(tmp_path):
         assert "/registry/secrets/*" in result.out
         eventually(restores_everything)  # The backup is a few seconds behind.
         assert store.shop() == SHOP | encrypted
+        with embed.Server() as other, client(other) as other_client:
+            diverged = Store(other, other_client)
+            diverged.write(CLUSTER | SHOP | encrypted | {"configmaps/shop/owned": b"other"})
+            diverged.delete_shop()
+            assert "is of a copy" in diverged.undelete(f"--yes --backup {tmp_path}").err
+            assert diverged.shop() == {}
         store.write({"namespaces/kube-system": in_json("Namespace", "other")})
         assert "another Kubernetes cluster" in store.undelete(f"--backup {tmp_path}").err
 
@@ -244,7 +256,7 @@ def test_a_moment_before_the_history_is_an_error():
 
         eventually(is_too_old)
         assert "Earlier changes are missing" in store.vardctl("kubernetes changes").err
-        assert "The key history reaches back to" in store.vardctl("du").out
+        assert "The key history reaches back to" in store.on_terminal("du").out
 
 
 def test_an_export_lacks_what_the_cluster_assigns(store):
@@ -283,7 +295,7 @@ def test_a_changed_image_is_two_lines_with_its_manager(store):
     key = "/registry/pods/shop/web-0"
     then = store.client.put(key, pod("nginx:1.29", "helm"))
     store.client.put(key, pod("nginx:1.29.1", "helm", "kubectl-edit"))
-    diff = f"diff --v3 {key}@{then}"
+    diff = f"diff --v3 --decode {key}@{then}"
     for line in (
         diff,
         f"history --v3 --decode -n 1 {key}",
@@ -308,12 +320,13 @@ def test_no_command_shows_a_secret_unless_asked(store):
     for line in (
         f"get --decode {key}",
         f"diff --v3 {key}@{then}",
+        f"diff --v3 --decode {key}@{then}",
         f"restore --v3 --dry-run {key}@{then}",
         f"history --v3 --decode {key}",
         "kubernetes changes --diff",
     ):
         assert not re.search("hunter|aHVudGVy", store.vardctl(line).out)
-        assert "aHVudGVyMg==" in store.vardctl(f"{line} --show-secrets").out
+        assert re.search("hunter2|aHVudGVyMg==", store.vardctl(f"{line} --show-secrets").out)
 
 
 def test_a_key_whose_history_was_excluded_earlier_is_not_taken_for_a_new_one(tmp_path):
@@ -327,3 +340,44 @@ def test_a_key_whose_history_was_excluded_earlier_is_not_taken_for_a_new_one(tmp
     ):
         result = Store(server, connected).vardctl(f"restore --v3 --yes /registry/@{then}")
         assert (result.status, connected.get(key).value) == (4, b"2")
+
+
+@pytest.mark.parametrize("command", ["diff", "restore --dry-run"])
+def test_a_script_gets_a_diff_of_the_stored_bytes(store, command):
+    then = store.write({"pods/shop/web-0": pod("nginx:1")})
+    store.write({"pods/shop/web-0": pod("nginx:2")})
+    line = f"{command} --v3 /registry/@{then}"
+    assert message((2, "nginx:2")).decode() in store.vardctl(line).out
+    assert "image: nginx:2" in store.on_terminal(line).out
+
+
+def test_an_encrypted_secret_that_was_generated_again_is_not_back(store):
+    store.write({"secrets/shop/database": b"k8s:enc:aescbc:v1:key1:old"})
+    store.delete_shop()
+    theirs = {
+        "namespaces/shop": in_json("Namespace", "shop", meta={"uid": "new"}),
+        "secrets/shop/database": b"k8s:enc:aescbc:v1:key1:new",
+    }
+    store.write(theirs)
+    assert (store.undelete().status, store.shop()) == (4, SHOP | theirs)
+
+
+def test_a_stateful_set_waits_for_a_claim_that_can_still_be_saved(store):
+    def disk(policy):
+        claim = {"namespace": "shop", "name": "data-db-0"}
+        spec = {"persistentVolumeReclaimPolicy": policy, "claimRef": claim}
+        return {"persistentvolumes/db": in_json("PersistentVolume", "db", spec=spec)}
+
+    spec = {"replicas": 1, "volumeClaimTemplates": [{"metadata": {"name": "data"}}]}
+    database = {
+        "statefulsets/shop/db": in_json("StatefulSet", "db", spec=spec),
+        "persistentvolumeclaims/shop/data-db-0": in_json(
+            "PersistentVolumeClaim", "data-db-0", spec={"volumeName": "db"}
+        ),
+    }
+    store.write(database | disk("Delete"))
+    store.delete_shop()
+    assert (store.undelete().status, store.shop()) == (4, SHOP)
+    store.write(disk("Retain"))
+    assert "first undelete pvc" in store.vardctl("kubernetes undelete sts db -n shop -y").err
+    assert (store.undelete().status, store.shop()) == (0, SHOP | database)

@@ -17,7 +17,14 @@ from vard_http.gocompat.encoding import KEYS_PREFIX
 from vard_http.httpapi.service import Service
 from vard_http.replica import ServerReplica
 from vard_http.statemachine.mvcc.errors import StatusError
-from vard_http.statemachine.mvcc.keys.key_history import V2, V3, Change, HistoryRules, Span
+from vard_http.statemachine.mvcc.keys.key_history import (
+    PERMANENT,
+    V2,
+    V3,
+    Change,
+    HistoryRules,
+    Span,
+)
 from vard_http.statemachine.mvcc.keys.keyvalue import Fields, fields_of, key_of
 from vard_http.statemachine.mvcc.keys.readers import Pause
 from vard_http.statemachine.mvcc.keys.revisions import FIRST_REVISION, Revisions
@@ -363,7 +370,11 @@ def _old_ttl(replica: ServerReplica, change: Change) -> int | None:
     """Returns what would be left of the TTL that a key had before `change`."""
     if change.action == EXPIRE:
         return 0  # This also holds for the records from before 0.9, which have no expiry times.
-    expires = change.expires
+    expires = 0 if change.expires == PERMANENT else change.expires
+    if change.api == V2 and change.before is not None and not change.expires:
+        # The old TTL is unknown. Without its current one, a lock would never be released.
+        current = replica.store.peek(KEYS_PREFIX + change.key)
+        expires = current.expires if isinstance(current, Node) else 0
     if change.directory_expires:
         parent = replica.store.peek(KEYS_PREFIX + change.key.rpartition(b"/")[0])
         # An undo creates directories without a TTL, so the key takes over that of a lost one.

@@ -11,7 +11,7 @@ from functools import cached_property
 from typing import Final, NamedTuple, Protocol
 
 from vard_http.kube.allocations import BITMAP_KEYS, Address, addresses_of, reserve
-from vard_http.kube.decoding import Document
+from vard_http.kube.decoding import Document, dig, dig_list
 from vard_http.kube.objects import (
     CLAIMS,
     DEFINITIONS,
@@ -189,6 +189,14 @@ def _volume_of(each: Object, present: Present) -> Object | None:
     return present.get(f"{VOLUMES}/{name}") if name else None
 
 
+def _claim_keys(stateful_set: Object) -> Iterator[str]:
+    first = stateful_set.get("spec", "ordinals", "start") or 0
+    for template in dig_list(stateful_set.document, "spec", "volumeClaimTemplates"):
+        stem = f"{dig(template, 'metadata', 'name')}-{stateful_set.name}"
+        for ordinal in range(first, first + (stateful_set.get("spec", "replicas") or 0)):
+            yield f"{CLAIMS}/{stateful_set.namespace}/{stem}-{ordinal}"
+
+
 def _is_retained(volume: Object) -> bool:
     return bool(volume.get("spec", "persistentVolumeReclaimPolicy") == "Retain")
 
@@ -255,6 +263,8 @@ class _Planner:
             return self._claim_problem(each)
         if each.resource == SERVICES:
             return self._service_problem(each)
+        if each.resource == "statefulsets":
+            return self._stateful_set_problem(each)
         return self._definition_problem(each) if each.is_custom else None
 
     def _claim_problem(self, claim: Object) -> str | None:
@@ -273,6 +283,27 @@ class _Planner:
                 f"its volume {name} is being reclaimed; if it is intact, set its policy to Retain"
             )
         return None
+
+    def _stateful_set_problem(self, stateful_set: Object) -> str | None:
+        """Its controller creates each missing claim, after which the old one cannot return."""
+        for key in _claim_keys(stateful_set):
+            old = self._past.get(key)
+            if (old and not self._problem(old)) or self._present.get(key):
+                continue
+            if volume := self._volumes_by_claim.get(key):
+                return (
+                    f"it would start empty, although the volume {volume.name} still exists:"
+                    f" first undelete pvc {key.rpartition('/')[2]}"
+                )
+        return None
+
+    @cached_property
+    def _volumes_by_claim(self) -> dict[str, Object]:
+        return {
+            f"{CLAIMS}/{claim.get('namespace')}/{claim.get('name')}": volume
+            for volume in self._present.below(VOLUMES).values()
+            if (claim := volume.get("spec", "claimRef")) and not volume.is_terminating
+        }
 
     def _service_problem(self, service: Object) -> str | None:
         for address in addresses_of(service):
@@ -304,12 +335,15 @@ def _judge_existing(old: Object, current: Object) -> tuple[Action, str]:
         return Action.CANNOT, "it is still being deleted; try again when it is gone"
     if old.value == current.value or (old.uid and old.uid == current.uid):
         return Action.KEEP, ""
-    if not (old.uid and current.uid):
-        return Action.KEEP, "it exists, but is encrypted and may have other content"
+    is_readable = old.uid and current.uid
+    if not is_readable and old.created == current.created:
+        return Action.KEEP, ""
     is_default_account = (old.resource, old.name) == ("serviceaccounts", "default")
     is_derived = old.resource in _WORKLOADS and old.has_controller
     if old.resource == NAMESPACES or is_default_account or is_derived:
         return Action.KEEP, "a new one has taken its place"
+    if not is_readable:
+        return Action.CANNOT, "it has been created again, and its encrypted content may differ"
     return Action.CANNOT, "a new one has taken its name"
 
 
@@ -320,4 +354,6 @@ def _caveat(each: Object) -> str:
         return "without its custom resources"
     if each.is_custom and each.get("metadata", "finalizers"):
         return "what its finalizers have removed does not return"
+    if len(each.owners) > 1:
+        return "it has several owners: restart kube-controller-manager first"
     return ""

@@ -11,7 +11,7 @@ from typing import Final, final
 import msgspec
 
 from vard_http.statemachine import appliers
-from vard_http.statemachine.mvcc.keys.key_history import V2, Change, KeyHistory, Span
+from vard_http.statemachine.mvcc.keys.key_history import PERMANENT, V2, Change, KeyHistory, Span
 from vard_http.statemachine.v2 import Command, Directory, Event
 from vard_http.statemachine.v2.tree import earliest
 
@@ -99,7 +99,8 @@ class HistoryApplier:
             changes.add_all(_deleted_files(event, removed, by, self._directory_expiry(path)))
         elif prev is not None and prev.value is not None:
             key = path[_KEY_OFFSET:]
-            old = (prev.modified, prev.value, prev.expires, self._directory_expiry(path))
+            expires = prev.expires or PERMANENT
+            old = (prev.modified, prev.value, expires, self._directory_expiry(path))
             changes.add(Change(V2, index, event.now, by, action, key, *old))
         elif node is not None and node.value is not None:
             changes.add(Change(V2, index, event.now, by, action, path[_KEY_OFFSET:]))
@@ -153,5 +154,5 @@ def _deleted_files(event: Event, top: Directory, by: str, parent_expires: int) -
             if isinstance(child, Directory):
                 stack.append((key, child, expires))
             else:
-                old = (child.modified, child.value, child.expires, expires)
+                old = (child.modified, child.value, child.expires or PERMANENT, expires)
                 yield Change(V2, event.index, event.now, by, event.action, key, *old)

@@ -7,7 +7,7 @@ import pytest
 
 from tests.monitoring.support import kubernetes_value
 
-IN_SCOPE = ("/app", "/app/", "/app/a", "/app/b", "/app/b/c", "/app/d")
+IN_SCOPE = ("/app/", "/app/a", "/app/b", "/app/b/c", "/app/d")
 KEYS = (*IN_SCOPE, "/apple", "/app0")
 
 
@@ -50,6 +50,15 @@ def test_every_key_is_as_it_was_or_is_listed(vardctl, client, seed):
             assert then[key][1] not in (0, *leases)
         else:
             assert before[key][1] in leases
+
+
+def test_the_undo_of_a_key_leaves_the_keys_below_it(vardctl, client):
+    revision = client.put("/app", "1")
+    client.delete("/app")
+    client.put("/app/new", "2")
+    for _ in range(2):
+        assert "/app/: left out" in vardctl(f"restore --v3 --yes /app@{revision}").err
+        assert [kv.value for kv in client.range("")] == [b"1", b"2"]
 
 
 def test_an_undo_leaves_a_lock_with_its_holder(vardctl, client):

@@ -18,7 +18,7 @@ from vard_http.statemachine import (
 )
 from vard_http.statemachine.key_history import KIND, AuthoredCommand, HistoryApplier
 from vard_http.statemachine.members import attributes, attributes_path
-from vard_http.statemachine.mvcc.keys.key_history import V2, Change, Purge
+from vard_http.statemachine.mvcc.keys.key_history import PERMANENT, V2, Change, Purge
 from vard_http.statemachine.v2 import Command, CompareAndSwap, Delete, Set, Sync
 from vard_http.storage import Identity, Storage, open_storage
 
@@ -67,9 +67,9 @@ def test_each_change_is_recorded_with_the_previous_value(storages: list[Storage]
     machine.apply(1, Sync(30 * TTL_UNIT))
     assert recorded_changes(storages[0]) == [
         Change(V2, 1, 5, "me", "set", b"/a"),
-        Change(V2, 2, 6, "me", "compareAndSwap", b"/a", 1, b"1"),
+        Change(V2, 2, 6, "me", "compareAndSwap", b"/a", 1, b"1", PERMANENT),
         Change(V2, 3, 7, "me", "set", b"/ttl"),
-        Change(V2, 4, 8, "me", "delete", b"/a", 2, b"2"),
+        Change(V2, 4, 8, "me", "delete", b"/a", 2, b"2", PERMANENT),
         Change(V2, 8, 30 * TTL_UNIT, "", "expire", b"/ttl", 7, b"3", 20 * TTL_UNIT),
     ]
 

@@ -20,6 +20,7 @@ def read_keys(
     cluster: str,
     target: Target,
     is_wanted: Callable[[bytes], bool],
+    report_note: Callable[[str], None],
 ) -> tuple[int, dict[bytes, Fields]]:
     """Returns the revision at `target`, and the wanted keys. Raises TransferError and OSError.
 
@@ -30,11 +31,13 @@ def read_keys(
         raise TransferError(f"{address} is a single file; give its place, {place.path()}")
     source = Source(place, Identities(identity_files))
     with scratch_directory(None) as directory, temporary_replay(None, Target()) as replay:
-        replay.machine.restore(read_place(source, target, cluster, Path(directory)).chunks())
+        content = read_place(source, target, cluster, Path(directory))
+        for note in content.notes:
+            report_note(note)
+        replay.machine.restore(content.chunks())
         revisions = replay.v3.store.revisions
-        items = revisions.live_in_range(
-            b"\0", b"\0"
-        )  # In etcd's API, this is the range of all keys.
+        # In etcd's API, this is the range of all keys.
+        items = revisions.live_in_range(b"\0", b"\0")
         keys = {
             item.key: fields_of(revisions.newest(item)) for item in items if is_wanted(item.key)
         }

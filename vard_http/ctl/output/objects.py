@@ -3,6 +3,7 @@
 The decoders are slow to import, so that waits until there is such a value.
 """
 
+import sys
 from typing import TYPE_CHECKING
 
 from vard_http.backup.tree import printable_path
@@ -60,6 +61,13 @@ def manager_of(key: str | bytes, old: bytes | None, new: bytes | None) -> str:
     from vard_http.kube.managers import changed_by
 
     return printable_path(raw(changed_by(old, new)))
+
+
+def decodes_by_default(*values: bytes | None, show_secrets: bool) -> bool:
+    """A script gets a diff of the stored bytes, unless that would reveal a Secret."""
+    objects = (object_in(value) for value in values if value)
+    has_secret = any(stored and stored.kind == "Secret" for stored in objects)
+    return sys.stdout.isatty() or (has_secret and not show_secrets)
 
 
 def comparable(

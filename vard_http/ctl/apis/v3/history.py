@@ -10,6 +10,7 @@ from typing import Final
 
 from vard_http.backup.tree import printable_path
 from vard_http.client import ApiError, ClientError, history, v3
+from vard_http.client.v3.keys import read_page
 from vard_http.client.v3.messages import COMPACTED
 from vard_http.ctl.apis.keyspace import Moment
 from vard_http.ctl.apis.v3.ranges import KeyRange, Snapshot, directory_of
@@ -43,7 +44,7 @@ def values_at(client: v3.Client, key: bytes, moment: Moment) -> dict[bytes, byte
 
 
 def past_of_subtree(client: v3.Client, root: bytes, moment: Moment) -> Past:
-    """Returns the past of the key `root` and of those below it.
+    """Returns the past of the key `root`, or if there is and was none, of those below it.
 
     A user may be allowed to read only one of the two, and the other is then left out.
     """
@@ -51,7 +52,11 @@ def past_of_subtree(client: v3.Client, root: bytes, moment: Moment) -> Past:
     denied = {}
     for key in dict.fromkeys((root, directory_of(root))):
         try:
-            parts.append(_past(client, key, moment))
+            past = _past(client, key, moment)
+            if key != directory_of(root) and (past.keys or _exists(client, key)):
+                _report_changes_below(client, root, moment)
+                return past
+            parts.append(past)
         except ClientError as error:
             if "permission denied" in str(error):
                 denied[key] = error
@@ -68,6 +73,18 @@ def past_of_subtree(client: v3.Client, root: bytes, moment: Moment) -> Past:
         tuple(prefix for part in parts for prefix in part.unknown_prefixes),
         all(part.has_leases for part in parts),
     )
+
+
+def _exists(client: v3.Client, key: bytes) -> bool:
+    """A standby serves only serializable reads."""
+    return bool(client.call(read_page(key, b"", 0, keys_only=True, serializable=True)).keys)
+
+
+def _report_changes_below(client: v3.Client, key: bytes, moment: Moment) -> None:
+    directory = directory_of(key)
+    with suppress(ClientError):
+        if _past(client, directory, moment).keys:
+            echo_error(f"{printable_path(directory)}: left out; for its changes, add the slash")
 
 
 def _past(client: v3.Client, key: bytes, moment: Moment) -> Past:

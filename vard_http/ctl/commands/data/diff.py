@@ -8,18 +8,20 @@ import click
 
 from vard_http.backup.places.times import parse_time
 from vard_http.backup.tree import printable_path, text_of
-from vard_http.client import NotDirectory
+from vard_http.client import ClientError, NotDirectory
 from vard_http.ctl.apis.backends import pass_keyspace
 from vard_http.ctl.apis.keyspace import Keyspace, KeyState, Moment
 from vard_http.ctl.completion import complete_key
 from vard_http.ctl.options import show_secrets_option
 from vard_http.ctl.output.console import ExitCode, command_error, echo_error
-from vard_http.ctl.output.objects import comparable, manager_of
+from vard_http.ctl.output.objects import comparable, decodes_by_default, manager_of
 from vard_http.undo import Past
 from vard_http.util.terminal import Styled, write
 from vard_http.util.units import NANOSECONDS_PER_SECOND
 
 _LINE_COLOURS: Final = {"+": "green", "-": "red"}
+
+_REGISTRY: Final = "/registry/"
 
 
 class ChangedKey(NamedTuple):
@@ -32,18 +34,24 @@ class ChangedKey(NamedTuple):
 
 @click.command()
 @click.argument("key_at_time", metavar="KEY@WHEN", shell_complete=complete_key)
-@click.option("--raw", is_flag=True, help="Compare the stored bytes of Kubernetes objects.")
+@click.option(
+    "--decode/--raw",
+    default=None,
+    help="Compare Kubernetes objects as YAML, or as stored. [default: YAML on a terminal]",
+)
 @show_secrets_option
 @pass_keyspace
-def diff(keyspace: Keyspace, key_at_time: str, raw: bool, show_secrets: bool) -> None:
+def diff(keyspace: Keyspace, key_at_time: str, decode: bool | None, show_secrets: bool) -> None:
     """Show how KEY and the keys below it have changed since WHEN.
 
     WHEN is an index from `vardctl history`, a time such as 2026-12-24T18:00, or an age such as
-    1h30m. Kubernetes objects are compared as YAML.
+    1h30m.
     """
     key, when = split_key_at_time(key_at_time)
     for changed in find_changed_keys(keyspace, key, when):
         values = (changed.old_value, changed.current.value)
+        by_default = decode is None and decodes_by_default(*values, show_secrets=show_secrets)
+        raw = not (decode or by_default)
         manager = "" if raw else manager_of(changed.key, *values)
         now = f"now\tby {manager}" if manager else "now"  # In a diff, a tab ends the file's name.
         print_diff(changed.key, *values, when, now, raw=raw, show_secrets=show_secrets)
@@ -74,7 +82,29 @@ def read_past(keyspace: Keyspace, key: str, when: str) -> Past:
     past = keyspace.past(key, parse_when(when))
     if not past.keys and (hint := keyspace.miss_hint(key)):
         echo_error(f"Nothing has changed in {keyspace.name}{hint}")
+    if _excludes_only_unused_prefixes(keyspace, key, past):
+        echo_error(f"Parts of {_REGISTRY} have no history (--history-exclude), but it seems unused")
+        return past._replace(unknown_prefixes=())
     return past
+
+
+def _excludes_only_unused_prefixes(keyspace: Keyspace, key: str, past: Past) -> bool:
+    """The default exclusions overlap `/` in every cluster, also in one without Kubernetes."""
+    if key.strip("/") or not past.unknown_prefixes:
+        return False
+    prefixes = map(text_of, past.unknown_prefixes)
+    return (
+        all(prefix.startswith(_REGISTRY) and prefix != _REGISTRY for prefix in prefixes)
+        and not any(text_of(path).startswith(_REGISTRY) for path in past.keys)
+        and not _may_have_registry(keyspace)
+    )
+
+
+def _may_have_registry(keyspace: Keyspace) -> bool:
+    try:
+        return _REGISTRY in keyspace.complete(_REGISTRY.rstrip("/"))
+    except ClientError:  # A standby refuses this read.
+        return True
 
 
 def read_state(keyspace: Keyspace, key: bytes) -> KeyState:

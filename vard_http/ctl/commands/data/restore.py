@@ -27,7 +27,7 @@ from vard_http.ctl.commands.data.diff import (
 from vard_http.ctl.completion import complete_key
 from vard_http.ctl.options import show_secrets_option, yes_option
 from vard_http.ctl.output.console import ExitCode, command_error, echo_error
-from vard_http.ctl.output.objects import is_kubernetes_object
+from vard_http.ctl.output.objects import decodes_by_default, is_kubernetes_object
 from vard_http.ctl.session import V3, Session, pass_session
 from vard_http.undo import CurrentKey, SkipReason, UndoPlan, Write, plan_undo
 
@@ -91,7 +91,9 @@ def _read_current(keyspace: Keyspace, key: bytes) -> CurrentKey:
 def _print_plan(plan: UndoPlan, when: str, show_secrets: bool) -> None:
     for write in sorted(plan.writes):
         current = write.current
-        print_diff(write.key, current.value, write.value, "now", when, show_secrets=show_secrets)
+        values = (current.value, write.value)
+        decode = decodes_by_default(*values, show_secrets=show_secrets)
+        print_diff(write.key, *values, "now", when, raw=not decode, show_secrets=show_secrets)
         if write.value is not None and (write.lease, write.ttl) != (current.lease, current.ttl):
             echo_error(f"{printable_path(write.key)}: {_describe_expiry(write)}")
     for key, reason in plan.skipped.items():

@@ -9,7 +9,7 @@ from vard_http.backup.tree import text_of
 from vard_http.client import v3
 from vard_http.ctl.apis.keyspace import Moment
 from vard_http.ctl.commands.kubernetes.scan import Scan, Selection
-from vard_http.ctl.output.console import ExitCode, command_error
+from vard_http.ctl.output.console import ExitCode, command_error, echo_error
 from vard_http.kube.objects import CLUSTER_IDENTITY, Object, by_key
 from vard_http.util.units import NANOSECONDS_PER_SECOND
 
@@ -61,8 +61,9 @@ class Backup(NamedTuple):
             )
 
         time_ns = int(moment.at * NANOSECONDS_PER_SECOND) if moment.revision is None else None
+        target = Target(moment.revision, time_ns)
         try:
-            revision, keys = read_keys(*self, Target(moment.revision, time_ns), is_wanted)
+            revision, keys = read_keys(*self, target, is_wanted, echo_error)
         except (TransferError, OSError) as error:
             raise command_error(ExitCode.SERVER_ERROR, f"--backup: {error}") from error
         objects = by_key(

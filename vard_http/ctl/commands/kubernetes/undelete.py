@@ -23,10 +23,17 @@ from vard_http.ctl.commands.kubernetes.past import Backup, History, State
 from vard_http.ctl.commands.kubernetes.present import StoredPresent, wait_for_controllers, write
 from vard_http.ctl.commands.kubernetes.scan import Change, Selection
 from vard_http.ctl.options import yes_option
-from vard_http.ctl.output.console import ExitCode, command_error, confirm, echo, echo_error
+from vard_http.ctl.output.console import (
+    CommandError,
+    ExitCode,
+    command_error,
+    confirm,
+    echo,
+    echo_error,
+)
 from vard_http.ctl.output.formatting import format_table, format_time
 from vard_http.ctl.session import Session
-from vard_http.kube.objects import CLUSTER_IDENTITY, NAMESPACES, Object, with_dependents
+from vard_http.kube.objects import CLUSTER_IDENTITY, NAMESPACES, Object, by_key, with_dependents
 from vard_http.kube.undelete import Action, Decision, NotPossible, Plan, plan_undelete
 
 _HEADER: Final = ("ACTION", "OBJECT", "NOTE")
@@ -74,6 +81,7 @@ def undelete(
     if backup:
         state = backup.state(history.prefix, selection, moment)
         _require_same_cluster(state, StoredPresent(session.v3, history.prefix))
+        _require_same_past(state, history, selection)
     else:
         state = history.state(selection, moment)
     root = find_object(state.objects.values(), kind, name, namespace)
@@ -183,6 +191,29 @@ def _require_same_cluster(state: State, present: StoredPresent) -> None:
     if not (ours and theirs and (ours.uid or ours.value) == (theirs.uid or theirs.value)):
         reason = "--backup is of another Kubernetes cluster: its namespace kube-system differs"
         raise command_error(ExitCode.SERVER_ERROR, reason)
+
+
+def _require_same_past(state: State, history: History, selection: Selection) -> None:
+    """A copy of the cluster has the same kube-system, but other writes at the same revisions."""
+    scan = history.since(selection, Moment(revision=state.revision))
+    try:
+        recorded = by_key(scan.objects())
+    except CommandError:  # etcd has no history, and --at with --backup needs none.
+        recorded = None
+    if recorded is None or not scan.is_complete:
+        echo_error("No history confirms --backup: be sure that it is not of a copy of this cluster")
+        return
+    ours, theirs = (
+        {(each.key, each.revision, each.value) for each in objects.values()}
+        for objects in (recorded, state.objects)
+    )
+    for key, _, _ in sorted(ours ^ theirs):
+        if not key.startswith(tuple(scan.unknown)):
+            raise command_error(
+                ExitCode.SERVER_ERROR,
+                f"--backup is of a copy of this cluster: its {printable(key)} differs at revision"
+                f" {state.revision}. Give another place or --cluster, or use `export`",
+            )
 
 
 def _keys(plan: Plan, action: Action) -> set[str]:

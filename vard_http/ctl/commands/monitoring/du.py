@@ -1,5 +1,6 @@
 """`vardctl du`, which shows what fills the v3 store."""
 
+import sys
 from collections.abc import Iterator
 from typing import Final
 
@@ -81,6 +82,8 @@ def du(
             rows = [_largest_cells(large) for large in report.largest]
             echo(f"\n{format_filled_columns(_LARGEST_HEADER, rows)}")
         echo(f"\n{_summary(report)}")
+        if report.history_since and sys.stdout.isatty():
+            echo(f"The key history reaches back to {format_time(report.history_since)}.")
     if report.partial:
         echo_error("only the keys that you may read are counted")
 
@@ -127,8 +130,6 @@ def _summary(report: UsageReport) -> str:
         text += f", {report.size / report.quota:.0%} of its {format_size(report.quota)} quota"
     compaction = f"compacted at {report.compacted}" if report.compacted else "never compacted"
     text += f". Revision {report.revision}, {compaction}."
-    if report.history_since:
-        text += f"\nThe key history reaches back to {format_time(report.history_since)}."
     if report.root.old_bytes > report.root.live_bytes:
         text += f"\n`vardctl compact` would free {format_size(report.root.old_bytes)} here."
     return text

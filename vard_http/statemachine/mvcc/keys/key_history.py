@@ -25,6 +25,9 @@ DEFAULT_EXCLUDED_PREFIXES: Final = (
 )
 """The default of --history-exclude: Kubernetes' Secrets, and what would displace all else."""
 
+PERMANENT: Final = -1
+"""The `Change.expires` of a value that is known to have had no TTL."""
+
 MAX_AUTHOR_NAME_BYTES: Final = 256
 """Every change repeats its author, and no quota counts that, so a longer name is cut off."""
 
@@ -52,7 +55,7 @@ class Change(msgspec.Struct, array_like=True, frozen=True, gc=False):
     since: int = 0
     before: bytes | None = None
     expires: int = 0
-    """When the TTL of `before` was to end, or 0. Versions before 0.9 ignore this and the next."""
+    """When the TTL of `before` was to end, or 0 if unknown: 0.8 drops this and the next."""
     directory_expires: int = 0
     """When the first of the directories above the key was to expire, or 0."""
 
