@@ -16,6 +16,7 @@ from tests.backups.support import (
     keys,
     metric,
     put,
+    rejection,
     restored,
     ship,
     wait_until,
@@ -126,8 +127,8 @@ def test_going_back_starts_a_new_timeline(way, member, place, tmp_path):
     with member(way) as server:
         wait_until(lambda: len(list(place.glob("*-full-*"))) == 2)
         ship(server, "x")
-    old, _ = inspect(place)["backups"]
-    assert keys(place) == "abx"
+    old, new = inspect(place)["backups"]
+    assert keys(place, "--cluster", new["history"]) == "abx"
     assert keys(place, "--to-revision=2") == "a"
     assert keys(place, "--cluster", old["timeline"]) == "abcde"
 
@@ -158,8 +159,8 @@ def test_the_predecessor_does_not_serve_moments_after_a_restore(member, place, t
     with member("restore") as server:
         ship(server, "")
     for target in ("--to-revision=3", f"--to-time={after}"):
-        error = run("restore", place, target, "--data-dir", tmp_path / "new", status=1)
-        assert "the oldest state is revision 4" in error
+        *_, successor = rejection(place, target).split()
+        assert "the oldest state is revision 4" in rejection(place, target, "--cluster", successor)
     assert keys(place, "--to-revision=2") == "a"
     assert keys(place, "--to-time", before) == "abcd"
 

@@ -1,5 +1,6 @@
 """A mistake neither destroys a backup, nor passes for a good one or the wanted state."""
 
+import re
 import shutil
 import time
 from contextlib import closing
@@ -49,6 +50,17 @@ def test_another_history_leaves_the_backups_alone(way, is_continuous, member, pl
     assert files < set(place.iterdir())
     assert "several clusters" in rejection(place)
     assert keys(place, "--cluster", report["history"]) == "a"
+
+
+def test_a_restored_drill_is_not_the_default_of_a_stopped_cluster(member, place, tmp_path):
+    with member() as original:
+        ship(original, "ab")
+    run("restore", place, "--to-revision=2", "--data-dir", tmp_path / "drill")
+    with member("drill") as drill:
+        ship(drill, "x")
+    for target in ([], ["--to-revision=3"]):
+        labels = re.findall(r"--cluster ([\w-]+)", rejection(place, *target))
+        assert [keys(place, *target, "--cluster", label) for label in labels] == ["ab", "ax"]
 
 
 def test_an_idle_cluster_shows_that_a_restored_drill_is_not_its_successor(member, place, tmp_path):

@@ -25,7 +25,7 @@ from vard_http.backup.new_cluster import (
 )
 from vard_http.backup.online import import_online
 from vard_http.backup.options import ConnectionOptions
-from vard_http.backup.places.address import is_url, locate, looks_like_file
+from vard_http.backup.places.address import locate, require_no_hidden_place
 from vard_http.backup.places.encryption import Identities, Recipients
 from vard_http.backup.places.place import Place, StoredFile
 from vard_http.backup.places.saving import file_address, save_backup
@@ -123,6 +123,8 @@ def backup(
 
     FILE may be s3://BUCKET/KEY. In a directory, or below s3://BUCKET/PREFIX/, it gets a new name.
     """
+    if endpoint == "" and data_dir is None:  # The default may be a member of another cluster.
+        raise click.UsageError("--endpoint is empty")
     if endpoint and data_dir:
         raise click.UsageError("--endpoint is not allowed with --data-dir")
     recipients = Recipients(recipient_keys)
@@ -401,11 +403,8 @@ def import_(
 
 def _locate(address: str) -> tuple[Place, StoredFile | None]:
     place, stored = locate(address)
-    if stored is not None and is_url(address) and not looks_like_file(stored.name):
-        print_status(
-            f"warning: {address} is a single object. On MinIO it hides any newer backups in"
-            f" {address}/; rename it to {stored.name}{archive.SUFFIX} to see them"
-        )
+    if stored is not None:
+        require_no_hidden_place(address)
     return place, stored
 
 

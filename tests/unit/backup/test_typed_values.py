@@ -14,9 +14,11 @@ import pytest
 from loadtest.s3 import aws_environment
 from tests.backups.support import keys, rejection
 from tests.cluster.transfers import run
+from tests.ctl.in_process import run_with_environment
 from tests.unit.backup.test_sample import KEY, SAMPLES
 from vard_http.backup.command import COMMANDS
 from vard_http.config import ConfigError, load
+from vard_http.ctl.main import vardctl
 from vard_http.deploy.commands import _commands as deploy
 from vard_http.server.backups import check_backup_settings
 
@@ -58,6 +60,54 @@ def test_a_near_miss_of_a_typed_option_is_understood_or_rejected():
                 with contextlib.suppress(click.BadParameter):
                     assert option.type(miss) == expected, (option.name, miss)
     assert checked > 20
+
+
+def parameters_of(command):
+    yield from command.params
+    if isinstance(command, click.Group):
+        context = click.Context(command)
+        for name in command.list_commands(context):
+            yield from parameters_of(command.get_command(context, name))
+
+
+def near_misses(clean):
+    misses = {"", f'"{clean}"', f"'{clean}'", f" {clean}", f"{clean} ", f"{clean},", clean.upper()}
+    return misses | {clean.rstrip("m"), f"{clean}k", f"http://{clean}"}
+
+
+def test_a_near_miss_of_a_number_duration_or_choice_is_understood_or_rejected():
+    checked = 0
+    for command in (vardctl, *COMMANDS.values()):
+        for option in parameters_of(command):
+            if isinstance(option.type, click.Choice):
+                clean = option.type.choices[0]
+            elif "duration" in option.type.name:
+                clean = "2m"
+            elif option.type.name.startswith(("integer", "float", "lease", "parse_unsigned")):
+                clean = "2"
+            else:
+                continue
+            checked += 1
+            expected = option.type(clean)
+            for miss in near_misses(clean):
+                with contextlib.suppress(click.UsageError):
+                    assert option.type(miss) == expected, (option.name, miss)
+    assert checked > 50
+
+
+def test_a_near_miss_of_a_destination_or_recipient_writes_nothing():
+    run("restore", SAMPLES / "plain", "--data-dir=data")
+    for miss in ("", '"copy"', "'copy'", " copy", "~/copy", "$DIR/copy", "s3:/b/p", "s3:b/p"):
+        arguments = ["backup", "--data-dir=data", f"--backup-dir={miss}"]
+        assert "--backup-dir" in run_with_environment(arguments, {}).err
+        run("backup", "--data-dir=data", miss, status=1)
+        assert "age1" in run("backup", "--data-dir=data", f"--recipient={miss}", "file", status=1)
+    assert os.listdir() == ["data"]
+
+
+def test_an_empty_endpoint_is_not_the_default_one(monkeypatch):
+    monkeypatch.delattr("vard_http.backup.command.download_backup")
+    assert "--endpoint is empty" in run("backup", "--endpoint=", "file", status=2)
 
 
 def test_a_post_quantum_key_is_explained_and_spoils_no_other():

@@ -4,12 +4,15 @@ import importlib.util
 import re
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from vard_http.backup.errors import TransferError
 from vard_http.backup.places.local import LocalDirectory, SpaceCheck
 from vard_http.backup.places.place import Place, StoredFile
 from vard_http.util.mistyped import describe_mistyped_path
+
+if TYPE_CHECKING:
+    from vard_http.backup.places.s3 import Bucket
 
 _URL: Final = re.compile(r"[A-Za-z][A-Za-z0-9+]*://")
 _S3_URL: Final = re.compile(r"s3://(?P<bucket>[\w.-]+)(/(?P<key>[^?]*))?", re.ASCII)
@@ -69,6 +72,19 @@ def locate(address: str) -> tuple[Place, StoredFile | None]:
     return place, None
 
 
+def require_no_hidden_place(address: str) -> None:
+    """Raises TransferError if the file at `address` may keep a place from being listed."""
+    if not is_url(address):
+        return
+    bucket, key = _parse_url(address)
+    prefix, _, name = key.rpartition("/")
+    if not looks_like_file(name) and _open_bucket(bucket, prefix).may_hide_place(name):
+        raise TransferError(
+            f"{address} is a single object, which in this store may hide newer backups in"
+            f" {address}/; rename it to {name}.backup to see them, or download it to use it"
+        )
+
+
 def has_files(place: Place) -> bool:
     """Returns False also if the credentials do not allow a listing. Raises OSError."""
     with suppress(PermissionError):
@@ -98,7 +114,7 @@ def _parse_url(address: str) -> tuple[str, str]:
     return match["bucket"], match["key"] or ""
 
 
-def _open_bucket(bucket: str, prefix: str) -> Place:
+def _open_bucket(bucket: str, prefix: str) -> "Bucket":
     if importlib.util.find_spec("botocore") is None:
         raise TransferError("s3:// needs the extra s3: pip install 'vard-http[s3]'")
     from vard_http.backup.places.s3 import Bucket

@@ -29,6 +29,9 @@ _PARTS_PER_SIZE: Final = 10
 _DOWNLOAD_ATTEMPTS: Final = 3
 """A download fails after this many attempts in a row that have made no progress."""
 
+_SERVERS_THAT_LIST_ALL: Final = ("AmazonS3", "SeaweedFS")
+"""These list `NAME/` beside an object `NAME`. MinIO does not, and a proxy can conceal its name."""
+
 _ERROR_NUMBERS: Final = {
     "404": errno.ENOENT,
     "NoSuchKey": errno.ENOENT,
@@ -141,6 +144,10 @@ class Bucket:
         # A response to HEAD would not say why it failed, and some stores answer it for a prefix.
         first = next(self.files(name), None)
         return first if first and first.name == name else None
+
+    def may_hide_place(self, name: str) -> bool:
+        headers = self.call("head_object", name)["ResponseMetadata"]["HTTPHeaders"]
+        return not headers.get("server", "").startswith(_SERVERS_THAT_LIST_ALL)
 
     def open(self, name: str) -> BinaryIO:
         return as_file(self._download(name))

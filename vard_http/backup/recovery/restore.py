@@ -69,6 +69,8 @@ def read_place(source: Source, target: Target, cluster: str, data_dir: Path) -> 
         catalog = catalog.only(cluster)
     lineage = catalog.lineage()
     timeline = _choose_timeline(lineage, target)
+    if timeline is not None and timeline.history != lineage[-1].history:
+        raise _drill_or_recovery(lineage)
     singles = catalog.singles
     if timeline is not None and target.time_ns is None:
         others = {each.id for each in lineage if each is not timeline}
@@ -84,6 +86,15 @@ def read_place(source: Source, target: Target, cluster: str, data_dir: Path) -> 
         parent = lineage[lineage.index(timeline) + 1].label
         notes.append(f"this timeline succeeds {parent}; if it is a drill, give --cluster {parent}")
     return replace(content, notes=[*content.notes, *notes])
+
+
+def _drill_or_recovery(lineage: Sequence[Timeline]) -> TransferError:
+    """The two leave the same files, as long as the original cluster is idle or stopped."""
+    *restored, original = map(describe_end, lineage)
+    return TransferError(
+        "there are backups of several clusters, and a restored one may be a drill; choose one. The"
+        f" original has {original}. Restored from it, latest first: {'; '.join(restored)}"
+    )
 
 
 def _require_past(catalog: Catalog, target: Target) -> None:

@@ -55,7 +55,7 @@ def backup(
     # These import the server's code, which would slow down `vardctl --help`.
     from vard_http.backup import TransferError
     from vard_http.backup.new_cluster import copy_directory
-    from vard_http.backup.places.address import is_url
+    from vard_http.backup.places.address import is_url, open_place
 
     if backup_wal_dir:
         reason = "--backup-wal-dir is not supported: vard_http has no separate WAL directory"
@@ -72,6 +72,10 @@ def backup(
                 "A data directory cannot be encrypted or in a bucket: use"
                 " `vard-http backup --data-dir DIR FILE`",
             )
+        try:
+            open_place(backup_dir)  # It rejects a mistyped path or bucket.
+        except TransferError as error:
+            raise CommandError(ExitCode.BAD_ARGUMENTS, f"--backup-dir: {error}") from error
         wal = Path(wal_dir) if wal_dir else None
         try:
             for note in copy_directory(Path(data_dir), wal, Path(backup_dir)):
@@ -86,12 +90,7 @@ def _download(session: Session, file: str, recipient_keys: Sequence[str]) -> str
     """Returns a description of the saved file. Raises TransferError, OSError and ClientError."""
     from vard_http.backup.download import NoBackupEndpoint, download_backup
     from vard_http.backup.places.encryption import Recipients
-    from vard_http.backup.places.saving import (
-        file_address,
-        is_place,
-        save_backup,
-        save_etcd_snapshot,
-    )
+    from vard_http.backup.places.saving import file_address, save_backup, save_etcd_snapshot
     from vard_http.backup.v3_server import V3Server
 
     recipients = Recipients(recipient_keys)
@@ -99,8 +98,8 @@ def _download(session: Session, file: str, recipient_keys: Sequence[str]) -> str
     try:
         return str(download_backup(session.client, partial(save_backup, address, recipients)))
     except NoBackupEndpoint as error:
-        if is_place(file):  # A generated name would pass the snapshot off as one of our backups.
-            reason = f"{error} A snapshot of etcd needs a file name."
+        if address != file:  # A generated name would pass the snapshot off as one of our backups.
+            reason = f"{error} A snapshot of etcd needs a file name, such as etcd.db."
             raise command_error(ExitCode.SERVER_ERROR, reason) from error
         try:
             snapshot = V3Server(session.v3).snapshot(error.endpoint)
