@@ -44,6 +44,7 @@ COUNTERS_SERVED_AS_GAUGES = {"etcd_server_health_failures", "etcd_server_health_
 ONLY_OURS = {
     "vard_build_info",
     "vard_certificate_expires_in_seconds",
+    "vard_peer_certificate_unusable",
     "vard_checkpoint_duration_seconds",
     "vard_member_rejoining",
     "vard_member_rejoins",

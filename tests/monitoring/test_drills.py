@@ -587,6 +587,37 @@ def test_a_certificate_expires(tmp_path):
     drill.check_alerts()
 
 
+def test_a_peer_certificate_is_replaced_by_an_unusable_one(tmp_path):
+    ca = trustme.CA()
+    ca.cert_pem.write_to_path(tmp_path / "ca.pem")
+    path = tmp_path / "peer.pem"
+    good = ca.issue_cert("127.0.0.1")
+    good.private_key_and_cert_chain_pem.write_to_path(path)
+    refusing = socket.socket()
+    refusing.bind(("127.0.0.1", 0))
+    absent = f"https://127.0.0.1:{refusing.getsockname()[1]}"
+    with (
+        refusing,
+        Server(
+            listen_peer_urls="https://127.0.0.1:0",
+            peer_cert_file=path,
+            peer_key_file=path,
+            peer_trusted_ca_file=tmp_path / "ca.pem",
+        ) as server,
+    ):
+        drill = Drill([server], tmp_path)
+        drill.vardctl("member", "add", "--learner", "absent", absent)
+        for bad in (
+            ca.issue_cert("other.example").private_key_and_cert_chain_pem,
+            trustme.CA().issue_cert("127.0.0.1").private_key_and_cert_chain_pem,
+            good.private_key_pem,
+        ):
+            bad.write_to_path(path)
+            drill.finds("tls.unusable")
+            good.private_key_and_cert_chain_pem.write_to_path(path)
+            drill.finds("tls.ok")
+
+
 def test_a_handshake_fails(tmp_path):
     with Server(auto_tls=True, listen_client_urls="https://127.0.0.1:0") as server:
         assert Drill([server], tmp_path).findings() == {"health.tls"}

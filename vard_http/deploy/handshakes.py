@@ -1,30 +1,23 @@
-"""Tries a member's certificates in TLS handshakes in memory, with the server's own contexts.
-
-A running member keeps its connections, so it would reveal a bad certificate only at a restart.
-"""
+"""Rejects certificates that peers or clients would, before they are installed."""
 
 import contextlib
 import ssl
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from dataclasses import replace
-from typing import Final
 
 from vard_http.config import Config
 from vard_http.config.model import TlsSettings, client_tls_settings, peer_tls_settings
-from vard_http.config.urls import address_of, scheme_of, split_host_port
 from vard_http.deploy.plan import DeployError
 from vard_http.net.tls import TlsError
 from vard_http.net.tls.security import TlsContexts
-
-_ROUND_TRIPS: Final = 3
-"""TLS 1.2 needs this many until both ends have finished."""
+from vard_http.net.tls.self_test import shake_hands, tls_hosts
 
 
 def check_handshakes(config: Config) -> None:
     """Raises DeployError unless clients, and peers with the same CAs, would accept the member."""
     peer = peer_tls_settings(config)
     if peer.cert_file:
-        for host in _tls_hosts(config.initial_advertise_peer_urls):
+        for host in tls_hosts(config.initial_advertise_peer_urls):
             with _explained(
                 f"peers would reject {peer.cert_file}, which must be for {host}, from a CA in"
                 " peer-trusted-ca-file, and allow serverAuth and clientAuth"
@@ -34,7 +27,7 @@ def check_handshakes(config: Config) -> None:
     if client.cert_file:
         # Clients may trust another CA than the one that has issued their own certificates.
         server = TlsSettings(cert_file=client.cert_file, key_file=client.key_file)
-        for host in _tls_hosts(config.advertise_client_urls):
+        for host in tls_hosts(config.advertise_client_urls):
             with _explained(
                 f"clients would reject {client.cert_file}, which must be for {host} and allow"
                 " serverAuth"
@@ -45,16 +38,12 @@ def check_handshakes(config: Config) -> None:
 def check_against_installed(config: Config, installed_ca_file: str) -> None:
     """Raises DeployError if peers with the installed CAs would reject the new certificate."""
     new = peer_tls_settings(config)
-    for host in _tls_hosts(config.initial_advertise_peer_urls):
+    for host in tls_hosts(config.initial_advertise_peer_urls):
         with _explained(
             f"{new.cert_file} is not from a CA in {installed_ca_file}, so the running peers would"
             " reject it. To change the CA, first append the new one to that file on every member"
         ):
             _shake_hands(new, replace(new, trusted_ca_file=installed_ca_file), host)
-
-
-def _tls_hosts(urls: Iterable[str]) -> list[str]:
-    return [split_host_port(address_of(url))[0] for url in urls if scheme_of(url) == "https"]
 
 
 @contextlib.contextmanager
@@ -66,12 +55,4 @@ def _explained(explanation: str) -> Iterator[None]:
 
 
 def _shake_hands(server: TlsSettings, client: TlsSettings, host: str) -> None:
-    to_server = ssl.MemoryBIO()
-    to_client = ssl.MemoryBIO()
-    ends = (
-        TlsContexts(client).client_context().wrap_bio(to_client, to_server, server_hostname=host),
-        TlsContexts(server).server_context().wrap_bio(to_server, to_client, server_side=True),
-    )
-    for end in ends * _ROUND_TRIPS:
-        with contextlib.suppress(ssl.SSLWantReadError):
-            end.do_handshake()
+    shake_hands(TlsContexts(server), TlsContexts(client), host)

@@ -21,6 +21,7 @@ from vard_http.config.identity import format_id
 from vard_http.config.table import FEATURE_GATES
 from vard_http.httpapi.service import Service
 from vard_http.net.tls import TlsContexts
+from vard_http.net.tls.self_test import SelfTest
 from vard_http.pb.messages import AlarmType
 from vard_http.raft import NOBODY
 from vard_http.replica import Histogram, ServerReplica
@@ -245,6 +246,13 @@ def certificate_metrics(*sides: TlsContexts) -> Iterator[Metric]:
         for path, validity in side.validities().items()
     }
     yield family("vard_certificate_expires_in_seconds", remaining, "file", "subject")
+
+
+def peer_certificate_metrics(replica: ServerReplica, test: SelfTest) -> Iterator[Metric]:
+    members = replica.cluster.members
+    has_peers = replica.me in members and len(members) > 1
+    reason = escape_name(test.find_problem(members[replica.me].peer_urls if has_peers else ()))
+    yield family("vard_peer_certificate_unusable", {(reason,): int(bool(reason))}, "reason")
 
 
 def vard_metrics(replica: ServerReplica) -> Iterator[Metric]:

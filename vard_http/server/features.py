@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from vard_http.backup.continuous.service import ContinuousBackup
 from vard_http.config import Config
-from vard_http.httpapi.metrics import certificate_metrics
+from vard_http.httpapi.metrics import certificate_metrics, peer_certificate_metrics
 from vard_http.httpapi.peers import PostHandler
 from vard_http.httpapi.service import Service
 from vard_http.monitoring.reports.endpoints import Insight
@@ -15,6 +15,7 @@ from vard_http.monitoring.reports.peers import PATH as INSIGHT_PATH
 from vard_http.monitoring.reports.peers import PartCollector
 from vard_http.monitoring.reports.statistics import ApiStatistics
 from vard_http.net.tls import TlsContexts
+from vard_http.net.tls.self_test import SelfTest
 from vard_http.rejoin.detection import LossDetector
 from vard_http.rejoin.report import PATH as REJOIN_PATH
 from vard_http.rejoin.supervisor import Supervisor
@@ -93,6 +94,10 @@ def certificate_expiry(client_tls: TlsContexts, peer_tls: TlsContexts) -> Featur
         metrics=[partial(certificate_metrics, client_tls, peer_tls)],
         jobs=[client_tls.watch_expiry, peer_tls.watch_expiry],
     )
+
+
+def peer_certificate_test(replica: ServerReplica, peer_tls: TlsContexts) -> Feature:
+    return Feature(metrics=[partial(peer_certificate_metrics, replica, SelfTest(peer_tls))])
 
 
 def stall_detection() -> Feature:

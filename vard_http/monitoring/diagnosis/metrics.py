@@ -220,6 +220,7 @@ class MemberMetrics(RaftStatus):
     """The peers that reach this member, although it cannot connect to them."""
     standby: StandbyStatus | None = None
     certificates: tuple[CertificateStatus, ...] = ()
+    peer_certificate_problems: tuple[str, ...] = ()
 
 
 def build_member_metrics(metrics: Exposition, raft: RaftStatus) -> MemberMetrics:
@@ -260,6 +261,11 @@ def build_member_metrics(metrics: Exposition, raft: RaftStatus) -> MemberMetrics
         certificates=tuple(
             CertificateStatus(labels.get("file", ""), labels.get("subject", ""), seconds)
             for labels, seconds in metrics.samples("vard_certificate_expires_in_seconds")
+        ),
+        peer_certificate_problems=tuple(
+            labels.get("reason", "")
+            for labels, is_unusable in metrics.samples("vard_peer_certificate_unusable")
+            if is_unusable
         ),
         transfers=_transfers(metrics),
         apis=_api_metrics(metrics),

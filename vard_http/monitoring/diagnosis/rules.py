@@ -578,12 +578,16 @@ def check_open_files(observation: Observation) -> Iterator[Finding]:
 
 
 def check_certificates(observation: Observation) -> Iterator[Finding]:
-    """Checks that no server, peer or CA certificate of a member expires soon."""
+    """Checks that no server, peer or CA certificate of a member is unusable or expires soon."""
+    are_usable = True
     remaining = []
     for name, metrics in observation.after.named_metrics():
         yield from expiry_problems(metrics.certificates, name)
         remaining += [each.remaining_seconds for each in metrics.certificates]
-    if remaining and min(remaining) >= EXPIRY_WARNING_SECONDS:
+        for reason in metrics.peer_certificate_problems:
+            are_usable = False
+            yield make_finding("tls", "unusable", name, reason=reason)
+    if are_usable and remaining and min(remaining) >= EXPIRY_WARNING_SECONDS:
         yield make_finding("tls", "ok", time=format_age(min(remaining)))
 
 

@@ -47,6 +47,8 @@ class TlsContexts:
                 "AllowedCN and AllowedHostname are mutually exclusive"
                 f" (cn={quote(cns)}, hostname={quote(hostnames)})"
             )
+        self.reload_error = ""
+        """Says why the files that were read last are not in use. They would fail a restart."""
         self._expiry_log = ExpiryLog()
         self._loaded = self._read_versions()
         """The current contexts were built from these versions of the files."""
@@ -88,8 +90,10 @@ class TlsContexts:
         try:
             self._server, self._client = self._build()
         except (OSError, TlsError) as error:
-            log.warning(f"keeping the current certificate: {error.args[-1]}")
+            self.reload_error = str(error.args[-1])
+            log.warning(f"keeping the current certificate: {self.reload_error}")
             return
+        self.reload_error = ""
         changed = {path for path, version in versions.items() if version != self._loaded[path]}
         self._loaded = versions
         settings = self.settings
