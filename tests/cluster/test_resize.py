@@ -11,6 +11,7 @@ from tests.cluster.client import CONNECTION_ERRORS, wait_until
 from tests.harness.cluster import Cluster
 from tests.harness.processes import Server, start_server
 from tests.harness.v3 import get, log_in, post_v3, put
+from vard_http.storage import Identity, open_storage
 
 FLAGS = ["--auto-rejoin", "--auto-resize", "--strict-reconfig-check=false"]
 
@@ -29,6 +30,12 @@ def resize(keep, remove, *flags):
 def voters(server):
     members = post_v3(server, "cluster/member/list")["members"]
     return {member["ID"] for member in members if not member.get("isLearner")}
+
+
+def start_alone(first):
+    first.extra_flags += (f"--initial-cluster=n1={first.endpoint.peer_url}",)
+    first.members = 1
+    first.start()
 
 
 def await_value(server, value):
@@ -63,6 +70,8 @@ def test_a_restored_cluster_grows_shrinks_and_grows_on_old_data(tmp_path):
         assert resize([second], [first, third]).returncode == 0
         assert first.wait_end() == 0
         put(second, "key", "later")
+        second.kill()  # The exclusion must outlast a restart.
+        second.spawn()
         shutil.rmtree(first.directory / "data")
         first.spawn()
         third.spawn()
@@ -82,10 +91,68 @@ def test_a_restored_cluster_grows_shrinks_and_grows_on_old_data(tmp_path):
 
         members = voters(third)
         third.terminate()
-        third.extra_flags += ("--force-new-cluster", "--election-timeout=6000")
+        third.extra_flags += ("--force-new-cluster",)
         third.spawn()
         await_value(third, "later")
         assert voters(third) == members
+
+
+def test_kept_volumes_of_another_installation_neither_serve_nor_block_growth():
+    with closing(Cluster("vard", 3, FLAGS)) as cluster:
+        first, second, third = cluster.servers
+        cluster.start()
+        put(first, "key", "old")
+        for server in cluster.servers:
+            await_value(server, "old")
+        for server in cluster.servers:
+            server.kill()
+        shutil.rmtree(first.directory / "data")
+        start_alone(first)
+        put(first, "key", "new")
+
+        second.spawn()
+        third.spawn()
+        for server in (second, third):
+            assert server.wait_end() == 1
+            assert "cannot be merged" in server.log()
+        shutil.rmtree(third.directory / "data")
+        third.spawn()
+        await_value(third, "new")
+
+
+def test_a_learner_that_was_removed_before_its_first_entry_joins_again():
+    with closing(Cluster("vard", 2, FLAGS)) as cluster:
+        first, second = cluster.servers
+        start_alone(first)
+        put(first, "key", "value")
+        urls = [second.endpoint.peer_url]
+        added = post_v3(first, "cluster/member/add", peerURLs=urls, isLearner=True)
+        identity = Identity(int(added["header"]["cluster_id"]), int(added["member"]["ID"]), "n2")
+        open_storage(second.directory / "data", identity).close()
+        post_v3(first, "cluster/member/remove", ID=added["member"]["ID"])
+        second.spawn()
+        await_value(second, "value")
+
+
+@pytest.mark.etcd
+def test_a_takeover_from_a_source_without_auth_enables_it(tmp_path):
+    (tmp_path / "password").write_text("root")
+    flags = ["--enable-v2=false", f"--initial-root-password-file={tmp_path}/password"]
+    with start_server("etcd") as source, Server("vard", extra_flags=flags) as server:
+        put(source, "key", "value")
+        server.extra_flags += (f"--standby-of={source.endpoint.client_url}",)
+        server.spawn()
+        access = (f"--endpoints={server.endpoint.client_url}", "--user=root:root")
+        standby = (sys.executable, "-m", "vard_http.ctl", *access, "standby")
+        wait_until(lambda: subprocess.run([*standby, "status"]).returncode == 0, "it is verified")
+        stop = f"--stop-source=kill -9 {source.pid}"
+        subprocess.run([*standby, "takeover", "--yes", "--source-isolated", stop], check=True)
+
+        def is_closed():
+            return "user name is empty" in str(post_v3(server, "kv/range", key="YQ=="))
+
+        wait_until(is_closed, "auth is on")
+        assert get(server, "key", token=log_in(server, "root")) == "value"
 
 
 def test_a_failed_restore_starts_no_empty_cluster(tmp_path):

@@ -6,7 +6,7 @@ the next start continues from there.
 """
 
 import asyncio
-from collections.abc import Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -51,12 +51,21 @@ class Repair:
     """One attempt, which lasts until it succeeds or is cancelled."""
 
     def __init__(
-        self, config: Config, tls: TlsContexts, known_peers: Iterable[Sequence[str]]
+        self,
+        config: Config,
+        tls: TlsContexts,
+        known_peers: Iterable[Sequence[str]],
+        request_addition: Callable[[], Awaitable[str]] | None = None,
     ) -> None:
-        """`known_peers` are from the lost data. Raises ConfigError."""
+        """`known_peers` are from the lost data. Raises ConfigError.
+
+        `request_addition` returns the leader's refusal, if any. It is called only if this member
+        can join, since a learner that never starts keeps all others out.
+        """
         check_bootstrap(config, resolve=resolve_address)
         self._config = config
         self._tls = tls
+        self._request_addition = request_addition
         self._data_dir = Path(config.data_dir)
         self._own_urls = config.initial_cluster[config.name]
         self._peers = {*map(tuple, known_peers), *config.initial_cluster.values()} - {
@@ -110,11 +119,16 @@ class Repair:
                         self._explain(rejection or f"the leader has to replace member {member}")
                         query = Query(confirm=True, replace=member, token=token)
                     case Wait(reason):
-                        self._explain(reason)
-                        has_leader = any(report.is_confirmed for report in received(reports))
-                        if has_leader and self._config.auto_resize:
-                            await asyncio.sleep(QUEUED_SECONDS)
+                        await self._wait(reason, reports)
                 await asyncio.sleep(RETRY_SECONDS)
+
+    async def _wait(self, reason: str, reports: Reports) -> None:
+        has_leader = any(report.is_confirmed for report in received(reports))
+        if has_leader and self._request_addition and (refusal := await self._request_addition()):
+            self._explain(f"{reason}: {refusal}")
+            await asyncio.sleep(QUEUED_SECONDS)
+        else:
+            self._explain(reason)
 
     def _check_not_duplicate(self, reports: Reports) -> None:
         for report in received(reports):

@@ -44,6 +44,16 @@ CATCH_UP_ELECTION_TIMEOUTS: Final = 2
 """A learner that is less than this far behind the leader may vote (thesis 4.2.1)."""
 
 
+async def start_from_snapshot(replica: ServerReplica, raft: Raft, member: int) -> None:
+    """A replay of the log takes as long as its Txns took, and never catches up under load."""
+    with contextlib.suppress(TimeoutError, StorageError):  # The disk may have no space for one.
+        async with asyncio.timeout(TIMEOUT_SECONDS):
+            while not raft.snapshot_index:
+                replica.request_snapshot(replica.applied)
+                await asyncio.sleep(CHECK_INTERVAL_SECONDS)
+            await replica.run_storage_job(partial(raft.restart_snapshot_transfer, member))
+
+
 class _Duplicate(MembershipError):
     """See `Report.is_duplicate`."""
 
@@ -172,7 +182,7 @@ class Supervisor:
         cluster = self._replica.cluster
         old = next(predecessors(cluster, successor), None)
         if old is not None and old in cluster.members:
-            await self._start_from_snapshot(successor.id)
+            await start_from_snapshot(self._replica, self._raft, successor.id)
             await self._reconfiguration.remove_predecessor(old)
             log.warning(
                 "replacing a member that has lost its data",
@@ -183,16 +193,6 @@ class Supervisor:
         elif successor.name and await self._catches_up(successor.id):
             await self._reconfiguration.promote(successor.id)
             log.info("a member has rejoined", name=successor.name, id=format_id(successor.id))
-
-    async def _start_from_snapshot(self, member: int) -> None:
-        """A replay of the log takes as long as its Txns took, and never catches up under load."""
-        replica = self._replica
-        with contextlib.suppress(TimeoutError, StorageError):  # The disk may have no space for one.
-            async with asyncio.timeout(TIMEOUT_SECONDS):
-                while not self._raft.snapshot_index:
-                    replica.request_snapshot(replica.applied)
-                    await asyncio.sleep(CHECK_INTERVAL_SECONDS)
-                await replica.run_storage_job(partial(self._raft.restart_snapshot_transfer, member))
 
     async def _catches_up(self, member: int) -> bool:
         """etcd's rule, 90% of the entries, would pass a learner that is gigabytes behind."""

@@ -5,12 +5,16 @@ In between, --auto-rejoin gives it its ID, and sets aside the data of an earlier
 
 import asyncio
 from collections.abc import Callable
-from dataclasses import replace
 from ssl import SSLContext
 from typing import Final
 
 from vard_http.config import Config
+from vard_http.config.identity import format_id
+from vard_http.rejoin.report import Query as ReportQuery
+from vard_http.rejoin.survey import survey
 from vard_http.replica import MembershipError, ServerReplica
+from vard_http.replica.cluster.history import describe_history, describe_peers
+from vard_http.replica.errors import OtherHistory
 from vard_http.resize.broadcast import broadcast
 from vard_http.resize.messages import Add, Query, from_leader
 from vard_http.util.logger import Logger
@@ -19,50 +23,47 @@ log = Logger("resize")
 
 RETRY_SECONDS: Final = 2.0
 
-FORCE_ELECTION_TIMEOUTS: Final = 10
-"""The others have this long to elect a leader before --force-new-cluster takes effect."""
+SURVEY_TIMEOUT_SECONDS: Final = 3.0
 
 
-class JoinRequest:
-    """Asks for this member's addition from its creation until `close`."""
+async def request_addition(config: Config, make_context: Callable[[], SSLContext]) -> str:
+    """Returns why the leader has not added this member, or "" if it lists it now."""
+    others = frozenset(url for urls in _other_members(config) for url in urls)
+    query = Query(Add(config.initial_advertise_peer_urls, others))
+    leader = from_leader(await broadcast(others, query, make_context))
+    if leader is None:
+        return "no member of --initial-cluster leads and runs with --auto-resize"
+    return leader.refusal
 
-    def __init__(self, config: Config, make_context: Callable[[], SSLContext]) -> None:
-        self._make_context = make_context
-        cluster = config.initial_cluster
-        others = frozenset(url for name in cluster if name != config.name for url in cluster[name])
-        self._change = Add(config.initial_advertise_peer_urls, others)
-        self._leader_replied = asyncio.Event()
-        self._task = asyncio.create_task(self._keep_asking())
 
-    def close(self) -> None:
-        self._task.cancel()
+async def check_no_other_cluster(
+    replica: ServerReplica, config: Config, make_context: Callable[[], SSLContext]
+) -> None:
+    """Raises OtherHistory if the only leader in --initial-cluster is of another history.
 
-    async def without_needless_force(self, config: Config) -> Config:
-        """Drops --force-new-cluster if the others have a leader.
+    The kept volumes of an earlier, larger installation can be a quorum of it. They would serve its
+    data beside the present cluster, behind the same Service.
+    """
+    reports = await survey(
+        _other_members(config), ReportQuery(), SURVEY_TIMEOUT_SECONDS, make_context
+    )
+    claim = replica.history_guard.claim()
+    theirs = {}
+    for url, report in reports.items():
+        if isinstance(report, str) or not report.is_leader:
+            continue
+        has_same_id = report.cluster_id == format_id(replica.cluster_id)
+        if has_same_id and not claim.conflicts_with(report.claim):
+            return
+        # A stale DNS record can lead to an unrelated cluster, which does not list this URL.
+        if any(url in member.peer_urls for member in report.members):
+            theirs[url] = report.claim.history
+    if theirs:
+        raise OtherHistory(config.data_dir, describe_history(claim.history), describe_peers(theirs))
 
-        A pod restarts unattended, so a forgotten setting would split the cluster some day.
-        """
-        if not (config.force_new_cluster and self._change.others):
-            return config
-        try:
-            async with asyncio.timeout(FORCE_ELECTION_TIMEOUTS * config.election_timeout / 1000):
-                await self._leader_replied.wait()
-        except TimeoutError:
-            return config
-        log.error("--force-new-cluster is ignored, because the others have a leader; remove it")
-        return replace(config, force_new_cluster=False)
 
-    async def _keep_asking(self) -> None:
-        change = self._change
-        last_refusal = ""
-        while True:
-            replies = await broadcast(change.others, Query(change), self._make_context)
-            if leader := from_leader(replies):
-                self._leader_replied.set()
-                if leader.refusal not in ("", last_refusal):
-                    log.warning("waiting to be added to the cluster", reason=leader.refusal)
-                last_refusal = leader.refusal
-            await asyncio.sleep(RETRY_SECONDS)
+def _other_members(config: Config) -> list[tuple[str, ...]]:
+    return [urls for name, urls in config.initial_cluster.items() if name != config.name]
 
 
 async def become_voter(replica: ServerReplica) -> None:

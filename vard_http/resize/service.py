@@ -1,14 +1,14 @@
 """The cluster's side: the leader makes at most one change for each query."""
 
 import asyncio
-import math
-from collections.abc import Set
+from pathlib import Path
 from typing import Final
 
 import msgspec
 
 from vard_http.config.urls import parse_peer_urls
 from vard_http.raft import Raft
+from vard_http.rejoin.supervisor import start_from_snapshot
 from vard_http.replica import MembershipError, ReplicaError, ServerReplica
 from vard_http.replica.cluster.logged import read_logged
 from vard_http.resize.decision import (
@@ -18,15 +18,9 @@ from vard_http.resize.decision import (
     members_at,
     next_step,
 )
+from vard_http.resize.exclusion import EXCLUSION_SECONDS, Exclusion
 from vard_http.resize.messages import RESIZE, Add, Remove, Reply
 from vard_http.web.request import CONTENT_JSON, Response, plain_error
-
-EXCLUSION_SECONDS: Final = 600.0
-"""The URLs of the latest Remove are not added for this long.
-
-The kubelet restarts a removed member until its pod is deleted, and it must not return just before
-that. If the pod stays, because the upgrade has failed, the member returns afterwards.
-"""
 
 ACKNOWLEDGEMENT_ELECTION_TIMEOUTS: Final = 2
 POLL_SECONDS: Final = 0.05
@@ -37,9 +31,7 @@ class ResizeService:
         self._replica = replica
         self._raft = raft
         self._changing = asyncio.Lock()
-        self._excluded: Set[str] = frozenset()
-        """Followers record these too, as one of them may be the next leader."""
-        self._excluded_until = -math.inf
+        self._exclusion = Exclusion(Path(replica.settings.data_dir))
 
     async def handle(self, body: bytes) -> Response:
         """Serves RESIZE on the peer port."""
@@ -49,10 +41,9 @@ class ResizeService:
         return Response(200, (CONTENT_JSON,), msgspec.json.encode(await self.reply(query.change)))
 
     async def reply(self, change: Add | Remove) -> Reply:
-        if isinstance(change, Remove):
-            self._excluded = change.leaving
-            self._excluded_until = self._replica.clock.monotonic() + EXCLUSION_SECONDS
         async with self._changing:
+            if isinstance(change, Remove):
+                await self._exclusion.replace(change.leaving, self._replica.clock.time_ns())
             if not await self._leads():
                 return Reply(self._is_done(change))
             try:
@@ -87,7 +78,7 @@ class ResizeService:
         known = members_at(replica.cluster.members.values(), change.others)
         if all(member.id != replica.me for member in known):
             raise MembershipError("the leader is not in this member's --initial-cluster")
-        if replica.clock.monotonic() < self._excluded_until and not self._excluded.isdisjoint(urls):
+        if self._exclusion.covers(urls, replica.clock.time_ns()):
             raise MembershipError(
                 f"`vard-http resize` has excluded this URL for {EXCLUSION_SECONDS / 60:g} minutes,"
                 " or until it runs again"
@@ -95,7 +86,8 @@ class ResizeService:
         for member in replica.cluster.members.values():
             if member.learner:
                 raise MembershipError(f"the learner at {member.peer_urls[0]} joins first")
-        await replica.reconfiguration.add(urls, learner=True)
+        added = await replica.reconfiguration.add(urls, learner=True)
+        await start_from_snapshot(replica, self._raft, added.id)
 
     async def _remove(self, change: Remove) -> None:
         replica = self._replica

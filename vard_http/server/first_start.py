@@ -88,5 +88,12 @@ async def enable_auth(replica: ServerReplica, v3: V3Api, password: str) -> None:
             if response.status != HTTPStatus.OK:
                 failures.append(orjson.loads(response.body)["message"])
         if not replica.mvcc.auth.enabled:
-            log.warning("clients are not served until auth is enabled", cause="; ".join(failures))
+            log.warning("auth could not be enabled yet", cause="; ".join(failures))
             await asyncio.sleep(RETRY_SECONDS)
+
+
+async def enable_auth_after_takeover(replica: ServerReplica, v3: V3Api, password: str) -> None:
+    """A copy of a cluster without auth would otherwise stay open until some member restarts."""
+    while replica.is_standby:
+        await asyncio.sleep(RETRY_SECONDS)
+        await enable_auth(replica, v3, password)

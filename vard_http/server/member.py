@@ -30,12 +30,17 @@ from vard_http.replica import ServerReplica, StartError
 from vard_http.replica.errors import DataLost
 from vard_http.replica.maintenance.history_erasure import HistoryEraser
 from vard_http.replica.start import load_replica
-from vard_http.resize.joining import JoinRequest, become_voter
+from vard_http.resize.joining import become_voter, check_no_other_cluster, request_addition
 from vard_http.server import features
 from vard_http.server.backups import check_backup_settings, check_restored_members
 from vard_http.server.discovery import discover_cluster
 from vard_http.server.features import BackgroundJob
-from vard_http.server.first_start import enable_auth, read_root_password, restore_as_only_member
+from vard_http.server.first_start import (
+    enable_auth,
+    enable_auth_after_takeover,
+    read_root_password,
+    restore_as_only_member,
+)
 from vard_http.server.http_service import make_service
 from vard_http.server.ports import VARD_CONNECTION_DIVISOR as VARD_CONNECTION_DIVISOR
 from vard_http.server.ports import (
@@ -104,7 +109,6 @@ class Member:
         self._is_loaded = False
         self._former_peers: Sequence[Sequence[str]] | None = None
         """Set if the data must not be used. These are the peer URLs that it had."""
-        self._join_request: JoinRequest | None = None
         self._identity: Identity | None = None
         self._jobs: list[BackgroundJob] = []
         self._tasks: list[asyncio.Task[object]] = []
@@ -192,15 +196,13 @@ class Member:
 
         Raises ConfigError, DiscoveryError or StorageError.
         """
-        if self.config.auto_resize:
-            self._join_request = JoinRequest(self.config, self.peer_tls.client_context)
-            self.on_stop(self._join_request.close)
-            if not self.is_new:
-                self.config = await self._join_request.without_needless_force(self.config)
         if self.is_new:
             self.config = await discover_cluster(self.config)
             if self.config.auto_rejoin:
-                repair = Repair(self.config, self.peer_tls, self._former_peers or ())
+                request = None
+                if self.config.auto_resize:
+                    request = partial(request_addition, self.config, self.peer_tls.client_context)
+                repair = Repair(self.config, self.peer_tls, self._former_peers or (), request)
                 self._identity = await repair.run(self.sockets["peer"])
                 if repair.is_first_start and self.config.initial_restore:
                     await restore_as_only_member(self.config)
@@ -249,6 +251,8 @@ class Member:
         self.replica.hold()
         await self._serve_peers()
         await self._loss_detector.check_before_start()
+        if self.config.auto_resize and self._identity is None:  # It starts on existing data.
+            await check_no_other_cluster(self.replica, self.config, self.peer_tls.client_context)
         self.replica.start()
         await self._serve_metrics()
         for job in self._jobs:
@@ -275,7 +279,9 @@ class Member:
         if not (config.auto_rejoin and (isinstance(error, DataLost) or is_damage(error))):
             return None
         peers = self.replica.known_peer_urls() if self._is_loaded else []
-        has_others = bool(peers) if self._is_loaded else len(config.initial_cluster) > 1
+        # A learner that was removed before its first entry knows no member, not even itself.
+        knows_members = self._is_loaded and bool(peers or self.replica.raft.state.log.last_index)
+        has_others = bool(peers) if knows_members else len(config.initial_cluster) > 1
         if not (has_others or config.discovery_srv):
             return None
         cause = error.cause if isinstance(error, DataLost) else str(error)
@@ -394,11 +400,11 @@ class Member:
 
     async def _prepare_for_clients(self) -> None:
         await _wait_until_ready(self.replica, self.config, self._v2_on_v3)
-        if self._join_request is not None:
-            self._join_request.close()
+        if self.config.auto_resize:
             await become_voter(self.replica)
         if self._root_password:
             await enable_auth(self.replica, self.v3, self._root_password)
+            self.spawn(enable_auth_after_takeover(self.replica, self.v3, self._root_password))
 
     async def _serve_peers(self) -> None:
         """Serves the peer ports, which carry Raft traffic and plain HTTP."""
