@@ -351,6 +351,11 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
         "describe_error": "dial.errors:describe_error",
     },
     "server.v2_on_v3": {"LocalV3Client": "legacy.gateway:LocalV3Client"},
+    "standby.session": {
+        "MAX_WATCHED_BACKLOG": "legacy.standby:MAX_WATCHED_BACKLOG",
+        "SMALL_STORE_BYTES": "standby.verification:MAX_HASHED_BYTES",
+    },
+    "standby.takeover": {"HASH_VALID_SECONDS": "legacy.standby:HASH_VALID_SECONDS"},
     "storage.files": {"mark_merged": "legacy.files:mark_merged"},
     "v2.on_v3.changes": {
         "WatchCompacted": "gateway.protocol:WatchCompacted",

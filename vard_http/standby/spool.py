@@ -45,6 +45,7 @@ class Spool:
         self._unwritten_bytes = 0
 
     def start(self) -> None:
+        """Begins to read ahead. Until then, `receive` reads the watch itself."""
         self._filling = asyncio.create_task(self._fill())
 
     def end(self, failure: Exception | None) -> None:
@@ -64,9 +65,13 @@ class Spool:
 
     @property
     def has_response(self) -> bool:
+        if self._filling is None:
+            return self._watch.has_response
         return bool(self._ready or self._block_sizes or self._unwritten)
 
     async def receive(self) -> bytes | None:
+        if self._filling is None:
+            return await self._watch.receive_bytes()
         while not (self.has_response or self._has_ended):
             self._arrived.clear()
             await self._arrived.wait()
