@@ -8,6 +8,7 @@ import sys
 from contextlib import contextmanager
 
 import pytest
+from msgspec.structs import replace
 
 from loadtest.link import Link
 from tests.harness.cluster import running_cluster
@@ -28,9 +29,9 @@ from tests.standby.support import (
     kill_command,
     succeeds,
     url_of,
-    vardctl,
 )
 from vard_http.ctl.commands.cluster import standby as commands
+from vard_http.dial.grpc import CallFailed, Code
 from vard_http.embed import Cluster, Server
 from vard_http.standby import fence, reconciler, source, supervision
 
@@ -185,7 +186,44 @@ def test_a_change_of_accounts_under_the_fence_aborts_and_is_named(etcd, change, 
         assert named in fails(standby, *TAKEOVER, stop)
         succeeds(etcd, "put", "--v3", "k", "v")
         await_status(standby, healthy=True)
-        assert named in vardctl(standby, "standby", "takeover", "--dry-run").err
+        assert named in fails(standby, *TAKEOVER, kill_command(etcd))
+        succeeds(standby, "standby", "takeover", "--dry-run", "--accept-accounts")
+        etcd.kill()
+        assert named in fails(standby, "standby", "promote")
+
+
+@pytest.mark.parametrize("code", [Code.UNAVAILABLE, Code.PERMISSION_DENIED])
+def test_a_failed_call_during_an_abort_hides_no_change_of_accounts(etcd, code, monkeypatch):
+    have_changed = fence.Fence._have_accounts_changed
+    failures = [CallFailed(code, "failed")]
+
+    async def notice_late(self):
+        if self._local.state.phase != "aborting":
+            return False
+        if failures:
+            raise failures.pop()
+        return await have_changed(self)
+
+    monkeypatch.setattr(fence.Fence, "_have_accounts_changed", notice_late)
+    with Server(standby_of=url_of(etcd)) as standby:
+        drain(standby)
+        post_v3(etcd, "auth/user/add", name="eve", password="secret")
+        succeeds(standby, "standby", "abort")
+        assert "'eve' was added" in fails(standby, *TAKEOVER, kill_command(etcd))
+
+
+def test_a_stop_ends_before_the_deadline_even_if_the_drain_was_seen_late(etcd, monkeypatch):
+    wait_until_drained = commands._wait_until_drained
+
+    def see_late(*arguments):
+        return replace(wait_until_drained(*arguments), deadline_seconds=5.5)
+
+    monkeypatch.setattr(commands, "_wait_until_drained", see_late)
+    with Server(standby_of=url_of(etcd)) as standby:
+        await_status(standby, healthy=True)
+        stop = f"sleep 60; {kill_command(etcd)}"
+        assert "did not end" in fails(standby, *TAKEOVER, stop, "--wait=600")
+        put(etcd, "k", "v")
 
 
 def test_the_ttls_of_many_leases_are_read_before_the_fence(etcd, monkeypatch):
@@ -224,7 +262,7 @@ def test_a_source_that_hides_its_auth_revision_is_watched_too(etcd, monkeypatch)
         post_v3(etcd, "auth/user/add", name="eve", password="secret")
         assert "'eve' was added" in await_status(standby, state="following")["abort_reason"]
         expected = content(etcd)
-        succeeds(standby, *TAKEOVER, kill_command(etcd))
+        succeeds(standby, *TAKEOVER, kill_command(etcd), "--accept-accounts")
         assert content(standby) == expected
 
 

@@ -13,9 +13,10 @@ from vard_http.dial.grpc import CallFailed
 from vard_http.pb import messages as pb
 from vard_http.standby.errors import Postponed, Refused
 from vard_http.standby.local import LocalCopy
+from vard_http.standby.messages import ACCOUNTS_CHANGED
 from vard_http.standby.phases import FENCED
 from vard_http.standby.reconciler import Reconciler
-from vard_http.standby.source import ALL_KEYS, CONCURRENT_CALLS, Connection
+from vard_http.standby.source import ALL_KEYS, CONCURRENT_CALLS, Connection, is_unreachable
 from vard_http.standby.tasks import all_of, first_of
 from vard_http.statemachine.mvcc.standby.state import Phase
 from vard_http.util.logger import Logger
@@ -23,8 +24,6 @@ from vard_http.util.logger import Logger
 log = Logger("standby")
 
 CHECK_INTERVAL_SECONDS: Final = 0.1
-
-ACCOUNTS_CHANGED: Final = "users or roles were changed under the fence, and stay so in the source"
 
 _ATTEMPT_MASK: Final = 0xFFFF
 
@@ -40,6 +39,10 @@ def is_fence_of(cluster_id: int, member_id: int) -> bool:
 
 async def abort(local: LocalCopy, reason: str) -> None:
     await local.transition(to=Phase.ABORTING, only_from=FENCED, reason=reason)
+
+
+def with_changed_accounts(reason: str) -> str:
+    return reason if ACCOUNTS_CHANGED in reason else f"{reason}; {ACCOUNTS_CHANGED}"
 
 
 class Fence:
@@ -79,9 +82,9 @@ class Fence:
         async with local.fence_lock:
             await self._connection.set_fence(pb.AlarmAction.DEACTIVATE, self._id)
         reason = local.state.abort_reason
-        with contextlib.suppress(CallFailed):
-            if reason == ACCOUNTS_CHANGED or await self._have_accounts_changed():
-                reason = "; ".join(dict.fromkeys((reason, ACCOUNTS_CHANGED)))
+        if ACCOUNTS_CHANGED in reason or await self._may_have_changed_accounts():
+            reason = with_changed_accounts(reason)
+            with contextlib.suppress(CallFailed):
                 changes = await self._reconciler.describe_account_changes()
                 reason += f": {changes or 'a password was changed, or a change was undone'}"
         await local.transition(to=Phase.FOLLOWING, only_from=(Phase.ABORTING,), reason=reason)
@@ -122,6 +125,15 @@ class Fence:
         if is_same is None:
             return bool(await self._reconciler.describe_account_changes())
         return not is_same
+
+    async def _may_have_changed_accounts(self) -> bool:
+        """An abort must not end without an answer: the accounts are copied right after it."""
+        try:
+            return await self._have_accounts_changed()
+        except CallFailed as error:
+            if is_unreachable(error):
+                raise
+            return True
 
     async def _copy_leases(self) -> None:
         """All TTLs were read just before the fence. A few are cheap to read again."""

@@ -16,8 +16,9 @@ from vard_http.standby.errors import (
     Replaced,
     SnapshotNeeded,
 )
-from vard_http.standby.fence import ACCOUNTS_CHANGED, abort, is_fence_of
+from vard_http.standby.fence import abort, is_fence_of
 from vard_http.standby.local import TRANSIENT_ERRORS, LocalCopy
+from vard_http.standby.messages import ACCOUNTS_CHANGED
 from vard_http.standby.probing import probe
 from vard_http.standby.session import Session
 from vard_http.standby.source import Source, is_denial, is_unreachable

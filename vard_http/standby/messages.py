@@ -32,6 +32,11 @@ STANDBY_ACTIONS: Final = ("abort", "resume", "pause", "verify", "hash")
 
 ABORTED_BY_OPERATOR: Final = "the operator aborted it"
 
+ACCOUNTS_CHANGED: Final = "users or roles were changed under the fence, and stay so in the source"
+"""Stored abort reasons are recognized by this text, so it must not change."""
+
+NOT_UPGRADED: Final = "a member of the standby runs an older version: upgrade it, or remove it"
+
 SHUTTING_DOWN: Final = "the source is shutting down"
 """A takeover that waits for this will finish by itself."""
 
@@ -46,6 +51,7 @@ class Query(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaul
     source_direct: bool = False
     wait_seconds: Annotated[float, msgspec.Meta(ge=0, le=MAX_WAIT_SECONDS)] = 0.0
     """Sets the deadline of "fence". Without it, each "finish" extends the default one."""
+    accept_accounts: bool = False
 
     @property
     def wait_ns(self) -> int:

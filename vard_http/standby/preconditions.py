@@ -8,6 +8,7 @@ from vard_http.pb.messages import AlarmType
 from vard_http.standby.errors import Refused
 from vard_http.standby.headroom import MAX_QUOTA_USAGE
 from vard_http.standby.local import LocalCopy
+from vard_http.standby.messages import ACCOUNTS_CHANGED, NOT_UPGRADED
 from vard_http.standby.probing import Probe, refuses_peers
 from vard_http.standby.source import Connection, Source
 from vard_http.standby.tasks import all_of
@@ -20,7 +21,16 @@ _ALARM_NAMES: Final = {alarm.value: alarm.name for alarm in AlarmType}
 
 def check_upgraded(local: LocalCopy) -> None:
     if not local.is_upgraded:
-        raise Refused("a member of the standby runs an older version: upgrade it, or remove it")
+        raise Refused(NOT_UPGRADED)
+
+
+def check_accounts(local: LocalCopy) -> None:
+    """What anybody could change under the last fence has been copied since."""
+    if ACCOUNTS_CHANGED in (reason := local.state.abort_reason):
+        raise Refused(
+            f"the last takeover was aborted: {reason}; check the source's users, roles and"
+            " passwords, undo what you did not change, and then give --accept-accounts"
+        )
 
 
 def check_following(local: LocalCopy) -> None:

@@ -7,7 +7,7 @@ from typing import Final
 from vard_http.dial.grpc import CallFailed
 from vard_http.pb.messages import AlarmAction
 from vard_http.standby.errors import Diverged
-from vard_http.standby.fence import Fence, abort, fence_id
+from vard_http.standby.fence import Fence, abort, fence_id, with_changed_accounts
 from vard_http.standby.local import TRANSIENT_ERRORS, LocalCopy
 from vard_http.standby.phases import FENCED, is_overdue
 from vard_http.standby.probing import probe_all, serves
@@ -82,7 +82,8 @@ async def _remove_fence(local: LocalCopy, source: Source, url: str) -> None:
         async with source.anonymous().connect(url) as connection, local.fence_lock:
             fence = fence_id(local.replica.cluster_id, local.state.attempt)
             await connection.set_fence(AlarmAction.DEACTIVATE, fence)
-        await local.transition(to=Phase.FOLLOWING, only_from=(Phase.ABORTING,))
+        reason = with_changed_accounts(local.state.abort_reason)
+        await local.transition(to=Phase.FOLLOWING, only_from=(Phase.ABORTING,), reason=reason)
 
 
 async def detect_stopped_source(local: LocalCopy, source: Source) -> None:

@@ -12,12 +12,13 @@ from vard_http.backup.bump import MAX_REVISION
 from vard_http.dial.grpc import CallFailed
 from vard_http.standby import preconditions
 from vard_http.standby.errors import Diverged, Interrupted, Postponed, Refused, Replaced
-from vard_http.standby.fence import ACCOUNTS_CHANGED, Fence, abort
+from vard_http.standby.fence import Fence, abort
 from vard_http.standby.follower import describe, stop_following
 from vard_http.standby.local import TRANSIENT_ERRORS, LocalCopy
 from vard_http.standby.member_settings import MemberSettings
 from vard_http.standby.messages import (
     ABORTED_BY_OPERATOR,
+    ACCOUNTS_CHANGED,
     SHUTTING_DOWN,
     STANDBY_ACTIONS,
     Query,
@@ -137,6 +138,8 @@ class Takeover:
     async def _begin(self, query: Query) -> None:
         local = self._local
         preconditions.check_upgraded(local)
+        if not query.accept_accounts:
+            preconditions.check_accounts(local)
         before = (local.state.attempt, self._aborts)
         self._assessment = assessment = await self._while_following(partial(self._prepare, query))
         if local.progress.hash_problem:

@@ -32,9 +32,11 @@ from vard_http.ctl.output.console import (
 from vard_http.ctl.session import Session, pass_session
 from vard_http.standby.messages import (
     ABORTED_BY_OPERATOR,
+    ACCOUNTS_CHANGED,
     DEFAULT_BUMP,
     DEFAULT_WAIT_SECONDS,
     MAX_WAIT_SECONDS,
+    NOT_UPGRADED,
     PATH,
     SHUTTING_DOWN,
     Query,
@@ -131,6 +133,11 @@ def _describe(status: Status) -> list[tuple[str, object]]:
     help="The URLs of --standby-of are forwarded ports, which keep working while /health fails.",
 )
 @click.option(
+    "--accept-accounts",
+    is_flag=True,
+    help="You have checked the source's users and roles, which changed under the last fence.",
+)
+@click.option(
     "--wait",
     type=click.FloatRange(min=0, min_open=True),
     metavar="SECONDS",
@@ -147,12 +154,19 @@ def takeover(
     discard_v2: bool,
     source_isolated: bool,
     source_direct: bool = False,
+    accept_accounts: bool = False,
 ) -> None:
     """Fence and drain the source, have it stopped, and promote the standby. Nothing is lost.
 
     Ctrl-C aborts until the source is stopped. After a crash of anything, run it again.
     """
-    query = Query("check", discard_v2, source_isolated, source_direct=source_direct)
+    query = Query(
+        "check",
+        discard_v2,
+        source_isolated,
+        source_direct=source_direct,
+        accept_accounts=accept_accounts,
+    )
     _send(session, _STATUS)
     status = _ask(session, query)
     if status.state == "promoted":
@@ -185,13 +199,15 @@ def takeover(
 
 
 def _report_readiness(status: Status) -> None:
+    if status.pause_seconds is None:
+        # Only a leader of version 0.8 gives no estimate. Its fence would have no deadline.
+        raise command_error(ExitCode.SERVER_ERROR, NOT_UPGRADED)
     for warning in status.warnings:
         echo_error(f"warning: {warning}")
     verdict = "ready, except for the warnings" if status.warnings else "ready"
     echo(f"{verdict}: the standby equals its source at revision {status.verified_revision}")
-    if status.pause_seconds is not None:
-        seconds = math.ceil(status.pause_seconds)
-        echo(f"writes will pause for about {seconds} s, plus the time to stop the source")
+    seconds = math.ceil(status.pause_seconds)
+    echo(f"writes will pause for about {seconds} s, plus the time to stop the source")
 
 
 class _GiveUp(Exception):
@@ -223,8 +239,8 @@ def _take_over(
     _ask(session, replace(query, action="fence"))
     status = _wait_until_drained(session, wait or DEFAULT_WAIT_SECONDS)
     if status.state == "drained":
+        deadline = time.monotonic() + _seconds_for_stop(status, wait)
         echo(f"the source is fenced, and drained at revision {status.revision}")
-        deadline = time.monotonic() + (wait or math.inf)
         if command is None:
             echo("stop all members of the source now, and keep them from restarting; Ctrl-C aborts")
         else:
@@ -235,6 +251,13 @@ def _take_over(
     if status.state != "promoted":
         raise _GiveUp("the takeover cannot continue")
     return status
+
+
+def _seconds_for_stop(status: Status, wait: float | None) -> float:
+    """The standby's deadline runs from the drain, which vardctl sees late after an election."""
+    if wait and status.deadline_seconds is not None:
+        return min(wait, status.deadline_seconds - _DEADLINE_MARGIN_SECONDS)
+    return wait or math.inf
 
 
 def _wait_until_drained(session: Session, seconds: float) -> Status:
@@ -367,6 +390,8 @@ def promote(session: Session, yes: bool, force: bool, bump_revision: int) -> Non
         f"The revision is raised by {bump_revision} and marked compacted, so watchers read again.\n"
         "Holders of locks at the old site may still be running. Keep the source from starting."
     )
+    if ACCOUNTS_CHANGED in status.abort_reason:
+        echo_error(f"warning: check the accounts after the promotion: {status.abort_reason}")
     if not force:
         raise command_error(ExitCode.BAD_ARGUMENTS, "nothing was changed: add --force to promote")
     if not yes:

@@ -1,0 +1,26 @@
+"""A standby of version 0.8 keeps following, but takes over only after its upgrade."""
+
+from contextlib import closing
+
+import pytest
+
+from tests.harness.cluster import Cluster
+from tests.harness.v3 import put
+from tests.releases import unpack
+from tests.standby.support import await_equal, await_status, fails, succeeds, url_of
+
+pytestmark = pytest.mark.etcd
+
+
+def test_the_dry_run_asks_for_the_upgrade(etcd, tmp_path):
+    with closing(Cluster("vard", 1, [f"--standby-of={url_of(etcd)}"])) as cluster:
+        (standby,) = cluster.servers
+        standby.source = unpack("0.8.0", tmp_path)
+        cluster.start()
+        await_status(standby, healthy=True)
+        assert "older version" in fails(standby, "standby", "takeover", "--dry-run")
+        standby.source = None
+        standby.restart()
+        put(etcd, "k", "v")
+        await_equal(etcd, standby)
+        succeeds(standby, "standby", "takeover", "--dry-run")
