@@ -16,7 +16,7 @@ from tests.unit.statemachine.list_applier import KIND, Lists
 from vard_http import cli
 from vard_http.httpapi.service import Service
 from vard_http.replica import start
-from vard_http.server import member
+from vard_http.server import http_service
 from vard_http.statemachine import ApplierCommand, ServerMachine, UnsupportedByCluster
 from vard_http.statemachine.appliers import Applier
 from vard_http.web.request import Request, Response, message_response
@@ -51,6 +51,6 @@ async def _lists(service: Service, request: Request) -> Response:
 if __name__ == "__main__":
     with (
         patch.object(start, "ServerMachine", _machine),
-        patch.object(member, "Service", ListsService),
+        patch.object(http_service, "Service", ListsService),
     ):
         sys.exit(cli.main())
