@@ -197,3 +197,11 @@ async def test_a_failing_deletion_is_reported_until_it_works(start, monkeypatch)
             assert metric(backups, "failing").value
     await backups.back_up_if_due()
     assert not metric(backups, "failing").value
+
+
+def test_milliseconds_in_place_of_minutes_end_no_earlier_backup():
+    millisecond = 10**6
+    earlier = [number * 30 * 60_000 * millisecond for number in range(3)]
+    burst = [earlier[-1] + number * 30 * millisecond for number in range(1, 100)]
+    assert count_expired(earlier + burst, 3, 30 * millisecond) == 0
+    assert count_expired(burst, 3, 30 * millisecond) == 96
