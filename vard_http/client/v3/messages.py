@@ -16,7 +16,7 @@ from vard_http.client.requests import Call, Request, json_request
 from vard_http.client.transport.connections import COMMON_NAME_REJECTION
 from vard_http.client.transport.endpoints import Endpoints
 from vard_http.client.transport.exchange import BodyReader, Operation, exchange
-from vard_http.pb.status import Code
+from vard_http.util.grpc_codes import Code
 
 UNKNOWN = Code.UNKNOWN.value
 INVALID_ARGUMENT = Code.INVALID_ARGUMENT.value

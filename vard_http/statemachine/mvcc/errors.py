@@ -5,7 +5,7 @@ Clients recognize an error by its exact text, so the texts must not change (v3 c
 
 from typing import Final, NamedTuple
 
-from vard_http.pb.status import Code
+from vard_http.util.grpc_codes import Code
 
 # Plain integers, because looking up a member of an enum is slow.
 CANCELED: Final = Code.CANCELLED.value
