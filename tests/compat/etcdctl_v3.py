@@ -18,14 +18,17 @@ _REPLACEMENTS = (
     (re.compile(r'("(?:cluster_id|member_id|leader|ID|dbSize|dbSizeInUse)":)\d+'), r"\1<number>"),
     (re.compile(r'("(?:ClusterID|MemberID)" : )\d+'), r"\1<number>"),
     (re.compile(r"remaining\(\d+s\)"), "remaining"),
+    # The ID of a history takes two Raft indexes that etcd does not.
+    (re.compile(r"((?:true|false), \d+), \d+, \d+, "), r"\1, <indexes>, "),
+    (re.compile(r'("raft(?:Applied)?Index":)\d+'), r"\1<number>"),
     # `-w protobuf` starts with the header (tag 0x0a and a length), whose first fields are the
     # cluster ID (tag 0x08) and the member ID (tag 0x10).
     (re.compile(rf"^\n.\x08{_VARINT}\x10{_VARINT}"), "<cluster and member>"),
 )
-# With several members, the leader, the term, the Raft index and the responding member vary too.
+# With several members, the leader, the term and the responding member vary too.
 _MULTI_MEMBER_REPLACEMENTS = (
     (re.compile(r"<(client|peer|address|id) of n\d>"), r"<\1 of a member>"),
-    (re.compile(r"(true|false), (true|false), \d+, \d+, \d+, "), r"<leader>, \2, <raft>, "),
+    (re.compile(r"(true|false), (true|false), \d+, <indexes>, "), r"<leader>, \2, <raft>, "),
     (re.compile(r'"name":"n[123]"'), '"name":<one>'),
     (re.compile(r'("raft\w+"|"RaftTerm" ):( ?)\d+', re.IGNORECASE), r"\1:\2<number>"),
 )
