@@ -139,9 +139,9 @@ async def _requires_client_cert(connection: Connection) -> bool:
     source = connection.source
     if not (uses_tls(connection.url) and source.tls.cert):
         return False
-    stranger = replace(source.anonymous(), tls=replace(source.tls, cert=None, key=None))
+    unidentified = replace(source.anonymous(), tls=replace(source.tls, cert=None, key=None))
     with suppress(CallFailed):
-        async with stranger.connect(connection.url) as other:
+        async with unidentified.connect(connection.url) as other:
             await other.echo()
         return False
     return True
