@@ -34,6 +34,23 @@ def compact(server):
     post_v3(server, "kv/compaction", revision=put(server, "last", "x"), physical=True)
 
 
+def test_an_undo_refuses_a_time_among_the_copied_changes(etcd):
+    good = put(etcd, "k", "good")
+    before = format_time(time.time_ns())
+    put(etcd, "k", "bad")
+    with Server(standby_of=url_of(etcd)) as standby:
+        await_status(standby, healthy=True)
+        undo = ("restore", "--v3", "-y", "--history-from", url_of(standby))
+        assert "without their times" in fails(etcd, *undo, f"k@{before}")
+        put(etcd, "k", "repaired")
+        assert "without their times" in fails(etcd, *undo, f"k@{before}")
+        after = format_time(time.time_ns())
+        succeeds(etcd, *undo, f"k@{good}")
+        assert succeeds(etcd, "get", "--v3", "k") == "good\n"
+        succeeds(etcd, *undo, f"k@{after}")
+        assert succeeds(etcd, "get", "--v3", "k") == "repaired\n"
+
+
 def test_clients_see_a_learner_with_a_history(etcd):
     with Server(standby_of=url_of(etcd)) as standby:
         await_status(standby, healthy=True)

@@ -53,6 +53,10 @@ _FIRST_USER_REVISION: Final = {V2: 64, V3: FIRST_REVISION + 1}
 
 _TOO_MUCH: Final = "Too much has changed since"
 _BEGINS_AT: Final = "The history does not go back that far: it begins at {}"
+_UNDATED: Final = (
+    "The changes up to revision {0} were copied without their times, and may be later than that:"
+    " give a revision, such as {0} for the state that was copied"
+)
 _COMPACTED_MEANWHILE: Final = "The keys were compacted while their history was read: try again"
 
 _NO_END: Final = b"\0"
@@ -322,6 +326,11 @@ async def read_past(replica: ServerReplica, query: HistoryQuery) -> Past:
         if not replica.key_history.is_enabled:
             raise HistoryUnavailable("This member keeps no history: see --history-bytes")
     if is_v3 and revision >= revisions.obsolete.history_start:
+        # Rows that were copied from etcd have no times, so they seem older than any time.
+        if by_time and revision > FIRST_REVISION:
+            begins_ns = revisions.history_start_time()
+            if not begins_ns or time_ns < begins_ns:
+                raise HistoryUnavailable(_UNDATED.format(revision))
         return await _v3_past(revisions, query, revision, {}, unknown)
     if is_v3 and revisions.obsolete.has_expired:
         raise HistoryUnavailable(_BEGINS_AT.format(revisions.obsolete.history_start))
