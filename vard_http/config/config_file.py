@@ -75,6 +75,9 @@ _FLAG_PREFIXES: Final = {
 _OLD_CA_KEYS: Final = ("ca-file", "peer-ca-file")
 """etcd 3.4 has replaced these with trusted-ca-file."""
 
+_EXPOSURE_SETTINGS: Final = re.compile(r"enable-(v2|ui|grpc-gateway)|listen-(client|peer)-urls")
+"""Their defaults open an API or a plain port, so a wrong indentation must not drop them."""
+
 _TOP_LEVEL: Final[Layout] = {
     **{name: name for name in FILE_SETTINGS},
     # etcd spells this key differently from its flag.
@@ -183,6 +186,11 @@ class _Reader:
             return
         is_off = isinstance(value, Scalar) and value.value is False and "insecure" not in key
         meant = _setting_meant_by(key, section)
+        if meant and _EXPOSURE_SETTINGS.fullmatch(meant.name):
+            raise verification_error(
+                f"{self._location(section)}: {key} belongs at the top level; a security setting is"
+                " never ignored"
+            )
         if meant and meant.security and not is_off:
             if raw := _to_raw_value(meant, value, self._location(f"{section}.{key}")):
                 self._misplaced.append((key, meant, raw))

@@ -119,3 +119,9 @@ def test_of_the_keys_that_etcd_ignores_only_security_takes_effect(tmp_path, side
     config = load_file(tmp_path, f"{side}-transport-security: {{{entries}}}")
     assert "ignore" in config.warnings[0]
     assert replace(config, warnings=()) == replace(load(flags.split(), {}), warnings=())
+
+
+@pytest.mark.parametrize("line", ["enable-v2: false", "listen-client-urls: https://127.0.0.1:2379"])
+def test_a_wrong_indentation_opens_no_api_or_plain_port(tmp_path, line):
+    with pytest.raises(ConfigError, match="belongs at the top level"):
+        load_file(tmp_path, f"peer-transport-security:\n  auto-tls: true\n  {line}")
