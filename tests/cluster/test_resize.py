@@ -186,3 +186,16 @@ def test_auth_is_on_for_the_first_client_and_root_keeps_its_password(tmp_path, h
         wait_until(responds, "it serves")
         assert responses[0]["error"] == "etcdserver: user name is empty"
         assert put(server, "key", "value", token=log_in(server, "root")) == 2
+
+
+def test_another_name_of_a_member_is_not_reported_as_removed():
+    with closing(Cluster("vard", 2, [*FLAGS, "--election-timeout=3000"])) as cluster:
+        cluster.start()
+        first, second = cluster.servers
+        url = second.endpoint.peer_url
+        alias = url.replace("127.0.0.1", "localhost")
+        refusal = resize([first], [], f"--remove={alias}", "--wait=0")
+        assert refusal.returncode == 1
+        assert f"is listed as {url}" in refusal.stderr
+        assert resize([first], [second]).returncode == 0
+        assert len(voters(first)) == 1

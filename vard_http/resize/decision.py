@@ -55,6 +55,10 @@ def objection(replies: Replies, leaving_urls: Set[str]) -> str | None:
 
     The lack of a leader is none by itself, or an upgrade could not repair a cluster that is down.
     """
+    for url, reply in replies.items():
+        listed = () if isinstance(reply, NoReply) else reply.own_urls
+        if url in leaving_urls and listed and leaving_urls.isdisjoint(listed):
+            return f"the member at {url} is listed as {listed[0]}; give that URL to remove it"
     if leader := from_leader(replies):
         return None if leader.is_done else leader.refusal or "members are still being removed"
     for url, reply in replies.items():

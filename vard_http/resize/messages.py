@@ -32,6 +32,8 @@ class Reply(msgspec.Struct, frozen=True):
     is_leader: bool = False
     """It led a quorum after the query had arrived, so `is_done` is up to date."""
     refusal: str = ""
+    own_urls: tuple[str, ...] = ()
+    """The member list has these for the member that replies."""
 
 
 RESIZE: Final = PeerMethod(b"/vard/resize", Query, Reply)

@@ -38,7 +38,10 @@ class ResizeService:
         query = RESIZE.decode_query(body)
         if query is None:
             return plain_error(400, b"Bad Request")
-        return Response(200, (CONTENT_JSON,), msgspec.json.encode(await self.reply(query.change)))
+        reply = await self.reply(query.change)
+        if me := self._replica.cluster.members.get(self._replica.me):
+            reply = msgspec.structs.replace(reply, own_urls=me.peer_urls)
+        return Response(200, (CONTENT_JSON,), msgspec.json.encode(reply))
 
     async def reply(self, change: Add | Remove) -> Reply:
         async with self._changing:
