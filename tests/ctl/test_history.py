@@ -192,6 +192,8 @@ def test_the_default_exclusions_fail_a_restore_of_all_keys_only_if_they_are_in_u
             run(server, "put", api, key, "1")
             client.compact(client.put("clock", ""))
             assert run(server, "restore", api, "-y", "/@1").status == status
+        run(server, "put", api, "/r", "1")
+        assert run(server, "restore", api, "-y", "/r@1").status == 0
 
 
 def test_a_v2_key_keeps_its_ttl_if_an_old_version_has_recorded_the_change(monkeypatch):

@@ -209,6 +209,11 @@ def _setting_meant_by(key: str, section: str) -> Setting | None:
     """Recognizes a flag's name inside a TLS section, as in the sample file of etcd 3.3."""
     if key in _OLD_CA_KEYS:
         key = key.replace("ca-file", "trusted-ca-file")
+    # In this section, `client-crl-file` is about the clients of the peer port.
+    if section == "peer-transport-security" and key.startswith(
+        ("client-crl", "client-cert-allowed")
+    ):
+        key = key.replace("client-", "peer-", 1)
     names = (prefix + key for prefix in _FLAG_PREFIXES.get(section, ()))
     return next((FILE_SETTINGS[name] for name in names if name in FILE_SETTINGS), None)
 

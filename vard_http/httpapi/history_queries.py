@@ -531,8 +531,9 @@ def prefixes_without_history(replica: ServerReplica, query: HistoryQuery) -> tup
         purges = [purge for purge in history.purges if purge.at > time_ns]
     else:
         purges = [purge for purge in history.purges if purge.last(query.api) > query.then]
+    below = query.key.rstrip(b"/") + b"/" if query.api == V2 else query.key
     return tuple(
         prefix
         for prefix in (*history.excluded, *(purge.prefix for purge in purges))
-        if query.key.startswith(prefix) or (query.below and prefix.startswith(query.key))
+        if query.key.startswith(prefix) or (query.below and prefix.startswith(below))
     )

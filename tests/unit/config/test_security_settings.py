@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from vard_http.config import Config, ConfigError, load
+from vard_http.config.config_file import _setting_meant_by
 from vard_http.config.model import client_tls_settings, peer_tls_settings
 
 
@@ -125,3 +126,8 @@ def test_of_the_keys_that_etcd_ignores_only_security_takes_effect(tmp_path, side
 def test_a_wrong_indentation_opens_no_api_or_plain_port(tmp_path, line):
     with pytest.raises(ConfigError, match="belongs at the top level"):
         load_file(tmp_path, f"peer-transport-security:\n  auto-tls: true\n  {line}")
+
+
+@pytest.mark.parametrize("name", ["crl-file", "cert-allowed-cn", "cert-allowed-hostname"])
+def test_a_restriction_in_the_peer_section_applies_to_peers(name):
+    assert _setting_meant_by(f"client-{name}", "peer-transport-security").name == f"peer-{name}"

@@ -137,7 +137,7 @@ NODE = (
     ),
     caught(
         node.respond_to_the_oldest_request,
-        nodes("nodes:v3=0", "responded_once", "output_correct", "vard_once"),
+        nodes("nodes:v3=0", "linearizable", "responded_once", "output_correct", "vard_once"),
     ),
     caught(
         node.propose_timed_out_requests,
