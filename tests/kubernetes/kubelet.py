@@ -144,7 +144,10 @@ class Kubelet:
         else:
             self._report(pod, "Running")
             if time.monotonic() >= container.next_start:
-                self._start(pod, container)
+                # The list may be older than the exit, and than an annotation just before that.
+                current = self.request("GET", f"pods/{name}")
+                if current.get("metadata", {}).get("uid") == uid:
+                    self._start(current, container)
 
     def _is_ready(self, pod, container):
         (spec,) = pod["spec"]["containers"]
