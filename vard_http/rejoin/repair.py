@@ -93,7 +93,7 @@ class Repair:
         async with port.listening(sockets, self._tls):
             while True:
                 reports = await survey(
-                    self._peers, query, TIMEOUT_SECONDS, self._tls.client_context
+                    sorted(self._peers), query, TIMEOUT_SECONDS, self._tls.client_context
                 )
                 query = Query(confirm=True)
                 self._check_not_duplicate(reports)
