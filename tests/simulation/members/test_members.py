@@ -33,7 +33,7 @@ def replace_a_member_for_any_sender(patch):
 
 FAULTS = (
     (accept_any_history, 22),
-    (join_only_under_a_leader, 68),
+    (join_only_under_a_leader, 87),
     (replace_a_member_for_any_sender, 165),
 )
 """Each has the seed at which the search begins, which only saves time."""
