@@ -286,6 +286,7 @@ MOVED_PACKAGES: Final = NEW_PATHS.keys() & {path.rpartition(".")[0] for path in 
 the new one, which may lack that module or have another of the same name."""
 
 OLD_NAMES: Final[dict[str, dict[str, str]]] = {
+    "backup.background.threads": {"in_thread": "util.threads:in_thread"},
     "backup.directory": {"Draft": "legacy.files:Draft"},
     "backup.etcd.bbolt": {"DatabaseWriter": "gocompat.bbolt:DatabaseWriter"},
     "backup.etcd.database": {
@@ -346,11 +347,13 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
     },
     "client.legacy.space": {"Space": "client.key_api:KeyApi", "Lease": "client.key_api:Lease"},
     "ctl.dump_format": {"read_document": "legacy.files:read_document"},
+    "dial.dialing": {"run_blocking": "util.threads:run_blocking"},
     "net.tls.contexts": {
         "ReloadingContext": "dial.reloading_context:ReloadingContext",
         "describe_error": "dial.errors:describe_error",
     },
     "server.v2_on_v3": {"LocalV3Client": "legacy.gateway:LocalV3Client"},
+    "server.starting": {"run_in_daemon_thread": "legacy.threads:run_in_daemon_thread"},
     "standby.session": {
         "MAX_WATCHED_BACKLOG": "legacy.standby:MAX_WATCHED_BACKLOG",
         "SMALL_STORE_BYTES": "standby.verification:MAX_HASHED_BYTES",

@@ -6,6 +6,7 @@ import pytest
 
 from vard_http.backup.continuous import audit, service, shipper
 from vard_http.embed import Server
+from vard_http.util import clocks
 
 
 @pytest.fixture(autouse=True)
@@ -24,7 +25,7 @@ def clock(monkeypatch):
     own = threading.get_ident()
     clock = SimpleNamespace(offset_ns=0, now=lambda: real() + clock.offset_ns)
     monkeypatch.setattr(
-        time, "time_ns", lambda: real() if threading.get_ident() == own else clock.now()
+        clocks, "time_ns", lambda: real() if threading.get_ident() == own else clock.now()
     )
     return clock
 

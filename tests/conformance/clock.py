@@ -15,6 +15,7 @@ from vard_http.gateway import backend
 from vard_http.gateway.mirror import TreeMirror
 from vard_http.replica.cycle import periodic
 from vard_http.statemachine.machine import ServerMachine
+from vard_http.util import clocks
 
 TICK_SECONDS = 0.02
 
@@ -72,7 +73,7 @@ def driven_clock(scenario):
         return grant(seconds + 3600, **options)
 
     with (
-        patch.object(time, "time_ns", clock.time_ns),
+        patch.object(clocks, "time_ns", clock.time_ns),
         patch.object(ServerMachine, "due_commands", member_tick),
         patch.object(periodic, "LEADER_TICK_INTERVAL_SECONDS", TICK_SECONDS),
         patch.object(TreeMirror, "plan_expiries", gateway_tick),

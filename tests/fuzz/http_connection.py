@@ -148,7 +148,7 @@ _loop = asyncio.new_event_loop()
 
 def drive(pieces: Sequence[bytes]) -> Result:
     """Sends these pieces to a new member over one connection."""
-    with patch.object(execution, "time", StoppedTime):
+    with patch.object(execution, "clocks", StoppedTime):
         return _loop.run_until_complete(_drive(pieces))
 
 

@@ -20,7 +20,7 @@ NOW = 1_700_000_000 * 1_000_000_000
 
 
 class StoppedTime:
-    """Stands in for the module `time`."""
+    """Stands in for the module `clocks`."""
 
     @staticmethod
     def time_ns() -> int:

@@ -4,7 +4,6 @@ The Auth API never returns passwords. Their hashes are in the database snapshot,
 may download, so the snapshot is read whenever users have to be created.
 """
 
-import secrets
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
@@ -15,6 +14,7 @@ from vard_http.backup.v3_server import V3Server
 from vard_http.client.v3 import Refused
 from vard_http.pb.administration import User
 from vard_http.pb.protobuf import DecodeError, decode
+from vard_http.util.randomness import secure_rng
 
 MAX_PASSES: Final = 10
 
@@ -75,7 +75,7 @@ def _send_requests(requests: Sequence[AuthRequest], source: V3Server, target: V3
             message["hashedPassword"] = user.password.decode()
             if not (user.password and target.accepts_password_hashes):
                 # Without a hash that the target uses, the user would get the empty password.
-                message["password"] = secrets.token_urlsafe()
+                message["password"] = secure_rng.randbytes(24).hex()
             if user.options is not None:
                 message["options"] = {"no_password": user.options.no_password}
         try:

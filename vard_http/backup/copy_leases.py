@@ -6,8 +6,6 @@ keys, it is renewed in the target for as long as the source has it.
 
 import contextlib
 import threading
-import time
-from concurrent.futures import ThreadPoolExecutor
 from typing import Final, Self
 
 from vard_http.backup.etcd.database import MISSING_LEASE_SECONDS
@@ -16,6 +14,7 @@ from vard_http.backup.v3_server import V3Server
 from vard_http.client import ClientError
 from vard_http.client.v3 import KeyValue, Refused, keys, leases
 from vard_http.client.v3.messages import NOT_FOUND
+from vard_http.util import clocks, threads
 
 _RENEWALS_PER_TTL: Final = 3
 _POLL_INTERVAL_SECONDS: Final = 0.2
@@ -32,14 +31,14 @@ class LeaseCopier:
         self.orphans: dict[bytes, int] = {}
         """Maps the keys that have outlived their lease in the source to that lease's ID."""
         self._renewals: dict[int, float] = {}
-        """Maps each copied lease to the time.monotonic() at which to renew it."""
+        """Maps each copied lease to the clocks.monotonic() at which to renew it."""
         self._expired: set[int] = set()
         """The source has reported these leases as expired."""
         self._revoked: set[int] = set()
         """The source did not even list these leases at the start of a pass."""
         self._renewing = threading.Lock()
-        self._stopped = threading.Event()
-        self._thread = threading.Thread(target=self._keep_renewing, name="leases", daemon=True)
+        self._stopped = threads.Event()
+        self._thread = threads.Thread(target=self._keep_renewing, name="leases", daemon=True)
 
     def __enter__(self) -> Self:
         self._thread.start()
@@ -88,9 +87,9 @@ class LeaseCopier:
     def renew_due(self) -> None:
         """Renews the leases of which a third of the TTL has passed. Raises ClientError."""
         with self._renewing:
-            now = time.monotonic()
+            now = clocks.monotonic()
             due = [lease for lease, at in self._renewals.copy().items() if at <= now]
-            with ThreadPoolExecutor(WORKER_THREADS) as pool:
+            with threads.ThreadPoolExecutor(WORKER_THREADS) as pool:
                 list(pool.map(self._renew_if_alive, due))
 
     def _keep_renewing(self) -> None:
@@ -131,4 +130,4 @@ class LeaseCopier:
         return True
 
     def _schedule(self, lease: int, ttl: int) -> None:
-        self._renewals[lease] = time.monotonic() + ttl / _RENEWALS_PER_TTL
+        self._renewals[lease] = clocks.monotonic() + ttl / _RENEWALS_PER_TTL

@@ -7,9 +7,7 @@ Throughout, `wanted` is the source's tree and `found` is the target's.
 """
 
 import posixpath
-import time
 from collections.abc import Callable, Collection, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import KW_ONLY, dataclass
 from functools import partial
 from http import HTTPStatus
@@ -29,6 +27,7 @@ from vard_http.backup.tree import (
     tree_of,
 )
 from vard_http.client import ApiError, Client, errors
+from vard_http.util import clocks, threads
 
 MAX_PASSES: Final = 10
 
@@ -83,7 +82,7 @@ class V2Copier:
         self.written = 0
         self._copied: CopyState = {}
         self._ttl_check_times: dict[bytes, float] = {}
-        """Maps each path with a TTL to the time.monotonic() at which to compare it again."""
+        """Maps each path with a TTL to the clocks.monotonic() at which to compare it again."""
 
     def copy(self, *, following: bool = False) -> Iterator[str]:
         """Copies until a comparison finds nothing to write, then yields the lines of a report.
@@ -146,7 +145,7 @@ class V2Copier:
         if b"/" in paths or len(paths) * _LISTED_NODES_PER_REQUEST > len(self._copied):
             wanted, found, _ = self._read_all()
         else:
-            with ThreadPoolExecutor(WORKER_THREADS) as pool:
+            with threads.ThreadPoolExecutor(WORKER_THREADS) as pool:
                 wanted = _merge(pool.map(partial(_read_subtree, self.source, quorum=True), paths))
                 # A stale read of the target is harmless, because every write is conditional.
                 found = _merge(pool.map(partial(_read_subtree, self.target), paths))
@@ -154,7 +153,7 @@ class V2Copier:
 
     def paths_due_for_ttl_check(self) -> set[bytes]:
         """Returns the paths whose TTL is half over. They are polled, as refreshes have no event."""
-        now = time.monotonic()
+        now = clocks.monotonic()
         paths = {path for path, due in self._ttl_check_times.items() if due <= now}
         for path in paths:
             del self._ttl_check_times[path]
@@ -175,7 +174,7 @@ class V2Copier:
         plan = make_plan(wanted, found, "overwrite" if self.overwrite else "create", self._copied)
         for path in plan.unchanged:
             self._copied[path] = (wanted[path].modified, found[path].modified)
-        now = time.monotonic()
+        now = clocks.monotonic()
         for path, entry in wanted.items():
             if entry.ttl is not None:
                 self._ttl_check_times[path] = now + entry.ttl / 2

@@ -9,7 +9,6 @@ Every method blocks, so the member calls them in a thread.
 
 import contextlib
 import re
-import time
 from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
 
@@ -21,6 +20,7 @@ from vard_http.backup.places.place import StoredFile
 from vard_http.backup.places.times import STAMP_PATTERN, format_stamp, parse_stamp, truncate_time
 from vard_http.backup.places.transfer import Destination, Source
 from vard_http.config.identity import format_id
+from vard_http.util import clocks
 from vard_http.util.logger import Logger
 
 log = Logger("backup")
@@ -46,7 +46,7 @@ class BackupDirectory:
         destination: Destination,
         name: str,
         member_id: int,
-        monotonic: Callable[[], float] = time.monotonic,
+        monotonic: Callable[[], float] = lambda: clocks.monotonic(),
     ) -> None:
         self._destination = destination
         self._place = destination.place

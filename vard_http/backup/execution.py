@@ -1,9 +1,7 @@
 """Executes the steps of a plan (plan.py) on a cluster, by concurrent v2 requests."""
 
 import contextlib
-import threading
 from collections.abc import Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
 import msgspec
@@ -11,6 +9,7 @@ import msgspec
 from vard_http.backup.plan import Step
 from vard_http.backup.tree import text_of
 from vard_http.client import Client, ClientError, ClusterUnavailable, KeyNotFound, RaftInternal
+from vard_http.util import threads
 
 WORKER_THREADS: Final = 16
 
@@ -34,7 +33,7 @@ def execute_phases(client: Client, phases: Sequence[Sequence[Step]]) -> Iterator
 
     A failed step does not stop the others, unless the cluster is unavailable or rejects all writes.
     """
-    aborted = threading.Event()
+    aborted = threads.Event()
 
     def attempt(step: Step) -> StepResult | None:
         if aborted.is_set():
@@ -46,7 +45,7 @@ def execute_phases(client: Client, phases: Sequence[Sequence[Step]]) -> Iterator
                 aborted.set()
             return StepResult(step, error)
 
-    with ThreadPoolExecutor(WORKER_THREADS) as pool:
+    with threads.ThreadPoolExecutor(WORKER_THREADS) as pool:
         for phase in phases:
             yield from filter(None, pool.map(attempt, phase))
 

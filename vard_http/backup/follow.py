@@ -5,11 +5,9 @@ lost event costs a full comparison but never loses data.
 """
 
 import signal
-import threading
-import time
 from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
-from queue import Empty, SimpleQueue
+from queue import Empty
 from typing import Final, TypeVar
 
 from vard_http.backup.copy_v2 import V2Copier
@@ -17,6 +15,7 @@ from vard_http.backup.errors import TransferError
 from vard_http.backup.status import print_status
 from vard_http.backup.tree import is_within, text_of
 from vard_http.client import Client, ClientError, Item, Result, Watch, errors
+from vard_http.util import clocks, threads
 
 T = TypeVar("T")
 
@@ -29,7 +28,7 @@ class ChangedPaths:
 
     def __init__(self, source: Client, hidden: Sequence[bytes]) -> None:
         self._source = source
-        self._queue: SimpleQueue[tuple[int, bytes] | ClientError] = SimpleQueue()
+        self._queue: threads.SimpleQueue[tuple[int, bytes] | ClientError] = threads.SimpleQueue()
         # A watch of the root does not see hidden nodes, so each of them needs its own.
         self._roots = {b"/", *hidden}
         self._watches: dict[bytes, Watch[Item]] = {}
@@ -67,7 +66,7 @@ class ChangedPaths:
         watch = self._source.watch(text_of(root), recursive=True, after_index=now, on_gap="raise")
         self._watches[root] = watch
         self._queue.put((now if root == b"/" else 0, root))
-        threading.Thread(target=self._forward_events, args=(root, watch), daemon=True).start()
+        threads.Thread(target=self._forward_events, args=(root, watch), daemon=True).start()
 
     def _forward_events(self, root: bytes, watch: Watch[Item]) -> None:
         try:
@@ -89,7 +88,7 @@ def follow_changes(copier: V2Copier) -> list[str]:
     It prints a line when the target has caught up for the first time and when an outage begins.
     Repetitions of these lines are transient. Raises TransferError and ClientError.
     """
-    stopping = threading.Event()
+    stopping = threads.Event()
 
     def stop(*_: object) -> None:
         signal.signal(signal.SIGINT, signal.default_int_handler)  # a second Ctrl-C aborts
@@ -131,4 +130,4 @@ def _retry_while_unavailable(function: Callable[..., T], *arguments: object) -> 
                 raise
             print_status(f"{error}; trying again", transient=is_retry)
         is_retry = True
-        time.sleep(_POLL_INTERVAL_SECONDS)
+        clocks.sleep(_POLL_INTERVAL_SECONDS)

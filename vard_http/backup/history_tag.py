@@ -4,10 +4,10 @@ A cluster that has been upgraded from 0.8 keeps the tag 0, which its existing fi
 continues and rotates them, whereas a wiped or forced copy of it does not.
 """
 
-import secrets
 from typing import Final
 
 from vard_http.raft.history import History
+from vard_http.util.randomness import secure_rng
 
 _BITS: Final = 32
 _TOP_BIT: Final = 1 << (_BITS - 1)
@@ -25,8 +25,8 @@ def tag_of(history: History | None) -> int:
 def new_timeline_id(tag: int) -> int:
     """The tag is the upper half of the ID, so that the names of the files show it."""
     if not tag:
-        return secrets.randbits(_UNTAGGED_TIMELINE_BITS) + 1
-    return tag << _BITS | secrets.randbits(_BITS)
+        return secure_rng.getrandbits(_UNTAGGED_TIMELINE_BITS) + 1
+    return tag << _BITS | secure_rng.getrandbits(_BITS)
 
 
 def tag_of_timeline(timeline: int) -> int:

@@ -4,7 +4,6 @@ Every member gets the same snapshot at the same log position, so all agree from 
 membership records in that snapshot are replaced with those of the new cluster.
 """
 
-import secrets
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import replace
@@ -39,6 +38,7 @@ from vard_http.statemachine.v2 import (
     encode_store_snapshot,
 )
 from vard_http.storage import Identity, StorageError, open_storage
+from vard_http.util.randomness import secure_rng
 
 _DEFAULT_PEER_URL: Final = "http://localhost:2380"
 """A single-member cluster gets this peer URL."""
@@ -170,7 +170,7 @@ def copy_directory(source: Path, wal_dir: Path | None, target: Path) -> Sequence
     try:
         is_etcd = (source / "member").is_dir() or wal_dir is not None
         content = read_data_directory(source, wal_dir, target) if is_etcd else read_member(source)
-        plan = plan_cluster("default", "", f"backup-{secrets.token_hex(8)}", content)
+        plan = plan_cluster("default", "", f"backup-{secure_rng.randbytes(8).hex()}", content)
         make_data_directory(target, plan, content)
     except (StorageError, StoreSnapshotError, CommandError) as error:
         raise TransferError(str(error)) from error

@@ -1,6 +1,5 @@
 """Wraps a v3 client with the few operations that an import needs from a server."""
 
-import time
 from base64 import b64decode
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
@@ -23,6 +22,7 @@ from vard_http.client.v3.messages import (
     read_stream_message,
     rpc_call,
 )
+from vard_http.util import clocks
 
 T = TypeVar("T")
 
@@ -72,7 +72,7 @@ class V3Server:
                     raise self._explain(error) from None
             except V3Missing:
                 raise V3Missing(f"{self.url} has no v3 API") from None
-            time.sleep(delay)
+            clocks.sleep(delay)
 
     def _explain(self, error: Refused) -> Refused:
         advice = _QUOTA_ADVICE if "database space exceeded" in str(error) else ""

@@ -4,7 +4,6 @@
 """
 
 import contextlib
-import uuid
 from dataclasses import dataclass
 from typing import Any
 
@@ -14,6 +13,7 @@ from vard_http.client.requests import clean_key
 from vard_http.client.transport.endpoints import Endpoints
 from vard_http.client.transport.exchange import Operation, exchange
 from vard_http.client.watching import BaseWatcher, Resync, Watcher
+from vard_http.util.randomness import secure_rng
 
 
 class Lease:
@@ -23,7 +23,7 @@ class Lease:
         if ttl < 1:
             raise ValueError(f"ttl is in whole seconds, 1 or more: {ttl!r}")
         self.ttl = ttl
-        self.id = uuid.uuid4().int >> 66  # 62 bits, which fit v3's positive int64
+        self.id = secure_rng.getrandbits(62)  # It must fit v3's positive int64
 
 
 @dataclass

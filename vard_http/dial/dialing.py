@@ -12,16 +12,16 @@ import os
 import socket
 import ssl
 from collections import deque
-from collections.abc import Callable, Coroutine, Iterable
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable, Iterable
 from typing import Any, Final, TypeAlias, TypeVar
 from urllib.parse import SplitResult, urlsplit
+
+from vard_http.util import threads
 
 FALLBACK_DELAY_SECONDS: Final = 0.3
 """The next address is tried after this long, or as soon as an attempt has failed."""
 
 _AddressInfo: TypeAlias = tuple[socket.AddressFamily, socket.SocketKind, int, str, Any]
-_Result = TypeVar("_Result")
 _Protocol = TypeVar("_Protocol", bound=asyncio.Protocol)
 
 
@@ -77,23 +77,22 @@ async def connect(host: str, port: int) -> socket.socket:
     return await _connect_to_any(await _resolve(host, port))
 
 
-def run_blocking(coroutine: Coroutine[Any, Any, _Result]) -> _Result:
-    """Runs a coroutine in a thread of its own, because the caller's may have an event loop."""
-    with ThreadPoolExecutor(1) as thread:
-        return thread.submit(asyncio.run, coroutine).result()
-
-
 def connect_blocking(host: str, port: int, timeout: float) -> socket.socket:
     """Returns a socket from `connect`, with `timeout` for connecting and for each later operation.
 
     Only programs written for release 0.7 call it.
     """
     try:
-        connection = run_blocking(asyncio.wait_for(connect(host, port), timeout))
+        connection = threads.run_blocking(asyncio.wait_for(connect(host, port), timeout))
     except TimeoutError:
         raise TimeoutError("timed out") from None
     connection.settimeout(timeout)
     return connection
+
+
+def resolve_blocking(host: str | None, port: int | str, flags: int = 0) -> Iterable[_AddressInfo]:
+    """Returns the TCP addresses of a host. The event loop's `getaddrinfo` does not block."""
+    return socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=flags)  # noqa: TID251
 
 
 async def _resolve(host: str, port: int) -> Iterable[_AddressInfo]:
@@ -102,7 +101,7 @@ async def _resolve(host: str, port: int) -> Iterable[_AddressInfo]:
     except UnicodeError:
         raise socket.gaierror(socket.EAI_NONAME, "invalid host name") from None
     with contextlib.suppress(socket.gaierror):  # An IP address needs no resolver thread.
-        return socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
+        return resolve_blocking(host, port, socket.AI_NUMERICHOST)
     return await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
 
 
@@ -115,7 +114,7 @@ async def _connect_to_any(addresses: Iterable[_AddressInfo]) -> socket.socket:
     try:
         while winner is None and (untried or running):
             if untried:
-                attempts.append(asyncio.create_task(_connect_to(untried.popleft())))
+                attempts.append(asyncio.create_task(open_tcp(untried.popleft())))
                 running.add(attempts[-1])
             delay = FALLBACK_DELAY_SECONDS if untried else None
             done, running = await asyncio.wait(
@@ -139,7 +138,8 @@ def _alternate_families(addresses: Iterable[_AddressInfo]) -> list[_AddressInfo]
     return [address for address in itertools.chain(*rounds) if address is not None]
 
 
-async def _connect_to(address: _AddressInfo) -> socket.socket:
+async def open_tcp(address: _AddressInfo) -> socket.socket:
+    """Opens every outgoing TCP connection, so the simulator replaces this."""
     family, kind, protocol, _, destination = address
     connection = socket.socket(family, kind, protocol)
     try:

@@ -10,6 +10,7 @@ from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
 from vard_http.dial import pem
+from vard_http.util import clocks
 from vard_http.util.escapes import escape_name
 
 EXPIRY_WARNING_SECONDS: Final = 30 * 86_400
@@ -29,13 +30,13 @@ class Validity(NamedTuple):
     not_after: datetime
 
     def remaining_seconds(self) -> float:
-        return (self.not_after - datetime.now(UTC)).total_seconds()
+        return (self.not_after - clocks.now(UTC)).total_seconds()
 
     def problem(self) -> str:
         """Returns a phrase such as "expired on ...", or "" if the certificate is valid now."""
         if self.remaining_seconds() < 0:
             return f"expired on {format_date(self.not_after)}"
-        if datetime.now(UTC) < self.not_before:
+        if clocks.now(UTC) < self.not_before:
             return f"is not valid before {format_date(self.not_before)}"
         return ""
 

@@ -8,7 +8,6 @@ The mirror (mirror.py) is a copy in memory of the v2 keys that the upstream stor
 
 import asyncio
 import contextlib
-import time
 from collections.abc import Callable, Container, Coroutine
 from copy import copy
 from typing import Any, Final, Self
@@ -36,6 +35,7 @@ from vard_http.statemachine.v2 import (
 )
 from vard_http.statemachine.v2.auth_store import Accounts
 from vard_http.statemachine.v2.errors import UNAUTHORIZED
+from vard_http.util import clocks
 from vard_http.v2.backend import Outcome, OutcomeCallback, read_failure
 
 WRITE_TIMEOUT_SECONDS: Final = 7.0
@@ -193,7 +193,7 @@ class GatewayBackend:
         while True:
             await asyncio.sleep(EXPIRY_INTERVAL_SECONDS)
             with contextlib.suppress(ClientError):
-                for planned in self._mirror.plan_expiries(time.time_ns()):
+                for planned in self._mirror.plan_expiries(clocks.time_ns()):
                     await self.upstream.write(planned.transaction.message())
             self._mirror.sweep()
 

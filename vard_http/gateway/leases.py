@@ -7,8 +7,6 @@ lease that is missed, for example because the gateway stops, expires by itself.
 
 import asyncio
 import contextlib
-import secrets
-import time
 from collections import deque
 from collections.abc import Iterable
 from itertools import count
@@ -20,6 +18,8 @@ from vard_http.client.v3.messages import KeyValue, Refused, rpc_call
 from vard_http.gateway.layout import lease_expiry, lease_id
 from vard_http.gateway.mirror import KeyChange
 from vard_http.gateway.protocol import Upstream
+from vard_http.util import clocks
+from vard_http.util.randomness import secure_rng
 from vard_http.util.units import NANOSECONDS_PER_SECOND
 
 MAX_CONCURRENT_REVOCATIONS: Final = 32
@@ -42,7 +42,7 @@ class FileLeases:
     def __init__(self, client: Upstream, prefix: bytes) -> None:
         self._client = client
         self._prefix = prefix
-        self._numbers = count(secrets.randbelow(_LEASE_IDS_PER_MILLISECOND))
+        self._numbers = count(secure_rng.randrange(_LEASE_IDS_PER_MILLISECOND))
         self._by_key: dict[bytes, int] = {}
         """This has only the leases of gateways. Those of v3 clients are never revoked."""
         self._unused: deque[UnusedLease] = deque(maxlen=MAX_QUEUED_REVOCATIONS)
@@ -50,7 +50,7 @@ class FileLeases:
 
     async def grant(self, expires: int) -> int:
         """Grants a lease that ends at `expires` and returns its ID. etcd's minimum is 2 seconds."""
-        remaining = -((time.time_ns() - expires) // NANOSECONDS_PER_SECOND)
+        remaining = -((clocks.time_ns() - expires) // NANOSECONDS_PER_SECOND)
         seconds = min(max(remaining, 1), _MAX_LEASE_TTL_SECONDS)
         number = next(self._numbers) % _LEASE_IDS_PER_MILLISECOND
         while True:

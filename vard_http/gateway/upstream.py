@@ -9,7 +9,6 @@ transactions, and waits until the mirror has applied them.
 import asyncio
 import contextlib
 import math
-import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from heapq import heappop, heappush
@@ -29,6 +28,7 @@ from vard_http.gateway.protocol import Changes, Unavailable, Upstream, WatchComp
 from vard_http.gateway.remote import read_header
 from vard_http.pb.messages import ResponseHeader, TxnRequest
 from vard_http.statemachine.v2 import Event
+from vard_http.util import clocks
 from vard_http.util.logger import Logger
 
 log = Logger("gateway")
@@ -391,7 +391,7 @@ class UpstreamWatcher:
             )
             for first in range(0, last_slice_start, _CHANGES_PER_SLICE):
                 part = group[first : first + _CHANGES_PER_SLICE]
-                self.mirror.apply_revision(revision, part, time.time_ns())
+                self.mirror.apply_revision(revision, part, clocks.time_ns())
                 self.leases.track(part)
                 # The revision is incomplete, so the mirror must not report it as reached yet.
                 self.mirror.index = revision - 1
@@ -402,7 +402,7 @@ class UpstreamWatcher:
 
     def _apply(self, changes: Changes) -> None:
         """Applies changes to the mirror and wakes the callers that wait for their revisions."""
-        now = time.time_ns()
+        now = clocks.time_ns()
         for revision, group in changes.items():
             self._extra_silence_seconds = 0.0
             event = self.mirror.apply_revision(revision, group, now)

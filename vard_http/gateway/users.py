@@ -5,13 +5,11 @@ password is not. A client without credentials gets the role `guest`, if that exi
 """
 
 import asyncio
-import time
 from base64 import b64decode
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from copy import copy
 from hashlib import blake2b
-from secrets import token_bytes
 from typing import Any, Final, NamedTuple
 
 from vard_http.client import ClientError
@@ -24,6 +22,8 @@ from vard_http.pb import administration as pb
 from vard_http.replica import ServerReplica
 from vard_http.statemachine.mvcc.auth.permissions import RangeSet, UserPermissions
 from vard_http.statemachine.v2 import Store, StoreError, auth_json, auth_model, auth_store, errors
+from vard_http.util import clocks
+from vard_http.util.randomness import secure_rng
 from vard_http.v2 import auth as endpoints
 from vard_http.v2.authorizer import KeysAuthorizer
 from vard_http.v2.backend import Backend
@@ -68,7 +68,7 @@ class UpstreamAuthorizer(KeysAuthorizer):
     def __init__(self, upstream: UpstreamWatcher, accounts: auth_store.Accounts) -> None:
         super().__init__(accounts)
         self._upstream = upstream
-        self._digest_key = token_bytes(32)
+        self._digest_key = secure_rng.randbytes(32)
         self._cache: dict[bytes, tuple[float, asyncio.Future[UpstreamIdentity | None]]] = {}
         """Maps a keyed digest of the credentials to an expiry time and the lookup's future."""
 
@@ -89,7 +89,7 @@ class UpstreamAuthorizer(KeysAuthorizer):
         role.
         """
         digest = self._digest_of(credentials)
-        now = time.monotonic()
+        now = clocks.monotonic()
         until, lookup = self._cache.get(digest, (0.0, None))
         if lookup is None or until < now:
             # An expired entry's token may still be valid, which saves a password check.
@@ -292,7 +292,7 @@ class GatewayService(Service):
                     allowed.backend = limited = self._keys.restricted_to(identity.rights)
                     if isinstance(operation, Watch):
                         limited.check_access(operation.path, recursive=operation.recursive)
-                request.authorized_at = time.monotonic()
+                request.authorized_at = clocks.monotonic()
                 author = self.authorizer.author(credentials)
                 allowed._execute(keys_request.method, operation, author, request, watch)
             except (ClientError, StoreError) as error:

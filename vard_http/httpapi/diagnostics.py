@@ -3,7 +3,6 @@
 import gc
 import resource
 import sys
-import time
 from typing import Final
 
 import orjson
@@ -22,7 +21,7 @@ from vard_http.httpapi.service import Service
 from vard_http.raft import NOBODY, Raft
 from vard_http.replica import Latency, Rate
 from vard_http.statemachine import Cluster
-from vard_http.util import system
+from vard_http.util import clocks, system
 from vard_http.util.logger import Logger
 from vard_http.web.request import (
     CONTENT_JSON,
@@ -148,7 +147,7 @@ async def stats_self(service: Service, _: Request) -> Response:
         "startTime": format_local_time(replica.started),
         "leaderInfo": {
             "leader": format_id(leader) if leader != NOBODY else "",
-            "uptime": format_duration(max(0, time.time_ns() - replica.leadership.elected_at_ns)),
+            "uptime": format_duration(max(0, clocks.time_ns() - replica.leadership.elected_at_ns)),
             "startTime": format_local_time(replica.leadership.elected_at_ns),
         },
         "recvAppendRequestCnt": traffic.received,
@@ -161,7 +160,7 @@ async def stats_self(service: Service, _: Request) -> Response:
 
 def _rates(direction: str, rate: Rate) -> dict[str, orjson.Fragment]:
     """Returns the messages and bytes per second, omitting a rate of zero as etcd does."""
-    messages, size = rate.per_second(time.monotonic())
+    messages, size = rate.per_second(clocks.monotonic())
     rates = {f"{direction}PkgRate": messages, f"{direction}BandwidthRate": size}
     return {name: format_float(value) for name, value in rates.items() if value}
 

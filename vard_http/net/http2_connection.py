@@ -13,7 +13,6 @@ import asyncio
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterator
 from functools import partial
-from time import monotonic
 from typing import Final, Protocol, cast
 
 from vard_http.net.addresses import join_host_port, remote_address
@@ -34,6 +33,7 @@ from vard_http.net.http2_stalls import Stalls
 from vard_http.net.limits import ConnectionLimiter, UpgradedProtocol
 from vard_http.net.memory import CALL_OVERHEAD_BYTES, CHECK_INTERVAL_SECONDS
 from vard_http.net.tls import peer_common_names
+from vard_http.util import clocks
 from vard_http.util.logger import Logger
 
 log = Logger("wire")
@@ -207,14 +207,14 @@ class Http2Connection(UpgradedProtocol):
         self._flush_pending = True  # The flush below covers everything that is sent until then.
         events = self._events
         try:
-            burst_end = monotonic() + BURST_SECONDS
+            burst_end = clocks.monotonic() + BURST_SECONDS
             while events:
                 event = events.popleft()
                 if type(event) is RequestReceived:
                     self._handle_request(event)
                 else:
                     self._dispatch_to_call(event)
-                if events and monotonic() > burst_end:
+                if events and clocks.monotonic() > burst_end:
                     break
             while self._postponed and not self.is_full:
                 _, execute = self._postponed.popitem(last=False)

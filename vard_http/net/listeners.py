@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple, Protocol
 
 from vard_http.config.urls import UNIX_SCHEMES, address_of, scheme_of, split_host_port
+from vard_http.dial import dialing
 from vard_http.net.gate import Gate
 from vard_http.net.tls import TlsContexts, TlsServer
 from vard_http.util import system
@@ -101,7 +102,7 @@ def _resolve(address: str) -> list[_Endpoint]:
     """Returns the endpoints of `host:port`, with IPv4 first as in Go."""
     host, port = split_host_port(address)
     try:
-        found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
+        found = dialing.resolve_blocking(host, port, socket.AI_PASSIVE)
     except OSError as error:  # Even localhost fails in a container without /etc/hosts.
         raise OSError(f"listen tcp {address}: {error.strerror}") from error
     return sorted({_Endpoint(family, resolved) for family, _, _, _, resolved in found})
@@ -117,7 +118,7 @@ def _bind_tcp(
     port = endpoints[0].port
     for endpoint in endpoints:
         try:
-            bound = _open_tcp(endpoint, port, others, reuse_port)
+            bound = open_tcp(endpoint, port, others, reuse_port)
         except OSError as error:
             if endpoint is not endpoints[0] and error.errno in _MISSING_ADDRESS_ERRORS:
                 continue
@@ -126,12 +127,13 @@ def _bind_tcp(
         yield bound
 
 
-def _open_tcp(
+def open_tcp(
     endpoint: _Endpoint, port: int, others: Sequence[_Endpoint], reuse_port: bool
 ) -> socket.socket:
     """Returns a listening socket. As in Go, 0.0.0.0 and [::] each cover both IP versions.
 
     A wildcard covers only its own version if the same port is also listed for the other.
+    Every TCP listener is opened here, so the simulator replaces this.
     """
     family = endpoint.family
     address = (endpoint.address[0], port, *endpoint.address[2:])

@@ -1,6 +1,5 @@
 """Serializes responses as Go's HTTP server does (v2 contract 1.3, 1.5)."""
 
-import time
 from collections.abc import Iterable
 from email.utils import formatdate
 from typing import Final
@@ -13,6 +12,7 @@ from vard_http.net.responses import (
     Response,
     SuccessResponse,
 )
+from vard_http.util import clocks
 
 CONTINUE: Final = b"HTTP/1.1 100 Continue\r\n\r\n"
 LAST_CHUNK: Final = b"0\r\n\r\n"
@@ -64,7 +64,7 @@ class DateClock:
 
     def date(self) -> bytes:
         """Returns the current time in HTTP's date format."""
-        now = time.time()
+        now = clocks.time()
         if not 0.0 <= now - self._second < 1.0:
             self._second = now // 1
             self._text = formatdate(self._second, usegmt=True).encode()

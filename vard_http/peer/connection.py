@@ -1,12 +1,11 @@
 """The end of a peer connection that sends the handshake."""
 
 import asyncio
-import time
 from collections.abc import Callable
 from typing import Final, cast
 
 from vard_http.peer import handshake as hs
-from vard_http.util import system
+from vard_http.util import clocks, system
 
 TCP_USER_TIMEOUT_MS: Final = 5000
 KEEPALIVE_IDLE_SECONDS: Final = 2
@@ -45,7 +44,7 @@ class Connection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
         close_when_unresponsive(transport)
-        self._requested_at = time.monotonic()
+        self._requested_at = clocks.monotonic()
         self.transport.write(self._request)
 
     def data_received(self, data: bytes) -> None:
@@ -64,7 +63,7 @@ class Connection(asyncio.Protocol):
             self.accepted.set_exception(error)
             return
         self._head = None
-        self.handshake_seconds = time.monotonic() - self._requested_at
+        self.handshake_seconds = clocks.monotonic() - self._requested_at
         if rest := response.partition(hs.HEAD_END)[2]:
             self._on_data(self, rest)
 

@@ -1,7 +1,6 @@
 """Accepts connections on the peer port, checks handshakes and receives messages."""
 
 import asyncio
-import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final, cast
@@ -13,6 +12,7 @@ from vard_http.peer.connection import switch_protocol
 from vard_http.peer.incoming_streams import IncomingStream, IncomingStreams
 from vard_http.peer.reverse import ReverseConnections
 from vard_http.raft.messages import AnyMessage
+from vard_http.util import clocks
 from vard_http.util.logger import Logger
 
 log = Logger("transport")
@@ -62,7 +62,7 @@ class HandshakeGuard:
 
     def log_rejection(self, host: str, reason: str) -> None:
         """Logs a rejection, at most once per host and reason every LOG_REPEAT_SECONDS."""
-        now = time.monotonic()
+        now = clocks.monotonic()
         if now - self._logged.get((host, reason), -LOG_REPEAT_SECONDS) < LOG_REPEAT_SECONDS:
             return
         if len(self._logged) >= MAX_LOGGED_REJECTIONS:

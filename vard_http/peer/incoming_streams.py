@@ -1,10 +1,10 @@
 """The receiving ends of the streams that stream.py describes."""
 
 import asyncio
-import secrets
 from typing import Final
 
 from vard_http.peer.codec import FrameDecoder, encode_acknowledgement
+from vard_http.util.randomness import secure_rng
 
 ACKNOWLEDGE_BYTES: Final = 4 << 10
 ACKNOWLEDGE_DELAY_SECONDS: Final = 0.02
@@ -23,7 +23,7 @@ class IncomingStream:
     """
 
     def __init__(self) -> None:
-        self.id = secrets.token_hex(16)
+        self.id = secure_rng.randbytes(16).hex()
         self.frames = FrameDecoder()
         self.offset = 0
         self.connection: asyncio.Transport | None = None

@@ -10,7 +10,6 @@ import asyncio
 import contextlib
 import math
 import ssl
-import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
@@ -22,7 +21,7 @@ from vard_http.peer.connection import Connection
 from vard_http.peer.dialer import CONNECT_ERRORS, Dialer, Route
 from vard_http.peer.stream import OutgoingStream
 from vard_http.raft.messages import AnyMessage, AppendEntries, InstallSnapshot, Propose
-from vard_http.util import system
+from vard_http.util import clocks, system
 from vard_http.util.logger import Logger
 
 log = Logger("transport")
@@ -98,7 +97,7 @@ class Peer:
         self._stream: OutgoingStream | None = None
         self.is_reverse = False
         """True if the latest connections were offered by the peer."""
-        self._disconnected_at = time.monotonic()
+        self._disconnected_at = clocks.monotonic()
         self._heard_at = self._heard_since = -math.inf
         """The peer's own connections showed activity at these times, while ours were down."""
         self._reported_one_way = False
@@ -146,14 +145,14 @@ class Peer:
         if self._transports is None:
             return
         bulk = self._transports[1]
-        for piece in stream.take(time.monotonic()):
+        for piece in stream.take(clocks.monotonic()):
             if not bulk.is_closing():
                 bulk.write(piece)
                 self.sent_bytes += len(piece)
 
     def _on_acknowledged(self, offset: int) -> None:
         if self._stream is not None and self._transports is not None:
-            self._stream.acknowledge(offset, time.monotonic())
+            self._stream.acknowledge(offset, clocks.monotonic())
             self._flush(self._stream)
 
     def discard_unsent(self) -> None:
@@ -178,7 +177,7 @@ class Peer:
     @property
     def is_one_way(self) -> bool:
         """Returns whether the peer keeps reaching this member, which cannot connect to it."""
-        is_recent = time.monotonic() - self._heard_at < ONE_WAY_SECONDS
+        is_recent = clocks.monotonic() - self._heard_at < ONE_WAY_SECONDS
         return is_recent and self._heard_at - self._heard_since >= ONE_WAY_SECONDS
 
     @property
@@ -190,7 +189,7 @@ class Peer:
 
     def record_alive(self) -> None:
         """Records that the peer is running although it is not connected, and ends the backoff."""
-        now = time.monotonic()
+        now = clocks.monotonic()
         if now - self._heard_at >= ONE_WAY_SECONDS:
             self._heard_since = now
         self._heard_at = now
@@ -258,7 +257,7 @@ class Peer:
         return read
 
     def _expire_stream(self) -> None:
-        if time.monotonic() - self._disconnected_at > RESUME_SECONDS:
+        if clocks.monotonic() - self._disconnected_at > RESUME_SECONDS:
             self._stream = None
 
     def _continue_stream(self, acceptance: hs.Acceptance, round_trip: float) -> None:
@@ -274,7 +273,7 @@ class Peer:
     async def _run_connections(self, route: Route, control: Connection, bulk: Connection) -> None:
         """Uses both connections until one of them closes or stalls."""
         self._transports = control.transport, bulk.transport
-        self.active_since = time.monotonic()
+        self.active_since = clocks.monotonic()
         self.is_reverse = route.is_reverse
         self._heard_at = -math.inf
         self._last_error = ""
@@ -297,7 +296,7 @@ class Peer:
         finally:
             self._transports = None
             self.active_since = None
-            self._disconnected_at = time.monotonic()
+            self._disconnected_at = clocks.monotonic()
             self.disconnects += 1
             for task in tasks:
                 task.cancel()

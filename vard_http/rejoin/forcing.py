@@ -5,7 +5,6 @@ from collections.abc import Sequence
 from typing import Final
 
 from vard_http.config.identity import format_id
-from vard_http.dial.dialing import run_blocking
 from vard_http.raft.history import HistoryClaim
 from vard_http.rejoin.decision import received
 from vard_http.rejoin.report import Query, Report
@@ -13,6 +12,7 @@ from vard_http.rejoin.survey import TIMED_OUT, survey
 from vard_http.replica.cluster.join import SslContextFactory
 from vard_http.replica.cluster.logged import LoggedState
 from vard_http.storage import Identity
+from vard_http.util import threads
 from vard_http.util.logger import Logger
 
 log = Logger("rejoin")
@@ -27,11 +27,13 @@ WAIT_SECONDS: Final = 10.0
 def may_force(make_context: SslContextFactory, me: Identity, logged: LoggedState) -> bool:
     """Blocks. A copy of a member's directory may always be forced, since no member calls it."""
     listed = logged.members.get(me.node_id)
-    if listed is None or not run_blocking(_cluster_works(me, logged, make_context)):
+    if listed is None or not threads.run_blocking(_cluster_works(me, logged, make_context)):
         return True
     # This process has bound its peer port, but does not serve it yet: it neither responds nor
     # refuses a connection.
-    reports = run_blocking(survey([listed.peer_urls], Query(), TIMEOUT_SECONDS, make_context))
+    reports = threads.run_blocking(
+        survey([listed.peer_urls], Query(), TIMEOUT_SECONDS, make_context)
+    )
     if any(not isinstance(each, str) or "refused" in each for each in reports.values()):
         return True
     log.error(

@@ -10,7 +10,6 @@ else can write one that would be confirmed.
 """
 
 import asyncio
-import secrets
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from http import HTTPStatus
@@ -20,6 +19,7 @@ import msgspec
 
 from vard_http.dial.errors import describe_error
 from vard_http.dial.http import HttpClient, Request, Response
+from vard_http.util.randomness import secure_rng
 
 Query = TypeVar("Query")
 Reply = TypeVar("Reply")
@@ -98,7 +98,7 @@ _CONFIRM: Final = PeerMethod(
 
 
 def new_nonce() -> str:
-    return secrets.token_hex(_NONCE_BYTES)
+    return secure_rng.randbytes(_NONCE_BYTES).hex()
 
 
 class PeerCalls:

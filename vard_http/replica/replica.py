@@ -6,7 +6,6 @@ has its own module, and `loop` decides when they run.
 """
 
 import asyncio
-import time
 from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any, Final, Generic
@@ -28,6 +27,7 @@ from vard_http.replica.scheduler import CycleScheduler
 from vard_http.replica.settings import ReplicaSettings
 from vard_http.statemachine import Cluster, M, decode_change_context
 from vard_http.storage import Storage
+from vard_http.util import clocks
 from vard_http.util.logger import Logger
 
 log = Logger("node")
@@ -54,7 +54,7 @@ class Replica(Generic[M]):
         machine: M,
         transport: Transport,
         applied: int,
-        clock: Clock = time,
+        clock: Clock = clocks,
     ) -> None:
         """`machine` must hold the state after the entry with the index `applied`."""
         self.settings = settings

@@ -7,7 +7,6 @@ data, and --force-new-cluster.
 import os
 import shutil
 import socket
-import time
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from functools import cached_property, partial
@@ -16,6 +15,7 @@ from pathlib import Path
 from vard_http import raft
 from vard_http.config import Config, check_bootstrap
 from vard_http.config.identity import cluster_id, format_id, member_id
+from vard_http.dial import dialing
 from vard_http.dial.tls import SYSTEM_TLS
 from vard_http.peer import Handshake, InboundConnection, Transport
 from vard_http.raft.history import History
@@ -49,6 +49,7 @@ from vard_http.statemachine.v2 import Store
 from vard_http.statemachine.vard_sessions import ClientCache
 from vard_http.storage import Durable, Identity, Storage, StorageError, exists, open_storage
 from vard_http.storage.key_history import SqliteKeyHistory
+from vard_http.util import clocks
 from vard_http.util.logger import Logger
 from vard_http.util.randomness import rng as process_rng
 
@@ -189,7 +190,7 @@ def _load_opened(
         recovered = storage.recover()
     wants_force = existed and config.force_new_cluster
     if wants_force and may_force(storage.identity, read_stored(storage, recovered)):
-        force_new_cluster(storage, recovered, time)
+        force_new_cluster(storage, recovered, clocks)
         recovered = storage.recover()
     max_history_bytes = shutil.disk_usage(config.data_dir).total // HISTORY_DISK_DIVISOR
     storage.history.set_limits(
@@ -224,7 +225,7 @@ def _load_opened(
         recovered,
         Transport(identity.cluster_id, identity.node_id, make_context),
         process_rng,
-        time,
+        clocks,
     )
 
 
@@ -294,7 +295,7 @@ def resolve_address(address: str) -> str:
     """
     host, _, port = address.rpartition(":")
     try:
-        results = socket.getaddrinfo(host.strip("[]"), port, type=socket.SOCK_STREAM)
+        results = dialing.resolve_blocking(host.strip("[]"), port)
     except (OSError, UnicodeError):
         return address
     *_, socket_address = min(results, key=lambda result: result[0] != socket.AF_INET)

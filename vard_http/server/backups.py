@@ -20,7 +20,7 @@ from vard_http.backup.background.preconditions import (
     require_space,
 )
 from vard_http.backup.background.status import BackupStatus
-from vard_http.backup.background.threads import in_thread, stream_to_thread
+from vard_http.backup.background.threads import stream_to_thread
 from vard_http.backup.continuous.service import ContinuousBackup
 from vard_http.backup.continuous.shipper import Schedule
 from vard_http.backup.directory import BackupDirectory, BackupFile
@@ -31,6 +31,7 @@ from vard_http.backup.places.transfer import Destination
 from vard_http.config import Config
 from vard_http.config.setting import verification_error
 from vard_http.replica import ServerReplica, StartError
+from vard_http.util import threads
 from vard_http.util.logger import Logger
 from vard_http.util.units import NANOSECONDS_PER_SECOND
 
@@ -138,7 +139,9 @@ class ScheduledBackups:
                 log.info("backup written", path=self._place.path(newest.name), bytes=newest.size)
                 self._is_rotation_due = True
             if self._newest is not None and self._is_rotation_due:
-                await in_thread(self._directory.rotate, self._newest, self._keep, self._interval_ns)
+                await threads.in_thread(
+                    self._directory.rotate, self._newest, self._keep, self._interval_ns
+                )
                 self._is_rotation_due = False
         except Exception as error:
             self._status.record_failure("backup", error)
@@ -155,7 +158,7 @@ class ScheduledBackups:
     async def _find_newest(self) -> None:
         self._directory.history_tag = history_tag(self._replica)
         try:
-            self._newest = await in_thread(self._directory.newest, self._now())
+            self._newest = await threads.in_thread(self._directory.newest, self._now())
         except OSError:
             self._newest = None
             raise

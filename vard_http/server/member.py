@@ -51,7 +51,7 @@ from vard_http.server.ports import (
     log_readiness,
 )
 from vard_http.server.process import max_connections
-from vard_http.server.starting import add_gates, run_in_daemon_thread
+from vard_http.server.starting import add_gates
 from vard_http.server.v2_data import agree_on_v2_data
 from vard_http.standby.service import StandbyService
 from vard_http.standby.startup import (
@@ -61,6 +61,7 @@ from vard_http.standby.startup import (
 )
 from vard_http.storage import Identity, exists
 from vard_http.storage.errors import is_damage
+from vard_http.util import threads
 from vard_http.util.logger import Logger
 from vard_http.v3.assembly import V3Api
 from vard_http.v3.backend.tokens import make_tokens
@@ -218,7 +219,7 @@ class Member:
 
     async def load_in_thread(self) -> None:
         """Works like `load` without blocking. If it is cancelled, the process has to exit."""
-        self._assemble(await run_in_daemon_thread(self._read_data))
+        self._assemble(await threads.in_thread(self._read_data))
 
     async def answer_probes(self) -> None:
         """Answers probes on the bound ports from now on, until `serve` takes them over."""

@@ -10,12 +10,12 @@ from __future__ import annotations
 import asyncio
 import sys
 import threading
-import time
 from collections.abc import Iterator
 from types import FrameType
 from typing import TYPE_CHECKING, Final
 
 from vard_http.httpapi.metrics import family
+from vard_http.util import clocks, threads
 from vard_http.util.logger import Logger
 
 if TYPE_CHECKING:
@@ -40,23 +40,23 @@ class StallMonitor:
         self.longest = 0.0
         """Holds the longest stall since the start, in seconds."""
         self.longest_at = ""
-        self._last_tick = time.monotonic()
+        self._last_tick = clocks.monotonic()
         self._location = ""
         self._next_log_time = 0.0
 
     async def watch(self) -> None:
         """Records every stall until cancelled."""
-        stopped = threading.Event()
+        stopped = threads.Event()
         arguments = (threading.get_ident(), stopped)
-        sampler = threading.Thread(
+        sampler = threads.Thread(
             target=self._sample_stack, args=arguments, name="stalls", daemon=True
         )
         sampler.start()
-        self._last_tick = time.monotonic()
+        self._last_tick = clocks.monotonic()
         try:
             while True:
                 await asyncio.sleep(TICK_INTERVAL_SECONDS)
-                now = time.monotonic()
+                now = clocks.monotonic()
                 if now - self._last_tick > TICK_INTERVAL_SECONDS + MIN_STALL_SECONDS:
                     self._record(now, now - self._last_tick - TICK_INTERVAL_SECONDS)
                 self._last_tick = now
@@ -74,10 +74,10 @@ class StallMonitor:
             self._next_log_time = now + LOG_INTERVAL_SECONDS
             log.warning("event loop stalled", seconds=round(seconds, 3), at=location)
 
-    def _sample_stack(self, loop_thread_id: int, stopped: threading.Event) -> None:
+    def _sample_stack(self, loop_thread_id: int, stopped: threads.Event) -> None:
         """Runs in a thread and samples the loop's location once per stall."""
         while not stopped.wait(TICK_INTERVAL_SECONDS):
-            if not self._location and time.monotonic() - self._last_tick > MIN_STALL_SECONDS:
+            if not self._location and clocks.monotonic() - self._last_tick > MIN_STALL_SECONDS:
                 self._location = _location_of(sys._current_frames().get(loop_thread_id))
 
     def metrics(self) -> Iterator[Metric]:

@@ -1,10 +1,6 @@
 """Keeps a member's probes answered while it loads its data and catches up."""
 
-import asyncio
 from collections.abc import Callable, Mapping
-from concurrent.futures import Future
-from threading import Thread
-from typing import TypeVar
 
 from vard_http.config import Config
 from vard_http.httpapi.probes import answer_while_starting
@@ -12,8 +8,6 @@ from vard_http.net.gate import Gate
 from vard_http.net.listeners import BACKLOG, BoundSocket, serve
 from vard_http.net.tls import TlsContexts
 from vard_http.server.process import max_connections
-
-T = TypeVar("T")
 
 
 async def add_gates(
@@ -36,18 +30,3 @@ async def add_gates(
             on_stop(gate.close)
             on_stop(listener.close)
             listening[position] = bound._replace(early=(gate, listener))
-
-
-async def run_in_daemon_thread(job: Callable[[], T]) -> T:
-    """Unlike `asyncio.to_thread`, this does not delay the exit after Ctrl-C."""
-    result: Future[T] = Future()
-    result.set_running_or_notify_cancel()
-
-    def run() -> None:
-        try:
-            result.set_result(job())
-        except BaseException as error:
-            result.set_exception(error)
-
-    Thread(target=run, name="load", daemon=True).start()
-    return await asyncio.wrap_future(result)

@@ -4,7 +4,6 @@ The first member to start with the setting records it in the cluster.
 """
 
 import contextlib
-import time
 from collections.abc import Iterator
 from functools import partial
 from typing import Final
@@ -13,6 +12,7 @@ from vard_http.backup.tree import summarize_paths
 from vard_http.gocompat.encoding import KEYS_PREFIX
 from vard_http.replica import ReplicaError, ServerReplica, StartError, await_callback
 from vard_http.statemachine.v2 import Command, Create, Delete, Directory, Node, Store, StoreError
+from vard_http.util import clocks
 
 V2_DATA_SETTING_PATH: Final = b"/0/v2-data"
 """The v2 store holds the cluster's value of `--v2-data` at this path."""
@@ -34,7 +34,7 @@ def _required_change(store: Store, setting: str) -> Command | None:
     node = store.peek(V2_DATA_SETTING_PATH)
     recorded = (node.value or b"").decode() if isinstance(node, Node) else ""
     if setting == _OWN:
-        return Delete(time.time_ns(), V2_DATA_SETTING_PATH) if recorded else None
+        return Delete(clocks.time_ns(), V2_DATA_SETTING_PATH) if recorded else None
     if recorded not in ("", setting):
         raise StartError(
             f"the members of this cluster have --v2-data={recorded}: give it to this one, too, or"
@@ -45,7 +45,7 @@ def _required_change(store: Store, setting: str) -> Command | None:
         raise StartError(_describe_own_keys(keys, setting))
     if recorded == setting:
         return None
-    return Create(time.time_ns(), V2_DATA_SETTING_PATH, setting.encode())
+    return Create(clocks.time_ns(), V2_DATA_SETTING_PATH, setting.encode())
 
 
 def _describe_own_keys(keys: Directory, setting: str) -> str:

@@ -27,6 +27,7 @@ from typing import NamedTuple
 from vard_http.storage.errors import StorageError, damaged
 from vard_http.util import system
 from vard_http.util.files import is_present
+from vard_http.util.randomness import secure_rng
 
 APPLICATION_ID = 0x76617264
 """This is "vard" in ASCII. `PRAGMA application_id` marks the file as this program's with it."""
@@ -194,7 +195,7 @@ def write_wal(path: Path, pages: Mapping[int, bytes], page_count: int) -> None:
     """Durably writes a WAL with one transaction, after which the database has `page_count`
     pages."""
     page_size = len(next(iter(pages.values())))
-    salts = os.urandom(_WAL_SALTS.stop - _WAL_SALTS.start)
+    salts = secure_rng.randbytes(_WAL_SALTS.stop - _WAL_SALTS.start)
     # The last of these words counts the checkpoints.
     header = struct.pack(">4I", _WAL_MAGIC, _WAL_VERSION, page_size, 0) + salts
     order = _byte_order(header)

@@ -28,7 +28,6 @@ from contextlib import suppress
 from functools import partial
 from itertools import filterfalse
 from operator import attrgetter
-from time import monotonic
 from typing import Final
 from zlib import crc32
 
@@ -45,6 +44,7 @@ from vard_http.statemachine.mvcc.keys.key_history import (
 from vard_http.storage.database import Database
 from vard_http.storage.errors import StorageFull, damaged
 from vard_http.storage.sql import insert_rows
+from vard_http.util import clocks
 
 # These are the default retention limits: 64 MiB and 30 days.
 HISTORY_BYTES: Final = 64 << 20
@@ -151,7 +151,7 @@ class SqliteKeyHistory:
         unpacked = list(self._row_spans())
         packed = self._database.query("SELECT last, length(changes), at FROM history_packed")
         self._packed_count = len(packed)
-        self._last_write_time = monotonic()
+        self._last_write_time = clocks.monotonic()
         self._spans = deque(_StoredSpan(*span) for span in sorted([*unpacked, *packed]))
         self.size = sum(span.size for span in self._spans)
         self._first = 1
@@ -461,7 +461,7 @@ class SqliteKeyHistory:
         self._insert_packed(connection, batch, last)
         self._restore_counters_on_rollback()
         self._next = last + 1
-        self._last_write_time = monotonic()
+        self._last_write_time = clocks.monotonic()
         self._packed_count += 1
         self.size += len(data)
         self._spans.append(_StoredSpan(last, len(data), batch.at))
@@ -508,7 +508,7 @@ class SqliteKeyHistory:
     @property
     def should_unpack(self) -> bool:
         """Returns whether there is a packed batch and the history has been idle long enough."""
-        return self._packed_count > 0 and monotonic() - self._last_write_time > IDLE_SECONDS
+        return self._packed_count > 0 and clocks.monotonic() - self._last_write_time > IDLE_SECONDS
 
     def unpack(self, connection: sqlite3.Connection) -> None:
         """Converts the oldest packed batch into rows of the table `history`."""
@@ -516,7 +516,7 @@ class SqliteKeyHistory:
         changes = self._read_packed((last, last))
         self._delete(connection, (last, last))
         # Backdate the last write, so that `should_unpack` is true again after a short pause.
-        self._last_write_time = monotonic() - IDLE_SECONDS * (1 - _UNPACK_PAUSE_FRACTION)
+        self._last_write_time = clocks.monotonic() - IDLE_SECONDS * (1 - _UNPACK_PAUSE_FRACTION)
         _write_rows(connection, last - len(changes) + 1, changes)
         size = sum(len(change.before or b"") + _ROW_OVERHEAD_BYTES for change in changes)
         self._database.count_written(size)

@@ -5,10 +5,11 @@ delays it. Only a checkpoint has to wait for statements in progress, so each one
 """
 
 import sqlite3
-import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
+
+from vard_http.util import threads
 
 
 class ReadPool:
@@ -16,7 +17,7 @@ class ReadPool:
 
     def __init__(self, connect: Callable[[], sqlite3.Connection]) -> None:
         self._connect = connect
-        self._changed = threading.Condition()
+        self._changed = threads.Condition()
         self._idle: list[sqlite3.Connection] = []
         self._started = 0
         self._running: set[int] = set()

@@ -24,7 +24,6 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from itertools import chain, islice
 from operator import attrgetter
-from time import monotonic
 from typing import Final
 from zlib import crc32
 
@@ -41,6 +40,7 @@ from vard_http.storage.sql import delete_rows, insert_rows
 from vard_http.storage.stored_index import segments_of
 from vard_http.storage.value_cache import ValueCache
 from vard_http.storage.values import LargeValues
+from vard_http.util import clocks
 
 # Pending rows are written with the next log append once they reach this count or size.
 FLUSH_THRESHOLD_ROWS: Final = 512
@@ -461,14 +461,14 @@ class SqliteRevisions:
     def _delete(self, connection: sqlite3.Connection) -> list[int]:
         """Deletes a slice of the dropped rows, and returns their numbers."""
         numbers = list(islice(self._dropped, DELETE_STEP_ROWS * DELETE_SLICE_STEPS))
-        deadline = monotonic() + DELETE_SLICE_SECONDS
+        deadline = clocks.monotonic() + DELETE_SLICE_SECONDS
         count = 0
         while step := numbers[count : count + DELETE_STEP_ROWS]:
             sizes = [self._dropped[number] for number in step]
             step = step[: count_fitting(sizes, _DELETE_STEP_BYTES)]
             self._table.delete(connection, step)
             count += len(step)
-            if monotonic() >= deadline:
+            if clocks.monotonic() >= deadline:
                 break
         return numbers[:count]
 

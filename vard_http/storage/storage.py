@@ -10,8 +10,7 @@ A row is the stored form of one change of one v3 key (statemachine/mvcc/keys/row
 
 from collections.abc import Callable, Collection, Iterator, Sequence
 from itertools import chain
-from queue import Empty, SimpleQueue
-from time import perf_counter
+from queue import Empty
 from typing import TypeVar
 
 from vard_http.raft.messages import Entry, HardState, SnapshotMeta
@@ -27,6 +26,7 @@ from vard_http.storage.snapshots import CHUNKS_PER_RELEASE, Snapshot, Snapshots
 from vard_http.storage.staging import StagedState
 from vard_http.storage.values import LargeValues
 from vard_http.storage.worker import Worker
+from vard_http.util import clocks, threads
 
 CACHE_BYTES = 32 << 20
 """The size of the cache of v3 values."""
@@ -157,9 +157,9 @@ class Storage:
         The entries replace the log from the first one's index on. Raises ValueError if that would
         leave a gap, replace a committed entry or commit a missing one.
         """
-        start = perf_counter()
+        start = clocks.perf_counter()
         self.appended_bytes += self._log.append(entries, hard_state)
-        self.commit_seconds = perf_counter() - start
+        self.commit_seconds = clocks.perf_counter() - start
 
     def entries_within(self, size: int, up_to_index: int, limit: int) -> int:
         """Returns how many entries ending at `up_to_index` fit into `size` bytes, up to `limit`."""
@@ -377,7 +377,7 @@ class Storage:
         """
         if self._lock is None:
             return True
-        closed: SimpleQueue[BaseException | None] = SimpleQueue()
+        closed: threads.SimpleQueue[BaseException | None] = threads.SimpleQueue()
         self.worker.run(self._close, closed.put)
         try:
             error = closed.get(timeout=CLOSE_TIMEOUT_SECONDS)

@@ -1,8 +1,8 @@
 """Runs storage jobs on their own thread, so a hung disk does not block the member."""
 
-import threading
 from collections.abc import Callable
-from queue import SimpleQueue
+
+from vard_http.util import threads
 
 Job = Callable[[], None]
 JobCallback = Callable[[BaseException | None], None]
@@ -17,8 +17,8 @@ class Worker:
 
     def __init__(self, name: str = "storage") -> None:
         self._name = name
-        self._jobs: SimpleQueue[tuple[Job, JobCallback] | None] = SimpleQueue()
-        self._thread: threading.Thread | None = None
+        self._jobs: threads.SimpleQueue[tuple[Job, JobCallback] | None] = threads.SimpleQueue()
+        self._thread: threads.Thread | None = None
         # Each counter is written by only one thread, so no lock is needed.
         self._submitted = 0
         self._completed = 0
@@ -26,12 +26,12 @@ class Worker:
     @property
     def is_busy_in_other_thread(self) -> bool:
         """Returns whether a job is queued or running, and the caller is not its thread."""
-        return self._submitted != self._completed and threading.current_thread() is not self._thread
+        return self._submitted != self._completed and threads.current_thread() is not self._thread
 
     def run(self, job: Job, callback: JobCallback) -> None:
         """Queues `job`. The thread then calls `callback` with its exception, or None."""
         if self._thread is None:
-            self._thread = threading.Thread(target=self._work, name=self._name, daemon=True)
+            self._thread = threads.Thread(target=self._work, name=self._name, daemon=True)
             self._thread.start()
         self._submitted += 1
         self._jobs.put((job, callback))

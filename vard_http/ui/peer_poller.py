@@ -7,7 +7,6 @@ their rate does not depend on how many browsers are open.
 import asyncio
 import contextlib
 import functools
-import time
 from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from email.utils import formatdate
@@ -26,6 +25,7 @@ from vard_http.net.tls import TlsContexts
 from vard_http.ui.access import key_of, uncached_json
 from vard_http.ui.peer_relay import PeerRelay, read_locally
 from vard_http.ui.status import status
+from vard_http.util import clocks
 from vard_http.web.request import Request, Response, message_response
 
 PEER_TIMEOUT_SECONDS: Final = 2.0
@@ -52,7 +52,7 @@ class CachedResponse:
 
         Its exception is cached too.
         """
-        is_stale = time.monotonic() - self._finished_at >= self._seconds
+        is_stale = clocks.monotonic() - self._finished_at >= self._seconds
         if self._task is None or (self._task.done() and is_stale):
             self._task = asyncio.create_task(self._make(make))
         return await asyncio.shield(self._task)
@@ -61,7 +61,7 @@ class CachedResponse:
         try:
             return await make()
         finally:
-            self._finished_at = time.monotonic()
+            self._finished_at = clocks.monotonic()
 
 
 class PeerPoller:

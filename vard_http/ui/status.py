@@ -4,7 +4,6 @@ It adds no work to requests, because it reads only what Raft and /metrics track 
 """
 
 import asyncio
-import time
 from collections import deque
 from typing import Final
 
@@ -20,6 +19,7 @@ from vard_http.replica import REQUEST_BUCKETS_SECONDS
 from vard_http.statemachine.mvcc.log.apply import V3Applier
 from vard_http.statemachine.v2 import Directory
 from vard_http.ui.access import store_path, uncached_json
+from vard_http.util import clocks
 from vard_http.web.request import Request, Response
 
 SAMPLE_INTERVAL_SECONDS: Final = 10
@@ -42,7 +42,7 @@ class MetricsSampler:
     def start(self, service: Service) -> None:
         """Takes a sample now and schedules the next one."""
         self._samples.append(msgspec.Raw(msgspec.json.encode(sample(service, self._statistics))))
-        now = time.time()
+        now = clocks.time()
         due = (round(now / SAMPLE_INTERVAL_SECONDS) + 1) * SAMPLE_INTERVAL_SECONDS
         self._timer = asyncio.get_running_loop().call_later(due - now, self.start, service)
 

@@ -4,7 +4,6 @@ Both work in short steps (slices) and yield to the event loop between them.
 """
 
 import asyncio
-import time
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
@@ -14,6 +13,7 @@ from vard_http.httpapi.service import Service
 from vard_http.statemachine.v2 import Directory, Node, StoreError, errors, json_string
 from vard_http.statemachine.v2.event import render_expiry
 from vard_http.ui.access import ReadAccess, key_of, read_access_for, store_path, uncached_json
+from vard_http.util import clocks
 from vard_http.v2.form import Form
 from vard_http.web.request import Request, Response, message_response
 
@@ -71,7 +71,7 @@ async def tree(service: Service, request: Request) -> Response:
         if name in children
     ]
     nodes = await _render_entries(page, access)
-    node = _render_entry(key, found, time.time_ns(), access)
+    node = _render_entry(key, found, clocks.time_ns(), access)
     count = len(children) if access.unrestricted else len(nodes)
     index = service.store.index
     more = len(names) > limit
@@ -111,14 +111,14 @@ async def search(service: Service, request: Request) -> Response:
         return access
     limit = _parse_limit(form)
     search_values = b"values" in form.values
-    deadline = time.monotonic() + SEARCH_TIMEOUT_SECONDS
+    deadline = clocks.monotonic() + SEARCH_TIMEOUT_SECONDS
     matches: list[_PathAndNode] = []
     more = False
     async with service.search_lock:
         for visited, (path, node) in enumerate(_walk(service, key, access)):
             if visited % NODES_PER_SLICE == NODES_PER_SLICE - 1:
                 await asyncio.sleep(0)
-                more = time.monotonic() > deadline
+                more = clocks.monotonic() > deadline
             if node is None:
                 continue
             value = node.value if search_values and isinstance(node, Node) else None
@@ -166,7 +166,7 @@ def _parse_limit(form: Form) -> int:
 
 async def _render_entries(found: Sequence[_PathAndNode], access: ReadAccess) -> list[msgspec.Raw]:
     """Renders the nodes as JSON, in slices."""
-    now = time.time_ns()
+    now = clocks.time_ns()
     nodes = []
     for start in range(0, len(found), NODES_PER_SLICE):
         nodes += [

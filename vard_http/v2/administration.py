@@ -1,6 +1,5 @@
 """Changes v2 users and roles through the log, in etcd's steps (v2 contract 14)."""
 
-import time
 from collections.abc import Callable
 from functools import partial
 from typing import Final
@@ -18,6 +17,7 @@ from vard_http.statemachine.v2 import (
 )
 from vard_http.statemachine.v2.auth_model import AuthError
 from vard_http.statemachine.v2.errors import KEY_EXISTS, KEY_NOT_FOUND
+from vard_http.util import clocks
 from vard_http.util.logger import Logger
 from vard_http.util.sizes import MAX_ACCOUNT_BYTES
 from vard_http.v2.backend import Backend
@@ -143,12 +143,12 @@ class AuthAdministration:
                 400, b"auth: A user or role may have %d MiB." % (MAX_ACCOUNT_BYTES >> 20)
             )
         if not self._directories_created:
-            now = time.time_ns()
+            now = clocks.time_ns()
             for path in (auth_store.AUTH_PATH, auth_store.USERS_PATH, auth_store.ROLES_PATH):
                 await self._execute(Create(now, path, b"", directory=True), KEY_EXISTS)
             await self._execute(Create(now, auth_store.ENABLED_PATH, b"false"), KEY_EXISTS)
             self._directories_created = True
-        return await self._execute(command_type(time.time_ns(), *fields), unless)
+        return await self._execute(command_type(clocks.time_ns(), *fields), unless)
 
     async def _execute(self, command: Command, unless: int) -> bool:
         try:

@@ -4,11 +4,9 @@ This is the v2 hot path, so it uses callbacks and starts no task for a request.
 """
 
 import asyncio
-import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from functools import partial
-from time import monotonic
 from typing import Final
 
 import msgspec
@@ -18,6 +16,7 @@ from vard_http.net import BrokenBody
 from vard_http.net.responses import SuccessResponse, header_block
 from vard_http.replica import REQUEST_BUCKETS_SECONDS, Histogram, ReplicaError, await_callback
 from vard_http.statemachine.v2 import Event, Listing, StoreError, errors
+from vard_http.util import clocks
 from vard_http.v2 import keys as keyspace
 from vard_http.v2.authorizer import KeysAuthorizer
 from vard_http.v2.backend import Backend, Outcome
@@ -81,12 +80,14 @@ class KeysService:
         which the caller starts because it owns the connection.
         """
         size = len(body) if type(body) is bytes else 0
-        request = MeteredRequest(self.meter, keys_request, size, credentials, respond, monotonic())
+        request = MeteredRequest(
+            self.meter, keys_request, size, credentials, respond, clocks.monotonic()
+        )
         try:
             # As in etcd, the form is parsed before permissions are checked. The check depends on
             # `recursive`, and an invalid form gets a 400 even from an unauthorized client.
             operation = keys_request.read or parse_operation(
-                keys_request, body, time.time_ns(), self.limits.form_bytes
+                keys_request, body, clocks.time_ns(), self.limits.form_bytes
             )
             if self.backend.accounts.enabled:
                 self._authorize_and_execute(keys_request, operation, credentials, request, watch)
@@ -105,7 +106,7 @@ class KeysService:
     ) -> None:
         def on_decision(allowed: bool) -> None:
             if allowed:
-                request.authorized_at = monotonic()
+                request.authorized_at = clocks.monotonic()
                 author = self.authorizer.author(credentials) if type(operation) is Write else ""
                 self._execute(keys_request.method, operation, author, request, watch)
             else:
@@ -146,7 +147,7 @@ class KeysService:
     ) -> None:
         """Executes an authorized operation. `author` identifies the client in the key history."""
         backend = self.backend
-        started = time.perf_counter()
+        started = clocks.perf_counter()
         if type(operation) is Get:
             if operation.quorum:
                 # etcd does not count a request with wait=true, even if it is served as a read.
@@ -180,14 +181,14 @@ class KeysService:
         """Reads a node and responds. `error` is set if the ReadIndex of a quorum read failed."""
         try:
             result = error or self.backend.get(
-                get.path, get.recursive, get.sorted, now=time.time_ns()
+                get.path, get.recursive, get.sorted, now=clocks.time_ns()
             )
         except StoreError as store_error:
             self._respond_with_outcome(method_label, started, request, False, store_error)
             return
         if type(result) is Listing:
             # A large directory is rendered in slices, and must not change between them.
-            request.listed_at = monotonic()
+            request.listed_at = clocks.monotonic()
             body = bytearray()
             end = partial(
                 self._respond_with_outcome, method_label, started, request, False, result, body
@@ -209,7 +210,7 @@ class KeysService:
         """Responds, and records the request under `method_label` with its time since `started`."""
         if isinstance(outcome, Event):
             body = listing or (outcome.to_brief_json() if brief else outcome.to_json())
-            self.durations[method_label].observe(time.perf_counter() - started)
+            self.durations[method_label].observe(clocks.perf_counter() - started)
             headers = self.success_headers(outcome.index)
             request.respond(SuccessResponse(201 if outcome.is_new else 200, headers, body))
         else:
@@ -219,9 +220,9 @@ class KeysService:
 
     def _render(self, slices: Iterator[None], end: Callable[[], None]) -> bool:
         """Renders one time slice. Returns True after calling `end`, or reschedules itself."""
-        deadline = monotonic() + RENDER_SLICE_SECONDS
+        deadline = clocks.monotonic() + RENDER_SLICE_SECONDS
         for _ in slices:
-            if monotonic() > deadline:
+            if clocks.monotonic() > deadline:
                 asyncio.get_running_loop().call_soon(self._render, slices, end)
                 return False
         end()

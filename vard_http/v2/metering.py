@@ -1,11 +1,11 @@
 """Reports /v2/keys requests to the member's `Accounting`."""
 
 from collections.abc import Callable
-from time import monotonic
 
 import msgspec
 
 from vard_http.gocompat.encoding import KEYS_PREFIX
+from vard_http.util import clocks
 from vard_http.v2.authorizer import KeysAuthorizer
 from vard_http.v2.keys import METHODS, Get, KeysRequest
 from vard_http.web.accounting.model import Client, Operation
@@ -72,11 +72,11 @@ class MeteredRequest(msgspec.Struct):
         if (
             not sampler.countdown
             or received + len(response.body) >= LARGE_BYTES
-            or monotonic() - self._received_at > meter.slow.min_seconds
+            or clocks.monotonic() - self._received_at > meter.slow.min_seconds
         ):
             operation = self._operation(received, response)
             meter.accounting.count(sampler, operation)
-            if (now := monotonic()) - self._received_at > meter.slow.min_seconds:
+            if (now := clocks.monotonic()) - self._received_at > meter.slow.min_seconds:
                 meter.slow.examine(operation, self._timeline(now))
         self._respond(response)
 

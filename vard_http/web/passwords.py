@@ -8,11 +8,8 @@ and for another user at the same address.
 
 import asyncio
 import hmac
-import secrets
-import time
 from collections import deque
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
 from hashlib import blake2b
@@ -24,7 +21,9 @@ import bcrypt
 from vard_http.replica import await_callback
 from vard_http.statemachine.v2 import StoreError, errors
 from vard_http.statemachine.v2.auth_model import User
+from vard_http.util import clocks, threads
 from vard_http.util.logger import Logger
+from vard_http.util.randomness import secure_rng
 
 BCRYPT_COST: Final = 10
 MAX_PASSWORD_BYTES: Final = 72
@@ -114,14 +113,14 @@ class PasswordChecker:
 
     def __init__(self) -> None:
         self.cost = BCRYPT_COST
-        self._key = secrets.token_bytes(32)
+        self._key = secure_rng.randbytes(32)
         self._verified: dict[bytes, bytes] = {}
         self._rejected: dict[bytes, None] = {}
         self._checking: dict[bytes, list[CheckCallback]] = {}
         self._queue = FairQueue()
         self._busy_threads = 0
         self._last_check_seconds = 0.05
-        self._executor = ThreadPoolExecutor(BCRYPT_THREADS, "bcrypt")
+        self._executor = threads.ThreadPoolExecutor(BCRYPT_THREADS, "bcrypt")
 
     def set_cost(self, cost: int) -> None:
         """Sets the bcrypt cost of new hashes, and of checks for users that do not exist."""
@@ -226,10 +225,10 @@ def put_bounded(cache: dict[bytes, T], key: bytes, value: T, limit: int) -> None
 
 def _run_bcrypt(stored: bytes, password: bytes) -> tuple[bool, float]:
     """Returns whether the password matches, and how many seconds the check took."""
-    started = time.perf_counter()
+    started = clocks.perf_counter()
     try:
         is_valid = bcrypt.checkpw(password, stored)
     except ValueError:
         # The stored hash is malformed. Take the same time as for a valid one.
         is_valid = bcrypt.checkpw(password, NO_HASH)
-    return is_valid, time.perf_counter() - started
+    return is_valid, clocks.perf_counter() - started

@@ -3,15 +3,8 @@
 import asyncio
 import functools
 import gc
-import importlib
-import os
-import pkgutil
-import queue
-import random
 import sqlite3
 import sys
-import threading
-import time
 import warnings
 from contextlib import contextmanager, suppress
 from types import SimpleNamespace
@@ -19,47 +12,17 @@ from types import SimpleNamespace
 import greenlet
 import pytest
 
-import vard_http
 from tests.simulation.system import disk, threads
 from tests.simulation.system.process import System
 from tests.simulation.system.tcp import Network
 from vard_http.dial import dialing
 from vard_http.net import listeners
-from vard_http.replica.disk import quota
 from vard_http.server.stalls import StallMonitor
+from vard_http.storage import sql
 from vard_http.storage.lock import DirectoryLock
-from vard_http.util.randomness import rng
-
-_TOOLS = ("__main__", "ctl", "deploy", "dev", "embed", "pytest_plugin")
-
-
-@functools.cache
-def _modules():
-    """Imports all now: a module that is imported during a run would keep the simulator's seams."""
-    names = [found.name for found in pkgutil.walk_packages(vard_http.__path__, "vard_http.")]
-    return [importlib.import_module(name) for name in names if name.split(".")[1] not in _TOOLS]
-
-
-@functools.cache
-def _bindings(original):
-    return [
-        (module, name)
-        for module in _modules()
-        for name, value in vars(module).items()
-        if value is original
-    ]
-
-
-def _replace(patch, original, replacement):
-    for module, name in _bindings(original):
-        patch.setattr(module, name, replacement)
-
-
-def _replace_in(patch, library, **replacements):
-    """Covers both `import library` and `from library import name`, in the server alone."""
-    _replace(patch, library, SimpleNamespace(**vars(library) | replacements))
-    for name, replacement in replacements.items():
-        _replace(patch, getattr(library, name), replacement)
+from vard_http.util import clocks
+from vard_http.util import threads as real_threads
+from vard_http.util.randomness import rng, secure_rng
 
 
 def _number_protocols(patch):
@@ -72,40 +35,51 @@ def _number_protocols(patch):
     patch.setattr(asyncio.BaseProtocol, "__hash__", serial_of)
 
 
-def _install(patch, system):
-    _replace_in(
-        patch,
-        time,
-        monotonic=lambda: System.running.time(),
-        perf_counter=lambda: System.running.time(),
-        time=lambda: System.running.time_ns() / 1e9,
-        time_ns=lambda: System.running.time_ns(),
-    )
+def _replace_clocks(patch):
+    patch.setattr(clocks, "monotonic", lambda: System.running.time())
+    patch.setattr(clocks, "perf_counter", lambda: System.running.time())
+    patch.setattr(clocks, "time", lambda: System.running.time_ns() / 1e9)
+    patch.setattr(clocks, "time_ns", lambda: System.running.time_ns())
+    patch.setattr(clocks, "sleep", lambda seconds: threads.sleep(int(seconds * 1e6)))
 
+
+def _replace_randomness(patch, system):
     rng.seed(system.seed)
-    entropy = system.stream("entropy").randbytes
-    patch.setattr(os, "urandom", entropy)
-    patch.setattr(random, "_urandom", entropy)  # The module `secrets` reads this.
+    entropy = system.stream("entropy")
+    for method in ("getrandbits", "randbytes", "random"):  # All others call these.
+        patch.setitem(vars(secure_rng), method, getattr(entropy, method))
     _number_protocols(patch)
 
-    _replace_in(
-        patch,
-        threading,
-        Thread=threads.Thread,
-        Condition=threads.Condition,
-        current_thread=greenlet.getcurrent,
-    )
-    _replace_in(patch, queue, SimpleQueue=threads.SimpleQueue)
-    _replace(patch, dialing.run_blocking, threads.run_blocking)
+
+def _replace_threads(patch):
+    """A pool stays as it is, because the simulator's `run_in_executor` does not use it."""
+    patch.setattr(real_threads, "Thread", threads.Thread)
+    patch.setattr(real_threads, "Condition", threads.Condition)
+    patch.setattr(real_threads, "SimpleQueue", threads.SimpleQueue)
+    patch.setattr(real_threads, "current_thread", greenlet.getcurrent)
+    patch.setattr(real_threads, "run_blocking", threads.run_blocking)
     # It samples the stack of a real thread.
     patch.setattr(StallMonitor, "watch", lambda monitor: asyncio.sleep(0))
 
-    patch.setattr(listeners, "_open_tcp", system.network.bind)
-    patch.setattr(dialing, "_connect_to", system.network.connect)
 
-    _replace_in(patch, sqlite3, connect=functools.partial(sqlite3.connect, factory=disk.Connection))
-    _replace(patch, quota.free_bytes, disk.free_bytes)
+def _replace_connections(patch, network):
+    patch.setattr(listeners, "open_tcp", network.bind)
+    patch.setattr(dialing, "open_tcp", network.connect)
+
+
+def _replace_disk(patch):
+    connect = functools.partial(sqlite3.connect, factory=disk.Connection)
+    patch.setattr(sql, "sqlite3", SimpleNamespace(**vars(sqlite3) | {"connect": connect}))
+    patch.setattr("vard_http.replica.disk.disk.free_bytes", disk.free_bytes)
     disk.track_locks(patch, DirectoryLock)
+
+
+def _install(patch, system):
+    _replace_clocks(patch)
+    _replace_randomness(patch, system)
+    _replace_threads(patch)
+    _replace_connections(patch, system.network)
+    _replace_disk(patch)
 
 
 @contextmanager

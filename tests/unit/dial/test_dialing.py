@@ -54,7 +54,7 @@ async def test_an_address_that_rejects_the_connection_is_skipped(resolve_to, clo
 async def test_ipv4_is_tried_while_the_first_ipv6_address_is_silent(
     resolve_to, listener, monkeypatch
 ):
-    connect_to = dialing._connect_to
+    connect_to = dialing.open_tcp
     abandoned = asyncio.Queue()
 
     async def drop_ipv6(address):
@@ -65,7 +65,7 @@ async def test_ipv4_is_tried_while_the_first_ipv6_address_is_silent(
         finally:
             abandoned.put_nowait(address[4])
 
-    monkeypatch.setattr(dialing, "_connect_to", drop_ipv6)
+    monkeypatch.setattr(dialing, "open_tcp", drop_ipv6)
     resolve_to(("::1", 1), ("::1", 2), listener)
     with await dialing.connect("member.test", 1) as connection:
         assert connection.getpeername() == listener

@@ -17,6 +17,7 @@ from vard_http.net.responses import (
     header_block,
     header_pairs,
 )
+from vard_http.util import clocks
 from vard_http.web.request import TEXT, method_not_allowed, not_found
 
 DATE = b"Mon, 23 Nov 2026 18:00:00 GMT"
@@ -185,9 +186,9 @@ def test_cors_for_listed_origins_only(origin: bytes) -> None:
 
 def test_the_date_changes_with_the_second(monkeypatch: pytest.MonkeyPatch) -> None:
     clock = DateClock()
-    monkeypatch.setattr("time.time", lambda: 1_764_000_000.9)
+    monkeypatch.setattr(clocks, "time", lambda: 1_764_000_000.9)
     assert clock.date() == b"Mon, 24 Nov 2025 16:00:00 GMT"
-    monkeypatch.setattr("time.time", lambda: 1_764_000_001.0)
+    monkeypatch.setattr(clocks, "time", lambda: 1_764_000_001.0)
     assert clock.date() == b"Mon, 24 Nov 2025 16:00:01 GMT"
 
 

@@ -14,6 +14,7 @@ from vard_http.storage import StorageFull, drafts, key_history
 from vard_http.storage.database import Database
 from vard_http.storage.key_history import SqliteKeyHistory
 from vard_http.storage.schema import MIGRATIONS
+from vard_http.util import clocks
 
 HOUR = 3600 * 10**9
 
@@ -131,7 +132,7 @@ def test_unpacking_pauses_between_batches(
     opened: Database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     now = 0.0
-    monkeypatch.setattr(key_history, "monotonic", lambda: now)
+    monkeypatch.setattr(clocks, "monotonic", lambda: now)
     history = SqliteKeyHistory(opened)
     write(history, opened, change(2))
     write(history, opened, change(3))

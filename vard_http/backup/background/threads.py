@@ -1,19 +1,15 @@
 """Keeps all access to a place off the event loop."""
 
 import asyncio
-import concurrent.futures
-import contextvars
-import queue
-import threading
 from collections.abc import Callable, Iterator
-from typing import Final, ParamSpec, TypeVar
+from typing import Final, TypeVar
 
 from vard_http.backup.errors import TransferError
 from vard_http.backup.places.streams import BLOCK_BYTES
 from vard_http.replica import ServerReplica
+from vard_http.util import threads
 from vard_http.web.scans import download_timeout_seconds, scan
 
-P = ParamSpec("P")
 T = TypeVar("T")
 
 CLEANUP_TIMEOUT_SECONDS: Final = 5.0
@@ -27,7 +23,7 @@ async def stream_to_thread(
 ) -> T:
     """Reads `parts` of the member's state in slices, as fast as `store` takes them in a thread."""
     loop = asyncio.get_running_loop()
-    blocks: queue.SimpleQueue[bytes | None] = queue.SimpleQueue()
+    blocks: threads.SimpleQueue[bytes | None] = threads.SimpleQueue()
     room = asyncio.Semaphore(_QUEUED_BLOCKS)
 
     def receive() -> Iterator[bytes]:
@@ -37,7 +33,7 @@ async def stream_to_thread(
         if block is None:
             raise TransferError("the backup was abandoned")
 
-    stored = in_thread(store, receive())
+    stored = threads.in_thread(store, receive())
     stored.add_done_callback(lambda _: room.release())
     try:
         # Compacted rows cannot be deleted meanwhile, so a store that hangs must end the backup.
@@ -60,23 +56,3 @@ async def stream_to_thread(
         blocks.put(None)
         await asyncio.wait([stored], timeout=CLEANUP_TIMEOUT_SECONDS)
         stored.cancel()  # This also keeps asyncio from logging an error that nobody has read.
-
-
-def in_thread(function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> asyncio.Future[T]:
-    """Calls `function` in a daemon thread.
-
-    The process would wait for the threads of `asyncio.to_thread` at its exit, so a network file
-    system that hangs would keep the member from stopping.
-    """
-    outcome: concurrent.futures.Future[T] = concurrent.futures.Future()
-
-    def call() -> None:
-        if outcome.set_running_or_notify_cancel():
-            try:
-                outcome.set_result(function(*args, **kwargs))
-            except Exception as error:
-                outcome.set_exception(error)
-
-    context = contextvars.copy_context()  # It selects the log of an embedded member.
-    threading.Thread(target=context.run, args=(call,), name="backup", daemon=True).start()
-    return asyncio.wrap_future(outcome)

@@ -7,7 +7,6 @@ leader reads all files; the others go by the listing, and read what has changed.
 from functools import partial
 from typing import Final, NamedTuple
 
-from vard_http.backup.background.threads import in_thread
 from vard_http.backup.background.verifier import Verdict, Verifier
 from vard_http.backup.continuous.pieces import FULL, SEGMENT, Piece, plan_route
 from vard_http.backup.continuous.reading import verify_piece
@@ -15,6 +14,7 @@ from vard_http.backup.continuous.timeline import TimelineFiles
 from vard_http.backup.places.place import Place, StoredFile
 from vard_http.replica import ServerReplica
 from vard_http.statemachine.backup_progress import BackupProgress
+from vard_http.util import threads
 
 ACTIVITY: Final = "checking the backup"
 
@@ -66,7 +66,7 @@ class Audit:
     async def run(self, progress: BackupProgress, *, thorough: bool) -> AuditResult:
         """Raises OSError."""
         try:
-            listed, route = await in_thread(self._find_route, progress, thorough)
+            listed, route = await threads.in_thread(self._find_route, progress, thorough)
         except Exception:
             self.result = None
             raise

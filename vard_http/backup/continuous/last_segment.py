@@ -8,7 +8,6 @@ from contextlib import closing
 
 from msgspec.structs import replace
 
-from vard_http.backup.background.threads import in_thread
 from vard_http.backup.continuous.backlog import Backlog
 from vard_http.backup.continuous.observer import observe
 from vard_http.backup.continuous.pieces import SEGMENT, segments_after
@@ -18,6 +17,7 @@ from vard_http.backup.errors import TransferError
 from vard_http.backup.places.transfer import Destination
 from vard_http.backup.recovery.write_times import write_time
 from vard_http.replica import ServerReplica
+from vard_http.util import threads
 
 
 async def ship_last_segment(
@@ -34,7 +34,7 @@ async def ship_last_segment(
     if not any(is_leader or write_time(replica.machine, record) for record in records):
         return
     files = TimelineFiles(destination.place, progress.cluster_id, progress.timeline)
-    full, segments = await in_thread(files.newest)
+    full, segments = await threads.in_thread(files.newest)
     if full is None:
         raise TransferError("the place has no full backup")
     *_, last = full, *segments_after(full.index, segments)
@@ -57,4 +57,4 @@ async def ship_last_segment(
         VERSION, piece.stem, progress.checksum, replica.key_history.excluded, backlog.complete_ns
     )
     with closing(write_segment(header, records)) as parts:
-        await in_thread(destination.store, piece.name, parts)
+        await threads.in_thread(destination.store, piece.name, parts)

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from vard_http.backup.background.preconditions import history_tag, require_current_data
 from vard_http.backup.background.status import BackupStatus
-from vard_http.backup.background.threads import in_thread, stream_to_thread
+from vard_http.backup.background.threads import stream_to_thread
 from vard_http.backup.background.verifier import NotListed
 from vard_http.backup.continuous.audit import ACTIVITY, Audit, AuditResult
 from vard_http.backup.continuous.backlog import Backlog
@@ -28,6 +28,7 @@ from vard_http.backup.places.transfer import Destination
 from vard_http.replica import ServerReplica, await_callback
 from vard_http.statemachine import ApplierCommand, backup_progress
 from vard_http.statemachine.backup_progress import BackupProgress, Origin
+from vard_http.util import threads
 from vard_http.util.logger import Logger
 from vard_http.util.units import NANOSECONDS_PER_SECOND
 
@@ -148,13 +149,13 @@ class Shipper:
             self._start_timeline(self._origin.time_ns)
             # The origin must survive a restart, even if the place is down until then.
             await self._replicate()
-        full, segments = await in_thread(self._files.newest)
+        full, segments = await threads.in_thread(self._files.newest)
         if await self._has_diverged(filter(None, [full, *segments])):
             self._start_timeline(self._origin.time_ns)
         else:
             self._full = full  # The first audit will tell whether it is intact.
         await self._replicate()
-        await in_thread(self._files.discard_unfinished, SEGMENT)
+        await threads.in_thread(self._files.discard_unfinished, SEGMENT)
 
     async def _has_diverged(self, pieces: Iterable[Piece]) -> bool:
         """Returns whether the files have entries that this cluster has not.
@@ -215,7 +216,7 @@ class Shipper:
         """Shows that an idle cluster goes on, or a restore would take a drill for its successor."""
         if self._clock.time_ns() - last.time_ns < SHIP_INTERVAL_SECONDS * NANOSECONDS_PER_SECOND:
             return
-        for child in await in_thread(self._files.children):
+        for child in await threads.in_thread(self._files.children):
             if child.timeline not in self._children and child.time_ns >= last.time_ns:
                 self._children.add(child.timeline)
                 self._shipped_version = None
@@ -271,7 +272,7 @@ class Shipper:
             )
             # A traceback would keep the entries alive until the next garbage collection.
             with closing(write_segment(header, self._backlog.records_after(before.index))) as parts:
-                await in_thread(self._store, piece.name, parts)
+                await threads.in_thread(self._store, piece.name, parts)
             if self._is_current(piece):
                 self._progress = replace(self._progress, index=now.index, checksum=now.checksum)
                 self._record_restorable(now)
@@ -316,7 +317,7 @@ class Shipper:
             return
         await asyncio.sleep(max(0, self._next_full_attempt - self._clock.monotonic()))
         await self._replicate()
-        await in_thread(self._files.discard_unfinished, FULL)
+        await threads.in_thread(self._files.discard_unfinished, FULL)
         await require_current_data(self._replica)
         started = self._next_full_attempt = self._clock.monotonic()
         with closing(await backup_parts(self._replica)) as parts:
@@ -362,5 +363,5 @@ class Shipper:
         full = self._full
         if full is not None and full != self._pruned_for:
             interval_ns, keep = self._schedule
-            await in_thread(self._files.prune, keep, interval_ns, self._audit.is_intact)
+            await threads.in_thread(self._files.prune, keep, interval_ns, self._audit.is_intact)
             self._pruned_for = full

@@ -3,12 +3,12 @@
 import contextlib
 import os
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, BinaryIO, Final
 
 from vard_http.backup.errors import DamagedFile, KeyNeeded, TransferError
 from vard_http.backup.places.streams import as_file, blocks
+from vard_http.util import threads
 from vard_http.util.files import to_utf8
 
 MAGIC: Final = b"age-encryption.org/v1\n"
@@ -61,7 +61,7 @@ class Identities:
             raise KeyNeeded(f"{name} is encrypted; give its key with --identity FILE")
         # pyrage only pushes its output, so it runs in a thread. Closing the pipe ends that thread.
         read_end, write_end = os.pipe()
-        with ThreadPoolExecutor(1) as pool, open(read_end, "rb") as pipe:
+        with threads.ThreadPoolExecutor(1) as pool, open(read_end, "rb") as pipe:
             outcome = pool.submit(self._decrypt_into, write_end, file, name)
             yield from blocks(pipe)
             outcome.result()

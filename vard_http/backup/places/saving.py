@@ -2,7 +2,6 @@
 
 import hashlib
 import os
-import time
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -23,6 +22,7 @@ from vard_http.backup.places.times import format_stamp
 from vard_http.backup.places.transfer import Destination
 from vard_http.backup.status import progress_bar
 from vard_http.config.identity import format_id
+from vard_http.util import clocks
 from vard_http.util.files import atomic_write
 
 
@@ -45,7 +45,7 @@ def file_address(address: str, recipients: Recipients) -> str:
     """Returns `address`, or a new name in it if it is a place. Raises as `is_place` does."""
     if not is_place(address) and not _is_new_prefix(address):
         return address
-    name = f"manual-{format_stamp(time.time_ns())}{SUFFIX}{recipients.suffix}"
+    name = f"manual-{format_stamp(clocks.time_ns())}{SUFFIX}{recipients.suffix}"
     return open_place(address).path(name)
 
 

@@ -1,12 +1,12 @@
 """Formats and parses the times of backups and of the key history, as nanoseconds since 1970."""
 
 import re
-import time
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import Final
 
 from vard_http.gocompat.govalues import parse_duration
+from vard_http.util import clocks
 
 _EPOCH: Final = datetime.fromtimestamp(0, UTC)
 _MICROSECOND: Final = timedelta(microseconds=1)
@@ -56,7 +56,7 @@ def parse_time(text: str) -> int:
 
     A time without a zone is local. Raises ValueError, also if the text has two meanings.
     """
-    now_ns = time.time_ns()
+    now_ns = clocks.time_ns()
     with suppress(ValueError):
         age_ns = parse_duration(text.strip().removesuffix(" ago"))
         return truncate_time(now_ns - abs(age_ns))
@@ -86,7 +86,7 @@ def _datetime_of(match: re.Match[str]) -> datetime:
     offset = match["offset"] or ("Z" if match["zone"] else "")
     clock = re.sub(r"^(?=\d:)", "0", match["clock"] or "00")
     zone = datetime.fromisoformat(f"{_EPOCH.date()}T00{offset}").tzinfo
-    date = match["date"] or datetime.now(zone).date()
+    date = match["date"] or clocks.now(zone).date()
     return datetime.fromisoformat(f"{date}T{clock}{offset}")
 
 

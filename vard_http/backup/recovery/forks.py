@@ -1,6 +1,5 @@
 """Finds backups with the same IDs that cannot be states of one log."""
 
-import time
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
@@ -10,6 +9,7 @@ from vard_http.backup.continuous.reading import verify_piece
 from vard_http.backup.errors import DamagedFile, TransferError
 from vard_http.backup.places.transfer import Source
 from vard_http.backup.recovery.catalog import Single, Timeline, describe_end, describe_single
+from vard_http.util import clocks
 from vard_http.util.units import NANOSECONDS_PER_SECOND
 
 MAX_CLOCK_SKEW_NANOSECONDS: Final = NANOSECONDS_PER_SECOND
@@ -58,7 +58,7 @@ def require_same_log(source: Source, singles: Sequence[Single], timeline: Timeli
 
 def _is_later(one: Single | Piece, other: Single | Piece) -> bool:
     """A time that is still in the future shows only that a clock was wrong."""
-    return other.time_ns < one.time_ns - MAX_CLOCK_SKEW_NANOSECONDS <= time.time_ns()
+    return other.time_ns < one.time_ns - MAX_CLOCK_SKEW_NANOSECONDS <= clocks.time_ns()
 
 
 def _forked(one: str, other: str) -> TransferError:

@@ -1,6 +1,5 @@
 """Rebuilds a state from the pieces of one timeline, and works around damaged ones if it can."""
 
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from itertools import pairwise
@@ -27,6 +26,7 @@ from vard_http.backup.recovery.target import Target, describe_state
 from vard_http.backup.recovery.write_times import Cut, count_until, cut_records, write_time
 from vard_http.backup.status import progress_bar
 from vard_http.statemachine import ServerMachine
+from vard_http.util import clocks
 
 _MAX_NAMED_STATES: Final = 6
 
@@ -100,7 +100,7 @@ class Rebuild:
         for piece in reversed(pieces):
             if piece.time_ns == wanted_ns:  # `inspect` lists these, whatever the clocks did.
                 return Cut(piece.index, wanted_ns, is_exact=True, is_witnessed=True)
-        now_ns = time.time_ns()
+        now_ns = clocks.time_ns()
         count = count_until(times_ns, wanted_ns, now_ns)
         if count is None:
             raise self._clock_jump(wanted_ns)

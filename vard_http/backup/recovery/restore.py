@@ -1,7 +1,6 @@
 """Reads the state that `vard-http restore` is asked for, from a file or a place."""
 
 import shutil
-import time
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -32,6 +31,7 @@ from vard_http.backup.recovery.spool import Spool
 from vard_http.backup.recovery.target import Target, describe_state
 from vard_http.backup.status import progress_bar
 from vard_http.backup.target_directory import scratch_directory
+from vard_http.util import clocks
 
 
 def read_file(
@@ -99,7 +99,7 @@ def _drill_or_recovery(lineage: Sequence[Timeline]) -> TransferError:
 
 def _require_past(catalog: Catalog, target: Target) -> None:
     """A time that `inspect` lists is valid even if it comes from a clock that was ahead."""
-    if target.time_ns is None or target.time_ns <= time.time_ns():
+    if target.time_ns is None or target.time_ns <= clocks.time_ns():
         return
     listed = [piece.time_ns for timeline in catalog.timelines for piece in timeline.pieces]
     if target.time_ns not in (*listed, *(each.time_ns for each in catalog.singles)):

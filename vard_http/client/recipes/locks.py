@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import threading
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
@@ -22,6 +21,7 @@ from vard_http.client.runtime.methods import operation_method
 from vard_http.client.runtime.streams import stream_method
 from vard_http.client.runtime.sync import Asynchronous, Blocking, ClientResource
 from vard_http.client.transport.exchange import Operation
+from vard_http.util import threads
 
 
 class BaseLock(ClientResource):
@@ -187,7 +187,7 @@ class BaseElection(BaseLock):
 class Lock(Blocking, BaseLock):
     __doc__ = BaseLock.__doc__
 
-    lost: threading.Event
+    lost: threads.Event
 
 
 class AsyncLock(Asynchronous, BaseLock):

@@ -19,6 +19,7 @@ from typing import Any, Self, TypeVar
 from vard_http.client.key_api import KeyApi
 from vard_http.client.transport.connections import Connections, Executor, run_operation
 from vard_http.client.transport.exchange import Operation
+from vard_http.util import threads
 
 T = TypeVar("T")
 
@@ -38,7 +39,7 @@ def _background_loop() -> asyncio.AbstractEventLoop:
         loop = _loops.get(os.getpid())
         if loop is None:
             loop = asyncio.new_event_loop()
-            threading.Thread(target=loop.run_forever, name="vard_http.client", daemon=True).start()
+            threads.Thread(target=loop.run_forever, name="vard_http.client", daemon=True).start()
             _loops[os.getpid()] = loop
         return loop
 
@@ -50,7 +51,7 @@ def wait_for(coroutine: Coroutine[Any, Any, T]) -> T:
     """
     tasks: list[asyncio.Task[T]] = []  # holds the one task, once the loop has created it
     # This is a queue because Ctrl-C can leave the lock of a concurrent.futures.Future held.
-    finished: queue.SimpleQueue[object] = queue.SimpleQueue()
+    finished: threads.SimpleQueue[object] = threads.SimpleQueue()
 
     def start() -> None:
         tasks.append(asyncio.create_task(coroutine))
@@ -119,7 +120,7 @@ class Asynchronous(ClientResource):
 class Blocking(ClientResource):
     """This mixin makes a resource's methods block until they are done, and supports `with`."""
 
-    _new_event = threading.Event
+    _new_event = threads.Event
 
     def _run(self, coroutine: Coroutine[Any, Any, T]) -> T:
         return wait_for(coroutine)

@@ -12,12 +12,12 @@ import shutil
 import stat
 import threading
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import BinaryIO, Final
 
 from vard_http.config.log.rotation import LogRotation
+from vard_http.util import clocks, threads
 from vard_http.util.files import atomic_write
 
 _TIME_FORMAT: Final = "%Y-%m-%dT%H-%M-%S.%f"
@@ -37,13 +37,13 @@ class RotatingFile:
         self,
         path: Path,
         rules: LogRotation,
-        clock: Callable[[], datetime] = lambda: datetime.now(UTC),
+        clock: Callable[[], datetime] = lambda: clocks.now(UTC),
     ) -> None:
         self._path = path
         self._rules = rules
         self._clock = clock
         self._lock = threading.RLock()
-        self._cleaner = ThreadPoolExecutor(1, "log-rotation")
+        self._cleaner = threads.ThreadPoolExecutor(1, "log-rotation")
         path.parent.mkdir(parents=True, exist_ok=True)
         self._file = self._open(_NEW_FILE_MODE)
         self._cleaner.submit(self._clean_up)

@@ -6,7 +6,6 @@ import logging
 import sys
 from collections.abc import Iterable, Iterator, MutableMapping
 from contextvars import ContextVar
-from datetime import datetime
 from enum import IntEnum
 from functools import partial
 from pathlib import Path
@@ -19,6 +18,7 @@ from structlog.typing import Processor
 from vard_http.config import Config
 from vard_http.config.claim import claim_of
 from vard_http.config.log.rotating_file import RotatingFile
+from vard_http.util import clocks
 from vard_http.util.logger import Sink, current_sink, log_to_stdlib, printable
 
 
@@ -188,7 +188,7 @@ class _StdlibHandler(logging.Handler):
 
 def _render_capnslog(logger: _Logger, _: str, event: Event) -> str:
     """Formats an event as `2026-11-23 14:36:36.923737 I | package: text key=value`."""
-    timestamp = datetime.now().isoformat(" ", "microseconds")
+    timestamp = clocks.now().isoformat(" ", "microseconds")
     letter = event.pop("level").name[0]
     text = event.pop("event")
     traceback = event.pop("exception", None)
@@ -216,7 +216,7 @@ def _render_console(precision: str, _logger: _Logger, _: str, event: Event) -> s
 def _pop_zap_columns(precision: str, event: Event) -> tuple[str, str, str, str]:
     """Returns the level, time, caller and message, and leaves only the fields in `event`."""
     level = event.pop("level")
-    now = datetime.now().astimezone()
+    now = clocks.now().astimezone()
     zone = now.strftime("%z").replace("+0000", "Z")
     source = Path(event.pop("pathname"))
     return (

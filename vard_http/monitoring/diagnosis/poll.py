@@ -1,7 +1,6 @@
 """Polls all members concurrently for their metrics, health, member lists and clocks."""
 
 import asyncio
-import time
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from email.utils import parsedate_to_datetime
@@ -21,6 +20,7 @@ from vard_http.monitoring.diagnosis.snapshot import (
     PollResult,
     Sample,
 )
+from vard_http.util import clocks
 
 CLUSTER_ID_HEADER = "x-etcd-cluster-id"
 
@@ -52,7 +52,7 @@ class Prober:
 
     async def get(self, address: str, path: str) -> Response | PollFailure:
         """Returns the response to a GET, or the reason why there is none."""
-        sent = time.time()
+        sent = clocks.time()
         try:
             async with asyncio.timeout(self.timeout):
                 response = await self.client.request("GET", path, endpoint=address)
@@ -67,7 +67,7 @@ class Prober:
         except ValueError:
             return response
         offset = self.offsets.get(address, ClockOffset())
-        self.offsets[address] = offset.narrowed(sent, time.time(), date)
+        self.offsets[address] = offset.narrowed(sent, clocks.time(), date)
         return response
 
     async def samples(self, addresses: Iterable[str]) -> dict[str, PollResult]:
@@ -105,7 +105,7 @@ class Prober:
         member_list = _parse_member_list(members)
         if members.status == HTTPStatus.NOT_FOUND:
             member_list = await self._v3_member_list(address)
-        return Sample(time.time(), address, member_metrics, member_list)
+        return Sample(clocks.time(), address, member_metrics, member_list)
 
     async def _v3_member_list(self, address: str) -> MemberList | None:
         """Returns the members of an etcd without the v2 API, if it lists them without a token."""
@@ -152,7 +152,7 @@ class Observer:
 
     async def poll(self) -> ClusterSnapshot:
         """Samples all members. The member list comes from the one with the highest commit index."""
-        started = time.monotonic()
+        started = clocks.monotonic()
         known_urls = _client_urls(self._member_list.members)
         by_url = await self._prober.samples([*self._endpoints, *known_urls])
         with_list = [sample for sample in _successful(by_url) if sample.member_list]
@@ -240,10 +240,10 @@ async def observe_cluster(prober: Prober, endpoints: Sequence[str]) -> Observati
     samples = first.after.samples().values()
     if not samples:
         return first
-    started = time.monotonic()
+    started = clocks.monotonic()
     for probe in range(1, CLOCK_PROBES + 1):
         await asyncio.gather(*(prober.get(sample.address, "/version") for sample in samples))
-        await asyncio.sleep(started + probe * CLOCK_PROBE_INTERVAL_SECONDS - time.monotonic())
+        await asyncio.sleep(started + probe * CLOCK_PROBE_INTERVAL_SECONDS - clocks.monotonic())
     return await observer.observe()
 
 

@@ -5,7 +5,6 @@ import contextlib
 from collections.abc import Awaitable, Callable
 from heapq import nlargest
 from http import HTTPStatus
-from time import monotonic
 from typing import Any, Final, Literal, TypeVar
 
 import msgspec
@@ -23,6 +22,7 @@ from vard_http.raft import NOBODY
 from vard_http.replica import ReplicaError, await_callback
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.statemachine.v2 import StoreError
+from vard_http.util import clocks
 from vard_http.util.units import NANOSECONDS_PER_SECOND
 from vard_http.web.accounting.model import Api, Scope
 from vard_http.web.request import CONTENT_JSON, Request, Response, message_response, without_cors
@@ -118,11 +118,11 @@ class Insight:
         usage = UsageScan(query)
         async with readable_ranges(self._service, request, query.prefix) as (ranges, partial):
             async with self._scanning:
-                pause_at = monotonic() + USAGE_SLICE_SECONDS
+                pause_at = clocks.monotonic() + USAGE_SLICE_SECONDS
                 for _ in usage.run(lambda: applier.store.revisions, ranges):
-                    if monotonic() >= pause_at:
+                    if clocks.monotonic() >= pause_at:
                         await asyncio.sleep(0)
-                        pause_at = monotonic() + USAGE_SLICE_SECONDS
+                        pause_at = clocks.monotonic() + USAGE_SLICE_SECONDS
             objects = await self._objects_of([large.key for large in usage.largest])
         for large in usage.largest:
             large.object = objects.get(large.key)
@@ -143,9 +143,9 @@ class Insight:
         readable = readable_ranges(self._service, request, query.prefix)
         async with readable as (ranges, partial), self._scanning:
             search = Search(self._replica.mvcc.revisions, query)
-            deadline = monotonic() + SEARCH_PAGE_SECONDS
+            deadline = clocks.monotonic() + SEARCH_PAGE_SECONDS
             async for _ in scan(self._replica, search.run(ranges)):
-                if monotonic() >= deadline:
+                if clocks.monotonic() >= deadline:
                     break
         return reports.SearchReport(search.matches, search.after, search.scanned, partial)
 

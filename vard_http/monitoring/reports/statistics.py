@@ -12,7 +12,6 @@ from collections import Counter, deque
 from collections.abc import Iterator, Mapping
 from math import nan
 from operator import sub
-from time import monotonic
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from vard_http.httpapi.metrics import family
@@ -21,6 +20,7 @@ from vard_http.monitoring.diagnosis.quantiles import MIN_FSYNC_SAMPLES, p99
 from vard_http.raft import NOBODY
 from vard_http.replica import REQUEST_BUCKETS_SECONDS, Histogram
 from vard_http.statemachine.mvcc import errors
+from vard_http.util import clocks
 from vard_http.v3.rpc.metrics import CallCounters
 
 if TYPE_CHECKING:
@@ -110,7 +110,7 @@ class ApiStatistics:
 
     def _read(self) -> _Reading:
         fsyncs = list(self._service.replica.metrics.wal_fsync.counts)
-        return _Reading(monotonic(), {"v2": self.v2(), "v3": self.v3()}, fsyncs)
+        return _Reading(clocks.monotonic(), {"v2": self.v2(), "v3": self.v3()}, fsyncs)
 
     def metrics(self) -> Iterator[Metric]:
         now = self._read()

@@ -2,12 +2,12 @@
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
-from time import monotonic
 from typing import Final
 
 import msgspec
 
 from vard_http.monitoring.reports.messages import MAX_TRAFFIC_ROWS, TrafficQuery, TrafficRow
+from vard_http.util import clocks
 from vard_http.web.accounting.model import Scope
 from vard_http.web.accounting.prefixes import parent_of
 from vard_http.web.accounting.recorder import Accounting
@@ -33,7 +33,7 @@ class MemberTraffic(msgspec.Struct):
 def local_traffic(accounting: Accounting, scope: Scope, seconds: float) -> MemberTraffic:
     """Returns this member's traffic, as far as `scope` allows."""
     accounting.collect()
-    length, rates = accounting.traffic.rates(monotonic(), seconds, scope)
+    length, rates = accounting.traffic.rates(clocks.monotonic(), seconds, scope)
     tables = {
         name: list(heaviest(table, MAX_TRAFFIC_ROWS).items()) for name, table in rates.items()
     }

@@ -1,12 +1,12 @@
 """Tracks when the certificates in use expire, and warns in the log."""
 
-import time
 from collections.abc import Mapping
 from typing import Final
 
 from vard_http.config.model import TlsSettings
 from vard_http.dial.validity import EXPIRY_WARNING_SECONDS, Validity, first_to_expire, format_date
 from vard_http.net.tls.contexts import read_file
+from vard_http.util import clocks
 from vard_http.util.logger import Logger
 
 log = Logger("tls")
@@ -35,7 +35,7 @@ class ExpiryLog:
         self._day = 0.0
 
     def check(self, validities: Mapping[str, Validity]) -> None:
-        today = time.time() // _DAY_SECONDS
+        today = clocks.time() // _DAY_SECONDS
         if today != self._day:
             self._day = today
             self._logged.clear()

@@ -3,7 +3,7 @@
 import contextlib
 import ipaddress
 from collections.abc import Iterable
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, timedelta
 from pathlib import Path
 from typing import Final
 
@@ -13,6 +13,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from vard_http.util import clocks
 from vard_http.util.files import atomic_write, fsync_directory
 from vard_http.util.logger import Logger
 
@@ -54,7 +55,7 @@ def _certificate(
     """Builds a server certificate like etcd's, which is issued to an organization."""
     name = x509.Name([x509.NameAttribute(NameOID.ORGANIZATION_NAME, "vard-http")])
     names = [_general_name(host) for host in dict.fromkeys(hosts)]
-    now = datetime.now(UTC)
+    now = clocks.now(UTC)
     return (
         x509.CertificateBuilder()
         .subject_name(name)

@@ -15,10 +15,10 @@ import msgspec
 
 from vard_http.config.identity import format_id
 from vard_http.config.urls import resolve_urls
-from vard_http.dial.dialing import run_blocking
 from vard_http.dial.errors import describe_error
 from vard_http.dial.http import HttpClient, Request
 from vard_http.replica.errors import DataLost, StartError
+from vard_http.util import threads
 from vard_http.util.logger import Logger
 
 log = Logger("start")
@@ -108,7 +108,7 @@ def fetch_cluster(
     """
     for url in urls:
         try:
-            return run_blocking(request_cluster(url, timeout, make_context))
+            return threads.run_blocking(request_cluster(url, timeout, make_context))
         except (OSError, ValueError) as error:
             log_failure("could not get cluster response", url=url, error=describe_error(error))
     return None

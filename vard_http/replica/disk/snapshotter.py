@@ -6,7 +6,6 @@ done after a restart and on an idle member.
 """
 
 import math
-import time
 from collections import deque
 from collections.abc import Callable, Iterator
 from itertools import count
@@ -17,6 +16,7 @@ from vard_http.replica.context import ReplicaContext
 from vard_http.replica.disk.quota import Quota
 from vard_http.replica.disk.snapshot_sender import SnapshotSender
 from vard_http.storage import SnapshotWriter, Storage, StorageError, StorageFailed, StorageFull
+from vard_http.util import clocks
 from vard_http.util.logger import Logger
 
 log = Logger("snapshot")
@@ -227,9 +227,9 @@ class Snapshotter:
         # A snapshot in progress also fills the write-ahead log. Postponing the checkpoint until its
         # end would cause one long pause.
         if self._storage.checkpoint_due:
-            started = time.perf_counter()
+            started = clocks.perf_counter()
             self._storage.checkpoint()
-            self._metrics.backend_commit.observe(time.perf_counter() - started)
+            self._metrics.backend_commit.observe(clocks.perf_counter() - started)
 
     def _run_job(self) -> None:
         job, done = self._jobs.popleft()
@@ -290,7 +290,7 @@ class Snapshotter:
             self._postponed_until = self._now + POSTPONE_SECONDS
             return
         self._warned = False
-        started = time.perf_counter()
+        started = clocks.perf_counter()
         meta = self._raft.position_at(self._get_applied())
         appended = self._storage.appended_bytes
         chunks = self._machine.freeze()
@@ -317,7 +317,7 @@ class Snapshotter:
             self._retained_bytes, meta.index, self._catch_up_entries
         )
         self._raft.snapshot_taken(meta, keep)
-        self._metrics.snapshot_save.observe(time.perf_counter() - started)
+        self._metrics.snapshot_save.observe(clocks.perf_counter() - started)
         log.info("snapshot taken", index=meta.index)
         yield
         yield from self._drop_log(keep, _MIN_DROP_SLICES + extra_drop_slices)

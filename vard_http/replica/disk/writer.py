@@ -6,13 +6,13 @@ It persists each Ready (step 2 in ready.py), and also runs snapshots and other m
 import asyncio
 import functools
 from collections.abc import Callable
-from time import monotonic
 
 from vard_http.raft import Ready
 from vard_http.replica.callbacks import run_callback
 from vard_http.replica.disk.snapshot_receiver import SnapshotReceiver
 from vard_http.replica.metrics import Metrics
 from vard_http.storage import Storage, StorageFull
+from vard_http.util import clocks
 
 WrittenCallback = Callable[[Ready, BaseException | None], None]
 """A WrittenCallback receives a Ready, and None if it is durable or else the error of the write."""
@@ -55,12 +55,12 @@ class StorageWriter:
 
     def _run_timed(self, job: Callable[[], None]) -> None:
         writing = self._metrics.writing
-        started_at = monotonic()
+        started_at = clocks.monotonic()
         writing.busy_since = started_at
         try:
             job()
         finally:
-            writing.add(started_at, monotonic())
+            writing.add(started_at, clocks.monotonic())
 
     def _notify_loop(self, on_done: JobDoneCallback, error: BaseException | None) -> None:
         """Reports the end of a job from the storage thread to the event loop."""

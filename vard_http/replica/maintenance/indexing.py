@@ -1,11 +1,11 @@
 """Keeps the stored index (storage/stored_index.py) up to date in the background."""
 
 import asyncio
-from time import monotonic
 from typing import Any, Final
 
 from vard_http.replica.replica import Replica
 from vard_http.storage import StorageError
+from vard_http.util import clocks
 
 CHECK_INTERVAL_SECONDS: Final = 1.0
 
@@ -21,9 +21,9 @@ async def keep_index_stored(replica: Replica[Any]) -> None:
     storage = replica.storage
 
     def timed_slice() -> float:
-        started = monotonic()
+        started = clocks.monotonic()
         storage.build_index_slice()
-        return monotonic() - started
+        return clocks.monotonic() - started
 
     while True:
         await asyncio.sleep(CHECK_INTERVAL_SECONDS)

@@ -1,7 +1,6 @@
 """Tracks the members to which the proxy can forward requests (v2 contract 17)."""
 
 import asyncio
-import time
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -13,6 +12,7 @@ from vard_http.config import Config
 from vard_http.dial.errors import describe_error
 from vard_http.net.tls import TlsContexts
 from vard_http.replica.cluster.join import RemoteMember, request_cluster
+from vard_http.util import clocks
 from vard_http.util.files import atomic_write
 from vard_http.util.logger import Logger
 from vard_http.util.randomness import rng
@@ -66,13 +66,15 @@ class Upstreams:
 
     def available(self) -> list[str]:
         """Returns the available endpoints in the order in which to try them."""
-        now = time.monotonic()
+        now = clocks.monotonic()
         return [url for url, until in self._unavailable_until.items() if until <= now]
 
     def mark_failed(self, url: str) -> None:
         """Marks an endpoint as unavailable. A repeated failure does not extend the wait."""
         if url in self.available():
-            self._unavailable_until[url] = time.monotonic() + self.config.proxy_failure_wait / 1000
+            self._unavailable_until[url] = (
+                clocks.monotonic() + self.config.proxy_failure_wait / 1000
+            )
             log.warning(f"marked endpoint {url} unavailable")
 
     def replace(self, urls: Iterable[str]) -> None:

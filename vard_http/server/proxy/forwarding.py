@@ -1,6 +1,5 @@
 """Forwards each client request to the first member that responds (v2 contract 17)."""
 
-import time
 from collections import Counter
 from collections.abc import Iterable
 from contextlib import closing
@@ -29,6 +28,7 @@ from vard_http.replica.metrics import REQUEST_BUCKETS_SECONDS
 from vard_http.server.proxy.endpoints import Upstreams
 from vard_http.server.proxy.headers import request_headers
 from vard_http.server.proxy.relay import relay
+from vard_http.util import clocks
 from vard_http.util.logger import Logger
 from vard_http.web.request import (
     TEXT,
@@ -133,7 +133,7 @@ class ProxyHandler(RequestHandler):
 
     async def _forward(self, head: Head, body: bytes | BrokenBody, writer: ResponseWriter) -> None:
         """Tries the available endpoints in order, and relays the first response."""
-        start = time.monotonic()
+        start = clocks.monotonic()
         method = head.method.decode()
         metrics = self._metrics
         metrics.requests[method,] += 1
@@ -151,7 +151,7 @@ class ProxyHandler(RequestHandler):
                 continue
             metrics.handled[method, str(response.status)] += 1
             histogram = metrics.seconds.setdefault((method,), Histogram(REQUEST_BUCKETS_SECONDS))
-            histogram.observe(time.monotonic() - start)
+            histogram.observe(clocks.monotonic() - start)
             with closing(response):
                 await relay(head, response, self.cors, writer)
             return

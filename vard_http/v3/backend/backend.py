@@ -7,7 +7,6 @@ also owns the store's background work: compaction, watcher catch-up and the quot
 import asyncio
 from collections.abc import Callable
 from functools import partial
-from time import monotonic
 from typing import Any, Final
 
 from vard_http.net.memory import MemoryBudget
@@ -21,6 +20,7 @@ from vard_http.statemachine.mvcc.log.commands import Outcome
 from vard_http.statemachine.mvcc.reads.pending import PendingResponse
 from vard_http.statemachine.mvcc.store import MvccStore
 from vard_http.statemachine.mvcc.watch.watch_hub import WatchHub
+from vard_http.util import clocks
 from vard_http.v3.backend.compaction import Compactor
 from vard_http.v3.backend.compaction_hash import CompactionHasher
 from vard_http.v3.backend.proposals import (
@@ -156,7 +156,7 @@ class V3Backend:
 
     def finish(self, call: Call, outcome: Outcome) -> None:
         """Ends `call` with the outcome of its proposal."""
-        call.trace.decided_at = monotonic()
+        call.trace.decided_at = clocks.monotonic()
         if isinstance(outcome, StatusError):
             call.end(outcome)
         else:

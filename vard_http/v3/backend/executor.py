@@ -6,7 +6,6 @@ local store. A write is authorized and proposed, and the response is sent once i
 
 from collections.abc import Callable
 from functools import partial
-from time import monotonic
 from typing import TypeVar
 
 from vard_http.pb.protobuf import Message
@@ -14,6 +13,7 @@ from vard_http.replica import await_callback
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.statemachine.mvcc.log.commands import Response
 from vard_http.statemachine.mvcc.store import MvccStore
+from vard_http.util import clocks
 from vard_http.v3.backend.authorizer import Authorizer
 from vard_http.v3.backend.backend import V3Backend
 from vard_http.v3.rpc.calls import Call, status_of
@@ -44,7 +44,7 @@ class RequestExecutor:
         self, call: Call, request: Message, query: Query, error: StatusError | None
     ) -> None:
         """Continues a read that needs no further confirmation, or ends it with `error`."""
-        call.trace.decided_at = call.trace.decided_at or monotonic()
+        call.trace.decided_at = call.trace.decided_at or clocks.monotonic()
         if error is None:
             self._authorizer.admit(call, request, partial(self._run_query, call, query))
         else:

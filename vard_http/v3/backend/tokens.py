@@ -6,9 +6,7 @@
 
 import hashlib
 import math
-import secrets
 import string
-import time
 from collections.abc import Callable, Mapping, Sequence
 from functools import lru_cache
 from pathlib import Path
@@ -18,7 +16,9 @@ from vard_http.config import Config, ConfigError
 from vard_http.gocompat.govalues import parse_duration, quote
 from vard_http.statemachine.mvcc.auth.auth_store import AuthStore
 from vard_http.statemachine.mvcc.errors import INVALID_TOKEN, UNKNOWN, Status
+from vard_http.util import clocks
 from vard_http.util.files import to_utf8
+from vard_http.util.randomness import secure_rng
 
 DEFAULT_TOKEN_TTL_SECONDS: Final = 300.0
 
@@ -55,7 +55,7 @@ class SimpleTokens:
     def __init__(
         self,
         ttl: float = DEFAULT_TOKEN_TTL_SECONDS,
-        clock: Callable[[], float] = time.monotonic,
+        clock: Callable[[], float] = lambda: clocks.monotonic(),
         max_per_user: int = DEFAULT_TOKENS_PER_USER,
     ) -> None:
         self._ttl = ttl
@@ -67,7 +67,7 @@ class SimpleTokens:
 
     def make(self, _: Caller, index: int) -> str:
         """Returns a new token in etcd's format: random letters, a dot, and a log index."""
-        letters = "".join(secrets.choice(string.ascii_letters) for _ in range(_TOKEN_LETTERS))
+        letters = "".join(secure_rng.choice(string.ascii_letters) for _ in range(_TOKEN_LETTERS))
         return f"{letters}.{index}"
 
     def add(self, auth: AuthStore, user: str, token: str) -> None:
@@ -141,7 +141,7 @@ class JwtTokens:
         if self._private is None:
             raise _VERIFY_ONLY.error()
         user, revision = caller
-        return self._cached_sign(user, revision, int(time.time() + self._ttl))
+        return self._cached_sign(user, revision, int(clocks.time() + self._ttl))
 
     def add(self, auth: AuthStore, user: str, token: str) -> None:
         """Does nothing, because a JWT need not be stored."""
@@ -152,7 +152,7 @@ class JwtTokens:
             user, revision, expires_at = self._cached_verify(token)
         except self._decode_errors:
             raise INVALID_TOKEN.error() from None
-        if time.time() > expires_at:  # It may have expired since it was cached.
+        if clocks.time() > expires_at:  # It may have expired since it was cached.
             raise INVALID_TOKEN.error()
         return user, revision
 

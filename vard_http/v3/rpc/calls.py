@@ -12,7 +12,6 @@ import asyncio
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from time import monotonic
 from typing import Any, Final, NamedTuple, Protocol
 
 import msgspec
@@ -20,6 +19,7 @@ import msgspec
 from vard_http.net.charges import Charge
 from vard_http.pb.protobuf import Message
 from vard_http.statemachine.mvcc.errors import INTERNAL, StatusError
+from vard_http.util import clocks
 from vard_http.util.logger import Logger
 from vard_http.v3.rpc.large_response import LargeResponse
 
@@ -40,7 +40,7 @@ def status_of(error: Exception) -> StatusError:
 class CallTrace(msgspec.Struct, gc=False):
     """Records what a call was and where its time went, for the metrics and a `CallObserver`.
 
-    Times are monotonic() seconds, and are 0 for a phase that the call did not reach. The call
+    Times are clocks.monotonic() seconds, and are 0 for a phase that the call did not reach. The call
     waits in a queue until `started_at`, waits for consensus until `decided_at`, reads its response
     until `responded_at`, and sends it until it ends.
     """
@@ -195,7 +195,7 @@ class LocalCall:
         self.peer = peer
         self.certificate_names = names
         self.on_close: Callable[[], object] | None = None
-        self.trace = CallTrace(monotonic())
+        self.trace = CallTrace(clocks.monotonic())
         self.response: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
 
     @property

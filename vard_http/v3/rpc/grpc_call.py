@@ -7,7 +7,6 @@ responses, applies backpressure in both directions, and finally sends the status
 import itertools
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from time import monotonic
 from typing import Final, Protocol
 
 import msgspec
@@ -25,6 +24,7 @@ from vard_http.statemachine.mvcc.errors import (
     TOO_MANY_REQUESTS,
     StatusError,
 )
+from vard_http.util import clocks
 from vard_http.v3.rpc.calls import (
     NO_SUFFIXES,
     Call,
@@ -209,7 +209,7 @@ class GrpcCall(msgspec.Struct, eq=False):
             return
         self._route.counters.sent_bytes += response.size
         self.trace.response_bytes += response.size
-        self.trace.responded_at = monotonic()
+        self.trace.responded_at = clocks.monotonic()
         if last:  # A unary response is counted by its status.
             self.trace.large_response = response
         else:
@@ -243,7 +243,7 @@ class GrpcCall(msgspec.Struct, eq=False):
             return
         route.counters.sent_bytes += size
         self.trace.response_bytes = size
-        self.trace.responded_at = monotonic()
+        self.trace.responded_at = clocks.monotonic()
         body = size.to_bytes(MESSAGE_PREFIX_BYTES) + message
         output = connection.http2.output
         # send_unary_response writes all three frames in one step, but only with standard headers.
@@ -443,7 +443,7 @@ class GrpcCall(msgspec.Struct, eq=False):
                 method = self._route.method
                 assert type(method) is Unary
                 trace = self.trace
-                trace.started_at = monotonic()
+                trace.started_at = clocks.monotonic()
                 self._message = None
                 try:
                     trace.request = decode(method.request_type, message, MAX_FIELDS)

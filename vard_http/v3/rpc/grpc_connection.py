@@ -5,7 +5,6 @@ A request is gRPC if its content type says so. Any other is left to the base cla
 
 import asyncio
 from math import inf
-from time import monotonic
 from typing import Final
 
 from vard_http.net.handler import RequestHandler
@@ -13,6 +12,7 @@ from vard_http.net.http2 import Connection, DataReceived, Http2Error, RequestRec
 from vard_http.net.http2_connection import Http2Connection
 from vard_http.net.http2_frames import ENHANCE_YOUR_CALM, PING, PROTOCOL_ERROR
 from vard_http.net.limits import ConnectionLimiter
+from vard_http.util import clocks
 from vard_http.v3.rpc.calls import CallTrace, parse_grpc_timeout
 from vard_http.v3.rpc.grpc import GrpcServer
 from vard_http.v3.rpc.grpc_call import GrpcCall
@@ -85,7 +85,7 @@ class GrpcConnection(Http2Connection):
             return
         route.counters.started[route.api_version] += 1
         call = GrpcCall(
-            self, event.stream, route, route.metadata, self.peer, CallTrace(monotonic())
+            self, event.stream, route, route.metadata, self.peer, CallTrace(clocks.monotonic())
         )
         self.calls[event.stream.id] = call
         error = route.error

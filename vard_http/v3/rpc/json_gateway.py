@@ -11,7 +11,6 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, M
 from contextlib import aclosing
 from functools import partial
 from itertools import islice
-from time import monotonic
 from typing import Final, cast
 
 from vard_http.config.claim import DEFAULT_CLAIM, Claim
@@ -25,6 +24,7 @@ from vard_http.pb.protobuf import Message, decode, encode
 from vard_http.statemachine.mvcc import errors
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.statemachine.mvcc.keys.readers import Pause
+from vard_http.util import clocks
 from vard_http.v3.rpc.calls import (
     NO_SUFFIXES,
     Call,
@@ -135,7 +135,7 @@ async def handle_request(
             async with asyncio.timeout(timeout):
                 message = await call.response
         code = OK_CODE
-        trace.responded_at = monotonic()
+        trace.responded_at = clocks.monotonic()
         if isinstance(message, LargeResponse):
             if memory is not None:
                 is_streamed = True
@@ -302,7 +302,7 @@ class JsonStream:
         self.on_close: Callable[[], object] | None = None
         self.on_delivered: Callable[[], object] | None = None
         """If this is set, it is called in place of the half-close, and `feed` may follow."""
-        self.trace = CallTrace(monotonic())
+        self.trace = CallTrace(clocks.monotonic())
         self.closed = False
         self._memory = memory
         self._claim = claim

@@ -7,7 +7,6 @@ import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
-from time import monotonic
 from typing import Any, Final
 
 from vard_http.config.claim import Claim
@@ -16,6 +15,7 @@ from vard_http.net.responses import Response, SuccessResponse
 from vard_http.pb import plain_json
 from vard_http.pb.jsonpb import to_json
 from vard_http.statemachine.mvcc.errors import CANCELED, StatusError
+from vard_http.util import clocks
 from vard_http.v3.rpc.calls import LocalCall, Unary, status_of
 from vard_http.v3.rpc.grpc_wire import OK_CODE
 from vard_http.v3.rpc.json_errors import method_error
@@ -80,7 +80,7 @@ class JsonShortcut:
             respond(self._success(call, outcome.result()))
 
     def _success(self, call: LocalCall, message: Any) -> Response:
-        call.trace.responded_at = monotonic()
+        call.trace.responded_at = clocks.monotonic()
         if isinstance(message, LargeResponse):
             return streamed_response(call, message, self.memory, self.counters)
         body = to_json(message)

@@ -8,7 +8,6 @@ length first. Only one batch of values is in memory at a time.
 from collections.abc import Callable, Generator, Iterable, Iterator
 from functools import partial
 from itertools import chain
-from time import monotonic
 from typing import Any, Final, NamedTuple
 
 from vard_http.pb.jsonpb import to_json
@@ -20,6 +19,7 @@ from vard_http.statemachine.mvcc.keys.readers import Fetch, Pause
 from vard_http.statemachine.mvcc.reads.deferred import Deferred
 from vard_http.statemachine.mvcc.reads.pending import PendingResponse
 from vard_http.statemachine.mvcc.slice_budget import OPERATION_KEYS, SliceBudget, Sliced, run_all
+from vard_http.util import clocks
 
 MAX_MESSAGE_BYTES: Final = (1 << 31) - 1
 """gRPC cannot send a larger message."""
@@ -110,10 +110,10 @@ class LargeResponse:
         def next_part() -> bytes | Pause | None:
             nonlocal started_at
             if started_at is None:
-                started_at = monotonic()
+                started_at = clocks.monotonic()
             part = next(parts, None)
             if not isinstance(part, Fetch):  # The wait for the disk is part of reading.
-                self.read_seconds += monotonic() - started_at
+                self.read_seconds += clocks.monotonic() - started_at
                 started_at = None
             return part
 

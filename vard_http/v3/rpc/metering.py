@@ -1,7 +1,6 @@
 """Reports v3 calls to the member's `Accounting`, whichever transport carried them."""
 
 from functools import partial
-from time import monotonic
 from typing import Final
 
 import msgspec
@@ -9,6 +8,7 @@ import msgspec
 from vard_http.pb import administration, messages
 from vard_http.pb.protobuf import Message
 from vard_http.statemachine.mvcc.errors import CANCELED
+from vard_http.util import clocks
 from vard_http.v3.rpc.calls import (
     Call,
     CallObserver,
@@ -141,7 +141,7 @@ class CallMeter:
             )
             accounting.count(sampler, operation)
             if seconds > slow.min_seconds and method not in _WAITING_METHODS:
-                slow.examine(operation, _timeline_of(trace, monotonic()))
+                slow.examine(operation, _timeline_of(trace, clocks.monotonic()))
 
         return observe
 

@@ -8,12 +8,12 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
-from time import monotonic
 from typing import TYPE_CHECKING, Final
 
 from vard_http.httpapi.metrics import family
 from vard_http.replica.metrics import REQUEST_BUCKETS_SECONDS, Histogram, exponential_buckets
 from vard_http.statemachine.mvcc.log.apply import V3Applier
+from vard_http.util import clocks
 from vard_http.v3.rpc.calls import Call, CallObserver, Method, Methods, Unary
 from vard_http.v3.rpc.grpc_wire import OK_CODE
 
@@ -98,7 +98,7 @@ class CallCounters:
 
     def record_end(self, call: Call, code: int) -> None:
         """Records a call that has ended with the status `code`. All transports report here."""
-        seconds = monotonic() - call.trace.received_at
+        seconds = clocks.monotonic() - call.trace.received_at
         self.handled[code] += 1
         (self.success_seconds if code == OK_CODE else self.failure_seconds).observe(seconds)
         if self.observer is not None:

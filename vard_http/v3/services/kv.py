@@ -4,7 +4,6 @@ Each method validates its request and passes it to `executor`.
 """
 
 from functools import partial
-from time import monotonic
 
 from vard_http.pb import messages as pb
 from vard_http.pb.protobuf import Message, encode
@@ -12,6 +11,7 @@ from vard_http.statemachine.mvcc import validation
 from vard_http.statemachine.mvcc.errors import TOO_LARGE, TOO_MANY_REQUESTS, StatusError
 from vard_http.statemachine.mvcc.log.sliced_txn import parts_of
 from vard_http.statemachine.mvcc.reads.pending import UncachedKey
+from vard_http.util import clocks
 from vard_http.v3.backend.authorizer import Authorizer
 from vard_http.v3.backend.backend import V3Backend
 from vard_http.v3.backend.executor import RequestExecutor
@@ -61,7 +61,7 @@ class KvService(RpcService):
         self, call: Call, request: pb.RangeRequest, error: StatusError | None
     ) -> None:
         """Responds immediately if the result is small, and otherwise reads it in slices."""
-        call.trace.decided_at = monotonic()
+        call.trace.decided_at = clocks.monotonic()
         response = None
         if error is None and self._authorizer.rejection(call, request) is None and not call.busy:
             response = self._backend.applier.store.try_read_key(request, SMALL_RESPONSE_BYTES)
@@ -164,7 +164,7 @@ class KvService(RpcService):
         response: Message = await call_locally(call, self._executor.propose, request)
         if request.physical:
             await self._backend.wait_until_compacted()
-            call.trace.decided_at = monotonic()
+            call.trace.decided_at = clocks.monotonic()
         return response
 
 

@@ -2,9 +2,9 @@
 
 import asyncio
 from collections.abc import Callable
-from time import monotonic
 from typing import Final
 
+from vard_http.util import clocks
 from vard_http.web.accounting.model import Operation
 from vard_http.web.accounting.prefixes import prefix_of
 from vard_http.web.accounting.sampling import LARGE_BYTES, Sampler
@@ -30,7 +30,7 @@ class Accounting:
     def __init__(self, slow: SlowLog | None = None) -> None:
         """Without `slow`, no request counts as slow."""
         self.slow = slow or SlowLog("", Thresholds(), lambda *_: 0.0, lambda *_: 0.0)
-        self.traffic = TrafficLog(monotonic())
+        self.traffic = TrafficLog(clocks.monotonic())
         self.collectors: list[Callable[[], None]] = []
         """These add the traffic of open streams when they are called."""
         self._samplers: list[Sampler] = []
@@ -67,5 +67,5 @@ class Accounting:
         while True:
             await asyncio.sleep(TICK_INTERVAL_SECONDS)
             self.collect()
-            self.traffic.advance(monotonic())
+            self.traffic.advance(clocks.monotonic())
             self.slow.tick()

@@ -3,7 +3,6 @@
 Neither the list nor the log has values or credentials.
 """
 
-import time
 from collections import deque
 from collections.abc import Callable
 from math import inf
@@ -11,6 +10,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from vard_http.util import clocks
 from vard_http.util.logger import Logger
 from vard_http.web.accounting.model import MAX_KEY_BYTES, Api, Client, Operation
 
@@ -116,7 +116,7 @@ class SlowLog:
         ):
             return
         request = SlowRequest(
-            at=time.time_ns() // 1_000_000,
+            at=clocks.time_ns() // 1_000_000,
             member=self._member,
             api=operation.api,
             client=operation.client,

@@ -21,6 +21,7 @@ from vard_http.dial.validity import Validity, first_to_expire
 from vard_http.embed import Server
 from vard_http.net.tls import TlsContexts, TlsError, TlsSettings, expiry, security
 from vard_http.net.tls.contexts import HandshakeFailed
+from vard_http.util import clocks
 
 MISTAKES = {
     "is empty; ": lambda _: b"",
@@ -124,12 +125,12 @@ def test_expired_files_are_logged_at_the_start(ca, tmp_path):
 
 
 def test_the_warning_begins_30_days_before_and_repeats_daily(monkeypatch):
-    now = datetime.now(UTC)
-    files = {str(days): Validity("", LONG_AGO, now + timedelta(days)) for days in (29, 31)}
+    now = datetime(2030, 1, 1, tzinfo=UTC)
+    files = {str(days): Validity("", LONG_AGO, now + timedelta(days)) for days in (29, 31.5)}
     log = expiry.ExpiryLog()
     with capture_logs() as lines:
-        for hours in (24, 25, 48):
-            monkeypatch.setattr(expiry.time, "time", lambda hours=hours: hours * 3600)
+        for hours in (0, 1, 24):
+            monkeypatch.setattr(clocks, "time", lambda hours=hours: now.timestamp() + hours * 3600)
             log.check(files)
     assert [(line["log_level"], line["path"]) for line in lines] == [("warning", "29")] * 2
 

@@ -17,6 +17,7 @@ from vard_http.pb import administration as pb
 from vard_http.pb.protobuf import Message
 from vard_http.statemachine.mvcc.auth.auth_store import AuthStore
 from vard_http.statemachine.mvcc.errors import INVALID_TOKEN, StatusError
+from vard_http.util import clocks
 from vard_http.v3.backend.tokens import JwtTokens, SimpleTokens, make_tokens
 
 
@@ -100,12 +101,12 @@ def jwt_tokens(monkeypatch: pytest.MonkeyPatch, directory: Path, *options: str) 
 def test_a_jwt_expires_after_its_ttl(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     tokens = jwt_tokens(monkeypatch, tmp_path, "sign-method=ES256", "priv-key=key", "ttl=90s")
     now = time.time()
-    monkeypatch.setattr("time.time", lambda: now)
+    monkeypatch.setattr(clocks, "time", lambda: now)
     token = tokens.make(("u", 7), 0)
     for later in (0, 88):
-        monkeypatch.setattr("time.time", lambda later=later: now + later)
+        monkeypatch.setattr(clocks, "time", lambda later=later: now + later)
         assert tokens.caller(enabled_auth(), token) == ("u", 7)
-    monkeypatch.setattr("time.time", lambda: now + 92)
+    monkeypatch.setattr(clocks, "time", lambda: now + 92)
     with pytest.raises(StatusError, match="invalid auth token"):
         tokens.caller(enabled_auth(), token)
 

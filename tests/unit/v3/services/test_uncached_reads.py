@@ -10,6 +10,7 @@ from vard_http.pb.messages import PutRequest, RangeRequest
 from vard_http.statemachine.mvcc.keys.keyvalue import fields_of
 from vard_http.statemachine.mvcc.keys.readers import Fetch
 from vard_http.statemachine.mvcc.log.apply import V3Applier
+from vard_http.util import clocks
 from vard_http.v3.rpc import large_response as streaming
 from vard_http.v3.rpc.calls import LocalCall
 
@@ -96,7 +97,7 @@ async def test_a_row_of_a_replaced_store_is_neither_sent_nor_cached(member):
 
 async def test_the_wait_for_the_disk_counts_as_reading_and_not_as_sending(member, monkeypatch):
     clock = SimpleNamespace(now=0)
-    monkeypatch.setattr(streaming, "monotonic", lambda: clock.now)
+    monkeypatch.setattr(clocks, "monotonic", lambda: clock.now)
     pending = member.store.range(RangeRequest(key=b"k"))
     pending.open()
     response = streaming.LargeResponse(pending, member.slices)
