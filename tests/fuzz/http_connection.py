@@ -21,12 +21,12 @@ from tests.fuzz.target import Target
 from tests.harness.stores import digest
 from tests.unit.httpapi.support import FakeTransport
 from vard_http.httpapi.handler import ClientHandler
+from vard_http.httpapi.service import serve_keys
 from vard_http.net import BrokenBody, ConnectionLimiter, Http1Connection
 from vard_http.net.http1_writer import State
 from vard_http.server.routes import PROCESS_ROUTES, REPLICA_ROUTES, V2_AUTH_ROUTES, V2_ROUTES
 from vard_http.v2 import execution
 from vard_http.v2.keys import KeysRequest, wants_form
-from vard_http.v2.keys_handler import keys
 from vard_http.web.request import Response
 
 MAX_WATCHES = 8
@@ -42,7 +42,7 @@ async def _elsewhere(*_: object) -> Response:
 
 
 ROUTES = [
-    route if route.handler is keys else replace(route, handler=_elsewhere, guard=None)
+    route if route.handler is serve_keys else replace(route, handler=_elsewhere, guard=None)
     for route in (*V2_ROUTES, *V2_AUTH_ROUTES, *PROCESS_ROUTES, *REPLICA_ROUTES)
 ]
 

@@ -22,9 +22,9 @@ async def authorize(service: Service, request: Request) -> Response | None:
     try:
         await service.replica.read_barrier()
     except ReplicaError as error:
-        return without_cors(message_response(503, error.cause, service.cluster_id))
+        return without_cors(message_response(503, error.cause, service.v2_api.cluster_id))
     # Check after the read barrier, when this member knows every user that the backup will contain.
-    rejection = await require_administrator(service, request, even_with_auth_off=True)
+    rejection = await require_administrator(service.v2_api, request, even_with_auth_off=True)
     return None if rejection is None else without_cors(rejection)
 
 
@@ -32,7 +32,7 @@ async def backup(service: Service, _: Request) -> Response:
     """Streams a consistent backup. It has no CORS headers, so that no web page can read it."""
     parts = await backup_parts(service.replica)
     content_type = (b"Content-Type", b"application/octet-stream")
-    return Response(200, (content_type, service.cluster_id), parts=parts, cors=False)
+    return Response(200, (content_type, service.v2_api.cluster_id), parts=parts, cors=False)
 
 
 async def backup_parts(replica: ServerReplica) -> Generator[bytes, None, None]:

@@ -9,6 +9,7 @@ from base64 import b64decode
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from copy import copy
+from functools import partial
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple
 
@@ -17,7 +18,7 @@ from vard_http.client.v3.messages import INVALID_ARGUMENT, Refused
 from vard_http.gateway.backend import GatewayBackend, to_v2_error, unauthorized_error
 from vard_http.gateway.layout import subtree_end
 from vard_http.gateway.upstream import UpstreamWatcher
-from vard_http.httpapi.service import Service
+from vard_http.httpapi.service import Service, on_v2
 from vard_http.pb import administration as pb
 from vard_http.replica import ServerReplica
 from vard_http.statemachine.mvcc.auth.permissions import RangeSet, UserPermissions
@@ -30,6 +31,7 @@ from vard_http.v2.backend import Backend
 from vard_http.v2.execution import StartWatch
 from vard_http.v2.keys import KeysRequest, Operation, Watch
 from vard_http.v2.metering import MeteredRequest
+from vard_http.v2.service import V2Service
 from vard_http.web import basic_auth
 from vard_http.web.passwords import put_bounded
 from vard_http.web.request import (
@@ -258,7 +260,7 @@ _READ_ONLY_MESSAGE: Final = (
 
 
 class GatewayService(Service):
-    """The v2 Service with the upstream's users and permissions.
+    """A Service whose v2 API has the upstream's users and permissions.
 
     `keys` provides the per-user views. `backend`, which serves the same keys, and the other
     arguments are passed to Service.
@@ -267,11 +269,21 @@ class GatewayService(Service):
     def __init__(
         self, keys: GatewayBackend, backend: Backend, replica: ServerReplica | None, **options: Any
     ) -> None:
-        super().__init__(backend, replica, **options)
+        self.users = UpstreamAuthorizer(keys.upstream, keys.accounts)
+        make_v2_api = partial(_UpstreamV2Service, keys, self.users)
+        super().__init__(backend, replica, make_v2_api=make_v2_api, **options)
+        self.mount(
+            Route(ANY_METHOD, "/v2/auth/*", on_v2(_handle_auth), max_body=endpoints.MAX_BODY_BYTES)
+        )
+
+
+class _UpstreamV2Service(V2Service):
+    def __init__(self, keys: GatewayBackend, users: UpstreamAuthorizer, *arguments: Any) -> None:
+        super().__init__(*arguments)
         self._keys = keys
-        self.authorizer = self.users = UpstreamAuthorizer(keys.upstream, keys.accounts)
-        self.meter.authorizer = self.users
-        self.mount(Route(ANY_METHOD, "/v2/auth/*", _handle_auth, max_body=endpoints.MAX_BODY_BYTES))
+        self.users = users
+        self.authorizer = users
+        self.meter.authorizer = users
 
     def _authorize_and_execute(
         self,
@@ -301,9 +313,9 @@ class GatewayService(Service):
         self._keys.spawn(work())
 
 
-async def _handle_auth(service: Service, request: Request) -> Response:
+async def _handle_auth(service: V2Service, request: Request) -> Response:
     """Handles /v2/auth. It shows the users and roles, as far as v2 can express them, read-only."""
-    assert isinstance(service, GatewayService)
+    assert isinstance(service, _UpstreamV2Service)
     if request.method in (b"PUT", b"DELETE"):
         return message_response(403, _READ_ONLY_MESSAGE)
     if request.path == PREFIX + b"/enable":

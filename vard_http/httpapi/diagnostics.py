@@ -191,4 +191,4 @@ def _follower_stats(latency: Latency) -> dict[str, object]:
 
 async def stats_store(service: Service, _: Request) -> Response:
     """Serves GET /v2/stats/store, the operation counters of the v2 store."""
-    return Response(200, (CONTENT_JSON,), service.store.stats_json())
+    return Response(200, (CONTENT_JSON,), service.v2_api.store.stats_json())

@@ -11,7 +11,7 @@ from functools import partial
 
 from vard_http.httpapi import routing
 from vard_http.httpapi.routing import Match, Resolver
-from vard_http.httpapi.service import Service
+from vard_http.httpapi.service import Service, serve_keys
 from vard_http.httpapi.streaming import is_streamed, send_stream
 from vard_http.net import (
     BadRequest,
@@ -30,7 +30,7 @@ from vard_http.net.urls import UrlError
 from vard_http.net.websocket import accept_headers, wants_websocket
 from vard_http.util.logger import Logger
 from vard_http.v2.keys import KeysRequest, parse_keys_head
-from vard_http.v2.keys_handler import keys, start_watch
+from vard_http.v2.keys_handler import start_watch
 from vard_http.web.request import Credentials, Request, Response
 from vard_http.web.route_table import Route
 
@@ -66,7 +66,7 @@ class ClientHandler(RequestHandler):
         if secure and self._service.requires_client_cert:
             path = match.path if type(match) is Match else head.target
             match = routing.check_site(self._service.cors, path, head.fields.headers) or match
-        if type(match) is Match and match.route.handler is keys:
+        if type(match) is Match and match.route.handler is serve_keys:
             return parse_keys_head(head.method, match.path, match.query, head.fields.content_type)
         return match
 
@@ -89,18 +89,18 @@ class ClientHandler(RequestHandler):
         writer: ResponseWriter,
     ) -> None:
         if isinstance(match, KeysRequest):
-            service = self._service
+            v2_api = self._service.v2_api
             fields = head.fields
             agent = fields.headers.get(b"user-agent", b"")
             credentials = Credentials(
                 fields.authorization, writer.peer_names, writer.address, agent
             )
-            service.handle_keys(
+            v2_api.handle_keys(
                 match,
                 body,
                 credentials,
                 writer.respond,
-                lambda watch: start_watch(service, watch, credentials, writer),
+                lambda watch: start_watch(v2_api, watch, credentials, writer),
             )
         else:
             data = body if isinstance(body, bytes) else b""

@@ -222,7 +222,7 @@ async def _key_states(service: Service, query: HistoryQuery) -> AsyncIterator[Ke
     value = None
     yielded: set[tuple[int, str]] = set()
     if query.api == V2:
-        node = service.store.peek(KEYS_PREFIX + query.key.rstrip(b"/"))
+        node = service.v2_api.store.peek(KEYS_PREFIX + query.key.rstrip(b"/"))
         if isinstance(node, Node):
             revision = node.modified
             value = node.value

@@ -120,18 +120,22 @@ async def _check_v2_read(
     service: Service, request: Request, query: HistoryQuery
 ) -> Response | None:
     """Returns the error that a v2 GET of the same keys would get, or None if it is allowed."""
-    if not service.authorizer.accounts.enabled_uncounted:
+    if not service.v2_api.authorizer.accounts.enabled_uncounted:
         return None
-    authorize = partial(service.authorizer.authorize, b"GET", query.key, recursive=query.below)
+    authorize = partial(
+        service.v2_api.authorizer.authorize, b"GET", query.key, recursive=query.below
+    )
     try:
         allowed = await await_callback(
             lambda callback: authorize(credentials=request.credentials, on_decision=callback)
         )
     except StoreError as error:
-        return service.error_response(error)
+        return service.v2_api.error_response(error)
     if allowed:
         return None
-    return service.error_response(StoreError(errors.UNAUTHORIZED, b"Insufficient credentials", 0))
+    return service.v2_api.error_response(
+        StoreError(errors.UNAUTHORIZED, b"Insufficient credentials", 0)
+    )
 
 
 async def _check_v3_read(

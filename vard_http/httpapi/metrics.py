@@ -159,10 +159,13 @@ def _disk_metrics(replica: ServerReplica) -> Iterator[Metric]:
 
 
 def _request_metrics(service: Service) -> Iterator[Metric]:
-    failed = {(str(code), method.decode()): n for (method, code), n in service.failed.items()}
-    received = {method.decode(): count for method, count in service.received.items()}
+    failed = {
+        (str(code), method.decode()): n for (method, code), n in service.v2_api.failed.items()
+    }
+    received = {method.decode(): count for method, count in service.v2_api.received.items()}
     seconds = {
-        (method.decode(),): histogram for method, histogram in sorted(service.durations.items())
+        (method.decode(),): histogram
+        for method, histogram in sorted(service.v2_api.durations.items())
     }
     yield family("etcd_http_failed_total", failed, "code", "method")
     yield family("etcd_http_received_total", _nonzero_by_label(received), "method")

@@ -38,7 +38,7 @@ async def authorize(service: Service, request: Request) -> Response | None:
             await service.replica.read_barrier()
         except ReplicaError as error:
             return without_cors(message_response(503, error.cause))
-    rejection = await require_administrator(service, request)
+    rejection = await require_administrator(service.v2_api, request)
     return None if rejection is None else without_cors(rejection)
 
 

@@ -12,7 +12,7 @@ from typing import Final
 import msgspec
 
 from vard_http.gocompat.govalues import quote
-from vard_http.httpapi.service import Service
+from vard_http.httpapi.service import Service, serve_keys
 from vard_http.net import Cors, websocket
 from vard_http.net.urls import (
     clean_path,
@@ -23,7 +23,6 @@ from vard_http.net.urls import (
 )
 from vard_http.v2.keys import METHODS as KEYS_METHODS
 from vard_http.v2.keys import wants_form
-from vard_http.v2.keys_handler import keys
 from vard_http.web.request import (
     TOO_LARGE,
     Response,
@@ -176,14 +175,14 @@ def redirect(method: bytes, cleaned: bytes, query: bytes) -> Response:
 
 def body_limit(route: Route, method: bytes, content_type: bytes) -> int:
     """Returns how many bytes of the body a handler may get, or 0 if it ignores the body."""
-    if route.handler is keys:
+    if route.handler is serve_keys:
         return route.max_body if wants_form(method, content_type) else 0
     return route.max_body if method in (b"PUT", b"POST") else 0
 
 
 def check_body(route: Route, method: bytes, body: bytes) -> Response | None:
     """Rejects a body that is too large. /v2/keys reports that itself, as an invalid form."""
-    if route.handler is not keys and 0 < body_limit(route, method, b"") < len(body):
+    if route.handler is not serve_keys and 0 < body_limit(route, method, b"") < len(body):
         return message_response(413, TOO_LARGE)
     return None
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, Final
+from collections.abc import Awaitable, Callable, Iterable
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from vard_http.net import Cors, DateClock, MemoryBudget
 from vard_http.net.urls import without_port
@@ -14,8 +14,10 @@ from vard_http.statemachine.mvcc.auth.auth_store import AuthStore
 from vard_http.v2.backend import Backend
 from vard_http.v2.execution import ClientLimits
 from vard_http.v2.keys import PREFIX as KEYS_PREFIX
+from vard_http.v2.keys_handler import keys
 from vard_http.v2.service import TokenResolver, V2Service
 from vard_http.web.accounting.recorder import Accounting
+from vard_http.web.request import Request
 from vard_http.web.route_table import Route, RouteTable
 
 if TYPE_CHECKING:
@@ -23,9 +25,11 @@ if TYPE_CHECKING:
 
 NO_LIMITS: Final = ClientLimits()
 
+T = TypeVar("T")
 
-class Service(V2Service):
-    """Gives every endpoint the backend, the HTTP settings and the routes."""
+
+class Service:
+    """Gives every endpoint the backend, the v2 API, the HTTP settings and the routes."""
 
     def __init__(
         self,
@@ -41,14 +45,20 @@ class Service(V2Service):
         memory: MemoryBudget | None = None,
         accounting: Accounting | None = None,
         caller_of_token: TokenResolver = lambda *_: ("", 0),
+        make_v2_api: Callable[..., V2Service] = V2Service,
     ) -> None:
         """`replica` is this member, which metrics, statistics, backups and the web UI need.
 
         A gateway has no replica and none of those endpoints.
         """
-        super().__init__(
-            backend, limits, accounting or Accounting(), memory or MemoryBudget(), caller_of_token
+        self.backend = backend
+        self.limits = limits
+        self.accounting = accounting or Accounting()
+        self.memory = memory or MemoryBudget()
+        self.v2_api = make_v2_api(
+            backend, limits, self.accounting, self.memory, caller_of_token, lambda: self.v3_access
         )
+        """It exists even if `v2` is false, because its users also guard other endpoints."""
         self._replica = replica
         self.health_counts: Counter[bool] = Counter()
         """Counts the healthy (True) and unhealthy (False) responses of /health."""
@@ -90,8 +100,53 @@ class Service(V2Service):
     def close(self) -> None:
         """Ends the threads that check passwords, and marks the service as stopped."""
         self.stopped = True
-        self.authorizer.passwords.close()
+        self.v2_api.authorizer.passwords.close()
 
     def is_misdirected(self, host: bytes) -> bool:
         """Returns whether --host-whitelist rejects plain HTTP requests with this Host header."""
         return b"*" not in self.hosts and without_port(host) not in self.hosts
+
+
+def on_v2(
+    handler: Callable[[V2Service, Request], Awaitable[T]],
+) -> Callable[[Service, Request], Awaitable[T]]:
+    """Adapts a handler or guard of the v2 API to a route, which passes the whole `Service`."""
+    return lambda service, request: handler(service.v2_api, request)
+
+
+serve_keys: Final = on_v2(keys)
+"""The servers recognize the route of /v2/keys by this handler."""
+
+
+def _forward_to_v2(*names: str) -> None:
+    """Keeps the attributes that `Service` inherited until 0.8. mypy rejects new uses of them.
+
+    A `__getattr__` would slow down the access to all other attributes.
+    """
+
+    def forwarded(name: str) -> property:
+        return property(
+            lambda service: getattr(service.v2_api, name),
+            lambda service, value: setattr(service.v2_api, name, value),
+        )
+
+    for name in names:
+        setattr(Service, name, forwarded(name))
+
+
+_forward_to_v2(
+    "administration",
+    "authorizer",
+    "caller_of_token",
+    "cluster_id",
+    "durations",
+    "error_response",
+    "failed",
+    "handle_keys",
+    "handle_keys_async",
+    "meter",
+    "received",
+    "store",
+    "success_headers",
+    "watch_error_response",
+)

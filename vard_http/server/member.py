@@ -344,7 +344,7 @@ class Member:
             self._tokens,
             self.memory,
         )
-        passwords = self.service.authorizer.passwords
+        passwords = self.service.v2_api.authorizer.passwords
         passwords.set_cost(config.bcrypt_cost)
         self.on_stop(self.service.close)
         self.v3 = V3Api(

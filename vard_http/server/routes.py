@@ -12,7 +12,7 @@ from vard_http.backup import endpoint as backup
 from vard_http.httpapi import diagnostics, probes, purge
 from vard_http.httpapi.key_history import history
 from vard_http.httpapi.metrics import metrics
-from vard_http.httpapi.service import Service
+from vard_http.httpapi.service import Service, on_v2, serve_keys
 from vard_http.monitoring.reports.endpoints import MAX_BODY_BYTES, Insight
 from vard_http.replica.maintenance.history_erasure import HistoryEraser
 from vard_http.standby import service as standby
@@ -24,7 +24,6 @@ from vard_http.ui.routes import move_leader, redirect_browser, relay
 from vard_http.ui.tree import search, tree
 from vard_http.v2 import auth, members
 from vard_http.v2.keys import MAX_FORM_BYTES
-from vard_http.v2.keys_handler import keys
 from vard_http.v3.assembly import PREFIXES as V3_PREFIXES
 from vard_http.v3.assembly import V3Api
 from vard_http.v3.services.catalog import PATHS as V3_PATHS
@@ -33,20 +32,27 @@ from vard_http.web.route_table import ANY_METHOD, Route
 
 _v2 = partial(Route, v2=True)
 _monitoring = partial(Route, monitoring=True)
-_accounts = partial(_v2, max_body=auth.MAX_BODY_BYTES, guard=auth.authorize_collection)
+_accounts = partial(_v2, max_body=auth.MAX_BODY_BYTES, guard=on_v2(auth.authorize_collection))
 
 V2_ROUTES: Final = (
     # Reads, writes, long polls (wait=true) and streams (stream=true).
-    _v2("HEAD,GET,PUT,POST,DELETE", "/v2/keys/*", keys, max_body=MAX_FORM_BYTES),
-    _v2("GET,POST,DELETE,PUT", "/v2/members/*", members.members, guard=members.authorize),
-    _v2("GET,HEAD", "/v2/machines", members.machines),
+    _v2("HEAD,GET,PUT,POST,DELETE", "/v2/keys/*", serve_keys, max_body=MAX_FORM_BYTES),
+    _v2(
+        "GET,POST,DELETE,PUT",
+        "/v2/members/*",
+        on_v2(members.members),
+        guard=on_v2(members.authorize),
+    ),
+    _v2("GET,HEAD", "/v2/machines", on_v2(members.machines)),
     _v2("GET", "/v2/stats/store", diagnostics.stats_store),
 )
 
 V2_AUTH_ROUTES: Final = (
-    _v2("GET,PUT,DELETE", "/v2/auth/enable", auth.enable, guard=auth.authorize_enable),
-    _accounts(ANY_METHOD, "/v2/auth/users/*", auth.users),
-    _accounts(ANY_METHOD, "/v2/auth/roles/*", auth.roles),
+    _v2(
+        "GET,PUT,DELETE", "/v2/auth/enable", on_v2(auth.enable), guard=on_v2(auth.authorize_enable)
+    ),
+    _accounts(ANY_METHOD, "/v2/auth/users/*", on_v2(auth.users)),
+    _accounts(ANY_METHOD, "/v2/auth/roles/*", on_v2(auth.roles)),
 )
 
 PROCESS_ROUTES: Final = (
@@ -64,7 +70,7 @@ REPLICA_ROUTES: Final = (
     Route("GET", "/debug/vars", diagnostics.debug_vars),
     Route("GET", "/vard/backup", backup.backup, guard=backup.authorize),
     Route("POST", "/vard/history", history),
-    Route("GET", "/vard/members", members.member_list),
+    Route("GET", "/vard/members", on_v2(members.member_list)),
 )
 """These routes need a member's replica, so `vard-http gateway` does not serve them."""
 

@@ -74,7 +74,7 @@ def has_own_data(replica: ServerReplica) -> bool:
 
 
 async def authorize(service: Service, request: Request) -> Response | None:
-    rejection = await require_administrator(service, request)
+    rejection = await require_administrator(service.v2_api, request)
     return None if rejection is None else without_cors(rejection)
 
 

@@ -64,14 +64,14 @@ async def read_access_for(
     service: Service, request: Request, key: bytes, *, recursive: bool
 ) -> ReadAccess | Response:
     """Returns the client's access to the clean path `key`, or an error response if it has none."""
-    if not service.authorizer.accounts.enabled_uncounted:
+    if not service.v2_api.authorizer.accounts.enabled_uncounted:
         return ReadAccess(unrestricted=True)
-    authorizer = service.authorizer
+    authorizer = service.v2_api.authorizer
     credentials = request.credentials
     try:
         user = await authorizer.authenticate(credentials)
     except StoreError as error:
-        return service.error_response(error)
+        return service.v2_api.error_response(error)
     guest = user is None and not credentials.authorization
     names: tuple[bytes, ...] = ()
     if guest:
@@ -85,15 +85,17 @@ async def read_access_for(
     access = ReadAccess(unrestricted, roles)
     if unrestricted or access.has_readable_below(key):
         return access
-    return service.error_response(StoreError(errors.UNAUTHORIZED, b"Insufficient credentials", 0))
+    return service.v2_api.error_response(
+        StoreError(errors.UNAUTHORIZED, b"Insufficient credentials", 0)
+    )
 
 
 async def account(service: Service, request: Request) -> Response:
     """Handles GET /ui/account. Returns 200 if the name and password are correct, or else 401."""
     try:
-        user = await service.authorizer.authenticate(request.credentials)
+        user = await service.v2_api.authorizer.authenticate(request.credentials)
     except StoreError as error:
-        return service.error_response(error)
+        return service.v2_api.error_response(error)
     if user is None:
         return message_response(401, "Wrong name or password")
     return uncached_json({"user": user.name.decode()})

@@ -27,7 +27,7 @@ async def events(service: Service, request: Request) -> Response:
     The response's `index` is the `after` for the next request. Without `after`, only that index is
     returned, immediately. `missed` says that some events have already left the history.
     """
-    store = service.store
+    store = service.v2_api.store
     raw_after = Form(b"", request.query).values.get(b"after", b"")
     after = parse_uint64(raw_after)
     if raw_after and after is None:

@@ -145,7 +145,7 @@ async def relay(service: Service, request: Request) -> Response:
     path = request.path[len(PREFIX) :]
     relayed = msgspec.structs.replace(request, path=path)
     if service.v2 and (path == KEYS or path.startswith(KEYS + b"/")):
-        response = await service.handle_keys_async(relayed)
+        response = await service.v2_api.handle_keys_async(relayed)
         if isinstance(response, Response):
             return response
         return message_response(400, "Use /ui/events to watch")
@@ -174,7 +174,7 @@ async def move_leader(peers: PeerRelay, service: Service, request: Request) -> R
 
     Returns 200 with the new leader, 409 if this member is not the leader, and 503 on a timeout.
     """
-    if rejection := await require_administrator(service, request):
+    if rejection := await require_administrator(service.v2_api, request):
         return rejection
     replica = service.replica
     try:
@@ -189,7 +189,7 @@ async def move_leader(peers: PeerRelay, service: Service, request: Request) -> R
     with suppress(TimeoutError, ReplicaError):
         async with asyncio.timeout(_FORWARD_TIMEOUT_SECONDS):
             await replica.read_barrier()  # A follower may not know of a revoked role yet.
-            if rejection := await require_administrator(service, request):
+            if rejection := await require_administrator(service.v2_api, request):
                 return rejection
             if reply := await peers.forward_transfer(to):
                 response, body = reply

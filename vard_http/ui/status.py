@@ -62,13 +62,13 @@ def sample(service: Service, statistics: ApiStatistics) -> dict[str, object]:
     `received` and `seconds` are v2's, and `v3` has the same two for v3.
     """
     replica = service.replica
-    counts = (histogram.counts for histogram in service.durations.values())
+    counts = (histogram.counts for histogram in service.v2_api.durations.values())
     v3 = statistics.v3()
     return {
         "now": replica.clock.time_ns() // _NANOSECONDS_PER_MILLISECOND,
         "started": replica.started // _NANOSECONDS_PER_MILLISECOND,
         "commit": replica.commit_index,
-        "received": {method.decode(): n for method, n in service.received.items()},
+        "received": {method.decode(): n for method, n in service.v2_api.received.items()},
         "seconds": [sum(bucket) for bucket in zip(*counts, strict=True)],
         "v3": {"received": dict(v3.received), "seconds": v3.seconds.counts},
         "fsync": replica.metrics.wal_fsync.counts,
@@ -86,10 +86,12 @@ def status(service: Service, statistics: ApiStatistics) -> dict[str, object]:
     replica = service.replica
     state = replica.raft.state
     store = replica.store
-    root = service.store.peek(store_path(b"/"))
+    root = service.v2_api.store.peek(store_path(b"/"))
     metrics = replica.metrics
     now = replica.raft_time_ms()
-    counts = {method.decode(): histogram.counts for method, histogram in service.durations.items()}
+    counts = {
+        method.decode(): histogram.counts for method, histogram in service.v2_api.durations.items()
+    }
     return {
         **sample(service, statistics),
         "id": format_id(replica.me),
@@ -132,7 +134,7 @@ def status(service: Service, statistics: ApiStatistics) -> dict[str, object]:
             "has_keys": isinstance(root, Directory) and bool(root.children),
         },
         "store_v3": _v3_store_status(replica.v3, statistics.v3_quota_bytes),
-        "auth": service.authorizer.accounts.enabled_uncounted,
+        "auth": service.v2_api.authorizer.accounts.enabled_uncounted,
         "auth_v3": replica.mvcc.auth.enabled,
         "v2": service.v2,
     }

@@ -47,10 +47,10 @@ async def tree(service: Service, request: Request) -> Response:
     access = await read_access_for(service, request, key, recursive=False)
     if isinstance(access, Response):
         return access
-    found = service.store.peek(store_path(key))
+    found = service.v2_api.store.peek(store_path(key))
     if not isinstance(found, Directory):
         code = errors.KEY_NOT_FOUND if found is None else errors.NOT_A_DIRECTORY
-        return service.error_response(StoreError(code, key, service.store.index))
+        return service.v2_api.error_response(StoreError(code, key, service.v2_api.store.index))
     limit = _parse_limit(form)
     parent_path = key.rstrip(b"/")
     children = found.children
@@ -73,7 +73,7 @@ async def tree(service: Service, request: Request) -> Response:
     nodes = await _render_entries(page, access)
     node = _render_entry(key, found, clocks.time_ns(), access)
     count = len(children) if access.unrestricted else len(nodes)
-    index = service.store.index
+    index = service.v2_api.store.index
     more = len(names) > limit
     return uncached_json(
         {"index": index, "node": node, "count": count, "more": more, "nodes": nodes}
@@ -128,7 +128,7 @@ async def search(service: Service, request: Request) -> Response:
             if more:
                 break
     nodes = await _render_entries(sorted(matches[:limit], key=lambda match: match[0]), access)
-    return uncached_json({"index": service.store.index, "more": more, "nodes": nodes})
+    return uncached_json({"index": service.v2_api.store.index, "more": more, "nodes": nodes})
 
 
 def _walk(
@@ -141,7 +141,7 @@ def _walk(
     pending = [key.rstrip(b"/")]
     while pending:
         path = pending.pop()
-        current = service.store.peek(store_path(path))
+        current = service.v2_api.store.peek(store_path(path))
         if not isinstance(current, Directory):
             continue
         for name in list(current.children):

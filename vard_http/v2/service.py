@@ -23,11 +23,13 @@ class V2Service(KeysService):
         accounting: Accounting,
         memory: MemoryBudget,
         caller_of_token: TokenResolver,
+        get_v3_access: Callable[[], AuthStore | None] = lambda: None,
     ) -> None:
         super().__init__(backend, limits, accounting)
         self.store = backend.store
         self.memory = memory
         self.caller_of_token = caller_of_token
+        self._get_v3_access = get_v3_access
         self.administration = AuthAdministration(
             backend, backend.accounts, self.authorizer.passwords
         )
@@ -35,4 +37,4 @@ class V2Service(KeysService):
     @property
     def v3_access(self) -> AuthStore | None:
         """v3's users, if this process has a v3 store. Membership changes need their root too."""
-        return None
+        return self._get_v3_access()

@@ -106,3 +106,9 @@ async def test_a_backup_requires_v3_root_once_v3_has_users(
         client.send(request_bytes("GET", "/vard/backup", headers))
         (response,) = await client.responses("GET")
         assert response.status == status, credentials
+
+
+async def test_the_attributes_that_a_service_inherited_until_0_8_remain(service: Service) -> None:
+    for name in dir(service.v2_api):
+        if not name.startswith("_"):
+            assert getattr(service, name) == getattr(service.v2_api, name)

@@ -9,10 +9,9 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from vard_http.httpapi.routing import Match, resolve
-from vard_http.httpapi.service import Service
+from vard_http.httpapi.service import Service, serve_keys
 from vard_http.net.urls import UrlError, without_port
 from vard_http.server.routes import PROCESS_ROUTES, REPLICA_ROUTES, V2_AUTH_ROUTES, V2_ROUTES
-from vard_http.v2.keys_handler import keys
 from vard_http.web.request import Request, Response
 from vard_http.web.route_table import ANY_METHOD, Route, RouteTable
 
@@ -75,7 +74,7 @@ def test_key_targets_are_decoded_and_split(
     method: bytes, target: bytes, path: bytes, query: bytes
 ) -> None:
     match = routed(method, target)
-    assert (match.route.handler, match.path, match.query) == (keys, path, query)
+    assert (match.route.handler, match.path, match.query) == (serve_keys, path, query)
 
 
 @pytest.mark.parametrize(

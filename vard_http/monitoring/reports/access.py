@@ -56,9 +56,9 @@ async def scope_of(service: Service, request: Request) -> Scope:
 async def _v2_visibility(service: Service, request: Request) -> Visibility:
     if not service.v2:
         return _NONE
-    if not service.authorizer.accounts.enabled_uncounted:
+    if not service.v2_api.authorizer.accounts.enabled_uncounted:
         return _ALL
-    user = await service.authorizer.authenticate(request.credentials)
+    user = await service.v2_api.authorizer.authenticate(request.credentials)
     if user is None:
         return _NONE
     name = user.name.decode("utf-8", "backslashreplace")
@@ -68,7 +68,7 @@ async def _v2_visibility(service: Service, request: Request) -> Visibility:
 async def _v3_visibility(service: Service, request: Request, auth: AuthStore) -> Visibility:
     if not auth.enabled:
         return _ALL
-    name = await v3_caller(service, request, auth)
+    name = await v3_caller(service.v2_api, request, auth)
     user = auth.users.get(name)
     if user is None:
         return _NONE
@@ -88,7 +88,7 @@ async def readable_ranges(
     # No key is empty, so a zero byte is the smallest one.
     whole = (prefix or b"\0", end_of(prefix))
     auth = service.replica.mvcc.auth
-    name = await v3_caller(service, request, auth, for_keys=True) if auth.enabled else ""
+    name = await v3_caller(service.v2_api, request, auth, for_keys=True) if auth.enabled else ""
     ranges = _readable_within(service, name, whole)
     yield ranges, ranges != [whole]
     if _readable_within(service, name, whole) != ranges:

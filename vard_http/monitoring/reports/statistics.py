@@ -82,9 +82,9 @@ class ApiStatistics:
         """Returns the counts of /v2/keys."""
         service = self._service
         return ApiCounts(
-            {method.decode(): count for method, count in service.received.items()},
-            sum(count for (_, status), count in service.failed.items() if status >= 500),
-            Histogram.merged(REQUEST_BUCKETS_SECONDS, service.durations.values()),
+            {method.decode(): count for method, count in service.v2_api.received.items()},
+            sum(count for (_, status), count in service.v2_api.failed.items() if status >= 500),
+            Histogram.merged(REQUEST_BUCKETS_SECONDS, service.v2_api.durations.values()),
         )
 
     def v3(self) -> ApiCounts:
@@ -152,7 +152,7 @@ class ApiStatistics:
         replica = self._service.replica
         sizes = {("v2",): replica.store.size, ("v3",): replica.mvcc.size}
         quotas = {("v2",): replica.quota.limit, ("v3",): self.v3_quota_bytes}
-        watchers = {("v2",): self._service.store.watchers, ("v3",): len(replica.v3.hub)}
+        watchers = {("v2",): self._service.v2_api.store.watchers, ("v3",): len(replica.v3.hub)}
         yield family("vard_data_bytes", sizes, "api")
         yield family("vard_data_quota_bytes", {api: n for api, n in quotas.items() if n}, "api")
         yield family("vard_watchers", watchers, "api")

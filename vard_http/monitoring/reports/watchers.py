@@ -63,10 +63,10 @@ async def list_watchers(service: Service, scope: Scope, limit: int) -> WatcherLi
 
 
 def _v2_watchers(service: Service) -> Iterator[_Watcher]:
-    for watcher in service.store.list_watchers():
+    for watcher in service.v2_api.store.list_watchers():
         stream = watcher.owner
         if isinstance(stream, EventStream):
-            client = service.meter.client_of(stream.credentials)
+            client = service.v2_api.meter.client_of(stream.credentials)
             key, range_end = range_of(watcher.path, recursive=watcher.recursive)
             yield _Watcher("v2", client, key, range_end, stream.backlog, stream.backlog > 0)
 

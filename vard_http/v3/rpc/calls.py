@@ -40,7 +40,7 @@ def status_of(error: Exception) -> StatusError:
 class CallTrace(msgspec.Struct, gc=False):
     """Records what a call was and where its time went, for the metrics and a `CallObserver`.
 
-    Times are clocks.monotonic() seconds, and are 0 for a phase that the call did not reach. The call
+    Times are monotonic seconds, and are 0 for a phase that the call did not reach. The call
     waits in a queue until `started_at`, waits for consensus until `decided_at`, reads its response
     until `responded_at`, and sends it until it ends.
     """
