@@ -188,7 +188,7 @@ def test_auth_is_on_for_the_first_client_and_root_keeps_its_password(tmp_path, h
         assert put(server, "key", "value", token=log_in(server, "root")) == 2
 
 
-def test_another_name_of_a_member_is_not_reported_as_removed():
+def test_a_member_whose_url_is_mistyped_is_not_reported_as_removed():
     with closing(Cluster("vard", 2, [*FLAGS, "--election-timeout=3000"])) as cluster:
         cluster.start()
         first, second = cluster.servers
@@ -197,5 +197,9 @@ def test_another_name_of_a_member_is_not_reported_as_removed():
         refusal = resize([first], [], f"--remove={alias}", "--wait=0")
         assert refusal.returncode == 1
         assert f"is listed as {url}" in refusal.stderr
+        with closing(Server("vard")) as never_started:
+            refusal = resize([first], [never_started], "--wait=0")
+            assert refusal.returncode == 1
+            assert resize([never_started], [], "--wait=0", "--trust-urls").returncode == 0
         assert resize([first], [second]).returncode == 0
         assert len(voters(first)) == 1

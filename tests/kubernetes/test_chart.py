@@ -74,6 +74,7 @@ def test_any_combination_of_features_gives_valid_commands_with_their_files(seed)
     options = resize.make_context("resize", job["containers"][0]["command"][2:]).params
     assert options["keep"] == sum(config.initial_cluster.values(), ())
     assert len({*options["keep"], *options["remove"]}) == 5
+    assert options["trust_urls"], "an upgrade must be able to repair a cluster that is down"
 
     for pod in (job, pod_of(rendered["StatefulSet", "vard-http"])):
         (container,) = pod["containers"]

@@ -10,7 +10,7 @@ from vard_http.backup.status import print_status
 from vard_http.config.urls import parse_urls
 from vard_http.dial.tls import Tls
 from vard_http.resize.broadcast import broadcast
-from vard_http.resize.decision import objection
+from vard_http.resize.decision import objection, unconfirmed
 from vard_http.resize.messages import Query, Remove
 
 RETRY_SECONDS: Final = 0.5
@@ -42,6 +42,11 @@ def _peer_url(text: str) -> str:
     metavar="URL",
     help="Peer URL, exactly as in the member list, at which no member may remain. Repeatable.",
 )
+@click.option(
+    "--trust-urls",
+    is_flag=True,
+    help="For generated URLs: accept further members, and a cluster that is down.",
+)
 @click.option("--cacert", metavar="FILE", help="The peers' CA.")
 @click.option("--cert", metavar="FILE", help="A peer certificate.")
 @click.option("--key", metavar="FILE", help="Its key.")
@@ -56,6 +61,7 @@ def resize(
     *,
     keep: Sequence[str],
     remove: Sequence[str],
+    trust_urls: bool,
     cacert: str | None,
     cert: str | None,
     key: str | None,
@@ -68,13 +74,14 @@ def resize(
     """
     if both := set(keep) & set(remove):
         raise click.UsageError(f"{min(both)} is in both --keep and --remove")
-    if reason := asyncio.run(_shrink(keep, frozenset(remove), Tls(cacert, cert, key), wait)):
+    tls = Tls(cacert, cert, key)
+    if reason := asyncio.run(_shrink(keep, frozenset(remove), tls, wait, trust_urls=trust_urls)):
         raise click.ClickException(f"the cluster cannot shrink safely: {reason!r}. {_STEPS}")
     print_status("no member has to be removed any more")
 
 
 async def _shrink(
-    keep: Sequence[str], leaving: frozenset[str], tls: Tls, seconds: int
+    keep: Sequence[str], leaving: frozenset[str], tls: Tls, seconds: int, *, trust_urls: bool
 ) -> str | None:
     """Returns the objection that remains after `seconds`, if any."""
     loop = asyncio.get_running_loop()
@@ -83,6 +90,8 @@ async def _shrink(
     while True:
         replies = await broadcast([*keep, *sorted(leaving)], Query(Remove(leaving)), tls.context)
         reason = objection(replies, leaving)
+        if reason is None and not trust_urls:
+            reason = unconfirmed(replies, set(keep))
         if reason is None or loop.time() >= deadline:
             return reason
         if reason != last_reason:

@@ -68,3 +68,18 @@ def objection(replies: Replies, leaving_urls: Set[str]) -> str | None:
         elif not reply.is_done:
             return f"no leader has responded, and {url} still lists a member that has to leave"
     return None
+
+
+def unconfirmed(replies: Replies, kept_urls: Set[str]) -> str | None:
+    """Returns a reason unless a leader lists only members at `kept_urls`.
+
+    A mistyped URL looks like that of a removed member. Only the member that is left over shows it.
+    """
+    leader = from_leader(replies)
+    if leader is None:
+        causes = (f"{url}: {got.cause}" for url, got in replies.items() if isinstance(got, NoReply))
+        return "; ".join(("no leader has responded", *causes))
+    for urls in leader.members:
+        if kept_urls.isdisjoint(urls):
+            return f"the member at {','.join(urls)} is in neither --keep nor --remove"
+    return None

@@ -17,7 +17,7 @@ log = Logger("resize")
 FILE_NAME: Final = "excluded-peers.json"
 
 EXCLUSION_SECONDS: Final = 600.0
-"""If the pod stays, because the upgrade has failed, its member returns after this long."""
+"""If the pod stays, because the upgrade has failed, its member may return after this long."""
 
 
 class _Record(msgspec.Struct, frozen=True):

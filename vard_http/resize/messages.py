@@ -34,6 +34,8 @@ class Reply(msgspec.Struct, frozen=True):
     refusal: str = ""
     own_urls: tuple[str, ...] = ()
     """The member list has these for the member that replies."""
+    members: tuple[tuple[str, ...], ...] = ()
+    """The peer URLs of each member that it lists."""
 
 
 RESIZE: Final = PeerMethod(b"/vard/resize", Query, Reply)

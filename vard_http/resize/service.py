@@ -39,7 +39,10 @@ class ResizeService:
         if query is None:
             return plain_error(400, b"Bad Request")
         reply = await self.reply(query.change)
-        if me := self._replica.cluster.members.get(self._replica.me):
+        members = self._replica.cluster.members
+        listed = tuple(member.peer_urls for member in members.values())
+        reply = msgspec.structs.replace(reply, members=listed)
+        if me := members.get(self._replica.me):
             reply = msgspec.structs.replace(reply, own_urls=me.peer_urls)
         return Response(200, (CONTENT_JSON,), msgspec.json.encode(reply))
 

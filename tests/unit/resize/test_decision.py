@@ -4,7 +4,7 @@ import itertools
 
 import pytest
 
-from vard_http.resize.decision import Refuse, TransferLeadership, next_step, objection
+from vard_http.resize.decision import Refuse, TransferLeadership, next_step, objection, unconfirmed
 from vard_http.resize.messages import NoReply, Reply
 from vard_http.statemachine import Member
 
@@ -69,3 +69,19 @@ SILENT = NoReply("timed out")
 )
 def test_without_a_leader_only_absent_members_may_be_stopped(staying, leaving, may_stop):
     assert (objection({"staying": staying, "leaving": leaving}, {"leaving"}) is None) == may_stop
+
+
+@pytest.mark.parametrize(
+    ("members", "reason"),
+    [
+        ((("alias", "kept"),), None),
+        ((("kept",), ("meant",)), "the member at meant is in neither --keep nor --remove"),
+    ],
+)
+def test_a_member_that_is_left_over_reveals_a_typo(members, reason):
+    leader = Reply(is_done=True, is_leader=True, members=members)
+    assert unconfirmed({"kept": leader, "typo": ABSENT}, {"kept", "joining"}) == reason
+
+
+def test_a_typo_in_every_url_is_no_success():
+    assert unconfirmed({"typo": ABSENT}, {"typo"}) == "no leader has responded; typo: no such host"

@@ -44,6 +44,7 @@ spec:
           command:
             - vard-http
             - resize
+            - --trust-urls
             - --wait={{ int .Values.preUpgradeJob.waitSeconds }}
             {{- $largestReplicaCount := 5 }}
             {{- range until $largestReplicaCount }}
