@@ -203,7 +203,9 @@ def test_an_object_that_is_deleted_again_is_reported(store, monkeypatch):
 def test_one_object_returns_with_its_dependents(store, words):
     others = dict.fromkeys([*DERIVED, "configmaps/shop/owned"])
     store.write({"deployments/shop/web": None, "replicasets/shop/web-1": None} | others)
-    assert store.vardctl(f"kubernetes undelete {words} -n shop -y").status == 0
+    result = store.vardctl(f"kubernetes undelete {words} -n shop -y")
+    assert result.status == 0
+    assert "Run this again in a minute" in result.err
     assert store.shop().keys() == SHOP.keys() - others.keys()
 
 
@@ -269,6 +271,21 @@ def test_an_export_lacks_what_the_cluster_assigns(store):
     assert not re.search("uid|status|clusterIP|nodePort|owner", result.out)
     assert "secret/database: left out" in result.err
     assert "c2VjcmV0" in store.vardctl(f"{line} --show-secrets secret database").out
+
+
+def test_an_export_of_a_namespace_is_whole_or_fails(store):
+    then = store.write({})
+    by_option = store.vardctl(f"kubernetes export -n shop --at {then}")
+    assert store.vardctl(f"kubernetes export namespace shop --at {then}").out == by_option.out
+    partial = store.vardctl(f"kubernetes export -n shop --at {store.delete_shop() - 5}")
+    assert (partial.status, partial.out) == (4, "")
+    assert "already being deleted" in partial.err
+
+
+def test_a_time_in_the_future_is_not_taken_for_the_present(store):
+    result = store.undelete("--yes --at 2200-01-01T00:00")
+    assert result.status == 4
+    assert "in the future" in result.err
 
 
 @pytest.mark.parametrize(("page_keys", "page_bytes"), [(1, 1), (3, 10_000), (1000, 1 << 20)])

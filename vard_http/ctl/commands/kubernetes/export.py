@@ -9,6 +9,7 @@ from vard_http.ctl.commands.data.diff import parse_when, report_unknown
 from vard_http.ctl.commands.kubernetes.options import (
     find_object,
     kind_and_name,
+    means_namespace,
     namespace_option,
     pass_backup,
     pass_history,
@@ -21,7 +22,7 @@ from vard_http.ctl.output.console import ExitCode, command_error, echo, echo_err
 from vard_http.ctl.session import Session
 from vard_http.kube.display import to_yaml
 from vard_http.kube.export import manifest, top_level
-from vard_http.kube.objects import CLAIMS, SECRETS, Object
+from vard_http.kube.objects import CLAIMS, NAMESPACES, SECRETS, Object
 
 
 @click.command()
@@ -48,6 +49,8 @@ def export(
     if not (words or namespace):
         raise command_error(ExitCode.BAD_ARGUMENTS, "give --namespace, or a kind and a name")
     kind, name = kind_and_name(words) if words else ("", "")
+    if means_namespace(kind):  # As in `undelete`, that includes its content.
+        namespace, name = name, ""
     selection = Selection(namespace, name)
     if backup:
         state = backup.state(history.prefix, selection, parse_when(at))
@@ -57,6 +60,13 @@ def export(
         found = find_object(state.objects.values(), kind, name, namespace)
         objects = [found] if found else []
     else:
+        itself = state.objects.get(f"{NAMESPACES}/{namespace}")
+        if itself and itself.is_terminating:
+            raise command_error(
+                ExitCode.SERVER_ERROR,
+                f"{printable(itself)} was already being deleted at revision {state.revision}: give"
+                " an earlier --at. `vardctl kubernetes changes` shows when that began",
+            )
         objects = list(top_level(state.objects))
     unknown = () if name and objects else state.unknown
     report_unknown(history.prefix + raw(prefix) for prefix in unknown)

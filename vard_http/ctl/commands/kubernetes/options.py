@@ -18,7 +18,7 @@ from vard_http.ctl.apis.v3.standby_history import (
 from vard_http.ctl.commands.kubernetes.past import Backup, History
 from vard_http.ctl.output.console import ExitCode, command_error
 from vard_http.ctl.session import Session
-from vard_http.kube.objects import Object
+from vard_http.kube.objects import CLUSTER_IDENTITY, Object
 from vard_http.pb.kubernetes import DEFAULT_PREFIX
 
 namespace_option = click.option(
@@ -83,6 +83,10 @@ def kind_and_name(words: Iterable[str]) -> tuple[str, str]:
             return kind, name
     reason = "expected a kind and a name, such as `namespace shop` or `deployment web`"
     raise command_error(ExitCode.BAD_ARGUMENTS, reason)
+
+
+def means_namespace(kind: str) -> bool:
+    return Object(CLUSTER_IDENTITY, b"").is_of_kind(kind)
 
 
 def find_object(objects: Iterable[Object], kind: str, name: str, namespace: str) -> Object | None:

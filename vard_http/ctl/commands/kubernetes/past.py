@@ -1,5 +1,6 @@
 """Reads Kubernetes objects as they were, from the key history or from a continuous backup."""
 
+import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
@@ -33,6 +34,8 @@ class History:
         return Scan(self._client, self.prefix, selection, moment)
 
     def state(self, selection: Selection, moment: Moment) -> State:
+        if moment.at > time.time():
+            raise command_error(ExitCode.SERVER_ERROR, "--at is in the future; check its zone")
         scan = self.since(selection, moment)
         objects = by_key(scan.objects())
         if not scan.is_complete:

@@ -14,6 +14,7 @@ from vard_http.ctl.commands.data.diff import parse_when
 from vard_http.ctl.commands.kubernetes.options import (
     find_object,
     kind_and_name,
+    means_namespace,
     namespace_option,
     pass_backup,
     pass_history,
@@ -33,7 +34,7 @@ from vard_http.ctl.output.console import (
 )
 from vard_http.ctl.output.formatting import format_table, format_time
 from vard_http.ctl.session import Session
-from vard_http.kube.objects import CLUSTER_IDENTITY, NAMESPACES, Object, by_key, with_dependents
+from vard_http.kube.objects import CLUSTER_IDENTITY, NAMESPACES, by_key, with_dependents
 from vard_http.kube.undelete import Action, Decision, NotPossible, Plan, plan_undelete
 
 _HEADER: Final = ("ACTION", "OBJECT", "NOTE")
@@ -72,7 +73,7 @@ def undelete(
     overwritten, so it can be run again. The exit status is 4 if something cannot be restored.
     """
     kind, name = kind_and_name(words)
-    is_namespace = _is_namespace(kind)
+    is_namespace = means_namespace(kind)
     if is_namespace:
         namespace = ""
     scope = name if is_namespace else namespace
@@ -121,10 +122,6 @@ def undelete(
         raise command_error(ExitCode.SERVER_ERROR, reason)
 
 
-def _is_namespace(kind: str) -> bool:
-    return Object(CLUSTER_IDENTITY, b"").is_of_kind(kind)
-
-
 def _before_deletion(history: History, kind: str, name: str, namespace: str) -> Moment:
     """Returns the last revision before the latest deletion began. Raises CommandError."""
     scan = history.since(Selection(namespace, name), Moment(revision=0))
@@ -132,7 +129,7 @@ def _before_deletion(history: History, kind: str, name: str, namespace: str) -> 
     found = find_object((change.subject for change in starts), kind, name, namespace)
     if found is None:
         where = f" in the namespace {namespace}" if namespace else ""
-        if not (namespace or _is_namespace(kind)):
+        if not (namespace or means_namespace(kind)):
             where = " (is --namespace missing?)"
         raise command_error(
             ExitCode.SERVER_ERROR,
@@ -251,6 +248,12 @@ def _report_outcome(shown: Plan, remaining: Plan) -> None:
             ExitCode.SERVER_ERROR,
             f"a controller has deleted {names} again. The garbage collector remembers deleted"
             " owners: if that is the cause, restart kube-controller-manager, and run this again",
+        )
+    uids = {each.object.uid for each in outcomes}
+    if any(uids.intersection(each.object.owner_uids) for each in outcomes):
+        echo_error(
+            "A garbage collector that lags can still delete objects with owners. Run this again in"
+            " a minute: it should find nothing to restore"
         )
 
 
