@@ -86,9 +86,10 @@ async def _shrink(
     """Returns the objection that remains after `seconds`, if any."""
     loop = asyncio.get_running_loop()
     deadline = loop.time() + seconds
+    query = Query(Remove(leaving, None if trust_urls else frozenset(keep)))
     last_reason = None
     while True:
-        replies = await broadcast([*keep, *sorted(leaving)], Query(Remove(leaving)), tls.context)
+        replies = await broadcast([*keep, *sorted(leaving)], query, tls.context)
         reason = objection(replies, leaving)
         if reason is None and not trust_urls:
             reason = unconfirmed(replies, set(keep))

@@ -1,6 +1,6 @@
 """Decides how a cluster may shrink, without I/O."""
 
-from collections.abc import Collection, Set
+from collections.abc import Collection, Iterable, Set
 from typing import NamedTuple
 
 from vard_http.resize.messages import NoReply, Replies, from_leader
@@ -24,7 +24,11 @@ def members_at(members: Collection[Member], urls: Set[str]) -> list[Member]:
 
 
 def next_step(
-    members: Collection[Member], leaving_urls: Set[str], leader: int, healthy: Set[int]
+    members: Collection[Member],
+    leaving_urls: Set[str],
+    leader: int,
+    healthy: Set[int],
+    kept_urls: Set[str] | None = None,
 ) -> RemoveMember | TransferLeadership | Refuse | None:
     """Returns what the leader does next, or None if no member has one of `leaving_urls`.
 
@@ -37,6 +41,8 @@ def next_step(
         return None
     if not staying:
         return Refuse("no member would be left")
+    if kept_urls and (reason := _left_over((member.peer_urls for member in staying), kept_urls)):
+        return Refuse(reason)
     for member in leaving:
         if member.learner:
             return RemoveMember(member.id)
@@ -79,7 +85,11 @@ def unconfirmed(replies: Replies, kept_urls: Set[str]) -> str | None:
     if leader is None:
         causes = (f"{url}: {got.cause}" for url, got in replies.items() if isinstance(got, NoReply))
         return "; ".join(("no leader has responded", *causes))
-    for urls in leader.members:
+    return _left_over(leader.members, kept_urls)
+
+
+def _left_over(members: Iterable[tuple[str, ...]], kept_urls: Set[str]) -> str | None:
+    for urls in members:
         if kept_urls.isdisjoint(urls):
             return f"the member at {','.join(urls)} is in neither --keep nor --remove"
     return None

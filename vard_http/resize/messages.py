@@ -20,6 +20,8 @@ class Remove(msgspec.Struct, frozen=True, tag="remove"):
     """Asks for the next step towards a cluster without members at these URLs."""
 
     leaving: frozenset[str]
+    kept: frozenset[str] | None = None
+    """If given, nothing is removed while a member is in neither set."""
 
 
 class Query(msgspec.Struct, frozen=True):

@@ -101,7 +101,8 @@ class ResizeService:
         healthy = await self._healthy_members()
         if not replica.is_leader or replica.term != term:
             raise MembershipError("the leader has changed")
-        match next_step(replica.cluster.members.values(), change.leaving, replica.me, healthy):
+        members = replica.cluster.members.values()
+        match next_step(members, change.leaving, replica.me, healthy, change.kept):
             case RemoveMember(member):
                 await replica.reconfiguration.remove(member)
             case TransferLeadership(member):

@@ -85,3 +85,9 @@ def test_a_member_that_is_left_over_reveals_a_typo(members, reason):
 
 def test_a_typo_in_every_url_is_no_success():
     assert unconfirmed({"typo": ABSENT}, {"typo"}) == "no leader has responded; typo: no such host"
+
+
+def test_one_mistyped_url_keeps_all_members():
+    members = [Member(id, (str(id),)) for id in range(3)]
+    step = next_step(members, {"typo", "2"}, 0, {0, 1, 2}, kept_urls={"0"})
+    assert step == Refuse("the member at 1 is in neither --keep nor --remove")
