@@ -27,6 +27,8 @@ class Past(NamedTuple):
     unknown_prefixes: tuple[bytes, ...] = ()
     has_leases: bool = True
     """False if it comes from a version before 0.9, which reports neither leases nor TTLs."""
+    latest_revision: int | None = None
+    """The store's revision or v2 index when this was read, if the server reports it."""
 
     def values(self) -> dict[bytes, bytes | None]:
         return {key: old.value for key, old in self.keys.items()}

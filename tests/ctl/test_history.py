@@ -207,3 +207,23 @@ def test_a_v2_key_keeps_its_ttl_if_an_old_version_has_recorded_the_change(monkey
         run_with_environment(["--endpoints", url_of(server), "restore", "-y", f"/lock@{then}"], {})
         node = client.get("/lock").node
         assert (node.value, bool(node.ttl)) == ("1", True)
+
+
+@pytest.mark.parametrize("api", ["--v2", "--v3"])
+@pytest.mark.parametrize("command", ["diff", "restore"])
+def test_a_moment_in_the_future_is_an_error(server, command, api):
+    for when in ("2200-01-01T00:00", "1000000"):
+        result = run(server, command, api, f"/future@{when}")
+        assert result.status == 4
+        assert "is in the future" in result.err
+
+
+@pytest.mark.parametrize("api", ["--v2", "--v3"])
+def test_a_restore_that_deletes_says_so_and_names_the_way_back(api):
+    with start_server("vard") as fresh:
+        run(fresh, "put", api, "/slip/key", "value")
+        slip = run(fresh, "restore", api, "-y", "/slip@1")  # Meant as 1h.
+        assert "This deletes 1 key that did not exist at revision 1" in slip.err
+        (before,) = re.findall(r"present state is (\S+)", slip.err)
+        assert run(fresh, "restore", api, "-y", before).status == 0
+        assert run(fresh, "get", api, "/slip/key").out == "value\n"

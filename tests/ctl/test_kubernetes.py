@@ -237,6 +237,8 @@ def test_compacted_secrets_come_from_the_backup_of_the_same_cluster(tmp_path):
         assert "/registry/secrets/*" in result.out
         eventually(restores_everything)  # The backup is a few seconds behind.
         assert store.shop() == SHOP | encrypted
+        for at, advice in (("1000000", "give --at "), ("2200-01-01T00:00", "--at is in the")):
+            assert advice in store.undelete(f"--backup {tmp_path} --at {at}").err
         with embed.Server() as other, client(other) as other_client:
             diverged = Store(other, other_client)
             diverged.write(CLUSTER | SHOP | encrypted | {"configmaps/shop/owned": b"other"})
@@ -286,6 +288,8 @@ def test_a_time_in_the_future_is_not_taken_for_the_present(store):
     result = store.undelete("--yes --at 2200-01-01T00:00")
     assert result.status == 4
     assert "in the future" in result.err
+    for since in ("2200-01-01T00:00", "1000000"):
+        assert "in the future" in store.vardctl(f"kubernetes changes --since {since}").err
 
 
 @pytest.mark.parametrize(("page_keys", "page_bytes"), [(1, 1), (3, 10_000), (1000, 1 << 20)])

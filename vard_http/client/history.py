@@ -68,6 +68,7 @@ def _read_past(document: Any) -> Past:
         {b64decode(entry["key"]): _read_old_key(entry) for entry in entries},
         tuple(map(b64decode, document.get("unknown", ()))),
         has_leases=all("lease" in entry for entry in entries),
+        latest_revision=document.get("revision"),
     )
 
 

@@ -99,7 +99,7 @@ class HistoryQuery(msgspec.Struct):
     below: bool = False
     """Includes all keys with the prefix `key`. For v2, the prefix must be followed by a slash."""
     leases: bool = False
-    """Adds the lease and the TTL that each key had at `then` or `at`."""
+    """Adds the lease and the TTL that each key had at `then` or `at`, and the latest revision."""
     undo: bool = False
     """Requests the writes that lead back to `then` or `at`, instead of the values."""
     scan: Scan | None = None

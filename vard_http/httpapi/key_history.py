@@ -103,6 +103,10 @@ async def _run_query(service: Service, query: HistoryQuery) -> dict[str, Any]:
         for key, old in past.keys.items()
     ]
     result: dict[str, Any] = {"keys": keys}
+    if query.leases:
+        replica = service.replica
+        is_v2 = query.api == V2
+        result["revision"] = replica.store.index if is_v2 else replica.mvcc.revisions.revision
     if past.unknown_prefixes:
         result["unknown"] = past.unknown_prefixes
     return result

@@ -72,6 +72,7 @@ def past_of_subtree(client: v3.Client, root: bytes, moment: Moment) -> Past:
         {key: old for part in parts for key, old in part.keys.items()},
         tuple(prefix for part in parts for prefix in part.unknown_prefixes),
         all(part.has_leases for part in parts),
+        parts[0].latest_revision,
     )
 
 

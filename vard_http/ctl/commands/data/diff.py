@@ -1,6 +1,7 @@
 """`vardctl diff`, which compares keys with their values in the past."""
 
 import difflib
+import time
 from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
@@ -79,13 +80,24 @@ def find_changed_keys(
 
 def read_past(keyspace: Keyspace, key: str, when: str) -> Past:
     """Adds a hint if the user seems to mean the other API. Raises CommandError."""
-    past = keyspace.past(key, parse_when(when))
+    moment = parse_when(when)
+    past = keyspace.past(key, moment)
+    reject_future(moment, past.latest_revision)
     if not past.keys and (hint := keyspace.miss_hint(key)):
         echo_error(f"Nothing has changed in {keyspace.name}{hint}")
     if _excludes_only_unused_prefixes(keyspace, key, past):
         echo_error(f"Parts of {_REGISTRY} have no history (--history-exclude), but it seems unused")
         return past._replace(unknown_prefixes=())
     return past
+
+
+def reject_future(moment: Moment, latest_revision: int | None) -> None:
+    """Raises CommandError. Nothing has changed since such a moment, which would hide the slip."""
+    if moment.at > time.time():
+        raise command_error(ExitCode.SERVER_ERROR, "that time is in the future; check its zone")
+    if latest_revision is not None and (moment.revision or 0) > latest_revision:
+        reason = f"revision {moment.revision} is in the future: the latest is {latest_revision}"
+        raise command_error(ExitCode.SERVER_ERROR, reason)
 
 
 def _excludes_only_unused_prefixes(keyspace: Keyspace, key: str, past: Past) -> bool:

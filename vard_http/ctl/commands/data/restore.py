@@ -73,6 +73,7 @@ def restore(
     plan = plan_undo(past, present, live_leases, ignore_leases=ignore_leases)
 
     _print_plan(plan, when, show_secrets)
+    _warn_of_deletions(plan, key, when, past.latest_revision)
     if not past.has_leases:
         echo_error("This member is too old to report leases and TTLs: keys return without them")
     if plan.writes and not dry_run:
@@ -107,6 +108,17 @@ def _print_plan(plan: UndoPlan, when: str, show_secrets: bool) -> None:
         )
     if not (plan.writes or plan.skipped or plan.unknown_prefixes):
         echo_error(f"Nothing to restore: no key here differs from what it was at {when}")
+
+
+def _warn_of_deletions(plan: UndoPlan, key: str, when: str, latest_revision: int | None) -> None:
+    """`@10` in place of `@10m` deletes nearly all keys, which "Restore N keys?" would hide."""
+    count = sum(write.value is None for write in plan.writes)
+    if not count:
+        return
+    moment = f"revision {when}" if when.isdigit() else when
+    echo_error(f"This deletes {pluralize(count, 'key', 'keys')} that did not exist at {moment}")
+    if latest_revision is not None:
+        echo_error(f"The present state is {printable_path(raw(key))}@{latest_revision}")
 
 
 def _describe_expiry(write: Write) -> str:

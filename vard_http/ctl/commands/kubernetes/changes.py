@@ -6,7 +6,7 @@ import click
 
 from vard_http.backup.tree import pluralize, text_of
 from vard_http.client.requests import raw
-from vard_http.ctl.commands.data.diff import parse_when, print_diff, report_unknown
+from vard_http.ctl.commands.data.diff import parse_when, print_diff, reject_future, report_unknown
 from vard_http.ctl.commands.kubernetes.options import namespace_option, pass_history, printable
 from vard_http.ctl.commands.kubernetes.past import History
 from vard_http.ctl.commands.kubernetes.scan import Change, Selection
@@ -53,11 +53,13 @@ def changes(
     Without --namespace, it covers the whole cluster. Events and Leases are left out. Kubernetes
     does not store who deleted an object.
     """
-    scan = history.since(Selection(namespace), parse_when(since))
+    moment = parse_when(since)
+    scan = history.since(Selection(namespace), moment)
     found = {
         _line(change, history.prefix): change.values if with_diff else None
         for change in scan.changes()
     }
+    reject_future(moment, scan.revision)
     lines = sorted(found)
     if session.wants_json():
         for line in lines:

@@ -1,6 +1,6 @@
 """Reads Kubernetes objects as they were, from the key history or from a continuous backup."""
 
-import time
+import re
 from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
@@ -9,6 +9,7 @@ from vard_http.backup.errors import TransferError
 from vard_http.backup.tree import text_of
 from vard_http.client import v3
 from vard_http.ctl.apis.keyspace import Moment
+from vard_http.ctl.commands.data.diff import reject_future
 from vard_http.ctl.commands.kubernetes.scan import Scan, Selection
 from vard_http.ctl.output.console import ExitCode, command_error, echo_error
 from vard_http.kube.objects import CLUSTER_IDENTITY, Object, by_key
@@ -34,16 +35,12 @@ class History:
         return Scan(self._client, self.prefix, selection, moment)
 
     def state(self, selection: Selection, moment: Moment) -> State:
-        if moment.at > time.time():
-            raise command_error(ExitCode.SERVER_ERROR, "--at is in the future; check its zone")
         scan = self.since(selection, moment)
         objects = by_key(scan.objects())
         if not scan.is_complete:
             reason = f"{scan.reach}; for an earlier moment, give --backup"
             raise command_error(ExitCode.SERVER_ERROR, reason)
-        if (moment.revision or 0) > scan.revision:
-            reason = f"there is no revision {moment.revision} yet: the latest is {scan.revision}"
-            raise command_error(ExitCode.SERVER_ERROR, reason)
+        reject_future(moment, scan.revision)
         return State(objects, scan.revision, scan.unknown)
 
 
@@ -68,7 +65,9 @@ class Backup(NamedTuple):
         try:
             revision, keys = read_keys(*self, target, is_wanted, echo_error)
         except (TransferError, OSError) as error:
-            raise command_error(ExitCode.SERVER_ERROR, f"--backup: {error}") from error
+            # The advice is worded for `vard-http restore`. --at takes the values of both its flags.
+            reason = re.sub(r"--to-(revision|time)\b", "--at", str(error))
+            raise command_error(ExitCode.SERVER_ERROR, f"--backup: {reason}") from error
         objects = by_key(
             Object(text_of(key.removeprefix(prefix)), kv.value, kv.modified, kv.created)
             for key, kv in keys.items()
