@@ -65,6 +65,7 @@ nav:
   - Troubleshooting: troubleshooting.md
   - Reference:
       - Configuration: configuration.md
+      - Faults of earlier releases: known-faults.md
       - Limits: limits.md
       - Sizing: sizing.md
       - Security: security.md

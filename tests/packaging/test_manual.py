@@ -7,6 +7,7 @@ import pytest
 import yaml
 
 from tests.packaging.distributions import ROOT
+from vard_http import __version__
 from vard_http.monitoring.diagnosis.runbooks import runbook
 
 pytestmark = pytest.mark.smoke
@@ -48,10 +49,10 @@ def test_a_page_where_people_start_is_short(page):
     assert len(words) <= MAX_WORDS, "move the exceptions to the reference"
 
 
-def test_the_readme_lists_the_short_pages():
+def test_the_index_lists_the_short_pages():
     assert {"quickstart.md", "operations.md"} <= set(SHORT_PAGES)
-    listed = linked_section("README.md#documentation")
-    assert [page for page in SHORT_PAGES if f"(docs/{page})" not in listed] == []
+    listed = (DOCS / "index.md").read_text()
+    assert [page for page in SHORT_PAGES if f"({page})" not in listed] == []
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
@@ -79,3 +80,8 @@ def test_every_alert_links_to_the_section_that_explains_it():
         assert f"**{rule['alert']}" in linked_section(rule["annotations"]["runbook"])
     explained = re.findall(r"\*\*(Vard\w+)", (DOCS / "troubleshooting.md").read_text())
     assert sorted(explained) == sorted(rule["alert"] for rule in rules)
+
+
+def test_the_upgrade_guide_is_for_this_version():
+    series = ".".join(__version__.split(".")[:2])
+    assert f"/opt/vard-http-{series}\n" in linked_section("docs/upgrade.md#rollback")
