@@ -4,18 +4,18 @@ import json
 import os
 import subprocess
 import sys
-import threading
 import time
 from base64 import b64encode
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from functools import partial
 from itertools import pairwise
 from statistics import quantiles
 
 from loadtest import procfs
+from loadtest.background import repeating
 from loadtest.case import Bench, Group, Row
 from loadtest.client import RequestFailed, request_ok
 from loadtest.cluster import Cluster, Member, clean_environment, free_port
@@ -104,23 +104,20 @@ def _pause(size: int, bench: Bench, leases: int = 0) -> float:
         grant = partial(request_ok, etcd.port, "POST", "/v3/lease/grant")
         list(pool.map(grant, [json.dumps({"TTL": 3600})] * leases))
         acknowledged: list[float] = []
-        stop = threading.Event()
 
         def write() -> None:
-            while not stop.wait(_POLL_SECONDS):
-                with suppress(RequestFailed):
-                    _revision(etcd, "put", _PUT)
-                    acknowledged.append(time.monotonic())
+            with suppress(RequestFailed):
+                _revision(etcd, "put", _PUT)
+                acknowledged.append(time.monotonic())
 
-        with _standby(bench, url, f"--takeover-client-urls={url}") as standby:
-            pool.submit(write)
-            try:
-                _await(standby, lambda: bool(acknowledged))
-                _vardctl(standby, "takeover", "--yes", f"--stop-source=kill -9 {etcd.pid}")
-                promoted = time.monotonic()
-                _await(standby, lambda: acknowledged[-1] > promoted)
-            finally:
-                stop.set()
+        with (
+            _standby(bench, url, f"--takeover-client-urls={url}") as standby,
+            repeating(write, _POLL_SECONDS),
+        ):
+            _await(standby, lambda: bool(acknowledged))
+            _vardctl(standby, "takeover", "--yes", f"--stop-source=kill -9 {etcd.pid}")
+            promoted = time.monotonic()
+            _await(standby, lambda: acknowledged[-1] > promoted)
     return max(later - earlier for earlier, later in pairwise(acknowledged))
 
 
@@ -193,29 +190,19 @@ def _memory(bench: Bench) -> float:
 
 
 class _Puts:
-    """Times a hundred puts a second, and sorts the milliseconds by what the standby is doing."""
+    """Times puts that are 10 ms apart, and sorts the milliseconds by what the standby is doing."""
 
     def __init__(self, etcd: Member) -> None:
         self.latencies: dict[str, list[float]] = defaultdict(list)
         self._etcd = etcd
 
-    @contextmanager
-    def during(self, phase: str) -> Iterator[None]:
-        stop = threading.Event()
-
+    def during(self, phase: str) -> AbstractContextManager[None]:
         def write() -> None:
-            while not stop.wait(_PUT_INTERVAL_SECONDS):
-                began = time.monotonic()
-                _revision(self._etcd, "put", _PUT)
-                self.latencies[phase].append(1000 * (time.monotonic() - began))
+            began = time.monotonic()
+            _revision(self._etcd, "put", _PUT)
+            self.latencies[phase].append(1000 * (time.monotonic() - began))
 
-        with ThreadPoolExecutor() as pool:
-            writer = pool.submit(write)
-            try:
-                yield
-            finally:
-                stop.set()
-        writer.result()
+        return repeating(write, _PUT_INTERVAL_SECONDS)
 
 
 def _source_latencies(bench: Bench) -> dict[str, list[float]]:

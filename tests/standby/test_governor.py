@@ -2,12 +2,11 @@
 
 import itertools
 import re
-import threading
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
 
 import pytest
 
+from loadtest.background import repeating
 from loadtest.client import request
 from loadtest.link import Link
 from tests.harness.cluster import running_cluster
@@ -70,24 +69,14 @@ def calls_of(etcd, method):
 @contextmanager
 def overwrites(etcd):
     """Writes 1 MB a second and compacts it away, so that etcd's size is steady."""
-    stop = threading.Event()
     numbers = itertools.cycle(range(KEYS))
 
     def write():
-        with Rpc(etcd) as rpc:
-            while not stop.wait(0.1):
-                done = rpc.call(
-                    "KV/Put", pb.PutRequest(b"k%d" % next(numbers), VALUE), pb.PutResponse
-                )
-                rpc.start("KV/Compact", pb.CompactionRequest(done.header.revision)).result()
+        done = rpc.call("KV/Put", pb.PutRequest(b"k%d" % next(numbers), VALUE), pb.PutResponse)
+        rpc.start("KV/Compact", pb.CompactionRequest(done.header.revision)).result()
 
-    with ThreadPoolExecutor() as pool:
-        writer = pool.submit(write)
-        try:
-            yield
-        finally:
-            stop.set()
-        writer.result()
+    with Rpc(etcd) as rpc, repeating(write, 0.1):
+        yield
 
 
 def test_a_snapshot_ends_before_it_fills_the_quota(remote, monkeypatch):
@@ -172,6 +161,7 @@ def test_a_large_store_is_hashed_only_on_request(remote, monkeypatch):
     etcd, link = remote
     monkeypatch.setattr(verification, "MAX_HASHED_BYTES", 1 << 20)
     monkeypatch.setattr(verification, "MIN_INTERVAL_SECONDS", 600)
+    monkeypatch.delattr(source.Connection, "count_keys")  # That would block writes too.
     with Server(standby_of=link.url) as standby:
         assert "not history" in await_status(standby, healthy=True)["verified_covers"]
         with overwrites(etcd):

@@ -16,13 +16,16 @@ from vard_http.standby.messages import Query
 from vard_http.standby.phases import Plan
 from vard_http.standby.reconciler import Reconciler
 from vard_http.standby.routes import Routes, find_routes
-from vard_http.standby.source import Connection, Source
+from vard_http.standby.source import ALL_KEYS, Connection, Source
 from vard_http.standby.tasks import all_of, now
 
 _ROUND_TRIPS: Final = 25
 """The drain and the promotion take about this many calls, one after another."""
 
 _SNAPSHOT_BYTES_PER_SECOND: Final = 20 << 20
+
+_COUNTED_KEYS_PER_SECOND: Final = 2_000_000
+"""This is not measured on the source, whose writes would wait for its index meanwhile."""
 
 
 class Assessment(NamedTuple):
@@ -124,9 +127,9 @@ async def _test_removal(local: LocalCopy, source: Source, urls: Sequence[str]) -
 async def _estimate_drain(local: LocalCopy, connection: Connection) -> float:
     started = now()
     await connection.lease_ids()
-    await connection.count_keys()
     # The drain may have to wait for a listing that is in progress.
     seconds = 2 * (now() - started) + local.progress.lag_seconds
+    seconds += local.revisions.count(ALL_KEYS, ALL_KEYS) / _COUNTED_KEYS_PER_SECOND
     started = now()
     await connection.alarms()
     seconds += _ROUND_TRIPS * (now() - started)
