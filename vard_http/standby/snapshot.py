@@ -1,15 +1,12 @@
-"""Downloads and reads the source's database. The file has no name, so a crash leaves nothing."""
+"""Downloads and reads the source's database."""
 
 import asyncio
 import hashlib
-import tempfile
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from functools import partial
-from pathlib import Path
 from typing import BinaryIO, Final
 
-from vard_http.backup.background.preconditions import require_space
 from vard_http.backup.etcd.bbolt import DatabaseReader
 from vard_http.pb import administration as admin
 from vard_http.pb.messages import KeyValue
@@ -17,12 +14,13 @@ from vard_http.pb.protobuf import decode
 from vard_http.replica import ServerReplica
 from vard_http.standby.errors import Interrupted
 from vard_http.standby.local import LocalCopy, change_of, in_entries
+from vard_http.standby.scratch import append_to, discard, temporary_file
 from vard_http.standby.source import Connection
 from vard_http.statemachine.mvcc.keys.etcd_rows import read_revision_key
 from vard_http.statemachine.mvcc.keys.revisions import FIRST_REVISION, NEVER_COMPACTED
 from vard_http.statemachine.mvcc.standby.commands import Change, SetAccounts
 
-_WRITE_BYTES: Final = 1 << 20
+_WRITE_BYTES: Final = 4 << 20
 _DIGEST_BYTES: Final = hashlib.sha256().digest_size
 
 
@@ -72,24 +70,15 @@ class Snapshot:
 async def download(local: LocalCopy, member: Connection) -> AsyncIterator[Snapshot]:
     """Uses a connection of its own, on which no short call has to wait behind the data."""
     await local.governor.until_snapshot_is_due()
-    with temporary_file(local.replica) as file:
+    file = temporary_file(local.replica)
+    try:
         async with member.source.connect(member.url) as connection:
             await local.observe(connection)
             receive = partial(_receive, local.replica, connection, file)
             await local.governor.take_snapshot(connection, receive)
         yield await asyncio.to_thread(Snapshot, file)
-        await asyncio.to_thread(file.close)  # Freeing a gigabyte would delay heartbeats.
-
-
-def temporary_file(replica: ServerReplica) -> BinaryIO:
-    return tempfile.TemporaryFile(dir=replica.settings.data_dir)
-
-
-def append_to(file: BinaryIO, replica: ServerReplica, data: bytes | bytearray) -> None:
-    """Raises OSError rather than fill the disk of the data directory."""
-    require_space(replica, Path(replica.settings.data_dir), len(data))
-    file.write(data)
-    file.flush()
+    finally:
+        await asyncio.to_thread(discard, file)
 
 
 async def _receive(replica: ServerReplica, connection: Connection, file: BinaryIO) -> None:

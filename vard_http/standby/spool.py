@@ -13,7 +13,7 @@ from typing import BinaryIO, Final
 from vard_http.dial.grpc import Call, CallFailed
 from vard_http.pb.messages import WatchResponse
 from vard_http.replica import ServerReplica
-from vard_http.standby.snapshot import append_to, temporary_file
+from vard_http.standby.scratch import append_to, discard, temporary_file
 from vard_http.standby.tasks import cancel
 
 _LENGTH: Final = struct.Struct(">I")
@@ -61,7 +61,7 @@ class Spool:
             if self._filling is not None:
                 await cancel(self._filling)
         finally:
-            self._close_file()
+            await self._discard_file()
 
     @property
     def has_response(self) -> bool:
@@ -122,18 +122,17 @@ class Spool:
             self._split(await asyncio.to_thread(os.pread, self._file.fileno(), size, self._offset))
             self._offset += size
             return
-        self._close_file()
+        await self._discard_file()
         self._ready += self._unwritten
         self._unwritten.clear()
         self._unwritten_bytes = 0
         self._emptied.set()
 
-    def _close_file(self) -> None:
-        if self._file is not None:
-            with contextlib.suppress(OSError):  # The rest of a failed write is not needed.
-                self._file.close()
-        self._file = None
-        self._offset = 0
+    async def _discard_file(self) -> None:
+        if (file := self._file) is not None:
+            self._file = None
+            self._offset = 0
+            await asyncio.to_thread(discard, file)
 
     def _split(self, block: bytes) -> None:
         end = 0
