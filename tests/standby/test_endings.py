@@ -1,10 +1,13 @@
 """However a takeover ends, one cluster serves, or the status names the command that is needed."""
 
+import asyncio
 import os
+import queue
 import shutil
 import signal
 import subprocess
 import sys
+import threading
 from contextlib import contextmanager
 
 import pytest
@@ -34,6 +37,7 @@ from vard_http.ctl.commands.cluster import standby as commands
 from vard_http.dial.grpc import CallFailed, Code
 from vard_http.embed import Cluster, Server
 from vard_http.standby import fence, reconciler, source, supervision
+from vard_http.standby.takeover import Takeover
 
 pytestmark = pytest.mark.etcd
 
@@ -65,6 +69,34 @@ def test_the_source_serves_again_and_no_child_survives(etcd, ending):
             assert process.returncode
         await_status(standby, state="following", healthy=True)
         put(etcd, "k", "v")
+
+
+def test_no_fence_follows_a_vardctl_that_was_killed_during_the_preparation(etcd, monkeypatch):
+    preparing = threading.Event()
+    killed = threading.Event()
+    states = queue.Queue()
+    answer = Takeover.answer
+
+    async def copy_many_leases(_, *, all_ttls=False):
+        if all_ttls:
+            preparing.set()
+            await asyncio.to_thread(killed.wait, TIMEOUT_SECONDS)
+        return set()
+
+    async def record_state(takeover, query):
+        status = await answer(takeover, query)
+        if killed.is_set():
+            states.put(status.state)
+        return status
+
+    monkeypatch.setattr(reconciler.Reconciler, "copy_leases", copy_many_leases)
+    monkeypatch.setattr(Takeover, "answer", record_state)
+    with Server(standby_of=url_of(etcd)) as standby:
+        await_status(standby, healthy=True)
+        with running_vardctl(standby, *TAKEOVER, "true"):
+            assert preparing.wait(TIMEOUT_SECONDS)
+        killed.set()
+        assert states.get(timeout=TIMEOUT_SECONDS) == "following"
 
 
 def test_the_deadline_outlives_the_leader(etcd):

@@ -16,6 +16,7 @@ Action = Literal[
     "status",
     "progress",
     "check",
+    "prepare",
     "fence",
     "finish",
     "abort",
@@ -42,7 +43,11 @@ SHUTTING_DOWN: Final = "the source is shutting down"
 
 
 class Query(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Every action is safe to repeat. "progress" is a linearizable "status"."""
+    """Every action is safe to repeat. "progress" is a linearizable "status".
+
+    "prepare" does the part of "fence" that may take minutes. A request outlives its client, so
+    "fence" alone could stop the source's writes long after that client has been killed.
+    """
 
     action: Action
     discard_v2: bool = False

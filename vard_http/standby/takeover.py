@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import math
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from typing import Final, TypeVar
@@ -50,6 +51,9 @@ Its peer port closes last. If that cannot be seen, the promotion waits this long
 COMPARISON_VALID_SECONDS: Final = 600.0
 """A check does not compare the keys of a large store again if that was done this recently."""
 
+_PREPARATION_VALID_SECONDS: Final = 10.0
+"""A "fence" that follows a "prepare" this soon does not repeat its work."""
+
 _CONNECT_SECONDS: Final = 5.0
 """A check waits this long for a new leader or a new connection to follow the source."""
 
@@ -64,6 +68,7 @@ class Takeover:
         self._own = own
         self._assessment: Assessment | None = None
         self._aborts = 0
+        self._prepared_at = -math.inf
         self._closed_since: float | None = None
 
     async def answer(self, query: Query) -> Status:
@@ -112,6 +117,9 @@ class Takeover:
                 raise Refused("the last takeover is being aborted, which needs the source")
             case "check" | "fence", Phase.FOLLOWING:
                 await self._begin(query)
+            case "prepare", Phase.FOLLOWING:
+                await self._while_following(self._prepare)
+                self._prepared_at = now()
             case "fence", phase:
                 await self._extend_deadline(query)
                 if phase is Phase.DRAINED:
@@ -141,7 +149,7 @@ class Takeover:
         if not query.accept_accounts:
             preconditions.check_accounts(local)
         before = (local.state.attempt, self._aborts)
-        self._assessment = assessment = await self._while_following(partial(self._prepare, query))
+        self._assessment = assessment = await self._while_following(partial(self._assess, query))
         if local.progress.hash_problem:
             raise Refused(local.progress.hash_problem)
         preconditions.check_standby(local, self._quota_bytes)
@@ -152,8 +160,12 @@ class Takeover:
             plan = assessment.plan
             await local.transition(to=Phase.FENCING, only_from=(Phase.FOLLOWING,), plan=plan)
 
-    async def _prepare(self, query: Query, connection: Connection) -> Assessment:
+    async def _prepare(self, connection: Connection) -> None:
         """Does all that takes long while the source still accepts writes."""
+        await self._verify(connection, valid_seconds=COMPARISON_VALID_SECONDS)
+        await Reconciler(self._local, connection).copy_leases(all_ttls=True)
+
+    async def _assess(self, query: Query, connection: Connection) -> Assessment:
         local = self._local
         preconditions.check_standby(local, self._quota_bytes)
         reconciler = Reconciler(local, connection)
@@ -163,8 +175,9 @@ class Takeover:
             await self._verify(connection, valid_seconds=COMPARISON_VALID_SECONDS)
             return assessment
         # A dry run reports what is quick to find first. A fence needs that to be current.
-        await self._verify(connection, valid_seconds=COMPARISON_VALID_SECONDS)
-        await reconciler.copy_leases(all_ttls=True)
+        if now() - self._prepared_at > _PREPARATION_VALID_SECONDS:
+            await self._prepare(connection)
+        self._prepared_at = -math.inf
         await reconciler.copy_accounts()
         await reconciler.copy_leases()
         return await assess(local, connection, query, self._own)

@@ -62,6 +62,7 @@ _DEADLINE_MARGIN_SECONDS: Final = 5.0
 """The standby's own deadline is this much later, so that --stop-source has ended by then."""
 
 _STATUS: Final = Query("status")
+_COMPARING_ACTIONS: Final = ("check", "prepare", "fence", "verify", "hash")
 _IN_TAKEOVER: Final = ("fencing", "drained")
 
 
@@ -236,6 +237,8 @@ def _take_over(
     session: Session, query: Query, command: StopCommand | None, wait: float | None
 ) -> Status:
     """Returns the status of the promoted cluster. Raises _GiveUp."""
+    echo("preparing, which takes minutes with much data or many leases")
+    _ask(session, Query("prepare"))
     _ask(session, replace(query, action="fence"))
     status = _wait_until_drained(session, wait or DEFAULT_WAIT_SECONDS)
     if status.state == "drained":
@@ -456,7 +459,7 @@ def _ask(session: Session, query: Query) -> Status:
 def _send(session: Session, query: Query) -> Status:
     timeouts = {
         "status": _STATUS_TIMEOUT_SECONDS,
-        **dict.fromkeys(("check", "fence", "verify", "hash"), _COMPARISON_TIMEOUT_SECONDS),
+        **dict.fromkeys(_COMPARING_ACTIONS, _COMPARISON_TIMEOUT_SECONDS),
     }
     timeout = timeouts.get(query.action, _ACTION_TIMEOUT_SECONDS)
     request = Request("POST", PATH, msgspec.json.encode(query), JSON, repeatable=True)
