@@ -1,4 +1,4 @@
-"""Replaces etcd under a running apiserver, as kubeadm's variant in docs/standby.md says."""
+"""Replaces etcd under a running apiserver and goes back, as docs/standby.md says for kubeadm."""
 
 import contextlib
 import itertools
@@ -16,8 +16,8 @@ from tests.kubernetes.kubeadm import OLD_ETCD_TAG, Cluster, find_program, runnin
 from tests.kubernetes.pods import MANIFESTS, Pod, start_all
 from tests.kubernetes.process import Failure, run, step, wait
 from tests.kubernetes.programs import Programs
-from tests.kubernetes.workload import LABEL, PATHS, Ledger
-from tests.packaging.deployment import as_machine
+from tests.kubernetes.workload import LABEL, PATHS, Ledger, config_map
+from tests.packaging.deployment import as_machine, command_blocks
 
 WRITES_TO_AWAIT = 60
 
@@ -30,7 +30,8 @@ def run_takeover(programs: Programs, directory: Path) -> None:
             for _ in cluster.nodes:
                 cluster.add_member(OLD_ETCD_TAG, find_program("etcd"))
             apiserver = cluster.create_apiserver()
-            stack.enter_context(running(apiserver))
+            serving = stack.enter_context(contextlib.ExitStack())
+            serving.enter_context(running(apiserver))
         ledger = Ledger(apiserver)
         events: list[dict] = []
         _, listed = apiserver.request("GET", PATHS["ConfigMap"])
@@ -74,7 +75,14 @@ def run_takeover(programs: Programs, directory: Path) -> None:
                 raise Failure(f"{len(ledger.acknowledged)} writes made {len(events)} events")
             if rebuilt := caches - _cache_initializations(apiserver):
                 raise Failure(f"caches were rebuilt: {sorted(rebuilt)}")
-    gap = max(later - earlier for earlier, later in itertools.pairwise(ledger.acknowledged[first:]))
+        times = ledger.acknowledged[first:]
+        with step("go back to etcd, write and verify"):
+            serving.close()
+            _go_back(cluster, standbys, directory / "back.db")
+            with running(apiserver):
+                ledger.create(config_map("back"))
+                ledger.verify()
+    gap = max(later - earlier for earlier, later in itertools.pairwise(times))
     print(
         f"Passed: {objects} objects and {len(events)} events intact, none of {len(caches)} caches"
         f" rebuilt, writes at most {gap:.1f} s apart."
@@ -91,11 +99,32 @@ def _create_standbys(cluster: Cluster) -> list[Pod]:
     return pods
 
 
-def _vardctl(cluster: Cluster, standbys: list[Pod], *arguments: str) -> None:
-    store = cluster.nodes[0].store_access(standbys)
+def _go_back(cluster: Cluster, standbys: list[Pod], snapshot: Path) -> None:
+    etcdctl = find_program("etcdctl")
+    run([etcdctl, *_client_flags(cluster, standbys[:1]), "snapshot", "save", snapshot], {})
+    for pod in standbys:
+        pod.terminate()
+    _, restore = command_blocks("standby.md", "The way back")
+    restore = restore.replace("back.db", str(snapshot)).replace("\\\n", "")
+    for number, pod in enumerate(cluster.pods, 1):
+        data = Path(pod.flag("data-dir"))
+        data.rename(f"{data}.before")
+        _, *arguments = pod.relocate(as_machine(restore, number)).split()
+        run([etcdctl, *arguments, "--data-dir", data], {})
+    for pod in cluster.pods:
+        pod.kill()  # This collects the process that the takeover has stopped.
+        pod.start()
+
+
+def _client_flags(cluster: Cluster, pods: list[Pod]) -> list[object]:
+    store = cluster.nodes[0].store_access(pods)
     tls = ("--cacert", store.ca_file, "--cert", store.cert_file, "--key", store.key_file)
-    program = (sys.executable, "-m", "vard_http.ctl", "--endpoints", ",".join(store.urls))
-    run([*program, *tls, "standby", *arguments], {})
+    return ["--endpoints", ",".join(store.urls), *tls]
+
+
+def _vardctl(cluster: Cluster, standbys: list[Pod], *arguments: str) -> None:
+    program = (sys.executable, "-m", "vard_http.ctl")
+    run([*program, *_client_flags(cluster, standbys), "standby", *arguments], {})
 
 
 def _is_well(cluster: Cluster, standbys: list[Pod]) -> bool:
