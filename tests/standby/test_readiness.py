@@ -109,8 +109,12 @@ def connect(stack, path, voters, members):
     if path == "proxy":
         port = lease_port()
         stack.callback(port.release)
-        flags = [f"--endpoints=127.0.0.1:{voters[0].port}", f"--listen-addr=127.0.0.1:{port.port}"]
-        proxy = subprocess.Popen(["etcd", "grpc-proxy", "start", *flags], stderr=subprocess.DEVNULL)
+        flags = [
+            f"--endpoints=127.0.0.1:{voters[0].port}",
+            f"--listen-addr=127.0.0.1:{port.port}",
+            f"--advertise-client-url=127.0.0.1:{port.port}",
+        ]
+        proxy = subprocess.Popen(["etcd", "grpc-proxy", "start", *flags])
         stack.enter_context(proxy)
         stack.callback(proxy.kill)
         return [url_of(port)]
