@@ -37,6 +37,7 @@ from vard_http.ctl.commands.cluster import standby as commands
 from vard_http.dial.grpc import CallFailed, Code
 from vard_http.embed import Cluster, Server
 from vard_http.standby import fence, reconciler, source, supervision
+from vard_http.standby.messages import Query
 from vard_http.standby.takeover import Takeover
 
 pytestmark = pytest.mark.etcd
@@ -97,6 +98,25 @@ def test_no_fence_follows_a_vardctl_that_was_killed_during_the_preparation(etcd,
             assert preparing.wait(TIMEOUT_SECONDS)
         killed.set()
         assert states.get(timeout=TIMEOUT_SECONDS) == "following"
+
+
+@pytest.mark.parametrize("step", ["_assess", "_prepare"])
+def test_an_abort_from_another_terminal_ends_a_takeover_before_its_fence(etcd, step, monkeypatch):
+    work = getattr(Takeover, step)
+    aborts = [Query("abort")]
+
+    async def abort_meanwhile(takeover, *arguments):
+        result = await work(takeover, *arguments)
+        if aborts:
+            await takeover.answer(aborts[0])
+            aborts.clear()
+        return result
+
+    monkeypatch.setattr(Takeover, step, abort_meanwhile)
+    with Server(standby_of=url_of(etcd)) as standby:
+        await_status(standby, healthy=True)
+        assert "aborted" in fails(standby, *TAKEOVER, kill_command(etcd))
+        put(etcd, "k", "v")
 
 
 def test_the_deadline_outlives_the_leader(etcd):

@@ -189,8 +189,12 @@ class Takeover:
             await verify_keys(self._local, connection, valid_seconds=valid_seconds)
 
     async def _while_following(self, work: Callable[[Connection], Awaitable[T]]) -> T:
-        """Runs `work` on the followed member, and cancels it if the following ends."""
+        """Runs `work` on the followed member, and cancels it if the following ends.
+
+        An abort refuses it, or else `vardctl` would go on to fence and stop the source.
+        """
         local = self._local
+        aborts = self._aborts
         results = []
 
         def is_halted() -> bool:
@@ -207,7 +211,9 @@ class Takeover:
         has_settled = local.until(lambda: is_halted() or not local.progress.problem)
         await first_of(has_settled, asyncio.sleep(_CONNECT_SECONDS))
         preconditions.check_following(local)
-        await first_of(run(), local.until(is_interrupted))
+        await first_of(run(), local.until(lambda: is_interrupted() or aborts != self._aborts))
+        if aborts != self._aborts:
+            raise Refused(ABORTED_BY_OPERATOR)
         if not results:
             raise Interrupted("following was interrupted during the checks")
         return results[0]
