@@ -1,6 +1,6 @@
 """Models a v2 key as a sequential register, for the linearizability checker.
 
-Unlike the model in tests/simulation/nodes/register.py, it also checks modifiedIndex.
+Unlike the model in the simulation's register_model.py, it also checks modifiedIndex.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Simulates a cluster deterministically, on a virtual network, disk and clock.
 
-The modules here simulate bare Raft cores; the `nodes` subpackage simulates complete members.
+The modules here simulate bare Raft cores; the `members` subpackage simulates complete members.
 `scheduler` runs events in virtual time, `network` delivers and loses messages, `disk` holds the
 durable state, and `machine` is the replicated state machine. `server` wraps one core in a simulated
 process. `clients` send requests, `nemesis` injects faults, and `checker` verifies Raft's

@@ -9,13 +9,14 @@ python -m tests.simulation --profile chaos --seeds 0:1000 --steps 2000
 from __future__ import annotations
 
 import argparse
+import gc
 import random
 import sys
 import time
 from collections import Counter
 
-from tests.simulation.nodes import rare_states
-from tests.simulation.nodes.profiles import NAME
+from tests.simulation.members import rare_states
+from tests.simulation.members.run import NAME
 from tests.simulation.result import RunResult
 from tests.simulation.run import PROFILES, SimulationFailed, play
 from tests.simulation.shrink import shrink
@@ -32,7 +33,7 @@ def main() -> int:
     parser.add_argument("--profile", help=f"{', '.join(PROFILES)}, or {NAME}:CHOICES; default: all")
     parser.add_argument("--seeds", type=seed_range, metavar="A:B", help="default: 100 random seeds")
     parser.add_argument(
-        "--steps", type=int, default=1000, help="events (cores) or milliseconds (members)"
+        "--steps", type=int, default=1000, help="events (cores) or units of 10 ms (members)"
     )
     parser.add_argument("--no-shrink", action="store_true", help="do not minimize failing runs")
     options = parser.parse_args()
@@ -42,6 +43,7 @@ def main() -> int:
         first = random.randrange(1 << 31)
         options.seeds = range(first, first + 100)
         print(f"seeds {first}:{first + 100}", flush=True)
+    gc.freeze()  # Each run ends with a collection, which need not scan the modules.
     failures = 0
     for profile in [options.profile] if options.profile else PROFILES:
         started = time.perf_counter()
@@ -54,7 +56,7 @@ def main() -> int:
                 skip = options.no_shrink or failures > 1
                 report(profile, seed, options.steps, failure, skip_shrinking=skip)
         print(summary(profile, results, len(options.seeds), time.perf_counter() - started))
-        is_batch = profile == NAME and len(results) >= rare_states.BATCH_SEEDS
+        is_batch = profile == NAME and len(results) >= 10 * rare_states.BATCH_SEEDS
         if is_batch and (missing := rare_states.unreached(results)):
             failures += 1
             print(f"--- {profile}: no seed has reached: {', '.join(missing)}")

@@ -31,6 +31,7 @@ _FIXED = re.compile(
 _MINIMUM = {
     "WORK_BUDGET_KEYS": 0,
     "RECENT_ROWS": 0,
+    "SEGMENT_ROWS": 8,  # Each segment takes a write.
     "MAX_CHUNK_KEYS": 4,
     "METADATA_CHUNK_BYTES": 256,  # A lease and the store's state must each fit into one.
     "_CHUNK_BYTES": 500,  # Each snapshot would otherwise take hundreds of writes.
@@ -55,8 +56,8 @@ def find_budgets():
     }
 
 
-def choose_budgets(patch, seed):
-    share = Random(f"{seed} budgets").choice((0.2, 0.5, 0.9))
+def choose_budgets(patch, seed, share):
+    """Changes about this `share` of the budgets."""
     for (name, default), modules in find_budgets().items():
         # With a generator for each, a new budget does not change what a seed gives the others.
         rng = Random(f"{seed} {name} {default}")

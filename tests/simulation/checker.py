@@ -81,11 +81,14 @@ class Checker(DurabilityChecker):
             self.appending(node, raft, ready.entries, end)
 
     def crashed(self, node: int) -> None:
-        """Forgets the entries that a leader appended in a term that never became durable."""
+        """Forgets what a sole voter did as the leader of a term that never became durable."""
         durable = self._disks[node].hard_state.term
         for index, term in list(self._entries):
             if term > durable and self._leaders.get(term) == node:
                 del self._entries[index, term]
+        for term, leader in list(self._leaders.items()):
+            if term > durable and leader == node:
+                del self._leaders[term]
 
     def appending(self, node: int, raft: Raft, entries: Sequence[Entry], end: int) -> None:
         """Checks `entries`, which are about to be stored in a log that ends at `end`."""

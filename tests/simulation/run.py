@@ -5,15 +5,13 @@ from __future__ import annotations
 from tests.simulation import profiles
 from tests.simulation.cores import play_cores
 from tests.simulation.failure import SimulationFailed
-from tests.simulation.members import world
-from tests.simulation.nodes import profiles as node_profiles
-from tests.simulation.nodes.run import run_replicas
+from tests.simulation.members.run import NAME, run_members
 from tests.simulation.result import RunResult
 from tests.simulation.schedule import Schedule
 
 __all__ = ["PROFILES", "RunResult", "SimulationFailed", "play"]
 
-PROFILES = (*profiles.PROFILES, node_profiles.NAME, world.NAME)
+PROFILES = (*profiles.PROFILES, NAME)
 
 
 def play(
@@ -26,10 +24,8 @@ def play(
 ) -> RunResult:
     """Runs one seed, and raises SimulationFailed if a property fails.
 
-    `steps` is the length of the fault phase: events for cores, and milliseconds for members. With
+    `steps` is the length of the fault phase: events for cores, and 10 ms each for members. With
     `full_trace`, the trace has every event except deliveries, instead of only the latest ones.
     """
-    player = play_cores if profile in profiles.PROFILES else run_replicas
-    if profile == world.NAME:
-        player = world.run_members
+    player = play_cores if profile in profiles.PROFILES else run_members
     return player(profile, seed, steps, schedule or Schedule(), full_trace=full_trace)

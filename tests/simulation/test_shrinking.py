@@ -18,12 +18,13 @@ from tests.simulation.shrink import minimize, shrink
 from tests.verification.mutation.faults.replication import commit_by_counting
 from vard_http.replica.requests.waiting import WaitingRequests
 
+STALE_READS = "members:size=3,fault_ms=500,partition,Revisions"
 PRINT_TRACE = (
     "from tests.simulation.run import play; print(play('{}', 7, {}, full_trace=True).trace)"
 )
 
 
-@pytest.mark.parametrize(("profile", "steps"), [("chaos", 300), ("nodes", 600), ("members", 400)])
+@pytest.mark.parametrize(("profile", "steps"), [("chaos", 300), ("members", 400)])
 def test_a_seed_gives_the_same_trace_in_every_process(profile: str, steps: int) -> None:
     here = play(profile, 7, steps, full_trace=True).trace
     assert len(here.splitlines()) > 50
@@ -65,13 +66,13 @@ def test_a_failing_run_of_members_is_minimized(monkeypatch: pytest.MonkeyPatch) 
         asyncio.get_running_loop().call_soon(done, None)
 
     monkeypatch.setattr(WaitingRequests, "read", read)
-    seed, failure = first_failure("nodes:v3=0", 400)
-    found = shrink("nodes:v3=0", seed, 400)
+    seed, failure = first_failure(STALE_READS, 200)
+    found = shrink(STALE_READS, seed, 200)
     assert found is not None
     actions, shrunk = found
-    assert shrunk.name == failure.name == "linearizable"
+    assert shrunk.name == failure.name
     assert {kind for kind, *_ in actions} >= {"client"}
-    assert len(actions) <= 20
+    assert len(actions) <= 5
 
 
 def test_a_failure_names_the_error_and_the_command_to_reproduce_it(

@@ -2,7 +2,7 @@
 
 import asyncio
 import json
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 
 from tests.simulation.durability import require
 from vard_http.dial.grpc import CallFailed, Channel, ChannelSettings, Code
@@ -22,7 +22,8 @@ class Failed(Exception):
 
 
 class Api:
-    def __init__(self):
+    def __init__(self, timeout_seconds=TIMEOUT_SECONDS):
+        self._timeout_seconds = timeout_seconds
         self._http = HttpClient(None)
         self._channels = {}
         self._metadata = {}
@@ -40,7 +41,7 @@ class Api:
         path = f"/{method}" if "." in method else f"/etcdserverpb.{method}"
         member = host.member
         try:
-            async with asyncio.timeout(TIMEOUT_SECONDS):
+            async with asyncio.timeout(self._timeout_seconds):
                 channel = self._channels.get(member)
                 if channel is None or not channel.is_open:
                     channel = await Channel.open(host.client_url, ChannelSettings())
@@ -65,6 +66,14 @@ class Api:
 
     async def request(self, host, method, target, body=None, *, allow=()):
         """`body` is a form or a dictionary. Returns the body, if the status is 2xx or allowed."""
+        async with self.open(host, method, target, body) as response:
+            content = await response.read(1 << 30)
+        if response.status >= 300 and response.status not in allow:
+            raise Failed(f"status {response.status}: {content!r}")
+        return content
+
+    @asynccontextmanager
+    async def open(self, host, method, target, body=None):
         member = host.member
         headers = [_ROOT]
         if target.startswith("/v3"):
@@ -76,15 +85,13 @@ class Api:
             headers.append(("Content-Type", "application/x-www-form-urlencoded"))
         request = Request(method, host.client_url, target, headers, body and body.encode())
         try:
-            async with asyncio.timeout(TIMEOUT_SECONDS):
+            async with asyncio.timeout(self._timeout_seconds):
                 response = await self._http.send(request)
-                content = await response.read(1 << 30)
+                with closing(response):
+                    _require_same(host, member)
+                    yield response
         except OSError as error:
             raise Failed(repr(error)) from None
-        _require_same(host, member)
-        if response.status >= 300 and response.status not in allow:
-            raise Failed(f"status {response.status}: {content!r}")
-        return content
 
 
 def _require_same(host, member):

@@ -2,18 +2,24 @@
 
 import asyncio
 import sys
-from functools import partial
 
-from tests.simulation.nodes.loop import SECOND
 from tests.simulation.system import disk
-from tests.simulation.system.process import Machine, Process, System
+from tests.simulation.system.clock import SECOND
+from tests.simulation.system.process import EPOCH, Machine, Process, System
 from vard_http.cli import _FATAL_ERRORS
 from vard_http.config import load
 from vard_http.server.member import Member
 
+VARD_PORT = 8000
+
 REMOVED = "the member has been permanently removed"
 
-COUNTED_EVENTS = ("snapshot installed", "a member has rejoined", "hash check passed")
+COUNTED_EVENTS = (
+    "snapshot taken",
+    "snapshot installed",
+    "a member has rejoined",
+    "hash check passed",
+)
 
 
 def log_event(logger, level, event, fields):
@@ -30,7 +36,7 @@ def log_event(logger, level, event, fields):
 
 
 class Host(Machine):
-    def __init__(self, world, name, address, flags):
+    def __init__(self, world, site, name, address, flags):
         super().__init__(world.system, name, address, world.choices.skew)
         self.world = world
         self.turn_times = world.choices.turn_times
@@ -44,15 +50,20 @@ class Host(Machine):
             "advertise-client-urls": self.client_url,
             "listen-peer-urls": self.peer_url,
             "initial-advertise-peer-urls": self.peer_url,
+            "listen-vard-urls": f"tcp://{address}:{VARD_PORT}",
             "enable-v2": "true",
             "bcrypt-cost": 4,
             **flags,
         }
+        if "standby-of" in flags:
+            self.flags["takeover-client-urls"] = f"http://{address}:2479"
         self.process = None
         self.member = None
+        self.has_real_time_clock = True
+        """Without one, it boots with the same date every time."""
         self.is_enabled = False
-        self.is_retired = False
-        """If so, not even an unfinished action of the operator starts it."""
+        self.is_copy = False
+        """If so, it runs beside the member whose disk it has, and no client uses it."""
         self.is_serving = False
         self.advice = ""
         """Why the member has last exited or is waiting."""
@@ -60,6 +71,9 @@ class Host(Machine):
         """True from an operator's mistake until the member serves again."""
         self.old_disk = None
         """While the directory is an earlier image: "unnoticed" or "detected"."""
+        self.volume = object()
+        """Changes when the operator replaces the directory."""
+        self._site = site
         self._task = None
         self._is_stopping = False
         self._rng = world.system.stream(f"service of {address}")
@@ -73,12 +87,24 @@ class Host(Machine):
         self._start_if_enabled()
 
     def _start_if_enabled(self):
-        if self.is_enabled and self.process is None and not self.is_retired:
+        if self.is_enabled and self.process is None and not self._site.is_retired:
+            if not self.has_real_time_clock:
+                self.clock.date += EPOCH - self.clock.time_ns(self.system.scheduler.now)
             self.process = process = Process(self)
-            process.after_turn = partial(self.world.invariants.check, self)
+            process.after_turn = self._after_turn
             self._is_stopping = False
             self._task = process.create_task(self._main())
             self._task.add_done_callback(lambda _: self.kill_soon(process, "exits"))
+
+    def _after_turn(self):
+        self.world.invariants.check(self)
+        replica = self.replica
+        if replica and replica._handler.is_inside_command and not replica.is_writing:
+            # Unless a slice takes time, nothing can happen between two.
+            self.process.pause(self.world.choices.slice_ms * SECOND // 1000)
+            self.world.count("entry applied in slices")
+            if replica.applied < replica.raft.state.log.configuration_index <= replica.commit_index:
+                self.world.count("change behind a sliced entry")
 
     def stop(self):
         """Kills the member, and keeps it down."""
@@ -117,6 +143,7 @@ class Host(Machine):
     def set_disk(self, image):
         self.stop()
         self.old_disk = None
+        self.volume = object()
         disk.write_image(self.directory, image)
 
     def on_log(self, event, fields):
@@ -156,6 +183,7 @@ class Host(Machine):
             await member.answer_probes()
             await member.discover()
             await member.load_in_thread()
+            self.world.monitor.attach(self)
             if await member.serve():
                 self.is_serving = True
                 self.has_lost_data = False

@@ -1,6 +1,6 @@
 """Checks each member from within, after every iteration of its event loop."""
 
-from tests.simulation.durability import require
+from tests.simulation.durability import Violation, require
 from vard_http.replica.errors import DataLost, OtherHistory
 from vard_http.storage import StorageError
 from vard_http.storage.errors import is_damage
@@ -19,7 +19,7 @@ class Invariants:
 
     def check(self, host):
         replica = host.replica
-        if replica is None:
+        if replica is None or host.is_copy:
             return
         if host.old_disk and replica.transport.peers:
             require(host.old_disk != "detected", "verdicts_hold", f"{host.name} takes part again")
@@ -32,10 +32,18 @@ class Invariants:
             self._check_roles(replica)
         standby = self._world.standby
         if standby and host in standby.hosts and not replica.is_standby:
-            is_stopped = all(each.is_retired for each in self._world.site.hosts)
-            require(is_stopped, "one_cluster_serves", f"{host.name} is promoted")
+            require(self._world.site.is_retired, "one_cluster_serves", f"{host.name} is promoted")
         if history := replica.history_id:
             self._check_log(host, history, checked)
+
+    def took_part_without_its_data(self, host):
+        """Without --auto-rejoin, a member has etcd's risk if its peers are down when it starts."""
+        if host.old_disk:
+            return  # `check` decides.
+        if self._world.choices.auto_rejoin:
+            self._world.system.fail(Violation(f"lost_data_never_votes: {host.name}"))
+        else:
+            self._world.system.fail(Undetectable("the member has not found out about its loss"))
 
     def _check_roles(self, replica):
         configuration = replica.raft.state.log.configuration_at(replica.applied)

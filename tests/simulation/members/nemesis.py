@@ -5,7 +5,7 @@ import sqlite3
 from contextlib import contextmanager
 from functools import partial
 
-from tests.simulation.nodes.loop import SECOND
+from tests.simulation.system.clock import SECOND
 
 
 async def kill(world, host, rng):
@@ -13,9 +13,9 @@ async def kill(world, host, rng):
 
 
 async def kill_leaders(world, host, rng):
-    for each in world.hosts:
-        if each.replica and each.replica.is_leader:
-            each.kill()
+    for site in world.sites:
+        for leader in site.leaders:
+            leader.kill()
 
 
 async def kill_all(world, host, rng):
@@ -36,7 +36,57 @@ async def terminate(world, host, rng):
 
 async def pause(world, host, rng):
     if host.process:
-        host.process.paused_until = world.system.scheduler.now + rng.randrange(3 * SECOND)
+        host.process.pause(rng.randrange(3 * SECOND))
+
+
+async def power_cut(world, host, rng):
+    """Unlike after a kill, unsent bytes are lost, and nobody is told until the machine is back."""
+    for connection in list(world.system.network.connections):
+        if connection.process is host.process:
+            connection.reset()
+    host.kill("loses its power")
+    await _block(world, _links([host], world.hosts), rng.uniform(0, 2))
+
+
+async def pause_leader(world, host, rng):
+    """It resumes with stale deadlines for leases that were renewed elsewhere."""
+    if len(leaders := world.site.leaders) == 1:
+        leaders[0].process.pause(rng.randrange(SECOND, 5 * SECOND))
+
+
+async def hang_leader_disk(world, host, rng):
+    """It still serves clients, for longer than an election and a lease's TTL."""
+    if len(leaders := world.site.leaders) == 1:
+        with _setting(leaders[0], "write_times", (rng.randrange(2 * SECOND, 6 * SECOND),)):
+            await asyncio.sleep(0.3)
+
+
+async def wall_clock_jump(world, host, rng):
+    host.clock.date += rng.randrange(-10 * SECOND, 10 * SECOND) * 1000
+
+
+async def monotonic_jump(world, host, rng):
+    """Both clocks jump, as when a suspended machine resumes."""
+    host.clock.offset += rng.randrange(2 * SECOND)
+
+
+async def boot_without_a_date(world, host, rng):
+    host.has_real_time_clock = False
+    host.kill()
+
+
+async def small_quota(world, host, rng):
+    if replica := host.replica:
+        process = host.process
+
+        def refresh():
+            if not replica.is_halted:
+                replica.quota.refresh()
+
+        with _setting(replica.quota, "limit", 1):
+            process.call_soon(replica.when_free, lambda _: refresh())
+            await asyncio.sleep(rng.uniform(0, 2))
+        process.call_soon(replica.when_free, lambda _: refresh())
 
 
 async def slow_disk(world, host, rng):
@@ -59,14 +109,42 @@ async def slow_network(world, host, rng):
         await asyncio.sleep(rng.uniform(0, 4))
 
 
+async def narrow_network(world, host, rng):
+    with _setting(world.system.network, "byte_time", rng.choice((2, 20))):
+        await asyncio.sleep(rng.uniform(0, 4))
+
+
 async def partition(world, host, rng):
-    """Clients still reach both sides."""
     others = rng.sample(world.hosts, rng.choice((1, len(world.hosts))))
-    pairs = {(host.address, other.address) for other in others if other is not host}
-    pairs |= {pair[::-1] for pair in pairs}
-    world.system.network.blocked |= pairs
-    await asyncio.sleep(rng.uniform(0, 7))
-    world.system.network.blocked -= pairs
+    await _block(world, _links([host], others), rng.uniform(0, 7))
+
+
+async def split(world, host, rng):
+    hosts = rng.sample(world.hosts, len(world.hosts))
+    half = len(hosts) // 2
+    await _block(world, _links(hosts[:half], hosts[half:]), rng.uniform(0, 4))
+
+
+async def isolate_leader(world, host, rng):
+    await _block(world, _links(world.site.leaders, world.hosts), rng.uniform(0, 4))
+
+
+async def one_way(world, host, rng):
+    end = rng.randrange(2)
+    links = {link for link in _links([host], world.hosts) if link[end] == host.address}
+    await _block(world, links, rng.uniform(0, 4))
+
+
+def _links(hosts, others):
+    pairs = {(a.address, b.address) for a in hosts for b in others if a is not b}
+    return pairs | {pair[::-1] for pair in pairs}
+
+
+async def _block(world, links, seconds):
+    """Clients still reach both sides."""
+    world.system.network.blocked |= links
+    await asyncio.sleep(seconds)
+    world.system.network.blocked -= links
 
 
 async def reset_connections(world, host, rng):
@@ -102,10 +180,21 @@ FAULTS = (
     kill_at_a_commit,
     terminate,
     pause,
+    power_cut,
+    pause_leader,
+    hang_leader_disk,
+    wall_clock_jump,
+    monotonic_jump,
+    boot_without_a_date,
+    small_quota,
     slow_disk,
     full_disk,
     failing_disk,
     slow_network,
+    narrow_network,
     partition,
+    split,
+    isolate_leader,
+    one_way,
     reset_connections,
 )

@@ -7,6 +7,7 @@ that must have.
 
 import asyncio
 import contextlib
+from base64 import b64encode
 from pathlib import Path
 
 from tests.simulation.members import takeover
@@ -88,6 +89,19 @@ class Operator:
         await asyncio.sleep(rng.uniform(1, 6))
         copy.stop()
 
+    async def start_copy(self, site, rng):
+        """Starts a copy of a member's disk on another machine, some time after it was taken."""
+        real = site.any_host()
+        copy = site.new_host()
+        copy.set_disk(read_image(real.directory))
+        for name in ("name", "initial-cluster", "initial-advertise-peer-urls"):
+            copy.flags[name] = real.flags[name]
+        copy.has_lost_data = copy.is_copy = True
+        await asyncio.sleep(rng.uniform(0, 3))
+        copy.start()
+        await asyncio.sleep(rng.uniform(1, 6))
+        copy.stop()
+
     # The membership
 
     @contextlib.contextmanager
@@ -104,6 +118,7 @@ class Operator:
         with self._changing_members():
             if len(site.hosts) == MAX_HOSTS or site.may_force or self._awaits_settings(site):
                 raise Failed("the cluster cannot grow now")
+            await site.members()  # The founders need their settings until the cluster exists.
             host = site.new_host()
             host.has_lost_data = True
             site.hosts.append(host)
@@ -131,6 +146,11 @@ class Operator:
             finally:
                 host.has_lost_data = True
 
+    async def update_member(self, site, rng):
+        host = site.any_host()
+        request = admin.MemberUpdateRequest(host.replica.me, [host.peer_url])
+        await site.call("Cluster/MemberUpdate", request)
+
     # The whole cluster
 
     @contextlib.asynccontextmanager
@@ -142,6 +162,7 @@ class Operator:
         if self.is_busy or self._is_changing_members or not is_whole or world.standby:
             raise Failed("the cluster is not whole")
         self.is_busy = self.has_forked = True
+        world.end_monitoring()
         try:
             yield written
         finally:
@@ -230,12 +251,35 @@ class Operator:
             await site.until_serving(restored)
             self.wanted_history = restored[0].replica.history_id
 
+    # The standby
+
     async def take_over(self, site, rng):
+        await self._switch_over(takeover.take_over, rng)
+
+    async def promote_by_force(self, site, rng):
+        await self._switch_over(takeover.promote_by_force, rng)
+
+    async def tend_standby(self, site, rng):
+        standby = self._world.standby or site
+        for action in rng.choice((["check"], ["verify"], ["hash"], ["pause", "resume"])):
+            await takeover.ask(self._world, standby, action)
+            await self._world.api.request(standby.any_host(), "GET", "/metrics")
+            await asyncio.sleep(rng.uniform(0, 3))
+
+    async def outrun_standby(self, site, rng):
+        """The source compacts what a paused standby has not copied, which then needs a snapshot."""
+        standby = self._world.standby or site
+        await takeover.ask(self._world, standby, "pause")
+        await asyncio.sleep(rng.uniform(1, 3))
+        await self.compact(self._world.site, rng)
+        await takeover.ask(self._world, standby, "resume")
+
+    async def _switch_over(self, procedure, rng):
         if self._world.standby is None or self._is_taking_over:
             raise Failed("that has been done, or is being done")
         self._is_taking_over = True
         try:
-            await takeover.take_over(self._world, rng)
+            await procedure(self._world, rng)
         finally:
             self._is_taking_over = False
 
@@ -246,6 +290,23 @@ class Operator:
             await site.call("Auth/UserAdd", admin.AuthUserAddRequest("root", PASSWORD))
         await site.call("Auth/UserGrantRole", admin.AuthUserGrantRoleRequest("root", "root"))
         await site.call("Auth/AuthEnable", admin.AuthEnableRequest())
+
+    async def disable_auth(self, site, rng):
+        await site.call("Auth/AuthDisable", admin.AuthDisableRequest())
+
+    async def raise_alarm(self, site, rng):
+        """A remedy disarms it."""
+        member = site.any_host().replica.me
+        request = pb.AlarmRequest(pb.AlarmAction.ACTIVATE, member, pb.AlarmType.NOSPACE)
+        await site.call("Maintenance/Alarm", request)
+
+    async def disarm_alarms(self, site, rng):
+        """That includes the fence of a takeover."""
+        await site.disarm(*pb.AlarmType)
+
+    async def purge_history(self, site, rng):
+        query = {"prefix": b64encode(rng.choice((b"/tree", b"bulk/", b"k/a"))).decode()}
+        await self._world.api.request(site.any_host(), "POST", "/vard/history/purge", query)
 
     async def compact(self, site, rng):
         revision = (await site.call("KV/Range", pb.RangeRequest(b"k"))).header.revision
@@ -262,13 +323,32 @@ ACTIONS = (
     Operator.damage_disk,
     Operator.return_old_disk,
     Operator.start_duplicate,
+    Operator.start_copy,
     Operator.add_member,
+    Operator.update_member,
     Operator.remove_member,
+    Operator.enable_auth,
+    Operator.disable_auth,
+    Operator.raise_alarm,
+    Operator.disarm_alarms,
+    Operator.purge_history,
+    Operator.compact,
+    Operator.move_leader,
+)
+
+FORKS = (
     Operator.boot_without_disks,
     Operator.lose_most_disks,
     Operator.force_new_cluster,
     Operator.restore,
-    Operator.enable_auth,
-    Operator.compact,
-    Operator.move_leader,
+)
+"""These begin another history."""
+
+STANDBY_ACTIONS = (
+    Operator.take_over,
+    Operator.take_over,
+    Operator.take_over,
+    Operator.outrun_standby,
+    Operator.tend_standby,
+    Operator.promote_by_force,
 )

@@ -7,6 +7,7 @@ from tests.simulation.durability import require
 from tests.simulation.members.api import Failed
 from tests.simulation.members.host import REMOVED
 from vard_http.pb import administration as admin
+from vard_http.pb import messages as pb
 
 _REPLACE = ("To repair it, run", "add it again with an empty", "replace the one that differs")
 _ADD = ("add it with `vardctl member add", "error validating peerURLs")
@@ -25,6 +26,9 @@ async def _follow_advice(world, site, host):
         if host.replica.me in host.replica.learners:
             await site.call("Cluster/MemberPromote", admin.MemberPromoteRequest(host.replica.me))
             world.count("remedy: promote")
+        if host.replica and host.replica.mvcc.alarms.has(pb.AlarmType.NOSPACE):
+            await site.disarm(pb.AlarmType.NOSPACE)
+            world.count("remedy: disarm")
     elif match := re.search(r"the member at (\S+) once with --force-new-cluster", advice):
         require(site.may_force, "forcing_is_the_last_resort", f"{host.name}: {advice}")
         (survivor,) = (each for each in site.hosts if each.peer_url == match[1])

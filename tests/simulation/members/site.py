@@ -14,6 +14,8 @@ class Site:
         self.hosts = []
         self.may_force = False
         """True if the operator has destroyed a quorum. Otherwise forcing is bad advice."""
+        self.is_retired = False
+        """If so, not even an unfinished action of the operator starts a member."""
         self._world = world
         self._name = name
         self._subnet = subnet
@@ -25,7 +27,9 @@ class Site:
 
     def new_host(self):
         number = next(self._numbers)
-        return Host(self._world, f"{self._name}{number}", f"{self._subnet}.{number}", self._flags)
+        return Host(
+            self._world, self, f"{self._name}{number}", f"{self._subnet}.{number}", self._flags
+        )
 
     @property
     def initial_cluster(self):
@@ -42,6 +46,11 @@ class Site:
     def stop(self):
         for host in self.hosts:
             host.stop()
+
+    @property
+    def leaders(self):
+        """Includes those that do not know yet that they are deposed."""
+        return [host for host in self.hosts if host.replica and host.replica.is_leader]
 
     def any_host(self):
         """Returns one that serves, as a load balancer would. Raises Failed."""
@@ -77,6 +86,13 @@ class Site:
             host.flags["initial-cluster"] = ",".join(listed)
         if not is_listed:
             await self.call("Cluster/MemberAdd", admin.MemberAddRequest([host.peer_url], learner))
+
+    async def disarm(self, *kinds):
+        raised = await self.call("Maintenance/Alarm", pb.AlarmRequest(), pb.AlarmResponse)
+        for each in raised.alarms:
+            if each.alarm in kinds:
+                request = pb.AlarmRequest(pb.AlarmAction.DEACTIVATE, each.memberID, each.alarm)
+                await self.call("Maintenance/Alarm", request)
 
     async def until_serving(self, hosts=None):
         while not all(host.is_serving for host in hosts or self.hosts):  # noqa: ASYNC110

@@ -11,9 +11,11 @@ from tests.simulation.members.api import Failed
 from tests.simulation.members.ledger import ALL_KEYS, numbers_in
 from vard_http.pb.messages import RangeResponse
 
+_STALE_READ = replace(ALL_KEYS, serializable=True)
 
-async def ask(world, standby, action):
-    query = {"action": action, "discard_v2": True}
+
+async def ask(world, standby, action, **options):
+    query = {"action": action, "discard_v2": True, "accept_accounts": True, **options}
     return json.loads(await world.api.request(standby.any_host(), "POST", "/vard/standby", query))
 
 
@@ -21,7 +23,10 @@ async def take_over(world, rng):
     """May abort, or give up at any step. Once the source is stopped, it stays so."""
     source = world.site
     standby = world.standby
-    state = (await ask(world, standby, "fence"))["state"]
+    wait_seconds = rng.choice((0, 0, 0, 1))
+    state = (await ask(world, standby, "fence", wait_seconds=wait_seconds))["state"]
+    if wait_seconds:
+        raise Failed("vardctl has died, and the deadline has to end the fence")
     while state == "fencing" and rng.random() < 0.97:
         await asyncio.sleep(0.1)
         state = (await ask(world, standby, "progress"))["state"]
@@ -29,20 +34,47 @@ async def take_over(world, rng):
         await ask(world, standby, "abort")
         world.count("takeover aborted")
         return
-    for host in source.hosts:
-        host.is_retired = True
-    source.stop()
+    _retire(source)
     while state == "drained":
         await asyncio.sleep(0.3)
         with contextlib.suppress(Failed):
             state = (await ask(world, standby, "finish"))["state"]
+    _conclude(world, state, world.ledger.acknowledged_before(float("inf")))
+
+
+async def promote_by_force(world, rng):
+    """May lose the writes that the standby does not have yet, but no others."""
+    standby = world.standby
+    if rng.random() < 0.5:
+        await ask(world, standby, "check-force")
+        return
+    copied = numbers_in(await standby.call("KV/Range", _STALE_READ, RangeResponse))
+    _retire(world.site)
+    state = None
+    while state is None:
+        await asyncio.sleep(0.3)
+        try:
+            state = (await ask(world, standby, "force"))["state"]
+        except Failed as error:
+            if "never had a complete copy" in str(error):
+                state = "seeding"
+    _conclude(world, state, copied)
+
+
+def _retire(source):
+    source.is_retired = True
+    source.stop()
+
+
+def _conclude(world, state, inherited):
+    """Moves the clients to the standby, or else starts the source again."""
     if state != "promoted":
-        for host in source.hosts:
-            host.is_retired = False
-        source.start()
+        world.site.is_retired = False
+        world.site.start()
         raise Failed(f"the standby is {state}")
-    world.operator.inherited = world.ledger.acknowledged_before(float("inf"))
-    world.site = standby
+    world.operator.inherited = inherited
+    world.end_monitoring()
+    world.site = world.standby
     world.standby = None
     world.count("standby promoted")
 
@@ -55,9 +87,10 @@ async def check_standby(world):
     require(status["state"] != "stopped", "the_standby_keeps_following", status)
     if status["state"] in ("fencing", "drained"):
         await ask(world, standby, "abort")
+    if status["state"] == "paused":
+        await ask(world, standby, "resume")
     if status["state"] != "following" or not status["healthy"]:
         raise Failed(f"the standby is {status['state']}: {status['problem']}")
     await standby.until_serving()
-    stale_read = replace(ALL_KEYS, serializable=True)
-    if expected - numbers_in(await standby.call("KV/Range", stale_read, RangeResponse)):
+    if expected - numbers_in(await standby.call("KV/Range", _STALE_READ, RangeResponse)):
         raise Failed("the standby lags")

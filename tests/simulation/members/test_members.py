@@ -1,52 +1,41 @@
-"""Runs fixed seeds of the real member, and puts the faults of 0.8 back to see them found."""
+"""Runs fixed seeds of the real member. tests/verification/mutation shows that they can fail."""
 
 import pytest
 
-from tests.simulation.members.world import NAME
-from tests.simulation.nodes.test_faults import (
-    join_only_under_a_leader,
-)
-from tests.simulation.run import SimulationFailed, play
-from vard_http.raft.history import HistoryClaim
-from vard_http.rejoin.supervisor import Supervisor
+from tests.simulation.members import rare_states
+from tests.simulation.members.run import NAME
+from tests.simulation.run import play
 
 STEPS = 1000
-FIXED_SEEDS = 20
-SEARCHED_SEEDS = 300
+SHORT_STEPS = 200
 
 
-@pytest.mark.parametrize("seed", range(FIXED_SEEDS))
+@pytest.mark.smoke
+@pytest.mark.parametrize("seed", range(3))
 def test_the_properties_hold(seed):
-    assert play(NAME, seed, STEPS).committed
+    assert play(NAME, seed, SHORT_STEPS).committed
 
 
-def accept_any_history(patch):
-    patch.setattr(HistoryClaim, "conflicts_with", lambda ours, theirs: False)
+def test_a_batch_of_seeds_holds_and_reaches_every_rare_state():
+    runs = [play(NAME, seed, STEPS) for seed in range(rare_states.BATCH_SEEDS)]
+    assert sum(run.acknowledged for run in runs) > 4 * len(runs)
+    assert rare_states.unreached(runs) == []
 
 
-def replace_a_member_for_any_sender(patch):
-    async def check_sender(supervisor, lost, token):
-        pass
-
-    patch.setattr(Supervisor, "_check_sender", check_sender)
-
-
-FAULTS = (
-    (accept_any_history, 22),
-    (join_only_under_a_leader, 87),
-    (replace_a_member_for_any_sender, 165),
-)
-"""Each has the seed at which the search begins, which only saves time."""
+def test_leases_hold_through_faults_that_outlast_them():
+    profile = "members:size=3,fault_ms=2000,pause_leader,hang_leader_disk,LeaseHolders"
+    runs = [play(profile, seed, STEPS) for seed in range(4)]
+    assert any(run.event_counts["lease renewed"] for run in runs)
 
 
-@pytest.mark.parametrize(("plant_bug", "first"), FAULTS)
-def test_a_seed_finds_a_fault_of_0_8(plant_bug, first):
-    for seed in range(first, first + SEARCHED_SEEDS):
-        try:
-            with pytest.MonkeyPatch.context() as patch:
-                plant_bug(patch)
-                play(NAME, seed, STEPS)
-        except SimulationFailed:
-            play(NAME, seed, STEPS)  # It must be the planted bug that this seed has found.
-            return
-    pytest.fail("no seed has found it")
+def test_verdi_theorems_hold_at_each_step():
+    profile = "members:size=3,fault_ms=500,kill,kill_at_a_commit,split,add_member,Registers"
+    runs = [play(f"{profile},theorems=1", seed, SHORT_STEPS) for seed in range(5)]
+    assert sum(run.elections for run in runs) >= len(runs)
+    # Checking the theorems does not change the run.
+    assert runs[0].steps == play(profile, 0, SHORT_STEPS).steps
+
+
+def test_a_misspelt_profile_is_rejected():
+    with pytest.raises(ValueError, match="unknown choices: kil, sizes"):
+        play("members:sizes=3,kil", 0, STEPS)

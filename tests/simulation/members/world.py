@@ -1,48 +1,30 @@
 """Runs one seed: a period with faults and mistakes, the remedies, and the final checks."""
 
 import asyncio
-import contextlib
-import os
-import tempfile
-from pathlib import Path
 
-import pytest
-
-from tests.simulation.budgets import choose_budgets
 from tests.simulation.durability import require
-from tests.simulation.failure import build_failure
 from tests.simulation.members.api import PASSWORD, Api, Failed
 from tests.simulation.members.backups import Bucket
-from tests.simulation.members.choices import Choices
-from tests.simulation.members.host import log_event
-from tests.simulation.members.invariants import Invariants, Undetectable
+from tests.simulation.members.clients.driver import Clients
+from tests.simulation.members.invariants import Invariants
 from tests.simulation.members.ledger import Ledger
+from tests.simulation.members.monitor import Monitor
 from tests.simulation.members.operator import Operator
 from tests.simulation.members.remedies import apply_remedies
 from tests.simulation.members.site import Site
 from tests.simulation.members.takeover import check_standby
-from tests.simulation.result import RunResult
-from tests.simulation.system.process import Machine, Process
-from tests.simulation.system.seams import simulated_system
 from vard_http.pb import messages as pb
-from vard_http.util.logger import Logger
 
-NAME = "members"
-
-SECONDS_PER_STEP = 0.015
-"""The default of 1,000 steps is long enough for several repairs."""
-
+FOUNDING_SECONDS = 4
 RECOVERY_SECONDS = 120
-TRACE_LINES = 150
-
-_MEMORY_DISK = "/dev/shm" if os.path.isdir("/dev/shm") else None
 
 
 class World:
-    def __init__(self, system, schedule, root, patch):
+    def __init__(self, system, choices, schedule, root, patch):
         self.system = system
         self.root = root
-        self.choices = Choices(system.seed)
+        self.choices = choices
+        self.monitor = Monitor(self, patch)
         self.invariants = Invariants(self)
         self.api = Api()
         self.ledger = Ledger(self)
@@ -53,11 +35,15 @@ class World:
         self.standby = self._make_standby() if self.choices.standby_size else None
         self._schedule = schedule
         self._unfinished = []
+        self._remedy_seconds = choices.remedy_ms / 1000
+        workloads = (_write_ledger, _check_ledger, *choices.workloads)
+        permitted = [each for each in workloads if schedule.permits(("client", each.__name__))]
+        self._clients = Clients(self, permitted)
 
     def _make_site(self):
         flags = dict(self.choices.flags)
-        if self.choices.backup_interval:
-            flags["backup-interval"] = self.choices.backup_interval
+        if self.choices.backup_minutes:
+            flags["backup-interval"] = f"{self.choices.backup_minutes}m"
             flags["backup-dir"] = self.bucket.directory
             flags["backup-continuous"] = "true"
         return Site(self, "n", "127.0.1", self.choices.size, flags)
@@ -76,6 +62,15 @@ class World:
     def hosts(self):
         return [host for site in self.sites for host in site.hosts]
 
+    @property
+    def has_good_clocks(self):
+        jumps = ("wall_clock_jump", "monotonic_jump", "boot_without_a_date")
+        return self.choices.skew_percent <= 2 and not any(map(self.system.counts.get, jumps))
+
+    def end_monitoring(self):
+        self.monitor.is_active = False
+        self._clients.cancel_exact()
+
     def count(self, event):
         self.system.counts[event] += 1
 
@@ -83,25 +78,24 @@ class World:
         choices = self.choices
         for site in self.sites:
             site.start()
-        remedies = self._spawn(self._apply_remedies())
-        rounds = (_write_ledger, _check_ledger, *choices.workloads)
-        actors = [
-            *(self._spawn(self._run_client(each)) for each in rounds),
-            self._spawn(self._repeat("nemesis", choices.faults, choices.fault_pause)),
-        ]
+        remedies = self.spawn(self._apply_remedies())
+        self._clients.start()
+        actors = [self.spawn(self._repeat("nemesis", choices.faults, choices.fault_ms))]
         # With many faults, the cluster may not form before they end.
-        await asyncio.wait([self._spawn(self.site.until_serving())], timeout=seconds)
-        actors.append(self._spawn(self._repeat("operator", choices.actions, choices.action_pause)))
+        await asyncio.wait([self.spawn(self.site.until_serving())], timeout=FOUNDING_SECONDS)
+        actors.append(self.spawn(self._repeat("operator", choices.actions, choices.action_ms)))
         await asyncio.sleep(seconds)
         for actor in actors:
             actor.cancel()
+        self._clients.stop()
+        self._remedy_seconds = 1
         self.system.trace("all", "faults end")
-        _, pending = await asyncio.wait([self._spawn(self._recover())], timeout=RECOVERY_SECONDS)
+        _, pending = await asyncio.wait([self.spawn(self._recover())], timeout=RECOVERY_SECONDS)
         states = {host.name: host.is_serving or host.advice for host in self.hosts}
         require(not pending, "liveness", states)
         remedies.cancel()
 
-    def _spawn(self, job):
+    def spawn(self, job):
         def check(task):
             if not task.cancelled() and task.exception():
                 self.system.fail(task.exception())
@@ -110,25 +104,15 @@ class World:
         task.add_done_callback(check)
         return task
 
-    async def _run_client(self, one_round):
-        name = one_round.__name__
-        rng = self.system.stream(name)
-        is_permitted = self._schedule.permits(("client", name))
-        while is_permitted:
-            await asyncio.sleep(rng.uniform(0, 2 * self.choices.request_pause))
-            with contextlib.suppress(Failed):
-                await one_round(self, self.site.any_host(), rng)
-                self.count(name)
-
-    async def _repeat(self, actor, actions, pause):
+    async def _repeat(self, actor, actions, pause_ms):
         """Starts each action without waiting for the earlier ones."""
         number = 0
         while actions:
             number += 1
             rng = self.system.stream(f"{actor} {number}")
-            await asyncio.sleep(rng.uniform(0, 2 * pause))
+            await asyncio.sleep(rng.uniform(0, 2 * pause_ms / 1000))
             if self._schedule.permits((actor, number)):
-                self._unfinished.append(self._spawn(self._act(actor, rng.choice(actions), rng)))
+                self._unfinished.append(self.spawn(self._act(actor, rng.choice(actions), rng)))
 
     async def _act(self, actor, action, rng):
         name = action.__name__
@@ -147,7 +131,7 @@ class World:
 
     async def _apply_remedies(self):
         while True:
-            await asyncio.sleep(1)
+            await asyncio.sleep(self._remedy_seconds)
             for site in self.sites:
                 await apply_remedies(self, site)
 
@@ -157,7 +141,8 @@ class World:
             try:
                 if self.standby:
                     await check_standby(self)
-                return await self._check_site(self.site)
+                await self._check_site(self.site)
+                return await self._clients.finish()
             except Failed as error:
                 self.system.trace("all", f"not recovered yet: {error}")
             await asyncio.sleep(1)
@@ -200,37 +185,3 @@ async def _write_ledger(world, host, rng):
 async def _check_ledger(world, host, rng):
     await world.ledger.check(host)
     await asyncio.sleep(0.5)
-
-
-def run_members(profile, seed, steps, schedule, *, full_trace=False):
-    """Raises SimulationFailed with the end of the trace, or with all of it."""
-    with contextlib.ExitStack() as stack:
-        root = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=_MEMORY_DISK)))
-        patch = stack.enter_context(pytest.MonkeyPatch.context())
-        patch.setattr(Logger, "_log", log_event)
-        system = stack.enter_context(simulated_system(seed))
-        choose_budgets(patch, seed)
-        world = World(system, schedule, root, patch)
-
-        def trace():
-            lines = system.lines if full_trace else system.lines[-TRACE_LINES:]
-            return "\n".join(lines).replace(str(root), "")
-
-        clients = Process(Machine(system, "clients", "127.0.9.1"))
-        try:
-            system.run(clients.create_task(world.run(steps * SECONDS_PER_STEP)))
-        except Undetectable:
-            world.count("ended at a documented limit")
-        except Exception as error:
-            raise build_failure(trace(), error, profile, seed, steps) from error
-        counts = system.counts
-        return RunResult(
-            system.scheduler.steps,
-            system.scheduler.now // 1000,
-            len(world.invariants.leaders),
-            len(world.invariants.entries),
-            counts["write acknowledged"],
-            counts["ledger read"],
-            counts,
-            trace() if full_trace else "",
-        )

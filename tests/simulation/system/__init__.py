@@ -4,7 +4,7 @@ Nothing here knows about Raft. Times are in microseconds unless stated.
 
 | module | replaces |
 | --- | --- |
-| `process` | the event loop and the clocks |
+| `process`, `clock` | the event loop and the clocks |
 | `threads` | threads, and the ways in which they wait |
 | `tcp` | sockets |
 | `disk` | the timing and the failures of SQLite's real files |

@@ -26,10 +26,14 @@ class Connection(sqlite3.Connection):
         machine = process.machine
         self._wait()
         if machine.disk_error:
+            if machine.disk_error == sqlite3.SQLITE_IOERR and process.rng.random() < 0.5:
+                super().execute(sql, parameters)  # The data may be stored although fsync fails.
             error = sqlite3.OperationalError("the simulated disk rejects the write")
             error.sqlite_errorcode = machine.disk_error
             raise error
         cursor = super().execute(sql, parameters)
+        if sql == "COMMIT":
+            process.after_transaction(self)
         self._wait()
         return cursor
 

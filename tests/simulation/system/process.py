@@ -5,8 +5,8 @@ from collections import Counter, deque
 from itertools import count
 from random import Random
 
-from tests.simulation.nodes.loop import SECOND, LocalClock
 from tests.simulation.scheduler import Scheduler
+from tests.simulation.system.clock import SECOND, LocalClock
 
 EPOCH = 1_750_000_000 * 10**9  # Unix time in nanoseconds
 
@@ -84,6 +84,8 @@ class Process(asyncio.AbstractEventLoop):
         """Functions that close what the process has open."""
         self.tasks = []
         self.after_turn = lambda: None
+        self.after_callback = lambda: None
+        self.after_transaction = lambda connection: None
         self.on_commit = lambda: None
         self._scheduler = system.scheduler
         self._ready = deque()
@@ -93,6 +95,10 @@ class Process(asyncio.AbstractEventLoop):
     def kill(self):
         self.is_dead = True
         self.system.network.close_all(self)
+
+    def pause(self, microseconds):
+        """Stops the event loop, but not the threads."""
+        self.paused_until = max(self.paused_until, self._scheduler.now + microseconds)
 
     def time(self):
         return self.machine.clock.monotonic(self._scheduler.now)
@@ -141,6 +147,7 @@ class Process(asyncio.AbstractEventLoop):
                 handle = self._ready.popleft()
                 if not handle.cancelled():
                     handle._run()
+                    self.after_callback()
             self.after_turn()
         finally:
             asyncio._set_running_loop(None)

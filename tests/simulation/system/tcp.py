@@ -6,7 +6,7 @@ import errno
 import socket
 from collections import deque
 
-from tests.simulation.nodes.loop import SECOND
+from tests.simulation.system.clock import SECOND
 from tests.simulation.system.process import System
 
 RETRANSMISSION_TIME = SECOND // 5
@@ -21,8 +21,10 @@ class Network:
     def __init__(self, system):
         self.system = system
         self.delays = (100, 300)
+        self.byte_time = 0
+        """Limits the bandwidth of each connection."""
         self.blocked = set()
-        """Pairs of machines' addresses, in both orders."""
+        """Pairs of a sender's and a receiver's address."""
         self.ports = {}
         self.connections = {}
         """An ordered set of the open ends."""
@@ -120,6 +122,7 @@ class Connection(asyncio.Transport):
         self._in_flight = deque()
         self._unread = deque()
         self._undelivered_bytes = 0
+        self._busy_until = 0
         self._high_water = WINDOW_BYTES
         self._is_reading = True
         self._is_writing = True
@@ -157,6 +160,8 @@ class Connection(asyncio.Transport):
         if self._is_closing or not data:
             return
         self._undelivered_bytes += len(data)
+        start = max(self._busy_until, self._scheduler.now)
+        self._busy_until = start + len(data) * self._network.byte_time
         self._send(bytes(data))
         if self._is_writing and self.get_write_buffer_size() > self._high_water:
             self._is_writing = False
@@ -177,6 +182,7 @@ class Connection(asyncio.Transport):
     def _send(self, item):
         if not self._in_flight:
             delay = self.process.rng.choice(self._network.delays)
+            delay += max(0, self._busy_until - self._scheduler.now)
             self._scheduler.after(delay, self._arrive, self._scheduler.now + GIVE_UP_TIME)
         self._in_flight.append(item)
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from tests.simulation.nodes.profiles import LEASE_FAULTS
 from tests.verification.mutation.checks import (
     CampaignCheck,
     Check,
@@ -12,8 +11,10 @@ from tests.verification.mutation.checks import (
 )
 from tests.verification.mutation.mutant import InjectBug, Mutant
 
-NODE_MILLISECONDS = 3000
-"""A simulation of whole members runs for this much virtual time."""
+MEMBER_STEPS = 400
+LONG_MEMBER_STEPS = 1000
+
+_BUSY_CLUSTER = "size=3,election_ms=500,fault_ms=700,action_ms=1000,request_ms=20,budget_percent=0"
 
 
 def caught(broken: InjectBug, *checks: Check) -> Mutant:
@@ -26,14 +27,24 @@ def core(profile: str, *names: str, first: int = 0) -> Check:
     return SimulationCheck(profile, names, first)
 
 
-def nodes(profile: str, *names: str, first: int = 0) -> Check:
-    """Returns a check that simulates complete members."""
-    return SimulationCheck(profile, names, first, NODE_MILLISECONDS)
+def members(choices: str, *names: str, first: int = 0, steps: int = MEMBER_STEPS) -> Check:
+    """Simulates three real members under a narrow profile, which needs few seeds."""
+    return SimulationCheck(f"members:{_BUSY_CLUSTER},{choices}", names, first, steps)
 
 
-def lease_faults(*names: str) -> Check:
-    """Returns a member simulation that is long enough for a fault, an election and a lease."""
-    return SimulationCheck(LEASE_FAULTS, names, 0, 2 * NODE_MILLISECONDS)
+def mistakes(choices: str, *names: str, first: int = 0) -> Check:
+    """Works like `members`, with few requests and time for a repair."""
+    return members(f"request_ms=200,{choices}", *names, first=first, steps=LONG_MEMBER_STEPS)
+
+
+def random_seeds(*names: str, first: int = 0) -> Check:
+    """Simulates real members as `make simulate` does, with every choice left to the seed."""
+    return SimulationCheck("members", names, first, LONG_MEMBER_STEPS)
+
+
+def lease_faults(fault: str, *names: str) -> Check:
+    """Is long enough for a fault, an election and a lease."""
+    return members(f"fault_ms=2000,{fault},LeaseHolders", *names, steps=LONG_MEMBER_STEPS)
 
 
 def campaign(broken: InjectBug, fault: str) -> Check:

@@ -1,18 +1,29 @@
-"""Lists the mutants of the storage, the replica, the v2 store and the lessor.
+"""Lists the mutants of the storage, the replica, the v2 store, the lessor and self-repair.
 
 A mutant is a deliberate bug. `caught(bug, *checks)` names the checks that must detect it, the
-fastest first: `unit` runs a unit test, `nodes` and `lease_faults` simulate whole members and name
-the properties that may fail, and `campaign` injects a fault into real members.
+fastest first: `unit` runs a unit test, `members`, `lease_faults` and `random_seeds` simulate whole
+members and name the properties that may fail, and `campaign` injects a fault into real processes.
 """
 
 from __future__ import annotations
 
-from tests.verification.mutation.builders import campaign, caught, lease_faults, nodes, unit
-from tests.verification.mutation.faults import leases, node, storage, store
+from tests.unit.storage.in_memory import discard_unwritten_rows_immediately
+from tests.verification.mutation.builders import (
+    campaign,
+    caught,
+    lease_faults,
+    members,
+    mistakes,
+    random_seeds,
+    unit,
+)
+from tests.verification.mutation.faults import leases, member, node, repair, storage, store
 
 LOG = "storage/test_log.py"
 REPLAY = "storage/test_crash_consistency.py::test_the_log_can_be_replayed_after_every_transaction"
 WAITING = "replica/test_waiting.py"
+
+_COMPACTIONS = "size=1,budget_percent=50,history_bytes=0,checked_commits=200,request_ms=8,Revisions"
 
 STORAGE = (
     caught(
@@ -92,25 +103,25 @@ STORAGE = (
     caught(
         storage.delete_a_tombstone_first,
         unit(REPLAY),
-        nodes("nodes:size=1,v3=1,v3_pause=5", "v3_crash_consistency"),
+        members(_COMPACTIONS, "v3_crash_consistency"),
     ),
 )
 
 NODE = (
     caught(
         node.respond_before_the_write,
-        nodes("nodes", "durability_order"),
-        nodes("nodes", "committed_by_quorum"),
+        members("Registers", "durability_order"),
+        members("size=1,Registers", "committed_by_quorum"),
     ),
-    caught(node.send_before_the_write, nodes("nodes", "durability_order")),
+    caught(node.send_before_the_write, members("Registers", "durability_order")),
     caught(
         node.ignore_storage_errors,
-        nodes("nodes", "committed_by_quorum", "write_errors_are_final"),
+        members("failing_disk", "committed_by_quorum", "write_errors_are_final"),
         unit("replica/cycle/test_ready.py::test_no_request_completes_after_a_storage_failure"),
     ),
     caught(
         node.apply_what_is_only_written,
-        nodes("nodes", "state_machine_safety", "liveness"),
+        members("isolate_leader,Registers", "state_machine_safety", "liveness"),
     ),
     caught(
         node.report_a_rejected_command_as_success,
@@ -122,22 +133,31 @@ NODE = (
     ),
     caught(
         node.read_before_it_is_applied,
-        nodes("nodes", "linearizable"),
+        members("slow_disk,partition,Revisions", "linearizable"),
         unit(f"{WAITING}::test_a_batch_is_served_once_its_index_is_applied"),
     ),
-    caught(node.read_with_an_older_confirmation, nodes("nodes", "linearizable")),
+    caught(
+        node.read_with_an_older_confirmation,
+        members("slow_network,request_ms=5,Revisions", "linearizable"),
+    ),
     caught(
         node.restart_read_ids_at_zero,
         unit(f"{WAITING}::test_a_batch_is_requested_again_until_it_is_confirmed"),
     ),
     caught(
         node.restart_request_ids_at_zero,
-        nodes("nodes", "output_correct", "state_machine_safety"),
+        members("kill,Registers", "output_correct", "state_machine_safety"),
         unit(f"{WAITING}::test_request_numbers_differ_between_members_and_runs"),
     ),
     caught(
         node.respond_to_the_oldest_request,
-        nodes("nodes:v3=0", "linearizable", "responded_once", "output_correct", "vard_once"),
+        members(
+            "slow_network,Registers",
+            "linearizable",
+            "responded_once",
+            "output_correct",
+            "vard_once",
+        ),
     ),
     caught(
         node.propose_timed_out_requests,
@@ -149,15 +169,20 @@ NODE = (
     ),
     caught(
         node.expire_by_the_local_clock,
-        nodes("nodes:v3=0", "watch_complete", "state_machine_safety", "output_correct"),
+        members(
+            "wall_clock_jump,v2_keys", "watch_complete", "state_machine_safety", "output_correct"
+        ),
     ),
-    caught(node.expire_on_every_member, nodes("nodes", "output_correct", "state_machine_safety")),
+    caught(
+        node.expire_on_every_member,
+        members("wall_clock_jump,v2_keys", "output_correct", "state_machine_safety"),
+    ),
 )
 
 STORE = (
     caught(
         store.find_events_after_the_index_only,
-        nodes("nodes", "watch_complete"),
+        members("V2Watcher", "watch_complete"),
         unit(
             "statemachine/v2/test_watch_history.py"
             "::test_the_removal_of_a_directory_matches_any_path_with_that_prefix"
@@ -220,12 +245,12 @@ STORE = (
     ),
     caught(
         store.execute_duplicate_requests,
-        nodes("nodes", "vard_once"),
+        members("slow_network,VardClient", "vard_once"),
         unit("statemachine/test_vard_sessions.py::test_a_repeated_request_is_applied_once"),
     ),
     caught(
         store.keep_no_clients_in_a_snapshot,
-        nodes("nodes", "state_machine_safety"),
+        members("snapshot_count=8,kill,VardClient", "state_machine_safety"),
         unit("statemachine/test_vard_sessions.py::test_the_client_cache_survives_a_snapshot"),
     ),
     caught(
@@ -241,13 +266,15 @@ LESSOR = "v3/leases/test_lessor.py"
 LEASES = (
     caught(
         leases.revoke_after_a_pause,
-        lease_faults("lease_lives", "lock_held_once"),
+        lease_faults("pause_leader", "lease_lives", "lock_held_once"),
         campaign(leases.revoke_after_a_pause, "pause-leader"),
     ),
     caught(
         leases.renew_without_a_quorum,
         unit(f"{LESSOR}::test_a_deposed_leader_neither_confirms_nor_revokes"),
-        lease_faults("revoked_lease_stays_revoked", "lease_lives", "lock_held_once"),
+        lease_faults(
+            "hang_leader_disk", "revoked_lease_stays_revoked", "lease_lives", "lock_held_once"
+        ),
         campaign(leases.renew_without_a_quorum, "hang-leader-disk"),
     ),
     caught(
@@ -265,4 +292,92 @@ LEASES = (
     ),
 )
 
-MEMBER_MUTANTS = (*STORAGE, *NODE, *STORE, *LEASES)
+_SNAPSHOTS = "snapshot_count=8,catch_up_entries=1,append_bytes=100"
+
+MEMBER = (
+    caught(
+        member.continue_after_a_failed_write,
+        members("failing_disk", "liveness", "write_errors_are_final"),
+    ),
+    caught(
+        member.read_without_confirmation,
+        members("Revisions", "linearizable", "acknowledged_writes_kept"),
+    ),
+    caught(
+        member.snapshot_later_than_its_index,
+        members(f"{_SNAPSHOTS},slow_disk,kill,Registers", "state_machine_safety"),
+    ),
+    caught(
+        member.skip_v2_watchers_after_a_snapshot,
+        members(f"{_SNAPSHOTS},full_disk,V2Watcher", "watch_complete", "liveness"),
+    ),
+    caught(
+        member.skip_v3_watchers_after_a_snapshot,
+        members(f"{_SNAPSHOTS},full_disk,V3Watcher,transfers", "watch_complete", "liveness"),
+    ),
+    caught(
+        discard_unwritten_rows_immediately,
+        members(
+            _COMPACTIONS,
+            "v3_crash_consistency",
+        ),
+    ),
+    caught(member.expire_a_second_early, members("v2_keys", "nothing_expires_early")),
+    caught(member.expire_depending_on_member_id, members("v2_keys", "state_machine_safety")),
+    caught(member.respond_twice, members("size=1,Registers", "responded_once", steps=1000)),
+    caught(member.never_time_out, members("isolate_leader,Registers", "liveness")),
+    caught(
+        member.number_requests_by_the_date,
+        members(
+            "size=1,snapshot_count=1000,boot_without_a_date,Registers",
+            "state_machine_safety",
+            "output_correct",
+        ),
+    ),
+    caught(
+        member.report_not_leader_for_undecided_requests,
+        members("fault_ms=1500,hang_leader_disk,VardClient", "vard_once"),
+    ),
+)
+
+REPAIR = (
+    caught(
+        repair.rejoin_under_the_old_id, mistakes("auto_rejoin=1,wipe_disk", "lost_data_never_votes")
+    ),
+    caught(
+        repair.forget_replacements_of_other_leaders,
+        mistakes("auto_rejoin=1,wipe_disk,kill_leaders", "liveness"),
+    ),
+    caught(
+        repair.count_delivered_entries_as_applied,
+        members(
+            "size=1,budget_percent=100,slice_ms=4,action_ms=300,add_member,bulk_writes",
+            "roles_agree",
+        ),
+        random_seeds("roles_agree"),
+    ),
+    caught(
+        repair.accept_any_history,
+        mistakes("boot_without_disks", "histories_never_mix"),
+        random_seeds("histories_never_mix"),
+    ),
+    caught(
+        repair.join_only_under_a_leader,
+        mistakes("auto_rejoin=1,lose_most_disks", "liveness"),
+        random_seeds("liveness"),
+    ),
+    caught(
+        repair.forget_the_verdict,
+        mistakes(
+            "auto_rejoin=0,remedy_ms=6000,fault_ms=2000,return_old_disk,kill_all", "verdicts_hold"
+        ),
+        random_seeds("verdicts_hold"),
+    ),
+    caught(
+        repair.replace_a_member_for_any_sender,
+        mistakes("auto_rejoin=1,start_duplicate,kill", "intact_data_is_kept"),
+        random_seeds("intact_data_is_kept"),
+    ),
+)
+
+MEMBER_MUTANTS = (*STORAGE, *NODE, *STORE, *LEASES, *MEMBER, *REPAIR)

@@ -100,7 +100,8 @@ async def locks(world, host, rng):
         renewed = await api.call(host, "Lease/LeaseKeepAlive", renewal, pb.LeaseKeepAliveResponse)
         await asyncio.sleep(rng.uniform(0, 2))
         found = await api.call(host, "KV/Range", pb.RangeRequest(lock.key), pb.RangeResponse)
-        if renewed.TTL > 0 and clock() - sent_at < 0.9 * ttl and host.member is member:
+        is_certain = renewed.TTL > 0 and clock() - sent_at < 0.9 * ttl and world.has_good_clocks
+        if is_certain and host.member is member:
             require(found.count, "lease_lives", lease.ID)
     await api.call(host, "Lease/LeaseTimeToLive", pb.LeaseTimeToLiveRequest(lease.ID, keys=True))
     await api.call(host, "Lease/LeaseLeases", pb.LeaseLeasesRequest())

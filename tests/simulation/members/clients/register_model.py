@@ -6,21 +6,10 @@ from typing import Literal
 
 import msgspec
 
-from vard_http.statemachine.v2 import (
-    Command,
-    CompareAndDelete,
-    CompareAndSwap,
-    Create,
-    Delete,
-    Event,
-    Set,
-    StoreError,
-)
-
 Kind = Literal["set", "create", "swap", "compare and delete", "delete", "read"]
 KINDS: tuple[Kind, ...] = ("set", "create", "swap", "compare and delete", "delete", "read")
 
-Output = tuple[str, bytes | None]
+Output = tuple[str, str | None]
 """An Output names the outcome, and holds the value that was read or was there before the write."""
 
 _ERROR_NAMES = {100: "missing", 101: "differs", 105: "exists"}
@@ -30,40 +19,37 @@ class Input(msgspec.Struct, frozen=True):
     """One operation. A conditional operation compares the value with `expected`."""
 
     kind: Kind
-    value: bytes = b""
-    expected: bytes = b""
+    value: str = ""
+    expected: str = ""
 
-    def command(self, path: bytes, now: int) -> Command:
-        """Returns the command for this write. A read has none."""
-        match self.kind:
-            case "set":
-                return Set(now, path, self.value)
-            case "create":
-                return Create(now, path, self.value)
-            case "swap":
-                return CompareAndSwap(now, path, self.value, prev_value=self.expected)
-            case "compare and delete":
-                return CompareAndDelete(now, path, prev_value=self.expected)
-            case "delete":
-                return Delete(now, path)
-            case _:
-                raise ValueError(self.kind)
+    def request(self) -> tuple[str, str, str | None]:
+        """Returns the method, the query and the form."""
+        form = f"value={self.value}"
+        condition = f"prevValue={self.expected}"
+        return {
+            "set": ("PUT", "", form),
+            "create": ("PUT", "prevExist=false", form),
+            "swap": ("PUT", condition, form),
+            "compare and delete": ("DELETE", condition, None),
+            "delete": ("DELETE", "", None),
+            "read": ("GET", "quorum=true", None),
+        }[self.kind]
 
 
-def output_of(outcome: Event | StoreError) -> Output:
-    """Converts the outcome of a write to an Output."""
-    if isinstance(outcome, StoreError):
-        return _ERROR_NAMES[outcome.code], None
-    return "done", None if outcome.prev is None else outcome.prev.value
+def output_of(response: dict) -> Output:
+    if "errorCode" in response:
+        return _ERROR_NAMES[response["errorCode"]], None
+    node = response.get("node" if response["action"] == "get" else "prevNode", {})
+    return "done", node.get("value")
 
 
-def step(state: bytes | None, input: Input, output: Output | None) -> tuple[bool, bytes | None]:
+def step(state: str | None, input: Input, output: Output | None) -> tuple[bool, str | None]:
     """Returns whether `output` is possible, and the next state: the value, or None if absent."""
     expected, after = _outcome(state, input)
     return output in (None, expected), after
 
 
-def _outcome(state: bytes | None, input: Input) -> tuple[Output, bytes | None]:
+def _outcome(state: str | None, input: Input) -> tuple[Output, str | None]:
     match input.kind:
         case "set":
             return ("done", state), input.value

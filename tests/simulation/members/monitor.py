@@ -1,0 +1,202 @@
+"""Feeds every step, write and message of the first cluster to the checker of Raft's properties.
+
+These assume one log and disks that keep their data. So the monitor ends when the operator begins a
+second history, and `invariants` goes on alone.
+"""
+
+import functools
+
+from tests.simulation.checker import Checker
+from tests.simulation.durability import require
+from tests.simulation.members.durable_log import DurableLog
+from tests.simulation.members.reference import Reference, V3Summary, summarize_v2
+from tests.simulation.members.theorems import Theorems
+from tests.simulation.system.process import System
+from tests.unit.statemachine.mvcc.outcomes import finished
+from tests.unit.storage.in_memory import MemoryDatabase
+from vard_http.pb.messages import RangeRequest
+from vard_http.raft import AppendEntriesReply, Recovered
+from vard_http.raft.messages import RequestVoteReply
+from vard_http.replica.start import EMPTY_SNAPSHOT
+from vard_http.statemachine.mvcc.store import MvccStore
+from vard_http.storage import Storage, StorageFailed
+from vard_http.storage.revisions import SqliteRevisions
+
+_FORMAT_VERSIONS = slice(18, 20)
+_ROLLBACK_JOURNAL = b"\1\1"  # In these bytes of the header. A database in memory has no WAL.
+
+
+class Monitor:
+    def __init__(self, world, patch):
+        self.is_active = True
+        self.world = world
+        self.reference = Reference()
+        self.logs = {}
+        self.checker = Checker(self.logs, self.reference)
+        self.theorems = Theorems() if world.choices.theorems else None
+        self._recovered = {}
+        self._commits_left = world.choices.checked_commits
+        self._rng = world.system.stream("monitor")
+        recover = Storage.recover
+
+        def recover_and_record(storage):
+            self._recovered[storage] = recover(storage)
+            return self._recovered[storage]
+
+        patch.setattr(Storage, "recover", recover_and_record)
+
+    def attach(self, host):
+        """Call it when the host's member is loaded, but not started."""
+        if not self.is_active or host not in self.world.site.hosts:
+            return
+        replica = host.replica
+        known = self.logs.get(replica.me)
+        if known is not None and known.volume is not host.volume and known.hard_state.term > 1:
+            self._forbid_promises(host)
+            return
+        stored = self._recovered.pop(replica.storage)
+        recovered = Recovered(stored.hard_state, stored.snapshot or EMPTY_SNAPSHOT, stored.entries)
+        log = self.logs[replica.me] = DurableLog(recovered, host.volume)
+        self.checker.crashed(replica.me)
+        self.checker.started(replica.me, replica.raft)
+        if self.theorems:
+            self.theorems.started(replica.raft, recovered, log)
+        _Probe(self, host, log).install()
+
+    def samples_commit(self, replica):
+        """Prefers those during a compaction, which writes and deletes rows in many steps."""
+        share = 0.5 if replica.storage.has_cleanup else 0.05
+        if not self._commits_left or self._rng.random() > share:
+            return False
+        self._commits_left -= 1
+        return True
+
+    def _forbid_promises(self, host):
+        """A member may start under the ID of its lost disk, but only to find that out."""
+        transport = host.replica.transport
+        send = transport.send
+
+        def check_and_send(messages):
+            if self.is_active and any(_is_promise(message) for _, message in messages):
+                self.world.invariants.took_part_without_its_data(host)
+            return send(messages)
+
+        transport.send = check_and_send
+
+
+def _is_promise(message):
+    if isinstance(message, RequestVoteReply):
+        return message.vote_granted and not message.pre_vote
+    return isinstance(message, AppendEntriesReply) and message.success
+
+
+def _check(method):
+    """The member must not see a violation, which it might handle like an error of its own."""
+
+    @functools.wraps(method)
+    def guarded(probe, *arguments):
+        try:
+            if probe.monitor.is_active and not System.running.is_dead:
+                method(probe, *arguments)
+        except Exception as error:
+            probe.monitor.world.system.fail(error)
+
+    return guarded
+
+
+class _Probe:
+    """Observes one run of one member, and changes nothing in it."""
+
+    def __init__(self, monitor, host, log):
+        self.monitor = monitor
+        self._host = host
+        self._log = log
+        self._checker = monitor.checker
+        self._replica = replica = host.replica
+        self._configuration = replica.raft.configuration
+        self._applied = replica.applied
+        self._has_failed = False
+
+    def install(self):
+        replica = self._replica
+        append = replica.storage.append
+        persist_chunk = replica._writer.receiver.persist
+        send = replica.transport.send
+
+        def observed_append(entries, hard_state):
+            self._before_append(entries)
+            try:
+                append(entries, hard_state)
+            except StorageFailed:
+                self._has_failed = True
+                raise
+            self._log.append(entries, hard_state)
+            self._after_write(hard_state)
+
+        def observed_persist_chunk(chunk, hard_state):
+            persist_chunk(chunk, hard_state)
+            self._log.receive(chunk, hard_state)
+
+        def observed_send(messages):
+            self._before_send(messages)
+            return send(messages)
+
+        replica.storage.append = observed_append
+        replica._writer.receiver.persist = observed_persist_chunk
+        replica.transport.send = observed_send
+        self._host.process.after_callback = self._after_callback
+        self._host.process.after_transaction = self._check_stored_rows
+
+    @_check
+    def _after_callback(self):
+        replica = self._replica
+        if self._host.replica is not replica:
+            return
+        self._checker.observe(replica.me, replica.raft, self._configuration)
+        self._configuration = replica.raft.configuration
+        if replica.applied != self._applied:
+            self._applied = index = replica.applied
+            self._checker.reached(replica.me, index, summarize_v2(replica.machine, index))
+            if not replica._handler.is_inside_command:
+                self._compare_v3(replica.mvcc, "v3_state_safety")
+
+    def _compare_v3(self, store, name):
+        expected = self.monitor.reference.v3.summaries[store.applied]
+        require(V3Summary.of(store) == expected, name, f"{self._host.name} at {store.applied}")
+
+    @_check
+    def _before_append(self, entries):
+        if entries:
+            replica = self._replica
+            self._checker.appending(replica.me, replica.raft, entries, self._log.last_index)
+
+    @_check
+    def _after_write(self, hard_state):
+        self._checker.written(self._replica.me, hard_state)
+        if self.monitor.theorems:
+            self.monitor.theorems.check(self._replica.raft)
+
+    @_check
+    def _before_send(self, messages):
+        me = self._replica.me
+        for target, message in messages:
+            require(not self._has_failed, "write_errors_are_final", self._host.name)
+            self._checker.sending(me, message)
+            if isinstance(message, RequestVoteReply):
+                self._checker.sending_vote(me, target, message)
+            if self.monitor.theorems:
+                self.monitor.theorems.sending(self._replica.raft, target, message)
+
+    @_check
+    def _check_stored_rows(self, connection):
+        """A restart could follow any transaction."""
+        is_own_database = connection is self._replica.storage._database._connection
+        if not (is_own_database and self.monitor.samples_commit(self._replica)):
+            return
+        image = bytearray(connection.serialize())
+        image[_FORMAT_VERSIONS] = _ROLLBACK_JOURNAL
+        store = MvccStore(SqliteRevisions(MemoryDatabase(image), 0))
+        self._compare_v3(store, "v3_crash_consistency")
+        stored = finished(store.range(RangeRequest(b" ", b"~"))).kvs
+        expected = self.monitor.reference.v3.range(store.revisions.revision, b" ", b"~")
+        require(list(stored) == expected, "v3_crash_consistency", self._host.name)

@@ -1,0 +1,31 @@
+"""The states that a batch of seeds must reach. A property proves nothing about any other."""
+
+from tests.simulation.members.nemesis import FAULTS
+
+BATCH_SEEDS = 40
+"""The seeds from 0 on reach all of them within this many, and any others within ten times that."""
+
+REQUIRED = {
+    *(fault.__name__ for fault in FAULTS),
+    "a member has rejoined",
+    "change behind a sliced entry",
+    "entry applied in slices",
+    "exit with StorageFailed",
+    "hash check passed",
+    "key expired",
+    "lease holds lock",
+    "lease renewed",
+    "remedy: add",
+    "restore_drill",
+    "snapshot installed",
+    "snapshot taken",
+    "standby promoted",
+    "vard request completed",
+    "vard request repeated",
+    "watched event",
+    "watched revision",
+}
+
+
+def unreached(runs):
+    return sorted(state for state in REQUIRED if not any(run.event_counts[state] for run in runs))
