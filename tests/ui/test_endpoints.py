@@ -17,6 +17,7 @@ import aiohttp
 import pytest
 from pytest_aiohttp import AiohttpClient
 
+from tests.cluster.client import wait_until
 from tests.cluster.secure import Authority
 from tests.harness.http1 import Head
 from tests.harness.ports import lease_port
@@ -403,10 +404,16 @@ def test_the_health_check_reaches_members_that_use_tls(tmp_path: Path, automatic
             server.spawn()
         for server in servers:
             server.wait_ready(fresh=True)
-        with servers[0].connect() as connection:
-            report = json.loads(connection.request("GET", "/ui/check").body)
-    found = [finding["finding"] for finding in report["findings"] if finding["check"] == "health"]
-    assert found == ["all 2 members are healthy"]
+
+        def is_healthy() -> bool:
+            with servers[0].connect() as connection:
+                report = json.loads(connection.request("GET", "/ui/check").body)
+            found = [each["finding"] for each in report["findings"] if each["check"] == "health"]
+            return found == ["all 2 members are healthy"]
+
+        # /health is rightly false while an fsync takes over a second. That a new cluster is healthy
+        # at once is tested in virtual time, in tests/simulation/members/test_health.py.
+        wait_until(is_healthy, "the check finds both members healthy")
 
 
 @pytest.mark.smoke
