@@ -19,6 +19,7 @@ from vard_http.pb import administration as admin
 from vard_http.pb import messages as pb
 
 MAX_HOSTS = 5
+UNUSED_ADDRESS = "127.0.8.1"
 
 
 class Operator:
@@ -146,10 +147,17 @@ class Operator:
             finally:
                 host.has_lost_data = True
 
-    async def update_member(self, site, rng):
-        host = site.any_host()
-        request = admin.MemberUpdateRequest(host.replica.me, [host.peer_url])
-        await site.call("Cluster/MemberUpdate", request)
+    async def add_absent_learners(self, site, rng):
+        """Like a script with a wrong address. A remedy removes the one that a failure leaves."""
+        for _ in range(rng.choice((1, 15))):
+            urls = [f"http://{UNUSED_ADDRESS}:{rng.randrange(1024, 65536)}"]
+            request = admin.MemberAddRequest(urls, True)
+            added = await site.call("Cluster/MemberAdd", request, admin.MemberAddResponse)
+            await site.call(
+                "Cluster/MemberUpdate", admin.MemberUpdateRequest(added.member.ID, urls)
+            )
+            await site.call("Cluster/MemberRemove", admin.MemberRemoveRequest(added.member.ID))
+            await asyncio.sleep(rng.uniform(0, 0.1))
 
     # The whole cluster
 
@@ -325,7 +333,7 @@ ACTIONS = (
     Operator.start_duplicate,
     Operator.start_copy,
     Operator.add_member,
-    Operator.update_member,
+    Operator.add_absent_learners,
     Operator.remove_member,
     Operator.enable_auth,
     Operator.disable_auth,

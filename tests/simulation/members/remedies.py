@@ -6,6 +6,7 @@ import re
 from tests.simulation.durability import require
 from tests.simulation.members.api import Failed
 from tests.simulation.members.host import REMOVED
+from tests.simulation.members.operator import UNUSED_ADDRESS
 from vard_http.pb import administration as admin
 from vard_http.pb import messages as pb
 
@@ -23,12 +24,7 @@ async def apply_remedies(world, site):
 async def _follow_advice(world, site, host):
     advice = host.advice
     if host.is_serving:
-        if host.replica.me in host.replica.learners:
-            await site.call("Cluster/MemberPromote", admin.MemberPromoteRequest(host.replica.me))
-            world.count("remedy: promote")
-        if host.replica and host.replica.mvcc.alarms.has(pb.AlarmType.NOSPACE):
-            await site.disarm(pb.AlarmType.NOSPACE)
-            world.count("remedy: disarm")
+        await _tidy_up(world, site, host.replica)
     elif match := re.search(r"the member at (\S+) once with --force-new-cluster", advice):
         require(site.may_force, "forcing_is_the_last_resort", f"{host.name}: {advice}")
         (survivor,) = (each for each in site.hosts if each.peer_url == match[1])
@@ -50,6 +46,19 @@ async def _follow_advice(world, site, host):
     elif any(text in advice for text in _ADD):
         await site.add(host)
         world.count("remedy: add")
+
+
+async def _tidy_up(world, site, replica):
+    """Completes what the operator has begun, by what `member list` and `alarm list` show."""
+    if replica.mvcc.alarms.has(pb.AlarmType.NOSPACE):
+        await site.disarm(pb.AlarmType.NOSPACE)
+        world.count("remedy: disarm")
+    for member in replica.cluster.members.values():
+        if UNUSED_ADDRESS in member.peer_urls[0]:
+            await site.call("Cluster/MemberRemove", admin.MemberRemoveRequest(member.id))
+    if replica.me in replica.learners:
+        await site.call("Cluster/MemberPromote", admin.MemberPromoteRequest(replica.me))
+        world.count("remedy: promote")
 
 
 def _start_empty(host):

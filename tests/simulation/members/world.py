@@ -155,6 +155,8 @@ class World:
             _require_serving([host])
             await self.ledger.check(host, self.operator.inherited)
         alarms = await site.call("Maintenance/Alarm", pb.AlarmRequest(), pb.AlarmResponse)
+        if any(each.alarm == pb.AlarmType.NOSPACE for each in alarms.alarms):
+            raise Failed("the operator has yet to disarm NOSPACE")
         require(not alarms.alarms, "no_false_alarm", alarms)
         await asyncio.sleep(0.2)
         _require_serving(site.hosts)

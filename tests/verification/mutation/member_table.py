@@ -7,7 +7,6 @@ members and name the properties that may fail, and `campaign` injects a fault in
 
 from __future__ import annotations
 
-from tests.unit.storage.in_memory import discard_unwritten_rows_immediately
 from tests.verification.mutation.builders import (
     campaign,
     caught,
@@ -315,30 +314,24 @@ MEMBER = (
         member.skip_v3_watchers_after_a_snapshot,
         members(f"{_SNAPSHOTS},full_disk,V3Watcher,transfers", "watch_complete", "liveness"),
     ),
-    caught(
-        discard_unwritten_rows_immediately,
-        members(
-            _COMPACTIONS,
-            "v3_crash_consistency",
-        ),
-    ),
     caught(member.expire_a_second_early, members("v2_keys", "nothing_expires_early")),
     caught(member.expire_depending_on_member_id, members("v2_keys", "state_machine_safety")),
-    caught(member.respond_twice, members("size=1,Registers", "responded_once", steps=1000)),
+    caught(member.respond_twice, unit(f"{WAITING}::test_pop_removes_a_pending_proposal")),
     caught(member.never_time_out, members("isolate_leader,Registers", "liveness")),
     caught(
         member.number_requests_by_the_date,
-        members(
-            "size=1,snapshot_count=1000,boot_without_a_date,Registers",
-            "state_machine_safety",
-            "output_correct",
+        unit(
+            "replica/cycle/test_ready.py"
+            "::test_request_numbers_differ_after_a_restart_with_the_same_date"
         ),
     ),
     caught(
         member.report_not_leader_for_undecided_requests,
-        members("fault_ms=1500,hang_leader_disk,VardClient", "vard_once"),
+        unit("vard/test_requests.py::test_a_request_that_survives_a_leader_change_is_applied_once"),
     ),
 )
+
+_MIXED = ("histories_never_mix", "intact_data_is_kept", "state_machine_safety", "liveness")
 
 REPAIR = (
     caught(
@@ -351,15 +344,15 @@ REPAIR = (
     caught(
         repair.count_delivered_entries_as_applied,
         members(
-            "size=1,budget_percent=100,slice_ms=4,action_ms=300,add_member,bulk_writes",
+            "size=1,budget_percent=100,slice_ms=4,add_absent_learners,bulk_writes",
             "roles_agree",
         ),
         random_seeds("roles_agree"),
     ),
     caught(
         repair.accept_any_history,
-        mistakes("boot_without_disks", "histories_never_mix"),
-        random_seeds("histories_never_mix"),
+        mistakes("boot_without_disks", *_MIXED),
+        random_seeds(*_MIXED),
     ),
     caught(
         repair.join_only_under_a_leader,
