@@ -194,12 +194,13 @@ class Checker(DurabilityChecker):
     ) -> None:
         """Checks that the entry has the leader's term and is on a majority (thesis 3.6.2)."""
         term = raft.state.log.term_at(commit)
+        is_alone = raft.configuration.voters == (node,)  # See `commit_alone`, for a full disk.
         require(
-            term == raft.term,
+            term == raft.term or is_alone,
             "commits_own_term_only",
             f"{node} leads term {raft.term} and commits {commit} of term {term}",
         )
-        holders = [peer for peer, disk in self._disks.items() if disk.holds(commit, raft.term)]
+        holders = [peer for peer, disk in self._disks.items() if disk.holds(commit, term)]
         require(
             is_quorum(raft.configuration, holders)
             or (before is not None and is_quorum(before, holders)),

@@ -18,13 +18,14 @@ from tests.simulation.shrink import minimize, shrink
 from tests.verification.mutation.faults.replication import commit_by_counting
 from vard_http.replica.requests.waiting import WaitingRequests
 
+ALL_FEATURES = "members:size=3,standby_size=1,backup_minutes=1,budget_percent=10,request_ms=100"
 STALE_READS = "members:size=3,fault_ms=500,partition,Revisions"
 PRINT_TRACE = (
     "from tests.simulation.run import play; print(play('{}', 7, {}, full_trace=True).trace)"
 )
 
 
-@pytest.mark.parametrize(("profile", "steps"), [("chaos", 300), ("members", 400)])
+@pytest.mark.parametrize(("profile", "steps"), [("chaos", 300), (ALL_FEATURES, 400)])
 def test_a_seed_gives_the_same_trace_in_every_process(profile: str, steps: int) -> None:
     here = play(profile, 7, steps, full_trace=True).trace
     assert len(here.splitlines()) > 50

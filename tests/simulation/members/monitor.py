@@ -33,7 +33,7 @@ class Monitor:
         self.reference = Reference()
         self.logs = {}
         self.checker = Checker(self.logs, self.reference)
-        self.theorems = Theorems() if world.choices.theorems else None
+        self.theorems = Theorems(patch) if world.choices.theorems else None
         self._recovered = {}
         self._commits_left = world.choices.checked_commits
         self._rng = world.system.stream("monitor")

@@ -9,7 +9,8 @@ from tests.verification.watched import ObservedRaft, stored_index
 
 
 class Theorems:
-    def __init__(self):
+    def __init__(self, patch):
+        patch.setattr("vard_http.raft.Raft", ObservedRaft)
         self._checker = Checker()
         self._starts = Counter()
         self._logs = {}
@@ -19,7 +20,6 @@ class Theorems:
             self._found_cluster(raft.configuration.voters, recovered)
         self._starts[raft.state.me] += 1
         self._logs[raft] = log
-        raft.__class__ = ObservedRaft
         raft.on_step = lambda delivered: self.check(raft, delivered)
         self.check(raft)
 

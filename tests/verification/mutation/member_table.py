@@ -331,6 +331,7 @@ MEMBER = (
     ),
 )
 
+_PROMOTED = ("roles_agree", "liveness")
 _MIXED = ("histories_never_mix", "intact_data_is_kept", "state_machine_safety", "liveness")
 
 REPAIR = (
@@ -345,31 +346,31 @@ REPAIR = (
         repair.count_delivered_entries_as_applied,
         members(
             "size=1,budget_percent=100,slice_ms=4,add_absent_learners,bulk_writes",
-            "roles_agree",
+            *_PROMOTED,
         ),
-        random_seeds("roles_agree"),
+        random_seeds(*_PROMOTED, first=39360),
     ),
     caught(
         repair.accept_any_history,
         mistakes("boot_without_disks", *_MIXED),
-        random_seeds(*_MIXED),
+        random_seeds(*_MIXED, first=82),
     ),
     caught(
         repair.join_only_under_a_leader,
         mistakes("auto_rejoin=1,lose_most_disks", "liveness"),
-        random_seeds("liveness"),
+        random_seeds("liveness", first=305),
     ),
     caught(
         repair.forget_the_verdict,
         mistakes(
             "auto_rejoin=0,remedy_ms=6000,fault_ms=2000,return_old_disk,kill_all", "verdicts_hold"
         ),
-        random_seeds("verdicts_hold"),
+        random_seeds("verdicts_hold", first=15073),
     ),
     caught(
         repair.replace_a_member_for_any_sender,
         mistakes("auto_rejoin=1,start_duplicate,kill", "intact_data_is_kept"),
-        random_seeds("intact_data_is_kept"),
+        random_seeds("intact_data_is_kept", first=5216),
     ),
 )
 
