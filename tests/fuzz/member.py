@@ -45,8 +45,6 @@ class Member:
     """
 
     cluster_id = 0xC1
-    commit_index = 7
-    term = 2
     is_standby = False
     settings = ReplicaSettings("m", (), snapshot_count=1, election_timeout=1.0)
 
@@ -57,6 +55,9 @@ class Member:
         self.commands: list[Command] = []
         self._proposed: list[tuple[Command, Callback]] = []
         self._reads: list[ReadCallback] = []
+
+    def raft_position(self) -> tuple[int, int]:
+        return 7, 2
 
     async def read_barrier(self) -> None:
         """Returns immediately, because this member never lags."""

@@ -162,6 +162,11 @@ class Replica(Generic[M]):
     def commit_index(self) -> int:
         return self.raft.state.commit_index
 
+    def raft_position(self) -> tuple[int, int]:
+        """Returns `commit_index` and `term` in one call, for the headers of every v2 response."""
+        state = self.raft.state
+        return state.commit_index, state.current_term
+
     @property
     def voters(self) -> tuple[int, ...]:
         """As of the last entry in the log, which may be ahead of `cluster`."""

@@ -37,6 +37,7 @@ from vard_http.replica.slices import SliceScheduler
 from vard_http.statemachine import (
     REQUEST_NUMBER_BYTES,
     ChangeContext,
+    Cluster,
     ServerMachine,
     appliers,
     encode_change_context,
@@ -125,11 +126,29 @@ class ServerReplica(Replica[ServerMachine]):
         client = self.transport.http
         return PeerCalls(client, self.cluster_id, self.me, lambda: self.history_id, urls_of)
 
+    @cached_property
+    def _accepted(self) -> dict[int, tuple[Handshake, Cluster]]:
+        """Has each member's last accepted handshake, and the membership at that time."""
+        return {}
+
     def accept_peer(self, handshake: Handshake, connection: InboundConnection) -> None:
+        """Every read from a peer calls this, so it repeats no check whose inputs are the same."""
+        source = handshake.source
+        cluster = self.machine.cluster
+        accepted = self._accepted.get(source)
+        if accepted is not None and accepted[0] is handshake and accepted[1] is cluster:
+            self.transport.register_inbound(source, handshake.urls, connection)
+            return
         # This comes first: a removal in another history must not make the peer give up its data.
         if handshake.cluster_id == self.cluster_id:
             self.history_guard.check_peer(handshake)
         super().accept_peer(handshake, connection)
+        if (
+            self.history_guard.is_claim_final
+            and source in cluster.members
+            and not handshake.is_offer
+        ):
+            self._accepted[source] = (handshake, cluster)
 
     def start(self) -> None:
         self.transport.register_claim(self.history_guard.claim)

@@ -342,7 +342,7 @@ class SqliteRevisions:
         # A request for a flush lapses once the history has nothing pending.
         self._history_flush_requested = self._history_flush_requested and self._history.has_pending
         return (
-            self._is_truncating
+            self._truncating_from != _NO_END  # Every cycle asks, and a property costs a call.
             or self._exceeds_slice
             or self._history_flush_requested
             or self._history.needs_own_write

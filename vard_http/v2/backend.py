@@ -151,7 +151,7 @@ class MemberBackend:
             self._replica.propose(AuthoredCommand(by, command), callback)
 
     def raft_position(self) -> tuple[int, int]:
-        return self._replica.commit_index, self._replica.term
+        return self._replica.raft_position()
 
     @property
     def cluster(self) -> Cluster:

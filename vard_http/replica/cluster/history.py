@@ -70,6 +70,11 @@ class HistoryGuard:
         self._claim = HistoryClaim(first_run=replica.machine.first_run)
         self.claim()
 
+    @property
+    def is_claim_final(self) -> bool:
+        """If so, the result of `check_peer` depends only on the handshake and the members."""
+        return self._claim.history is not None
+
     def claim(self) -> HistoryClaim:
         replica = self._replica
         if self._claim.history is not None:
@@ -90,7 +95,7 @@ class HistoryGuard:
         return self._claim
 
     def check_peer(self, handshake: Handshake) -> None:
-        """Raises HandshakeRejected. It runs for every read from a peer, so it avoids the log."""
+        """Raises HandshakeRejected. It can run for every read, so it avoids the log."""
         theirs = handshake.claim
         ours = self._claim if theirs.history is None else self.claim()
         cluster = self._replica.cluster

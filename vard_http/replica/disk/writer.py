@@ -8,6 +8,7 @@ import functools
 from collections.abc import Callable
 
 from vard_http.raft import Ready
+from vard_http.raft.log import data_bytes
 from vard_http.replica.callbacks import run_callback
 from vard_http.replica.disk.snapshot_receiver import SnapshotReceiver
 from vard_http.replica.metrics import Metrics
@@ -97,4 +98,4 @@ class StorageWriter:
         if ready.entries or ready.hard_state is not None:
             storage.append(ready.entries, ready.hard_state)
             self._metrics.wal_fsync.observe(storage.commit_seconds)
-            self._metrics.log_bytes_written += sum(len(entry.data) for entry in ready.entries)
+            self._metrics.log_bytes_written += data_bytes(ready.entries)

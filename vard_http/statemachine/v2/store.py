@@ -82,7 +82,7 @@ class Store(Keyspace):
 
     def directory_expiry(self, path: bytes) -> int:
         """Returns when the first of the directories above `path` expires, or 0 for never."""
-        if not self.has_ttl:
+        if not self._ttl.expires:
             return 0
         expires = 0
         directory = self._tree.root

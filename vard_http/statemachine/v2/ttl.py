@@ -57,24 +57,25 @@ class TTLIndex:
     """
 
     def __init__(self) -> None:
-        self._expires: dict[bytes, int] = {}
+        self.expires: dict[bytes, int] = {}
+        """Maps each path to its expiry time. Only this class may change it."""
         self._heap: list[tuple[int, bytes]] = []
 
     def __len__(self) -> int:
-        return len(self._expires)
+        return len(self.expires)
 
     def set(self, path: bytes, expires: int) -> None:
         """Sets the expiry time of `path`; 0 means never."""
         if not expires:
             self.discard(path)
             return
-        self._expires[path] = expires
+        self.expires[path] = expires
         heappush(self._heap, (expires, path))
         self._compact()
 
     def discard(self, path: bytes) -> None:
         """Removes the expiry time of `path`, if it has one."""
-        self._expires.pop(path, None)
+        self.expires.pop(path, None)
         self._compact()
 
     def pop_due(self, cutoff: int) -> bytes | None:
@@ -82,8 +83,8 @@ class TTLIndex:
         heap = self._heap
         while heap and heap[0][0] <= cutoff:
             expires, path = heappop(heap)
-            if self._expires.get(path) == expires:
-                del self._expires[path]
+            if self.expires.get(path) == expires:
+                del self.expires[path]
                 return path
         return None
 
@@ -96,7 +97,7 @@ class TTLIndex:
         frontier = [(heap[0][0], 0)] if heap else []
         while frontier and frontier[0][0] <= now:
             expires, position = heappop(frontier)
-            if self._expires.get(heap[position][1]) == expires:  # the entry is not stale
+            if self.expires.get(heap[position][1]) == expires:  # the entry is not stale
                 limit -= 1
             if not limit:
                 return expires
@@ -106,6 +107,6 @@ class TTLIndex:
         return now
 
     def _compact(self) -> None:
-        if len(self._heap) > 2 * len(self._expires) + _STALE_ENTRY_ALLOWANCE:
-            self._heap = [(expires, path) for path, expires in self._expires.items()]
+        if len(self._heap) > 2 * len(self.expires) + _STALE_ENTRY_ALLOWANCE:
+            self._heap = [(expires, path) for path, expires in self.expires.items()]
             heapify(self._heap)

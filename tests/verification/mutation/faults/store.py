@@ -110,11 +110,11 @@ def expire_ties_in_order_of_writing(patch: pytest.MonkeyPatch) -> None:
     """Keys with the same expiry time expire in the order in which they were written."""
 
     def pop_due(index: TTLIndex, cutoff: int) -> bytes | None:
-        due = [(expires, n) for n, expires in enumerate(index._expires.values())]
+        due = [(expires, n) for n, expires in enumerate(index.expires.values())]
         if not due or min(due)[0] > cutoff:
             return None
-        path = list(index._expires)[min(due)[1]]
-        del index._expires[path]
+        path = list(index.expires)[min(due)[1]]
+        del index.expires[path]
         return path
 
     patch.setattr(TTLIndex, "pop_due", pop_due)
