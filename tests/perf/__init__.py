@@ -1,1 +1,1 @@
-"""Counts the function calls, SQL statements and system calls of a request."""
+"""Counts what a request costs instead of timing it; see docs/internals/request-cost.md."""

@@ -1,24 +1,49 @@
-"""`python -m tests.perf` prints the counts beside budget.json; with --record it updates the
-file."""
+"""Prints what each operation costs, as a Markdown table. `make bench-cost` runs this."""
 
-from __future__ import annotations
+import argparse
+import tempfile
+from pathlib import Path
 
-import asyncio
-import sys
+from tests import releases
+from tests.perf.cost import WORKING_TREE, measure
+from tests.perf.stepped_cluster import Member, ValgrindMember
 
-from tests.perf.counting import count_all, read_budget, record
+OPERATIONS = {1: 512, 64: 2048}
+DECIMALS = {"instructions": 0, "system calls": 2, "bytes": 0, "calls": 1, "statements": 2}
 
 
-def main() -> None:
-    counts = asyncio.run(count_all())
-    budget = read_budget()
-    for name, now in counts.items():
-        print(f"{name}: {now.calls} calls, {now.statements} statements a request", end="")
-        print(
-            f" (budget: {budget[name].calls}, {budget[name].statements})" if name in budget else ""
+def parse_arguments():
+    parser = argparse.ArgumentParser(prog="python -m tests.perf", description=__doc__)
+    parser.add_argument(
+        "--release",
+        choices=list(filter(releases.has_v3, releases.VERSIONS)),
+        help="measure this release instead of the working tree",
+    )
+    parser.add_argument("--members", type=int, choices=(1, 3), default=1, help="report their sum")
+    parser.add_argument("--only", choices=("v2", "JSON", "gRPC"), help="measure one API")
+    return parser.parse_args()
+
+
+def print_row(*cells):
+    print("|", " | ".join(cells), "|")
+
+
+def main():
+    options = parse_arguments()
+    with tempfile.TemporaryDirectory() as directory:
+        source = WORKING_TREE
+        if options.release:
+            source = releases.unpack(options.release, Path(directory))
+        # Counting calls takes instructions, and valgrind writes bytes, so each has its own run.
+        native, emulated = (
+            measure(OPERATIONS, source, options.members, member_type, options.only or "")
+            for member_type in (Member, ValgrindMember)
         )
-    if "--record" in sys.argv[1:]:
-        record(counts)
+    print_row("operation", *DECIMALS)
+    print_row("---", *["---:"] * len(DECIMALS))
+    for row in native:
+        cost = native[row] | emulated[row]
+        print_row(row, *(f"{cost[unit]:,.{decimals}f}" for unit, decimals in DECIMALS.items()))
 
 
 if __name__ == "__main__":
