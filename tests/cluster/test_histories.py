@@ -171,12 +171,14 @@ def test_the_members_that_were_forced_out_do_not_serve_again():
 
 
 def test_a_rolling_upgrade_gives_an_id_that_only_forcing_changes(tmp_path):
-    with closing(Cluster("vard", 3, [STABLE_LEADER, REJOIN, "--snapshot-count=2"])) as cluster:
+    with closing(Cluster("vard", 3, [STABLE_LEADER, "--snapshot-count=2"])) as cluster:
         first = cluster.servers[0]
         for server in cluster.servers:
             server.source = unpack("0.8.0", tmp_path)
         cluster.start()
         for server in cluster.servers:
+            # With this flag, the first start of a cluster of 0.8.0 can hang.
+            server.extra_flags = [*server.extra_flags, REJOIN]
             if server is cluster.servers[-1]:
                 server.terminate()
                 unmount(server)
