@@ -100,8 +100,12 @@ class HistoryApplier:
         elif prev is not None and prev.value is not None:
             key = path[_KEY_OFFSET:]
             expires = prev.expires or PERMANENT
-            old = (prev.modified, prev.value, expires, self._directory_expiry(path))
-            changes.add(Change(V2, index, event.now, by, action, key, *old))
+            above = self._directory_expiry(path)
+            changes.add(
+                Change(
+                    V2, index, event.now, by, action, key, prev.modified, prev.value, expires, above
+                )
+            )
         elif node is not None and node.value is not None:
             changes.add(Change(V2, index, event.now, by, action, path[_KEY_OFFSET:]))
 
