@@ -96,6 +96,7 @@ nav:
       - The standby: internals/standby.md
       - Departures from Raft.v: internals/raft.md
       - Verification: internals/verification.md
+      - The cost of a request: internals/request-cost.md
       - Dependencies: internals/dependencies.md
       - The v3 contract: internals/etcd-v3-contract.md
       - The 3.5–3.7 contract: internals/etcd-today-contract.md
