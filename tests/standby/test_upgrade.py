@@ -24,3 +24,18 @@ def test_the_dry_run_asks_for_the_upgrade(etcd, tmp_path):
         put(etcd, "k", "v")
         await_equal(etcd, standby)
         succeeds(standby, "standby", "takeover", "--dry-run")
+
+
+def test_a_takeover_that_the_old_version_began_can_be_finished(etcd, bystanders, tmp_path):
+    with closing(Cluster("vard", 1, [f"--standby-of={url_of(etcd)}"])) as cluster:
+        (standby,) = cluster.servers
+        standby.source = unpack("0.8.0", tmp_path)
+        cluster.start()
+        await_status(standby, healthy=True)
+        bystanders[etcd].expect_fence()
+        with standby.connect() as connection:
+            headers = {"Content-Type": "application/json"}
+            connection.request("POST", "/vard/standby", headers, b'{"action": "fence"}')
+        await_status(standby, state="drained")
+        etcd.kill()
+        assert "promoted" in succeeds(standby, "standby", "takeover", "--yes")

@@ -237,8 +237,10 @@ def _take_over(
     session: Session, query: Query, command: StopCommand | None, wait: float | None
 ) -> Status:
     """Returns the status of the promoted cluster. Raises _GiveUp."""
-    echo("preparing, which takes minutes with much data or many leases")
-    _ask(session, Query("prepare"))
+    # A leader of version 0.8 can continue a takeover, but does not know "prepare".
+    if _ask(session, Query("progress")).state not in _IN_TAKEOVER:
+        echo("preparing, which takes minutes with much data or many leases")
+        _ask(session, Query("prepare"))
     _ask(session, replace(query, action="fence"))
     status = _wait_until_drained(session, wait or DEFAULT_WAIT_SECONDS)
     if status.state == "drained":
