@@ -145,8 +145,12 @@ class SteppedLoop(uvloop.Loop):
         # A thread that has just ended may have left a callback.
         reply = bool(has_thread or self._in_executor or self._callbacks)
         while True:
-            os.write(self._control, json.dumps(reply).encode() + b"\n")
-            match os.read(self._control, 100).split():
+            try:
+                os.write(self._control, json.dumps(reply).encode() + b"\n")
+                command = os.read(self._control, 100)
+            except ConnectionError:  # The measuring process was killed.
+                command = b""
+            match command.split():
                 case [b"step", seconds]:
                     self._clock.advance(float(seconds))
                     return
