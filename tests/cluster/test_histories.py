@@ -64,7 +64,7 @@ def assert_exits_and_keeps_its_data(server, *histories):
     [(60, None, [REJOIN]), (0, None, []), (60, "0.8.0", [REJOIN])],
 )
 def test_the_real_data_survives_a_boot_without_volumes(accidental_writes, release, flags, tmp_path):
-    with closing(Cluster("vard", 3, [STABLE_LEADER, *flags])) as cluster:
+    with closing(Cluster("vard", 3, [STABLE_LEADER])) as cluster:
         first, *others = cluster.servers
         for server in cluster.servers:
             server.source = release and unpack(release, tmp_path)
@@ -75,6 +75,7 @@ def test_the_real_data_survives_a_boot_without_volumes(accidental_writes, releas
         for server in cluster.servers:
             unmount(server)
             server.source = None
+            server.extra_flags = [STABLE_LEADER, *flags]  # 0.8.0's first start can hang with them.
         cluster.start()
         for number in range(accidental_writes):
             write(first, f"accident/{number}", "")
