@@ -252,7 +252,7 @@ class Checker(DurabilityChecker):
         require(
             self._digests.get(index) == digest,
             "state_machine_safety",
-            f"{node} has another state at {index}",
+            f"{node} has the state {digest} at {index}, not {self._digests.get(index)}",
         )
 
     def installed(self, node: int, machine: Replica) -> None:

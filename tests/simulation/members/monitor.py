@@ -154,7 +154,8 @@ class _Probe:
             return
         self._checker.observe(replica.me, replica.raft, self._configuration)
         self._configuration = replica.raft.configuration
-        if replica.applied != self._applied:
+        # A disk error can halt a member within an entry.
+        if replica.applied != self._applied and not replica.is_halted:
             self._applied = index = replica.applied
             self._checker.reached(replica.me, index, summarize_v2(replica.machine, index))
             if not replica._handler.is_inside_command:

@@ -3,7 +3,7 @@
 from tests.simulation.members.nemesis import FAULTS
 
 BATCH_SEEDS = 40
-"""The seeds from 0 on reach all of them within this many, and any others within ten times that."""
+"""CI runs this many fixed seeds. Random ones may need ten times as many."""
 
 REQUIRED = {
     *(fault.__name__ for fault in FAULTS),

@@ -23,6 +23,8 @@ async def take_over(world, rng):
     """May abort, or give up at any step. Once the source is stopped, it stays so."""
     source = world.site
     standby = world.standby
+    for action in rng.choice(((), ("check", "prepare"))):
+        await ask(world, standby, action)
     wait_seconds = rng.choice((0, 0, 0, 1))
     state = (await ask(world, standby, "fence", wait_seconds=wait_seconds))["state"]
     if wait_seconds:

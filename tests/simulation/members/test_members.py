@@ -8,16 +8,22 @@ from tests.simulation.run import play
 
 STEPS = 1000
 SHORT_STEPS = 200
+SLICED_CHANGES = (
+    "members:size=1,budget_percent=100,slice_ms=4,request_ms=20,action_ms=300,"
+    "add_absent_learners,bulk_writes"
+)
 
 
 @pytest.mark.smoke
 @pytest.mark.parametrize("seed", range(3))
 def test_the_properties_hold(seed):
-    assert play(NAME, seed, SHORT_STEPS).committed
+    assert play("members:size=3,budget_percent=10,request_ms=100", seed, SHORT_STEPS).committed
 
 
 def test_a_batch_of_seeds_holds_and_reaches_every_rare_state():
     runs = [play(NAME, seed, STEPS) for seed in range(rare_states.BATCH_SEEDS)]
+    # Few seeds choose all that puts a change of the members behind a sliced entry.
+    runs += [play(SLICED_CHANGES, seed, SHORT_STEPS) for seed in range(3)]
     assert sum(run.acknowledged for run in runs) > 4 * len(runs)
     assert rare_states.unreached(runs) == []
 
