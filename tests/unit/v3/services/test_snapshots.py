@@ -269,7 +269,8 @@ async def test_a_snapshot_fails_if_the_store_is_replaced(replica: ServerReplica)
 
 async def backup_of(replica: ServerReplica) -> Callable[[], object]:
     """Starts a backup, and returns a function that reads its next part."""
-    service = SimpleNamespace(replica=replica, cluster_id=(b"X-Etcd-Cluster-Id", b"1"))
+    v2_api = SimpleNamespace(cluster_id=(b"X-Etcd-Cluster-Id", b"1"))
+    service = SimpleNamespace(replica=replica, v2_api=v2_api)
     parts = (await backup_route.backup(service, None)).parts
     return lambda: read_when_storage_idle(replica, lambda: next(parts, None))
 
