@@ -151,11 +151,10 @@ NODE = (
     caught(
         node.respond_to_the_oldest_request,
         members(
-            "slow_network,Registers",
+            "fault_ms=1500,isolate_leader,Registers",
             "linearizable",
-            "responded_once",
             "output_correct",
-            "vard_once",
+            "acknowledged_writes_kept",
         ),
     ),
     caught(
@@ -295,7 +294,7 @@ _SNAPSHOTS = "snapshot_count=8,catch_up_entries=1,append_bytes=100"
 
 MEMBER = (
     caught(
-        member.continue_after_a_failed_write,
+        member.continue_after_a_failed_cycle,
         members("failing_disk", "liveness", "write_errors_are_final"),
     ),
     caught(

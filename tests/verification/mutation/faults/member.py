@@ -23,7 +23,7 @@ from vard_http.vard.codec import encode_not_leader
 from vard_http.vard.requests import RequestProposer
 
 
-def continue_after_a_failed_write(patch: pytest.MonkeyPatch) -> None:
+def continue_after_a_failed_cycle(patch: pytest.MonkeyPatch) -> None:
     """The Raft loop goes on after an error."""
     patch.setattr(RaftLoop, "_fail", lambda loop, error: None)
 
