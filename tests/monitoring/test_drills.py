@@ -422,7 +422,9 @@ def replacement_for(member, drill, remove, add):
 
 def test_data_differs_while_the_deciding_member_is_down(tmp_path, monkeypatch):
     monkeypatch.setattr(hash_check, "POLL_INTERVAL_SECONDS", 0.05)
-    with Cluster(strict_reconfig_check=False, enable_v2=False) as cluster:
+    # On a busy machine, each poll stalls the members of this process for up to a second. An
+    # election then discards the result of the hash check before the next poll can see it.
+    with Cluster(strict_reconfig_check=False, enable_v2=False, election_timeout=5000) as cluster:
         drill = Drill(cluster, tmp_path)
         broken, absent = cluster.followers
         with v3_client(broken) as client:
