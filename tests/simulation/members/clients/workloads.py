@@ -65,9 +65,12 @@ async def bulk_writes(world, host, rng):
 
 async def watches(world, host, rng):
     """Reads the latest revisions and the next ones, and expects no gap."""
+    replica = host.replica
     current = (await world.api.call(host, "KV/Range", pb.RangeRequest(b"k"))).header.revision
     seen = max(1, current - rng.randrange(10))
     create = pb.WatchCreateRequest(ALL, ALL, seen + 1, prev_kv=rng.random() < 0.5)
+    if create.start_revision == replica.mvcc.revisions.bumped_to:
+        seen += 1  # A forced promotion jumps to this revision, which has no event.
     async with world.api.stream(host, "Watch/Watch", pb.WatchResponse) as watch:
         await watch.send(pb.WatchRequest(create_request=create))
         await watch.send(pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
