@@ -22,7 +22,7 @@ class ExactClient:
         return self.world.system.scheduler.now
 
     async def step(self, host, rng):
-        """May raise Failed."""
+        """Each client supplies its own. It may raise Failed."""
         raise NotImplementedError
 
     async def finish(self, steps):

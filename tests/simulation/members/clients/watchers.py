@@ -18,6 +18,7 @@ class _Watcher(ExactClient):
 
     @property
     def latest(self):
+        """Each API's watcher supplies the position of the last committed event."""
         raise NotImplementedError
 
     async def finish(self, steps):

@@ -1,4 +1,4 @@
-"""Checks that a peer's open connection is judged anew when the grounds for accepting it change."""
+"""Tests that a peer's open connection is checked again when the grounds for accepting it change."""
 
 import asyncio
 from unittest.mock import Mock
