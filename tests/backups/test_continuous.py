@@ -1,6 +1,7 @@
 """What a continuous backup does when idle, after outages, and beside other histories."""
 
 import errno
+import itertools
 import json
 import re
 import shutil
@@ -24,8 +25,10 @@ from tests.backups.support import (
 from tests.cluster.transfers import run
 from tests.ctl.in_process import run_with_environment
 from vard_http.backup.continuous import backlog, service, shipper
+from vard_http.backup.continuous.segment import read_segment
 from vard_http.backup.places.local import Draft, LocalDirectory
 from vard_http.backup.places.times import format_time
+from vard_http.backup.places.transfer import Destination
 from vard_http.client import Client, v3
 from vard_http.embed import Server
 
@@ -255,3 +258,36 @@ def test_a_place_of_single_backups_restores_only_their_states(place, tmp_path):
         error = run(*restore, status=1)
         assert newest.name in error
         assert "can be reached is revision 3" in error
+
+
+@pytest.mark.parametrize("parts_read", range(3))
+@pytest.mark.parametrize("end", ["kill", "stop"])
+def test_an_upload_that_outlives_its_member_is_complete(
+    end, parts_read, member, place, monkeypatch
+):
+    monkeypatch.setattr(service, "STOP_TIMEOUT_SECONDS", 0.5)
+    store = Destination.store
+    uploads = []
+    released = threading.Event()
+
+    def with_pause(parts):
+        yield from itertools.islice(parts, parts_read)
+        uploads.append(threading.current_thread())
+        released.wait()
+        yield from parts
+
+    with member() as server:
+        ship(server, "a")
+        monkeypatch.setattr(
+            Destination, "store", lambda self, name, parts: store(self, name, with_pause(parts))
+        )
+        put(server, "b")
+        wait_until(lambda: uploads)
+        getattr(server, end)()
+    released.set()
+    for upload in uploads:
+        upload.join()
+    for path in place.glob("*.changes"):
+        with path.open("rb") as file:
+            _, records = read_segment(file, path.name)
+        assert records

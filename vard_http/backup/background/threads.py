@@ -1,7 +1,8 @@
 """Keeps all access to a place off the event loop."""
 
 import asyncio
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
+from contextlib import closing
 from typing import Final, TypeVar
 
 from vard_http.backup.errors import TransferError
@@ -16,6 +17,23 @@ CLEANUP_TIMEOUT_SECONDS: Final = 5.0
 """A member that stops waits this long for an unfinished backup to be deleted."""
 
 _QUEUED_BLOCKS: Final = 2
+
+
+async def store_in_thread(
+    parts: Generator[bytes, None, None], store: Callable[[Iterator[bytes]], T]
+) -> T:
+    """Hands `parts`, which must not read the member's state, over to `store` in a thread.
+
+    The thread outlives a cancellation, so only it may close `parts`. A closed generator looks like
+    a complete one, and `store` would publish a truncated file.
+    """
+
+    def store_and_close() -> T:
+        # A traceback would keep the generator's data alive until the next garbage collection.
+        with closing(parts):
+            return store(parts)
+
+    return await threads.in_thread(store_and_close)
 
 
 async def stream_to_thread(

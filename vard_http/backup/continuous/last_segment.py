@@ -4,10 +4,11 @@ Every member does so, because the leader may have stopped first, and a write is 
 a member that has applied it. Segments may overlap, so this needs no quorum.
 """
 
-from contextlib import closing
+from functools import partial
 
 from msgspec.structs import replace
 
+from vard_http.backup.background.threads import store_in_thread
 from vard_http.backup.continuous.backlog import Backlog
 from vard_http.backup.continuous.observer import observe
 from vard_http.backup.continuous.pieces import SEGMENT, segments_after
@@ -56,5 +57,4 @@ async def ship_last_segment(
     header = SegmentHeader(
         VERSION, piece.stem, progress.checksum, replica.key_history.excluded, backlog.complete_ns
     )
-    with closing(write_segment(header, records)) as parts:
-        await threads.in_thread(destination.store, piece.name, parts)
+    await store_in_thread(write_segment(header, records), partial(destination.store, piece.name))

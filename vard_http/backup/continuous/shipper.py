@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from vard_http.backup.background.preconditions import history_tag, require_current_data
 from vard_http.backup.background.status import BackupStatus
-from vard_http.backup.background.threads import stream_to_thread
+from vard_http.backup.background.threads import store_in_thread, stream_to_thread
 from vard_http.backup.background.verifier import NotListed
 from vard_http.backup.continuous.audit import ACTIVITY, Audit, AuditResult
 from vard_http.backup.continuous.backlog import Backlog
@@ -270,9 +270,10 @@ class Shipper:
             header = SegmentHeader(
                 VERSION, piece.stem, before.checksum, excluded, self._backlog.complete_ns
             )
-            # A traceback would keep the entries alive until the next garbage collection.
-            with closing(write_segment(header, self._backlog.records_after(before.index))) as parts:
-                await threads.in_thread(self._store, piece.name, parts)
+            await store_in_thread(
+                write_segment(header, self._backlog.records_after(before.index)),
+                partial(self._store, piece.name),
+            )
             if self._is_current(piece):
                 self._progress = replace(self._progress, index=now.index, checksum=now.checksum)
                 self._record_restorable(now)
