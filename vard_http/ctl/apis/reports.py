@@ -11,8 +11,8 @@ from vard_http.client.requests import JSON, Call, Request, raw
 from vard_http.ctl.output.console import echo_error
 from vard_http.ctl.output.formatting import encode_field, shorten
 from vard_http.ctl.session import Session
-from vard_http.monitoring.diagnosis.units import UNKNOWN
 from vard_http.monitoring.reports.messages import ClusterReport, Query
+from vard_http.util.formatting import UNKNOWN
 from vard_http.web.accounting.model import Client
 from vard_http.web.accounting.prefixes import end_of
 

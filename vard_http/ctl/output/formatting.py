@@ -8,7 +8,7 @@ from datetime import datetime
 from typing import Any, Final
 
 from vard_http.backup.tree import printable_path
-from vard_http.monitoring.diagnosis.units import UNKNOWN
+from vard_http.util.formatting import UNKNOWN
 
 ELLIPSIS: Final = "..."
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from vard_http.backup.tree import printable_path
 from vard_http.client.requests import raw
 from vard_http.ctl.output.formatting import shorten
-from vard_http.monitoring.diagnosis.units import format_size
+from vard_http.util.formatting import format_size
 
 if TYPE_CHECKING:
     from vard_http.pb.kubernetes import StoredObject

@@ -14,7 +14,7 @@ import orjson
 from prometheus_client.parser import text_string_to_metric_families
 
 from vard_http.monitoring.diagnosis.quantiles import MIN_FSYNC_SAMPLES, p99
-from vard_http.monitoring.diagnosis.units import format_size
+from vard_http.util.formatting import format_size
 
 APIS: Final = ("v2", "v3")
 

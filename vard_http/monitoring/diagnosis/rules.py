@@ -30,7 +30,7 @@ from vard_http.monitoring.diagnosis.snapshot import (
     PollFailure,
     Sample,
 )
-from vard_http.monitoring.diagnosis.units import (
+from vard_http.util.formatting import (
     format_age,
     format_rate,
     format_seconds,

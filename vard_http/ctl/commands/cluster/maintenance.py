@@ -19,7 +19,7 @@ from vard_http.ctl.output.console import (
     spinner,
 )
 from vard_http.ctl.session import Session, pass_session
-from vard_http.monitoring.diagnosis.units import format_size
+from vard_http.util.formatting import format_size
 
 _ALARM_ADVICE: Final = {
     "NOSPACE": "v3 rejects writes. Delete keys that `vardctl du` shows, if necessary. Then run"

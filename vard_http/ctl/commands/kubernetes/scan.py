@@ -15,7 +15,7 @@ from vard_http.ctl.output.console import ExitCode, command_error
 from vard_http.ctl.output.formatting import format_time
 from vard_http.kube.managers import managers_between
 from vard_http.kube.objects import EPHEMERAL, NAMESPACES, Object
-from vard_http.monitoring.diagnosis.units import format_age
+from vard_http.util.formatting import format_age
 
 PAGE_TIMEOUT_SECONDS: Final = 30.0
 """A page or a transaction can have a megabyte, for which the usual timeout is too short."""

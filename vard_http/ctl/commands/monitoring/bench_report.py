@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from vard_http.backup.tree import pluralize
 from vard_http.ctl.output.formatting import column_widths
-from vard_http.monitoring.diagnosis.units import UNKNOWN, format_seconds
+from vard_http.util.formatting import UNKNOWN, format_seconds
 
 _PERCENTILES: Final = (50, 90, 99, 99.9)
 

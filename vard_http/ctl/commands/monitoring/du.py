@@ -18,7 +18,6 @@ from vard_http.ctl.output.formatting import (
     shorten,
 )
 from vard_http.ctl.session import Session, pass_session
-from vard_http.monitoring.diagnosis.units import UNKNOWN, format_size
 from vard_http.monitoring.reports.messages import (
     MAX_DEPTH,
     MAX_LARGEST_KEYS,
@@ -28,6 +27,7 @@ from vard_http.monitoring.reports.messages import (
     UsageQuery,
     UsageReport,
 )
+from vard_http.util.formatting import UNKNOWN, format_size
 
 _TREE_HEADER: Final = ("KEYS", "LIVE", "OLD", "HISTORY", "PREFIX")
 _LARGEST_HEADER: Final = ("LIVE", "OLD", "LARGEST KEYS", "OBJECT")

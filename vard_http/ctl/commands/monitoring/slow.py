@@ -18,8 +18,8 @@ from vard_http.ctl.options import output_option
 from vard_http.ctl.output.console import echo, echo_json
 from vard_http.ctl.output.formatting import format_filled_columns, format_time
 from vard_http.ctl.session import Session, pass_session
-from vard_http.monitoring.diagnosis.units import format_seconds, format_size
 from vard_http.monitoring.reports.messages import SlowQuery, SlowReport
+from vard_http.util.formatting import format_seconds, format_size
 from vard_http.web.accounting.slow import MAX_LISTED_REQUESTS, SlowRequest
 
 _HEADER: Final = (

@@ -17,7 +17,7 @@ from vard_http.ctl.session import Session, pass_session
 from vard_http.monitoring.diagnosis.metrics import ApiMetrics
 from vard_http.monitoring.diagnosis.poll import Observer, Prober
 from vard_http.monitoring.diagnosis.snapshot import ClusterSnapshot, PollFailure, Sample
-from vard_http.monitoring.diagnosis.units import UNKNOWN, format_rate, format_seconds, format_size
+from vard_http.util.formatting import UNKNOWN, format_rate, format_seconds, format_size
 
 UNREACHABLE: Final = "unreachable"
 

@@ -36,13 +36,13 @@ from vard_http.ctl.output.console import (
 from vard_http.ctl.output.formatting import format_filled_columns, shorten
 from vard_http.ctl.session import Session, pass_session
 from vard_http.monitoring.diagnosis.snapshot import ClusterSnapshot, Sample
-from vard_http.monitoring.diagnosis.units import UNKNOWN, format_rate, format_size
 from vard_http.monitoring.reports.messages import (
     MAX_TRAFFIC_ROWS,
     TrafficQuery,
     TrafficReport,
     TrafficRow,
 )
+from vard_http.util.formatting import UNKNOWN, format_rate, format_size
 from vard_http.web.accounting.traffic import MAX_WINDOW_SECONDS
 
 _MIN_INTERVAL_SECONDS: Final = 0.1

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from vard_http.monitoring.diagnosis import units
+from vard_http.util import formatting
 
 
 @pytest.mark.parametrize(
@@ -20,7 +20,7 @@ from vard_http.monitoring.diagnosis import units
     ],
 )
 def test_seconds(value: float, expected: str) -> None:
-    assert units.format_seconds(value) == expected
+    assert formatting.format_seconds(value) == expected
 
 
 @pytest.mark.parametrize(
@@ -36,4 +36,4 @@ def test_seconds(value: float, expected: str) -> None:
     ],
 )
 def test_sizes(value: float | None, expected: str) -> None:
-    assert units.format_size(value) == expected
+    assert formatting.format_size(value) == expected
