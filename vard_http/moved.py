@@ -288,12 +288,20 @@ the new one, which may lack that module or have another of the same name."""
 
 OLD_NAMES: Final[dict[str, dict[str, str]]] = {
     "backup.background.threads": {"in_thread": "util.threads:in_thread"},
+    "backup.continuous.shipper": {
+        "SURVEY_INTERVAL_SECONDS": "backup.continuous.shipper:AUDIT_INTERVAL_SECONDS"
+    },
     "backup.directory": {"Draft": "legacy.files:Draft"},
     "backup.etcd.bbolt": {"DatabaseWriter": "gocompat.bbolt:DatabaseWriter"},
     "backup.etcd.database": {
         "is_importable_hash": "legacy.passwords:is_importable_hash",
         "remove_costly_hashes": "legacy.passwords:remove_costly_hashes",
         "skipped_passwords_note": "legacy.passwords:skipped_passwords_note",
+    },
+    "backup.tree": {
+        "pluralize": "util.formatting:pluralize",
+        "printable_path": "util.formatting:printable_path",
+        "summarize_paths": "util.formatting:summarize_paths",
     },
     "client.legacy": {},
     "client.legacy.asking": {
@@ -348,7 +356,11 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
     },
     "client.legacy.space": {"Space": "client.key_api:KeyApi", "Lease": "client.key_api:Lease"},
     "ctl.dump_format": {"read_document": "legacy.files:read_document"},
+    "deploy.plan": {"Member": "deploy.plan:PlannedMember"},
+    "dev.session": {"Session": "dev.session:DevSession"},
     "dial.dialing": {"run_blocking": "util.threads:run_blocking"},
+    "insight.endpoints": {"Insight": "monitoring.reports.endpoints:ReportEndpoints"},
+    "monitoring.reports.endpoints": {"Insight": "monitoring.reports.endpoints:ReportEndpoints"},
     "net.tls.contexts": {
         "ReloadingContext": "dial.reloading_context:ReloadingContext",
         "describe_error": "dial.errors:describe_error",
@@ -356,9 +368,11 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
     "server.v2_on_v3": {"LocalV3Client": "legacy.gateway:LocalV3Client"},
     "server.starting": {"run_in_daemon_thread": "legacy.threads:run_in_daemon_thread"},
     "standby.session": {
+        "Session": "standby.session:StandbySession",
         "MAX_WATCHED_BACKLOG": "legacy.standby:MAX_WATCHED_BACKLOG",
         "SMALL_STORE_BYTES": "standby.verification:MAX_HASHED_BYTES",
     },
+    "standby.source": {"Connection": "standby.source:SourceConnection"},
     "standby.takeover": {"HASH_VALID_SECONDS": "legacy.standby:HASH_VALID_SECONDS"},
     "storage.files": {"mark_merged": "legacy.files:mark_merged"},
     "v2.on_v3.changes": {
@@ -384,6 +398,7 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
     "v3.services.health": {"health_methods": "legacy.services:health_methods"},
     "v3.services.member": {"MemberHost": "legacy.services:MemberHost"},
     "v3.services.range_stream": {"range_stream_methods": "legacy.services:range_stream_methods"},
+    "vard.session": {"Session": "vard.session:VardSession"},
 }
 """The names that have left a module, by its released path, and where each of them is now."""
 

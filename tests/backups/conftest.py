@@ -14,7 +14,7 @@ def short_intervals(monkeypatch):
     """Speeds up the backups of embedded members."""
     monkeypatch.setattr(shipper, "SHIP_INTERVAL_SECONDS", 0.05)
     monkeypatch.setattr(service, "POLL_SECONDS", 0.02)
-    monkeypatch.setattr(shipper, "SURVEY_INTERVAL_SECONDS", 0.2)
+    monkeypatch.setattr(shipper, "AUDIT_INTERVAL_SECONDS", 0.2)
     monkeypatch.setattr(audit, "_SECONDS_PER_PIECE", 0)
 
 

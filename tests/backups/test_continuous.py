@@ -90,7 +90,7 @@ def test_a_store_that_hangs_delays_neither_writes_nor_the_stop(member, monkeypat
 
 @pytest.mark.parametrize("pattern", ["*", "*-log-*-r2-*", "*-full-*"])
 def test_deleted_files_are_replaced_by_a_full_backup(pattern, member, place, monkeypatch):
-    monkeypatch.setattr(shipper, "SURVEY_INTERVAL_SECONDS", 0)
+    monkeypatch.setattr(shipper, "AUDIT_INTERVAL_SECONDS", 0)
     with member() as server:
         ship(server, "ab")
         for file in list(place.glob(pattern)):

@@ -280,13 +280,13 @@ def test_a_stop_ends_before_the_deadline_even_if_the_drain_was_seen_late(etcd, m
 
 def test_the_ttls_of_many_leases_are_read_before_the_fence(etcd, monkeypatch):
     asked = []
-    granted_ttls = source.Connection.granted_ttls
+    granted_ttls = source.SourceConnection.granted_ttls
 
     async def record(connection, ids):
         asked.extend(ids if await connection.alarms() else ())
         return await granted_ttls(connection, ids)
 
-    monkeypatch.setattr(source.Connection, "granted_ttls", record)
+    monkeypatch.setattr(source.SourceConnection, "granted_ttls", record)
     monkeypatch.setattr(fence, "CONCURRENT_CALLS", 5)
     monkeypatch.setattr(reconciler, "_RECHECKED_LEASES", 0)
     for lease in range(1, 11):
@@ -307,8 +307,8 @@ def test_a_source_that_hides_its_auth_revision_is_watched_too(etcd, monkeypatch)
     async def unknown(*_):
         return None
 
-    monkeypatch.setattr(source.Connection, "metric", unknown)
-    monkeypatch.setattr(source.Connection, "auth_status", unknown)
+    monkeypatch.setattr(source.SourceConnection, "metric", unknown)
+    monkeypatch.setattr(source.SourceConnection, "auth_status", unknown)
     with Server(standby_of=url_of(etcd)) as standby:
         drain(standby)
         post_v3(etcd, "auth/user/add", name="eve", password="secret")

@@ -102,7 +102,7 @@ def test_an_unknown_quota_is_taken_to_be_close(remote, monkeypatch):
         return None
 
     etcd, link = remote
-    monkeypatch.setattr(source.Connection, "metric", no_metric)
+    monkeypatch.setattr(source.SourceConnection, "metric", no_metric)
     monkeypatch.setattr(headroom, "_MIN_ASSUMED_QUOTA_BYTES", 0)
     link.bytes_per_second = 100_000
     with overwrites(etcd):
@@ -161,7 +161,7 @@ def test_a_large_store_is_hashed_only_on_request(remote, monkeypatch):
     etcd, link = remote
     monkeypatch.setattr(verification, "MAX_HASHED_BYTES", 1 << 20)
     monkeypatch.setattr(verification, "MIN_INTERVAL_SECONDS", 600)
-    monkeypatch.delattr(source.Connection, "count_keys")  # That would block writes too.
+    monkeypatch.delattr(source.SourceConnection, "count_keys")  # That would block writes too.
     with Server(standby_of=link.url) as standby:
         assert "not history" in await_status(standby, healthy=True)["verified_covers"]
         with overwrites(etcd):

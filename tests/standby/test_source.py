@@ -5,7 +5,7 @@ import pytest
 
 from vard_http.dial.grpc import CallFailed, Code
 from vard_http.pb import messages as pb
-from vard_http.standby.source import Connection
+from vard_http.standby.source import SourceConnection
 
 
 class UpgradingSource:
@@ -23,7 +23,9 @@ class UpgradingSource:
     async def connect(self, url):
         if url == "down":
             raise CallFailed(Code.UNAVAILABLE, "connection refused")
-        yield Connection(self, url, UpgradingSource(self._versions, self._cluster_version, url))
+        yield SourceConnection(
+            self, url, UpgradingSource(self._versions, self._cluster_version, url)
+        )
 
     async def get(self, url, path):
         if self._cluster_version is None:

@@ -229,7 +229,7 @@ def test_v2_keys_and_alarms_stop_it(etcd, bystanders):
 @pytest.mark.etcd
 def test_members_of_the_source_that_disagree_stop_it(etcd, monkeypatch):
     other = f"http://localhost:{etcd.port}"
-    read_header = source.Connection.header
+    read_header = source.SourceConnection.header
 
     async def header(connection):
         result = await read_header(connection)
@@ -238,5 +238,5 @@ def test_members_of_the_source_that_disagree_stop_it(etcd, monkeypatch):
 
     with Server(standby_of=[url_of(etcd), other]) as standby:
         await_status(standby, healthy=True, source=url_of(etcd))
-        monkeypatch.setattr(source.Connection, "header", header)
+        monkeypatch.setattr(source.SourceConnection, "header", header)
         assert "different data" in fails(standby, *TAKEOVER, "true")

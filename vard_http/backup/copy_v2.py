@@ -20,14 +20,13 @@ from vard_http.backup.tree import (
     Tree,
     parents,
     possibly_mangled_paths,
-    printable_path,
     read_listing,
-    summarize_paths,
     text_of,
     tree_of,
 )
 from vard_http.client import ApiError, Client, errors
 from vard_http.util import clocks, threads
+from vard_http.util.formatting import printable_path, summarize_paths
 
 MAX_PASSES: Final = 10
 

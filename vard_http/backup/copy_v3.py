@@ -11,10 +11,10 @@ from typing import Final
 from vard_http.backup.copy_leases import LeaseCopier
 from vard_http.backup.errors import TransferError
 from vard_http.backup.etcd.database import missing_leases_note
-from vard_http.backup.tree import pluralize, summarize_paths
 from vard_http.backup.v3_server import V3Server
 from vard_http.backup.v3_writer import BatchWriter
 from vard_http.client.v3 import KeyValue
+from vard_http.util.formatting import pluralize, summarize_paths
 
 MAX_PASSES: Final = 10
 

@@ -13,7 +13,6 @@ import msgspec
 from vard_http.backup.archive import Content
 from vard_http.backup.errors import TransferError
 from vard_http.backup.target_directory import scratch_directory
-from vard_http.backup.tree import printable_path
 from vard_http.statemachine import ServerMachine, UnknownCommand, replay
 from vard_http.statemachine.appliers import chunk_kind, decode_chunk
 from vard_http.statemachine.key_history import HistoryApplier
@@ -23,6 +22,7 @@ from vard_http.statemachine.mvcc.store import state_metadata, uncompacted_revisi
 from vard_http.statemachine.v2 import encode_store_snapshot
 from vard_http.statemachine.v2.salvage import salvage_store_snapshot
 from vard_http.storage.salvage.remains import Remains, SnapshotRemains, open_remains
+from vard_http.util.formatting import printable_path
 
 _V3_KIND: Final = V3Applier.kinds[0]
 _EFFECT: Final = "may be missing, have an older value, or be back after a deletion"

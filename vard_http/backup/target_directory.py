@@ -13,10 +13,10 @@ from pathlib import Path
 from typing import Final
 
 from vard_http.backup.errors import TransferError
-from vard_http.backup.tree import summarize_paths
 from vard_http.storage.files import wal_path
 from vard_http.storage.opening import DATABASE
 from vard_http.util.files import fsync_directory
+from vard_http.util.formatting import summarize_paths
 
 _LOST_AND_FOUND: Final = "lost+found"
 """mkfs.ext4 creates this directory at the root of a file system."""

@@ -1,7 +1,7 @@
 """Represents a v2 subtree as a flat dict of paths, and has helpers for those paths."""
 
 import posixpath
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
@@ -13,8 +13,6 @@ if TYPE_CHECKING:  # The server imports this module, and starts sooner without t
     from vard_http.client import Client, Node
 
 REPLACEMENT_CHARACTER: Final = "\ufffd".encode()
-
-_MAX_PATHS_IN_SUMMARY: Final = 10
 
 
 class TreeEntry(msgspec.Struct, frozen=True):
@@ -116,20 +114,3 @@ def hidden_roots(tree: Tree) -> list[bytes]:
     """Returns the nodes whose name begins with "_", which a listing of their parent would omit."""
     paths = {each for path in tree for each in (path, *parents(path))}
     return sorted(path for path in paths if posixpath.basename(path).startswith(b"_"))
-
-
-def printable_path(path: bytes) -> str:
-    """Formats a path for a message, on one line whatever bytes it contains."""
-    text = path.decode(errors="backslashreplace")
-    return "".join(c if c.isprintable() else c.encode("unicode_escape").decode() for c in text)
-
-
-def summarize_paths(paths: Sequence[bytes]) -> str:
-    """Formats the first few paths for a message."""
-    summary = ", ".join(map(printable_path, paths[:_MAX_PATHS_IN_SUMMARY]))
-    return summary + ", ..." if len(paths) > _MAX_PATHS_IN_SUMMARY else summary
-
-
-def pluralize(number: int, one: str, many: str) -> str:
-    """Returns the number followed by the singular or the plural."""
-    return f"{number} {one if number == 1 else many}"

@@ -9,7 +9,7 @@ import click
 
 from vard_http.backup.options import check_arguments, parse_path
 from vard_http.deploy.certificates import CA_DAYS, MAX_SERVER_DAYS
-from vard_http.deploy.plan import Application, DeployError, Member
+from vard_http.deploy.plan import Application, DeployError, PlannedMember
 from vard_http.deploy.service import Installer
 from vard_http.deploy.site import changing_site, create_site
 from vard_http.util.terminal import write
@@ -88,7 +88,7 @@ def init(members: Sequence[str], out: Path, days: int) -> None:
     Example:
       vard-http init --member node1=10.0.0.1 --member node2=10.0.0.2 --member node3=10.0.0.3
     """
-    parsed = [Member.parse(text) for text in members]
+    parsed = [PlannedMember.parse(text) for text in members]
     create_site(out, parsed, days)
     write(f"Wrote {out}. Its certificates expire in {days} days. Keep {out / 'ca'} secret.")
     _warn_of_long_validity(days)
@@ -129,7 +129,7 @@ def add_member(text: str, path: Path, days: int) -> None:
 
     It also adds the member to the lists in the site's other configuration and env files.
     """
-    member = Member.parse(text)
+    member = PlannedMember.parse(text)
     with changing_site(path, days) as site:
         edited = site.add_member(member)
     _warn_of_long_validity(days)

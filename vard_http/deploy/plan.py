@@ -28,7 +28,7 @@ class DeployError(Exception):
     """Reports a mistake that the operator can correct."""
 
 
-class Member(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class PlannedMember(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """`port` is for clients. Peers use the next one, and metrics the one after that."""
 
     name: str
@@ -96,7 +96,7 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """`token` tells this site from any other. Raises DeployError if the entries conflict."""
 
     token: str
-    members: tuple[Member, ...]
+    members: tuple[PlannedMember, ...]
     applications: tuple[Application, ...] = ()
 
     def __post_init__(self) -> None:

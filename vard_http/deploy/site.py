@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from vard_http.deploy import certificates, templates
 from vard_http.deploy.certificates import Authority, Key, encode_certificate, encode_key
-from vard_http.deploy.plan import ADMIN, Application, DeployError, Member, Plan
+from vard_http.deploy.plan import ADMIN, Application, DeployError, Plan, PlannedMember
 from vard_http.dial import pem
 from vard_http.util.files import atomic_write, fsync_directory, to_utf8
 
@@ -58,7 +58,7 @@ class Site:
         self._set_plan(replace(self._plan, applications=(*others, application)))
         self._create_application(application)
 
-    def add_member(self, member: Member) -> list[Path]:
+    def add_member(self, member: PlannedMember) -> list[Path]:
         """Also lists it in the others' files. Returns those whose list the operator has edited."""
         old = self._plan
         others = [each for each in old.members if each.name != member.name]
@@ -94,12 +94,16 @@ class Site:
         for name in _AUTHORITIES:
             self._authorities[name] = self._authorities[name].renewed()
             self._add_trust(self._path / "ca", name)
-        holders: list[Member | Application] = [*self._plan.members, ADMIN, *self._plan.applications]
+        holders: list[PlannedMember | Application] = [
+            *self._plan.members,
+            ADMIN,
+            *self._plan.applications,
+        ]
         is_present = {each.name: (self._path / each.name).is_dir() for each in holders}
         for holder in holders:
             if not is_present[holder.name]:
                 continue
-            if isinstance(holder, Member):
+            if isinstance(holder, PlannedMember):
                 self._certify_member(holder)
             else:
                 self._certify_application(holder)
@@ -133,7 +137,7 @@ class Site:
         self._plan = plan
         self._pending[self._path / _PLAN_FILE] = msgspec.yaml.encode(plan)
 
-    def _create_member(self, member: Member, state: str) -> None:
+    def _create_member(self, member: PlannedMember, state: str) -> None:
         path = self._new_folder(member.name) / templates.CONFIG_FILE
         self._pending[path] = templates.configuration(self._plan, member, state).encode()
         self._certify_member(member)
@@ -150,7 +154,7 @@ class Site:
             )
         return folder
 
-    def _certify_member(self, member: Member) -> None:
+    def _certify_member(self, member: PlannedMember) -> None:
         folder = self._path / member.name
         hosts = (member.host, *member.aliases, *_LOOPBACK)
         for ca, stem, names in (
@@ -211,7 +215,7 @@ class Site:
         self._pending[path] = encode_certificate(certificate) + others.encode()
 
 
-def create_site(path: Path, members: Sequence[Member], days: int) -> None:
+def create_site(path: Path, members: Sequence[PlannedMember], days: int) -> None:
     """Raises OSError or DeployError."""
     plan = Plan(f"site-{secrets.token_hex(4)}", tuple(members))
     authorities = {name: Authority.create(f"{plan.token} {name}") for name in _AUTHORITIES}

@@ -4,13 +4,13 @@ import shlex
 from pathlib import Path
 from typing import Final
 
-from vard_http.deploy.plan import Member, Plan, join_address, parse_ip
+from vard_http.deploy.plan import Plan, PlannedMember, join_address, parse_ip
 
 CONFIG_FILE: Final = "vard-http.yaml"
 ENV_FILE: Final = "env"
 
 
-def configuration(plan: Plan, member: Member, state: str) -> str:
+def configuration(plan: Plan, member: PlannedMember, state: str) -> str:
     name = member.name
     # As in etcd, a listener needs an address. The wildcard covers IPv6 too.
     host = member.host if parse_ip(member.host) or member.host == "localhost" else "0.0.0.0"

@@ -1,4 +1,4 @@
-"""Parses the arguments of `vard-http dev`, reserves ports and runs a Session."""
+"""Parses the arguments of `vard-http dev`, reserves ports and runs a DevSession."""
 
 import asyncio
 import contextlib
@@ -11,7 +11,7 @@ import msgspec
 
 from vard_http.dev.commands import LEVELS
 from vard_http.dev.plan import MAX_NODES, PORTS_PER_NODE, PlanError, reserve
-from vard_http.dev.session import Session, on_signals
+from vard_http.dev.session import DevSession, on_signals
 from vard_http.util.terminal import write
 
 
@@ -90,7 +90,7 @@ async def _run(
             data_dir = Path(cleanup.enter_context(temporary))
         data_dir.mkdir(parents=True, exist_ok=True)
         plan, sockets = reserve(requested, data_dir)
-        session = Session(plan, data_dir, level, flags, stop, plain)
+        session = DevSession(plan, data_dir, level, flags, stop, plain)
         if standby:
             session.add_standby(flags)
         return await session.run(sockets)

@@ -72,7 +72,7 @@ class _StopRequested(Exception):
     """This exception cancels the session's task group on shutdown."""
 
 
-class Session:
+class DevSession:
     """Runs one cluster, once. It must be created inside the event loop.
 
     `level` is one of commands.LEVELS, and `flags` are passed to every node. The session ends when

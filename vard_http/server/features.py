@@ -10,8 +10,8 @@ from vard_http.config import Config
 from vard_http.httpapi.metrics import certificate_metrics, peer_certificate_metrics
 from vard_http.httpapi.peers import PostHandler
 from vard_http.httpapi.service import Service
-from vard_http.monitoring.reports.endpoints import Insight
-from vard_http.monitoring.reports.peers import PATH as INSIGHT_PATH
+from vard_http.monitoring.reports.endpoints import ReportEndpoints
+from vard_http.monitoring.reports.peers import PATH as REPORTS_PATH
 from vard_http.monitoring.reports.peers import PartCollector
 from vard_http.monitoring.reports.statistics import ApiStatistics
 from vard_http.net.tls import TlsContexts
@@ -167,16 +167,16 @@ def http_api(
     """Has the reports and the web UI too, because the UI repeats the routes of the others."""
     statistics = ApiStatistics(service, v3.counters, v3.quota_bytes)
     collector = PartCollector(service)
-    peer_methods = {INSIGHT_PATH: collector.handle}
+    peer_methods = {REPORTS_PATH: collector.handle}
     ui = None
     if config.enable_ui:
         relay = PeerRelay(service)
         peer_methods[UI_RELAY_PATH] = relay.handle
         ui = WebUi(service, client_tls, statistics, relay)
         ui.sampler.start(service)
-    insight = Insight(service, collector, v3.quota_bytes)
+    reports = ReportEndpoints(service, collector, v3.quota_bytes)
     return Feature(
-        routes=[*member_routes(service, v3, eraser, insight, ui)],
+        routes=[*member_routes(service, v3, eraser, reports, ui)],
         peer_methods=peer_methods,
         metrics=[statistics.metrics],
         jobs=[statistics.run, service.accounting.run],

@@ -13,7 +13,7 @@ from vard_http.httpapi import diagnostics, probes, purge
 from vard_http.httpapi.key_history import history
 from vard_http.httpapi.metrics import metrics
 from vard_http.httpapi.service import Service, on_v2, serve_keys
-from vard_http.monitoring.reports.endpoints import MAX_BODY_BYTES, Insight
+from vard_http.monitoring.reports.endpoints import MAX_BODY_BYTES, ReportEndpoints
 from vard_http.replica.maintenance.history_erasure import HistoryEraser
 from vard_http.standby import service as standby
 from vard_http.standby.messages import PATH as STANDBY_PATH
@@ -112,7 +112,7 @@ def ui_routes(ui: WebUi) -> list[Route]:
     ]
 
 
-def insight_routes(insight: Insight, ui: WebUi | None) -> list[Route]:
+def insight_routes(insight: ReportEndpoints, ui: WebUi | None) -> list[Route]:
     """Returns /vard/traffic, /slow, /watchers, /usage, /search and /describe, also below /ui.
 
     They have no guard, because they show each caller what that caller's permissions allow.
@@ -136,7 +136,7 @@ def standby_route(service: standby.StandbyService) -> Route:
 
 
 def member_routes(
-    service: Service, v3: V3Api, eraser: HistoryEraser, insight: Insight, ui: WebUi | None
+    service: Service, v3: V3Api, eraser: HistoryEraser, insight: ReportEndpoints, ui: WebUi | None
 ) -> list[Route]:
     return [
         *V2_ROUTES,

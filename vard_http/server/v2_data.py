@@ -8,11 +8,11 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Final
 
-from vard_http.backup.tree import summarize_paths
 from vard_http.gocompat.encoding import KEYS_PREFIX
 from vard_http.replica import ReplicaError, ServerReplica, StartError, await_callback
 from vard_http.statemachine.v2 import Command, Create, Delete, Directory, Node, Store, StoreError
 from vard_http.util import clocks
+from vard_http.util.formatting import summarize_paths
 
 V2_DATA_SETTING_PATH: Final = b"/0/v2-data"
 """The v2 store holds the cluster's value of `--v2-data` at this path."""

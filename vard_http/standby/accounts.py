@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from vard_http.pb import administration as admin
 from vard_http.pb.protobuf import encode
 from vard_http.standby.governor import Governor
-from vard_http.standby.source import ALL_KEYS, Connection
+from vard_http.standby.source import ALL_KEYS, SourceConnection
 from vard_http.statemachine.mvcc.auth.auth_store import ROOT, AuthStore
 from vard_http.statemachine.mvcc.standby.commands import SetAccounts
 
@@ -37,7 +37,9 @@ class Accounts:
         return cls(auth.enabled, users, roles)
 
 
-async def read_accounts(connection: Connection, governor: Governor, known: Accounts) -> Accounts:
+async def read_accounts(
+    connection: SourceConnection, governor: Governor, known: Accounts
+) -> Accounts:
     """The result is of one moment only if the auth revision is the same before and after."""
     call = connection.call
     users = {}

@@ -13,7 +13,7 @@ from vard_http.pb import messages as pb
 from vard_http.pb.protobuf import decode
 from vard_http.standby.errors import SnapshotNeeded
 from vard_http.standby.local import LocalCopy
-from vard_http.standby.source import ALL_KEYS, Connection, header_of
+from vard_http.standby.source import ALL_KEYS, SourceConnection, header_of
 from vard_http.standby.spool import Spool
 from vard_http.statemachine.mvcc.standby.state import Phase, StandbyState
 
@@ -40,7 +40,7 @@ def expected_source_bytes(state: StandbyState, copy_bytes: int) -> int:
     return state.source_bytes + copy_bytes - state.copy_bytes
 
 
-async def is_too_large(local: LocalCopy, connection: Connection, compacted: int) -> bool:
+async def is_too_large(local: LocalCopy, connection: SourceConnection, compacted: int) -> bool:
     status = await connection.status()
     missed = max(0, header_of(status).revision - local.revision)
     growth = status.dbSizeInUse - expected_source_bytes(local.state, _size_at(local, compacted))
@@ -58,7 +58,7 @@ def _size_at(local: LocalCopy, compacted: int) -> int:
     return int(revisions.size * (1 - obsolete * share))
 
 
-async def record_sizes(local: LocalCopy, connection: Connection) -> None:
+async def record_sizes(local: LocalCopy, connection: SourceConnection) -> None:
     """Relates the sizes of both sides at one revision, for a later `is_too_large`."""
     status = await connection.status()
     if local.governor.is_taking_snapshot or not local.is_upgraded:
@@ -69,7 +69,7 @@ async def record_sizes(local: LocalCopy, connection: Connection) -> None:
         await local.update(Phase.FOLLOWING, source_bytes=status.dbSizeInUse, copy_bytes=size)
 
 
-async def limit(local: LocalCopy, connection: Connection, spool: Spool, start: int) -> None:
+async def limit(local: LocalCopy, connection: SourceConnection, spool: Spool, start: int) -> None:
     """Ends the watch once it falls too far behind, as on a slow link. Runs until cancelled."""
     try:
         await _until_harmful(local, connection, spool, start)
@@ -80,7 +80,7 @@ async def limit(local: LocalCopy, connection: Connection, spool: Spool, start: i
 
 
 async def _until_harmful(
-    local: LocalCopy, connection: Connection, spool: Spool, start: int
+    local: LocalCopy, connection: SourceConnection, spool: Spool, start: int
 ) -> None:
     received = start - 1
     received_bytes = 0

@@ -16,7 +16,7 @@ from vard_http.pb import messages as pb
 from vard_http.standby.errors import Refused
 from vard_http.standby.local import LocalCopy
 from vard_http.standby.member_settings import MemberSettings
-from vard_http.standby.source import ALL_KEYS, Connection, uses_tls
+from vard_http.standby.source import ALL_KEYS, SourceConnection, uses_tls
 
 _GRPC_OVERHEAD_BYTES: Final = 512 << 10
 """etcd accepts a message that exceeds --max-request-bytes by this much, unless it is a write."""
@@ -44,7 +44,7 @@ class SourceSettings:
 
 
 async def learn_settings(
-    local: LocalCopy, connection: Connection, members: Sequence[MemberSettings]
+    local: LocalCopy, connection: SourceConnection, members: Sequence[MemberSettings]
 ) -> SourceSettings:
     flags = await connection.source.flags(connection.url)
     is_kubernetes = local.revisions.get_live(_KUBERNETES_COMPACTION_KEY) is not None
@@ -128,14 +128,14 @@ def _numbers(version: str) -> tuple[int, ...]:
     return tuple(map(int, re.findall(r"[0-9]+", version)[:3]))
 
 
-async def _serves_v2(connection: Connection) -> bool | None:
+async def _serves_v2(connection: SourceConnection) -> bool | None:
     with suppress(OSError):
         status, _ = await connection.source.get(connection.url, "/v2/keys/")
         return status != HTTPStatus.NOT_FOUND
     return None
 
 
-async def _requires_client_cert(connection: Connection) -> bool:
+async def _requires_client_cert(connection: SourceConnection) -> bool:
     source = connection.source
     if not (uses_tls(connection.url) and source.tls.cert):
         return False
@@ -147,7 +147,7 @@ async def _requires_client_cert(connection: Connection) -> bool:
     return True
 
 
-async def _accepts_bytes(connection: Connection, size: int) -> bool:
+async def _accepts_bytes(connection: SourceConnection, size: int) -> bool:
     if size > _MAX_PROBED_BYTES:
         return False
     # Status ignores the fields of another message.
@@ -161,7 +161,7 @@ async def _accepts_bytes(connection: Connection, size: int) -> bool:
     return True
 
 
-async def _accepts_operations(connection: Connection, count: int) -> bool:
+async def _accepts_operations(connection: SourceConnection, count: int) -> bool:
     if count > _MAX_PROBED_OPERATIONS:
         return False
     # Without a comparison, the failure branch is counted but never executed.

@@ -16,7 +16,7 @@ from vard_http.pb import messages as pb
 from vard_http.pb.protobuf import decode
 from vard_http.standby.errors import Diverged, Interrupted, SnapshotNeeded
 from vard_http.standby.local import ENTRY_BYTES, REPLACED, LocalCopy, change_of, cost_of, in_entries
-from vard_http.standby.source import Connection
+from vard_http.standby.source import SourceConnection
 from vard_http.standby.spool import Spool
 from vard_http.statemachine.mvcc.keys.stamps import is_deletion, revision_of
 from vard_http.statemachine.mvcc.standby import commands
@@ -26,7 +26,7 @@ _ABSENT: Final = (0, 0)
 
 
 class EventCopier:
-    def __init__(self, local: LocalCopy, connection: Connection) -> None:
+    def __init__(self, local: LocalCopy, connection: SourceConnection) -> None:
         self.has_compared = asyncio.Event()
         """Set once the source has repeated the copy's last revision."""
         self._local = local

@@ -16,7 +16,7 @@ from vard_http.standby.local import LocalCopy
 from vard_http.standby.messages import ACCOUNTS_CHANGED
 from vard_http.standby.phases import FENCED
 from vard_http.standby.reconciler import Reconciler
-from vard_http.standby.source import ALL_KEYS, CONCURRENT_CALLS, Connection, is_unreachable
+from vard_http.standby.source import ALL_KEYS, CONCURRENT_CALLS, SourceConnection, is_unreachable
 from vard_http.standby.tasks import all_of, first_of
 from vard_http.statemachine.mvcc.standby.state import Phase
 from vard_http.util.logger import Logger
@@ -46,7 +46,9 @@ def with_changed_accounts(reason: str) -> str:
 
 
 class Fence:
-    def __init__(self, local: LocalCopy, connection: Connection, reconciler: Reconciler) -> None:
+    def __init__(
+        self, local: LocalCopy, connection: SourceConnection, reconciler: Reconciler
+    ) -> None:
         self._local = local
         self._connection = connection
         self._reconciler = reconciler

@@ -20,7 +20,7 @@ from vard_http.standby.fence import abort, is_fence_of
 from vard_http.standby.local import TRANSIENT_ERRORS, LocalCopy
 from vard_http.standby.messages import ACCOUNTS_CHANGED
 from vard_http.standby.probing import probe
-from vard_http.standby.session import Session
+from vard_http.standby.session import StandbySession
 from vard_http.standby.source import Source, is_denial, is_unreachable
 from vard_http.standby.tasks import all_of, first_of, now
 from vard_http.standby.verification import MAX_NAMED_KEYS
@@ -136,7 +136,7 @@ class Follower:
             await self._become_standby(url)
         try:
             async with self._source.connect(url) as connection:
-                await Session(local, connection).run(needs_snapshot=self._needs_snapshot)
+                await StandbySession(local, connection).run(needs_snapshot=self._needs_snapshot)
         except Diverged as error:
             if isinstance(error, Replaced) and await self._may_be_intact_elsewhere(url, error):
                 raise Interrupted("this member no longer has the source's history") from None

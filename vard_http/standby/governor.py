@@ -16,7 +16,7 @@ from vard_http.dial.grpc import CallFailed
 from vard_http.standby.errors import Postponed
 from vard_http.standby.headroom import Headroom, Size
 from vard_http.standby.progress import Progress
-from vard_http.standby.source import Connection, header_of, is_unreachable
+from vard_http.standby.source import SourceConnection, header_of, is_unreachable
 from vard_http.standby.tasks import cancel, first_of, now
 from vard_http.util.logger import Logger
 
@@ -58,7 +58,7 @@ class Governor:
         self._progress.next_snapshot_at = 0.0
 
     @asynccontextmanager
-    async def step(self, connection: Connection) -> AsyncIterator[None]:
+    async def step(self, connection: SourceConnection) -> AsyncIterator[None]:
         """Paces a short piece of work. All kinds of work share one budget."""
         due = self._next_step_at
         await self._rest_until(lambda: due)
@@ -76,7 +76,7 @@ class Governor:
             await asyncio.sleep(min(seconds, POLL_SECONDS))
 
     async def take_snapshot(
-        self, connection: Connection, receive: Callable[[], Coroutine[None, None, None]]
+        self, connection: SourceConnection, receive: Callable[[], Coroutine[None, None, None]]
     ) -> None:
         """Runs `receive`, which uses `connection`, while that does no harm. Raises Postponed."""
         progress = self._progress
@@ -101,7 +101,7 @@ class Governor:
                 progress.next_snapshot_at = now() + max(self._backoff_seconds, rest)
 
     async def _supervise(
-        self, connection: Connection, receive: Callable[[], Coroutine[None, None, None]]
+        self, connection: SourceConnection, receive: Callable[[], Coroutine[None, None, None]]
     ) -> None:
         try:
             async with _second_connection(connection) as monitor:
@@ -116,7 +116,7 @@ class Governor:
                 "check that member, and any limit on the duration of connections to it",
             ) from None
 
-    async def _fail_on_stall(self, monitor: Connection) -> None:
+    async def _fail_on_stall(self, monitor: SourceConnection) -> None:
         while not await self.is_stalled(monitor):  # noqa: ASYNC110
             await asyncio.sleep(POLL_SECONDS)
         self._stall_seconds = min(2 * self._stall_seconds, MAX_STALL_SECONDS)
@@ -125,7 +125,7 @@ class Governor:
             "let its defragmentation or its peak of load end",
         )
 
-    async def is_stalled(self, connection: Connection) -> bool:
+    async def is_stalled(self, connection: SourceConnection) -> bool:
         """Returns whether the member delays a read, which waits for its writes and its locks.
 
         A full link delays reads too, but there a later call cannot overtake them.
@@ -145,7 +145,7 @@ class Governor:
 
 
 @asynccontextmanager
-async def _second_connection(first: Connection) -> AsyncIterator[Connection]:
+async def _second_connection(first: SourceConnection) -> AsyncIterator[SourceConnection]:
     """Reaches the same member, even through a load balancer."""
     member_id = header_of(await first.status()).member_id
     for _ in range(_MAX_DIALS):
@@ -159,7 +159,9 @@ async def _second_connection(first: Connection) -> AsyncIterator[Connection]:
     )
 
 
-def _space_check(monitor: Connection, quota_bytes: int | None) -> Callable[[], Awaitable[None]]:
+def _space_check(
+    monitor: SourceConnection, quota_bytes: int | None
+) -> Callable[[], Awaitable[None]]:
     headrooms: dict[int, Headroom] = {}  # A proxy may pass each call to another member.
 
     async def check() -> None:

@@ -18,7 +18,7 @@ from vard_http.standby.errors import Interrupted, OtherCluster, Replaced
 from vard_http.standby.governor import Governor
 from vard_http.standby.phases import FENCED, Plan, next_state
 from vard_http.standby.progress import Progress
-from vard_http.standby.source import Connection
+from vard_http.standby.source import SourceConnection
 from vard_http.statemachine import ApplierCommand
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.statemachine.mvcc.keys.revisions import Revisions
@@ -199,7 +199,7 @@ class LocalCopy:
         while ids := list(islice(unused, _LEASES_PER_ENTRY)):
             await self.propose(commands.SetLeases(ended=ids))
 
-    async def observe(self, connection: Connection) -> pb.ResponseHeader:
+    async def observe(self, connection: SourceConnection) -> pb.ResponseHeader:
         """Returns the source's position. Raises Replaced if that is behind an earlier one."""
         state = self.state
         known = max(self.revision, self.progress.source_revision)

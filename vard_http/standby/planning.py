@@ -16,7 +16,7 @@ from vard_http.standby.messages import Query
 from vard_http.standby.phases import Plan
 from vard_http.standby.reconciler import Reconciler
 from vard_http.standby.routes import Routes, find_routes
-from vard_http.standby.source import ALL_KEYS, Connection, Source
+from vard_http.standby.source import ALL_KEYS, Source, SourceConnection
 from vard_http.standby.tasks import all_of, now
 
 _ROUND_TRIPS: Final = 25
@@ -35,7 +35,7 @@ class Assessment(NamedTuple):
 
 
 async def assess(
-    local: LocalCopy, connection: Connection, query: Query, own: MemberSettings | None
+    local: LocalCopy, connection: SourceConnection, query: Query, own: MemberSettings | None
 ) -> Assessment:
     """Raises Refused. The leader's settings are `own`, since it may not reach its own peer URL."""
     source = connection.source
@@ -79,7 +79,7 @@ async def _settings_of(
 
 
 async def _check_members(
-    local: LocalCopy, connection: Connection, routes: Routes, query: Query
+    local: LocalCopy, connection: SourceConnection, routes: Routes, query: Query
 ) -> None:
     source = connection.source
     source_id = local.state.source_id
@@ -124,7 +124,7 @@ async def _test_removal(local: LocalCopy, source: Source, urls: Sequence[str]) -
     return tuple(accepting)
 
 
-async def _estimate_drain(local: LocalCopy, connection: Connection) -> float:
+async def _estimate_drain(local: LocalCopy, connection: SourceConnection) -> float:
     started = now()
     await connection.lease_ids()
     # The drain may have to wait for a listing that is in progress.

@@ -10,7 +10,7 @@ from vard_http.standby.headroom import MAX_QUOTA_USAGE
 from vard_http.standby.local import LocalCopy
 from vard_http.standby.messages import ACCOUNTS_CHANGED, NOT_UPGRADED
 from vard_http.standby.probing import Probe, refuses_peers
-from vard_http.standby.source import Connection, Source
+from vard_http.standby.source import Source, SourceConnection
 from vard_http.standby.tasks import all_of
 from vard_http.statemachine.mvcc.standby.state import SourceMember
 
@@ -50,12 +50,12 @@ def check_standby(local: LocalCopy, quota_bytes: int) -> None:
         raise Refused("the standby is close to its quota: raise its --quota-backend-bytes")
 
 
-async def check_alarms(connection: Connection) -> None:
+async def check_alarms(connection: SourceConnection) -> None:
     if names := {_ALARM_NAMES.get(kind, str(kind)) for kind, _ in await connection.alarms()}:
         raise Refused(f"the source has the alarm {' and '.join(sorted(names))}: clear it first")
 
 
-async def list_members(connection: Connection) -> tuple[SourceMember, ...]:
+async def list_members(connection: SourceConnection) -> tuple[SourceMember, ...]:
     if members := await connection.members():
         return members
     raise Refused(
@@ -75,7 +75,7 @@ async def check_quota(source: Source, url: str) -> None:
         )
 
 
-async def check_agreement(followed: Connection, url: str) -> None:
+async def check_agreement(followed: SourceConnection, url: str) -> None:
     """Bugs of etcd can leave a member without some writes, and it may be the followed one."""
     before = (await followed.header()).revision
     try:

@@ -18,7 +18,7 @@ from vard_http.standby.backlog import record_sizes
 from vard_http.standby.errors import Postponed
 from vard_http.standby.local import LocalCopy
 from vard_http.standby.snapshot import download
-from vard_http.standby.source import CONCURRENT_CALLS, Connection
+from vard_http.standby.source import CONCURRENT_CALLS, SourceConnection
 from vard_http.standby.tasks import first_of, now
 from vard_http.statemachine.mvcc.auth.auth_store import ROOT
 from vard_http.statemachine.mvcc.standby import commands
@@ -39,7 +39,7 @@ _BLIND_ACCOUNTS_SECONDS: Final = 3600.0
 
 
 class Reconciler:
-    def __init__(self, local: LocalCopy, connection: Connection) -> None:
+    def __init__(self, local: LocalCopy, connection: SourceConnection) -> None:
         self._local = local
         self._connection = connection
         self._quiet_index = 0

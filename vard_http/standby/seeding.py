@@ -11,7 +11,7 @@ from typing import Final
 from vard_http.standby.errors import Diverged
 from vard_http.standby.local import REPLACED, LocalCopy, in_entries
 from vard_http.standby.snapshot import Snapshot, download
-from vard_http.standby.source import Connection
+from vard_http.standby.source import SourceConnection
 from vard_http.statemachine.mvcc.keys.revisions import FIRST_REVISION, Revisions
 from vard_http.statemachine.mvcc.standby import commands
 from vard_http.statemachine.mvcc.standby.commands import Change
@@ -22,7 +22,7 @@ log = Logger("standby")
 _KEYS_PER_SLICE: Final = 2000
 
 
-async def seed(local: LocalCopy, connection: Connection) -> None:
+async def seed(local: LocalCopy, connection: SourceConnection) -> None:
     after = local.revision
     is_first = after == FIRST_REVISION
     at_ns = 0 if is_first else local.now_ns()

@@ -16,7 +16,7 @@ from vard_http.standby.fence import Fence, abort
 from vard_http.standby.local import REPLACED, LocalCopy
 from vard_http.standby.reconciler import POLL_SECONDS, Reconciler
 from vard_http.standby.seeding import seed
-from vard_http.standby.source import ALL_KEYS, Connection, header_of
+from vard_http.standby.source import ALL_KEYS, SourceConnection, header_of
 from vard_http.standby.spool import Spool
 from vard_http.standby.tasks import first_of, now
 from vard_http.standby.verification import compare_keys, is_cheap_to_hash, verify, verify_regularly
@@ -31,8 +31,8 @@ SAMPLE_SECONDS: Final = 0.25
 STALL_SECONDS: Final = 30.0
 
 
-class Session:
-    def __init__(self, local: LocalCopy, connection: Connection) -> None:
+class StandbySession:
+    def __init__(self, local: LocalCopy, connection: SourceConnection) -> None:
         self._local = local
         self._connection = connection
         self._reconciler = Reconciler(local, connection)

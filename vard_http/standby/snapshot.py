@@ -15,7 +15,7 @@ from vard_http.replica import ServerReplica
 from vard_http.standby.errors import Interrupted
 from vard_http.standby.local import LocalCopy, change_of, in_entries
 from vard_http.standby.scratch import append_to, discard, temporary_file
-from vard_http.standby.source import Connection
+from vard_http.standby.source import SourceConnection
 from vard_http.statemachine.mvcc.keys.etcd_rows import read_revision_key
 from vard_http.statemachine.mvcc.keys.revisions import FIRST_REVISION, NEVER_COMPACTED
 from vard_http.statemachine.mvcc.standby.commands import Change, SetAccounts
@@ -67,7 +67,7 @@ class Snapshot:
 
 
 @asynccontextmanager
-async def download(local: LocalCopy, member: Connection) -> AsyncIterator[Snapshot]:
+async def download(local: LocalCopy, member: SourceConnection) -> AsyncIterator[Snapshot]:
     """Uses a connection of its own, on which no short call has to wait behind the data."""
     await local.governor.until_snapshot_is_due()
     file = temporary_file(local.replica)
@@ -81,7 +81,7 @@ async def download(local: LocalCopy, member: Connection) -> AsyncIterator[Snapsh
         await asyncio.to_thread(discard, file)
 
 
-async def _receive(replica: ServerReplica, connection: Connection, file: BinaryIO) -> None:
+async def _receive(replica: ServerReplica, connection: SourceConnection, file: BinaryIO) -> None:
     digest = hashlib.sha256()
     buffer = bytearray()
 

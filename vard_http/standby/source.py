@@ -89,7 +89,7 @@ class Source:
         return sorted(urls, key=lambda url: url not in state.fence_urls)
 
     @asynccontextmanager
-    async def connect(self, url: str) -> AsyncIterator["Connection"]:
+    async def connect(self, url: str) -> AsyncIterator["SourceConnection"]:
         """Reads the certificates again, so that renewed ones take effect."""
         settings = ChannelSettings(
             tls=self.tls.context() if uses_tls(url) else None,
@@ -98,7 +98,7 @@ class Source:
             max_message_bytes=MAX_MESSAGE_BYTES,
         )
         with closing(await Channel.open(url, settings)) as channel:
-            yield Connection(self, url, channel)
+            yield SourceConnection(self, url, channel)
 
     async def get(self, url: str, path: str) -> tuple[int, bytes]:
         """Returns the status and the start of the body of an HTTP response. Raises OSError."""
@@ -140,7 +140,7 @@ class Source:
         return b'"nodes":' in body if status == HTTPStatus.OK else None
 
 
-class Connection:
+class SourceConnection:
     """Its methods raise CallFailed and Interrupted."""
 
     def __init__(self, source: Source, url: str, channel: Channel) -> None:

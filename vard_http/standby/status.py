@@ -5,7 +5,6 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
-from vard_http.backup.tree import printable_path
 from vard_http.httpapi.metrics import family
 from vard_http.replica import ServerReplica
 from vard_http.standby.messages import Status
@@ -13,6 +12,7 @@ from vard_http.standby.phases import FENCED
 from vard_http.standby.progress import Progress
 from vard_http.standby.tasks import now
 from vard_http.statemachine.mvcc.standby.state import Phase, StandbyState
+from vard_http.util.formatting import printable_path
 from vard_http.util.units import NANOSECONDS_PER_SECOND
 
 if TYPE_CHECKING:

@@ -29,7 +29,7 @@ from vard_http.standby.phases import FENCED
 from vard_http.standby.planning import Assessment, assess
 from vard_http.standby.probing import Port, peer_urls_of, probe_all, probe_port, responds_to_peers
 from vard_http.standby.reconciler import Reconciler
-from vard_http.standby.source import Connection, Source
+from vard_http.standby.source import Source, SourceConnection
 from vard_http.standby.status import status_of
 from vard_http.standby.supervision import can_abort
 from vard_http.standby.tasks import all_of, first_of, now
@@ -160,12 +160,12 @@ class Takeover:
             plan = assessment.plan
             await local.transition(to=Phase.FENCING, only_from=(Phase.FOLLOWING,), plan=plan)
 
-    async def _prepare(self, connection: Connection) -> None:
+    async def _prepare(self, connection: SourceConnection) -> None:
         """Does all that takes long while the source still accepts writes."""
         await self._verify(connection, valid_seconds=COMPARISON_VALID_SECONDS)
         await Reconciler(self._local, connection).copy_leases(all_ttls=True)
 
-    async def _assess(self, query: Query, connection: Connection) -> Assessment:
+    async def _assess(self, query: Query, connection: SourceConnection) -> Assessment:
         local = self._local
         preconditions.check_standby(local, self._quota_bytes)
         reconciler = Reconciler(local, connection)
@@ -182,13 +182,13 @@ class Takeover:
         await reconciler.copy_leases()
         return await assess(local, connection, query, self._own)
 
-    async def _verify(self, connection: Connection, *, valid_seconds: float) -> None:
+    async def _verify(self, connection: SourceConnection, *, valid_seconds: float) -> None:
         if await is_cheap_to_hash(self._local, connection):
             await verify(self._local, connection)
         else:
             await verify_keys(self._local, connection, valid_seconds=valid_seconds)
 
-    async def _while_following(self, work: Callable[[Connection], Awaitable[T]]) -> T:
+    async def _while_following(self, work: Callable[[SourceConnection], Awaitable[T]]) -> T:
         """Runs `work` on the followed member, and cancels it if the following ends.
 
         An abort refuses it, or else `vardctl` would go on to fence and stop the source.

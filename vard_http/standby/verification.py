@@ -13,7 +13,7 @@ from vard_http.pb import messages as pb
 from vard_http.standby.errors import Diverged
 from vard_http.standby.local import LocalCopy
 from vard_http.standby.progress import Comparison
-from vard_http.standby.source import ALL_KEYS, Connection, header_of
+from vard_http.standby.source import ALL_KEYS, SourceConnection, header_of
 from vard_http.standby.tasks import now
 from vard_http.statemachine.mvcc.keys.etcd_rows import hash_kv
 from vard_http.statemachine.mvcc.keys.keyvalue import key_of
@@ -41,7 +41,7 @@ _PAGE_KEYS: Final = 500
 _PAGE_BYTES: Final = 256 << 10
 
 
-async def verify_regularly(local: LocalCopy, connection: Connection) -> None:
+async def verify_regularly(local: LocalCopy, connection: SourceConnection) -> None:
     while True:
         state = local.state
         interval = MIN_INTERVAL_SECONDS + local.store.size / HASHED_BYTES_PER_SECOND
@@ -57,7 +57,7 @@ async def verify_regularly(local: LocalCopy, connection: Connection) -> None:
             await asyncio.sleep(MIN_INTERVAL_SECONDS / 10)
 
 
-async def is_cheap_to_hash(local: LocalCopy, connection: Connection) -> bool:
+async def is_cheap_to_hash(local: LocalCopy, connection: SourceConnection) -> bool:
     if local.store.size > MAX_HASHED_BYTES:
         return False
     # The copy may be behind. bbolt's pages are about half full.
@@ -65,7 +65,7 @@ async def is_cheap_to_hash(local: LocalCopy, connection: Connection) -> bool:
 
 
 async def verify(
-    local: LocalCopy, connection: Connection, revision: int = 0, *, rest_factor: int = 0
+    local: LocalCopy, connection: SourceConnection, revision: int = 0, *, rest_factor: int = 0
 ) -> None:
     """Compares hashes at `revision`, or at the source's current one once the copy has that.
 
@@ -109,7 +109,9 @@ async def verify(
         )
 
 
-async def verify_keys(local: LocalCopy, connection: Connection, *, valid_seconds: float) -> None:
+async def verify_keys(
+    local: LocalCopy, connection: SourceConnection, *, valid_seconds: float
+) -> None:
     """Compares all current keys, unless that was done in the last `valid_seconds`.
 
     Each page is read at the copy's revision of that moment, so no compaction makes it start again.
@@ -135,7 +137,9 @@ async def verify_keys(local: LocalCopy, connection: Connection, *, valid_seconds
             progress.hash_problem = ""
 
 
-async def _verify_page(local: LocalCopy, connection: Connection, first: bytes) -> bytes | None:
+async def _verify_page(
+    local: LocalCopy, connection: SourceConnection, first: bytes
+) -> bytes | None:
     """Returns the key to continue from, or None after the last page."""
     await local.until(lambda: not local.is_in_takeover)
     revision = local.revision
@@ -152,7 +156,7 @@ async def _verify_page(local: LocalCopy, connection: Connection, first: bytes) -
     return end
 
 
-async def compare_keys(local: LocalCopy, connection: Connection, revision: int) -> None:
+async def compare_keys(local: LocalCopy, connection: SourceConnection, revision: int) -> None:
     """Raises Diverged with the first keys that differ. The copy must keep `revision` meanwhile."""
     different: list[bytes] = []
     first: bytes | None = ALL_KEYS
@@ -163,7 +167,7 @@ async def compare_keys(local: LocalCopy, connection: Connection, revision: int) 
 
 
 async def _compare_page(
-    local: LocalCopy, connection: Connection, revision: int, first: bytes
+    local: LocalCopy, connection: SourceConnection, revision: int, first: bytes
 ) -> tuple[list[bytes], bytes | None]:
     """The copy's keys bound the page, because etcd visits a whole range in spite of a limit."""
     revisions = local.revisions

@@ -1,9 +1,11 @@
-"""Formats durations and sizes in a short, human-readable form."""
+"""Formats durations, sizes, counts and keys in a short, human-readable form."""
 
+from collections.abc import Sequence
 from typing import Final
 
 UNKNOWN: Final = "-"
 
+_MAX_PATHS_IN_SUMMARY: Final = 10
 _SIZE_UNITS: Final = "BKMGTP"
 _AGE_UNITS: Final = (("d", 86_400), ("h", 3600), ("m", 60))
 
@@ -41,6 +43,23 @@ def format_size(value: float | None) -> str:
             return f"{value:.0f}{unit}" if unit == "B" else f"{_three_digits(value)}{unit}"
         value /= 1024
     return f"{_three_digits(value)}{_SIZE_UNITS[-1]}"
+
+
+def printable_path(path: bytes) -> str:
+    """Formats a path for a message, on one line whatever bytes it contains."""
+    text = path.decode(errors="backslashreplace")
+    return "".join(c if c.isprintable() else c.encode("unicode_escape").decode() for c in text)
+
+
+def summarize_paths(paths: Sequence[bytes]) -> str:
+    """Formats the first few paths for a message."""
+    summary = ", ".join(map(printable_path, paths[:_MAX_PATHS_IN_SUMMARY]))
+    return summary + ", ..." if len(paths) > _MAX_PATHS_IN_SUMMARY else summary
+
+
+def pluralize(number: int, one: str, many: str) -> str:
+    """Returns the number followed by the singular or the plural."""
+    return f"{number} {one if number == 1 else many}"
 
 
 def _three_digits(value: float) -> str:

@@ -47,14 +47,14 @@ class VardServer:
         self.requests = RequestProposer(replica)
         self.limiter = limiter
         self.timeout = timeout
-        self.sessions: dict[bytes, Session] = {}
+        self.sessions: dict[bytes, VardSession] = {}
 
-    def make_session(self) -> "Session":
+    def make_session(self) -> "VardSession":
         """Returns the asyncio protocol for a new connection."""
-        return Session(self)
+        return VardSession(self)
 
 
-class Session(asyncio.Protocol):
+class VardSession(asyncio.Protocol):
     """Reads the requests of one connection and writes the responses.
 
     As in vard, it closes the connection on invalid input and when the client stops sending.

@@ -45,7 +45,7 @@ def _choose_settings(patch, choices):
         patch.setattr(verification, "_PAGE_KEYS", 5)
         patch.setattr(local, "ENTRY_BYTES", 3000)
         patch.setattr(shipper, "SEGMENT_BYTES", 2000)
-        patch.setattr(shipper, "SURVEY_INTERVAL_SECONDS", 3)
+        patch.setattr(shipper, "AUDIT_INTERVAL_SECONDS", 3)
         patch.setattr(backlog, "MAX_BACKLOG_BYTES", 100_000)
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from vard_http.dev.plan import Plan
-from vard_http.dev.session import Session, on_signals
+from vard_http.dev.session import DevSession, on_signals
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
@@ -19,8 +19,8 @@ async def test_the_first_signal_stops_the_nodes_and_the_second_kills_them(
 ) -> None:
     stop = asyncio.Event()
     killed = asyncio.Event()
-    monkeypatch.setattr(Session, "kill", lambda _: killed.set())
-    on_signals(Session(Plan(0, 1000), tmp_path, "none", [], stop).request_stop)
+    monkeypatch.setattr(DevSession, "kill", lambda _: killed.set())
+    on_signals(DevSession(Plan(0, 1000), tmp_path, "none", [], stop).request_stop)
     os.kill(os.getpid(), number)
     await asyncio.wait_for(stop.wait(), 60)
     assert not killed.is_set()

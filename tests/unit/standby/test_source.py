@@ -3,7 +3,7 @@ import asyncio
 import pytest
 
 from vard_http.dial.tls import Tls
-from vard_http.standby.source import Connection, Source
+from vard_http.standby.source import Source, SourceConnection
 
 
 class Channel:
@@ -30,5 +30,5 @@ class Channel:
 def test_the_password_goes_only_where_it_is_as_safe_as_configured(configured, advertised, is_sent):
     channel = Channel()
     source = Source([configured], Tls(), "root", "secret")
-    asyncio.run(Connection(source, advertised, channel).status())
+    asyncio.run(SourceConnection(source, advertised, channel).status())
     assert ("secret" in repr(channel.requests)) == is_sent

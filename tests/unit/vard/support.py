@@ -1,10 +1,10 @@
-"""A vard client that drives a Session without a socket."""
+"""A vard client that drives a VardSession without a socket."""
 
 from __future__ import annotations
 
 from tests.unit.httpapi.support import FakeTransport
 from vard_http.vard.codec import take_frame
-from vard_http.vard.session import Session, VardServer
+from vard_http.vard.session import VardServer, VardSession
 
 ALICE = b"0aac4d743ccc4473a2e04f4072734722"
 BOB = b"0f5f33f091094d5db68a72e9f4cf9b14"
@@ -20,7 +20,7 @@ class FakeVardClient:
 
     def __init__(self, server: VardServer, name: bytes | None = ALICE) -> None:
         self.transport = FakeTransport()
-        self.session: Session = server.make_session()
+        self.session: VardSession = server.make_session()
         self._buffer = bytearray()
         self.session.connection_made(self.transport)
         if name is not None:

@@ -91,7 +91,7 @@ class ContinuousBackup:
         ):
             return self._status.metrics(None, 0, 0)
         clock = self._replica.clock
-        late_seconds = clock.monotonic() - result.next_due(shipper.SURVEY_INTERVAL_SECONDS)
+        late_seconds = clock.monotonic() - result.next_due(shipper.AUDIT_INTERVAL_SECONDS)
         if late_seconds > _AUDIT_GRACE_SECONDS:
             lag_seconds = max(lag_seconds, late_seconds)
         age_ns = int(lag_seconds * NANOSECONDS_PER_SECOND)
@@ -123,7 +123,7 @@ class ContinuousBackup:
         while True:
             await asyncio.sleep(POLL_SECONDS)
             progress = self._replicated.progress
-            is_due = self._audit.is_due(progress, shipper.SURVEY_INTERVAL_SECONDS)
+            is_due = self._audit.is_due(progress, shipper.AUDIT_INTERVAL_SECONDS)
             if self._replica.is_leader or not (is_due and is_own(self._replica, progress)):
                 continue
             try:

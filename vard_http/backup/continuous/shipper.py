@@ -39,7 +39,7 @@ SHIP_INTERVAL_SECONDS: Final = 2.0
 SEGMENT_BYTES: Final = 8 << 20
 """A backlog of this size is shipped at once, even if its entries have changed nothing."""
 
-SURVEY_INTERVAL_SECONDS: Final = 30.0
+AUDIT_INTERVAL_SECONDS: Final = 30.0
 """Every member audits the place this often."""
 
 _MAX_UNLISTED_PAUSE_SECONDS: Final = 600.0
@@ -185,7 +185,7 @@ class Shipper:
             await asyncio.sleep(SHIP_INTERVAL_SECONDS / checks)
 
     async def _audit_if_due(self) -> None:
-        if self._has_audited and not self._audit.is_due(self._progress, SURVEY_INTERVAL_SECONDS):
+        if self._has_audited and not self._audit.is_due(self._progress, AUDIT_INTERVAL_SECONDS):
             return
         self._has_audited = False
         full = self._full

@@ -7,7 +7,6 @@ from typing import Final
 
 from vard_http.backup.errors import TransferError
 from vard_http.backup.etcd.bbolt import DatabaseReader
-from vard_http.backup.tree import pluralize, summarize_paths
 from vard_http.pb import administration as pb
 from vard_http.pb.messages import AlarmMember, AlarmType, KeyValue
 from vard_http.pb.protobuf import DecodeError, decode, encode
@@ -16,6 +15,7 @@ from vard_http.statemachine.mvcc.keys.keyvalue import encode_deletion, parse_ind
 from vard_http.statemachine.mvcc.keys.rows import Row
 from vard_http.statemachine.mvcc.log.apply import V3Applier
 from vard_http.statemachine.mvcc.store import MvccStore
+from vard_http.util.formatting import pluralize, summarize_paths
 
 _ROWS_PER_BATCH: Final = 500
 

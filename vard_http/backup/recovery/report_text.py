@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from vard_http.backup.recovery.inspection import Range, Report
-from vard_http.backup.tree import pluralize
+from vard_http.util.formatting import pluralize
 
 
 def render_report(report: Report) -> str:

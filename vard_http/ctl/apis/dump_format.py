@@ -9,9 +9,10 @@ from typing import Any, Final, Literal
 import msgspec
 import yaml
 
-from vard_http.backup.tree import Tree, TreeEntry, clean_path, is_within, parents, printable_path
+from vard_http.backup.tree import Tree, TreeEntry, clean_path, is_within, parents
 from vard_http.ctl.output.formatting import encode_field
 from vard_http.util.files import to_utf8
+from vard_http.util.formatting import printable_path
 
 try:
     from yaml import CBaseLoader as _BaseLoader

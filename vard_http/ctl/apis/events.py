@@ -8,12 +8,12 @@ import sys
 from dataclasses import dataclass
 from typing import Any, Final
 
-from vard_http.backup.tree import printable_path
 from vard_http.client.requests import raw
 from vard_http.ctl.output.console import echo, echo_error
 from vard_http.ctl.output.formatting import encode_field
 from vard_http.ctl.output.objects import binary_object_notice
 from vard_http.ctl.session import Session
+from vard_http.util.formatting import printable_path
 
 Node = dict[str, Any]
 """Holds a node with the fields of v2's JSON. In v3 it may also have `lease`, a Kubernetes

@@ -7,7 +7,7 @@ import shlex
 from contextlib import suppress
 from typing import Literal
 
-from vard_http.backup.tree import path_of, printable_path, text_of
+from vard_http.backup.tree import path_of, text_of
 from vard_http.client import ClientError
 from vard_http.client import accounts as v2_accounts
 from vard_http.client.requests import raw
@@ -16,6 +16,7 @@ from vard_http.client.v3.keys import read_page
 from vard_http.ctl.apis.v3.ranges import KeyRange
 from vard_http.ctl.output.console import echo_error
 from vard_http.ctl.session import Session
+from vard_http.util.formatting import printable_path
 
 
 def v3_key_hint(session: Session, key: str) -> str:

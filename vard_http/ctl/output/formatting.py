@@ -7,8 +7,7 @@ from collections.abc import Sequence
 from datetime import datetime
 from typing import Any, Final
 
-from vard_http.backup.tree import printable_path
-from vard_http.util.formatting import UNKNOWN
+from vard_http.util.formatting import UNKNOWN, printable_path
 
 ELLIPSIS: Final = "..."
 

@@ -6,10 +6,9 @@ The decoders are slow to import, so that waits until there is such a value.
 import sys
 from typing import TYPE_CHECKING
 
-from vard_http.backup.tree import printable_path
 from vard_http.client.requests import raw
 from vard_http.ctl.output.formatting import shorten
-from vard_http.util.formatting import format_size
+from vard_http.util.formatting import format_size, printable_path
 
 if TYPE_CHECKING:
     from vard_http.pb.kubernetes import StoredObject

@@ -1,5 +1,5 @@
 """Serves an operator's reports: usage, traffic, slow requests, watchers and search.
 
-endpoints.py has the HTTP handlers, and reports.py the requests and responses, which `vardctl`
+endpoints.py has the HTTP handlers, and messages.py the requests and responses, which `vardctl`
 shares. docs/monitoring.md describes them for users.
 """

@@ -43,7 +43,7 @@ CATCH_UP_TIMEOUT_SECONDS: Final = 1.0
 _HEADERS: Final = ((b"Cache-Control", b"no-store"), CONTENT_JSON)
 
 
-class Insight:
+class ReportEndpoints:
     """Computes the reports of one member. Only one scan of the store runs at a time."""
 
     def __init__(self, service: Service, collector: PartCollector, quota_bytes: int) -> None:

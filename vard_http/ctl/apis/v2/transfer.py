@@ -11,10 +11,7 @@ from vard_http.backup.tree import (
     move_subtree,
     parents,
     path_of,
-    pluralize,
     possibly_mangled_paths,
-    printable_path,
-    summarize_paths,
 )
 from vard_http.client import KeyNotFound
 from vard_http.ctl.apis.dump_format import (
@@ -30,6 +27,7 @@ from vard_http.ctl.apis.subtree import Source, Subtree, read_subtree
 from vard_http.ctl.apis.transfer import Dump, Load, Transfer
 from vard_http.ctl.apis.v2.keyspace import hinting_at_v3
 from vard_http.ctl.output.console import ExitCode, command_error, echo_error
+from vard_http.util.formatting import pluralize, printable_path, summarize_paths
 
 
 class V2Transfer(Transfer):

@@ -3,7 +3,6 @@
 from collections.abc import Sequence
 from typing import Final, TypeVar
 
-from vard_http.backup.tree import printable_path
 from vard_http.client import Role, v3
 from vard_http.client.requests import Call, raw
 from vard_http.client.v3 import accounts
@@ -12,6 +11,7 @@ from vard_http.ctl.apis.accounts import Accounts, Grant
 from vard_http.ctl.apis.hints import v2_user_hint
 from vard_http.ctl.apis.v3.ranges import KeyRange
 from vard_http.ctl.output.console import CommandError, ExitCode
+from vard_http.util.formatting import printable_path
 
 T = TypeVar("T")
 

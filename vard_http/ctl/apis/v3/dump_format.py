@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
-from vard_http.backup.tree import parents, printable_path
+from vard_http.backup.tree import parents
 from vard_http.ctl.apis.dump_format import (
     V3_API,
     DocumentError,
@@ -17,6 +17,7 @@ from vard_http.ctl.apis.dump_format import (
 from vard_http.ctl.apis.v3.leases import format_lease, parse_lease
 from vard_http.ctl.apis.v3.ranges import is_in_subtree
 from vard_http.ctl.output.formatting import encode_field
+from vard_http.util.formatting import printable_path
 
 
 class DumpedLease(NamedTuple):

@@ -8,7 +8,6 @@ from contextlib import suppress
 from http import HTTPStatus
 from typing import Final
 
-from vard_http.backup.tree import printable_path
 from vard_http.client import ApiError, ClientError, history, v3
 from vard_http.client.v3.keys import read_page
 from vard_http.client.v3.messages import COMPACTED
@@ -16,6 +15,7 @@ from vard_http.ctl.apis.keyspace import Moment
 from vard_http.ctl.apis.v3.ranges import KeyRange, Snapshot, directory_of
 from vard_http.ctl.output.console import ExitCode, command_error, echo_error
 from vard_http.undo import OldKey, Past
+from vard_http.util.formatting import printable_path
 
 _UNKNOWN_PATH_MESSAGES: Final = ("404 page not found", "Not Found")
 

@@ -9,7 +9,7 @@ from contextlib import contextmanager, suppress
 from itertools import islice
 from typing import Any, Final
 
-from vard_http.backup.tree import Tree, TreeEntry, printable_path, text_of
+from vard_http.backup.tree import Tree, TreeEntry, text_of
 from vard_http.client import ClientError, CompareFailed, KeyNotFound, NodeExists, OutcomeUnknown, v3
 from vard_http.client.history import Change
 from vard_http.client.requests import raw
@@ -26,6 +26,7 @@ from vard_http.ctl.output.console import CommandError, ExitCode, command_error
 from vard_http.ctl.output.objects import object_in
 from vard_http.ctl.session import V2
 from vard_http.undo import Past
+from vard_http.util.formatting import printable_path
 
 _MAX_COMPLETIONS: Final = 2000
 

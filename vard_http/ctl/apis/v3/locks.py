@@ -8,7 +8,6 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Any, Final, NamedTuple
 
-from vard_http.backup.tree import pluralize, printable_path
 from vard_http.client import ApiError, Election, Lock, history, v3
 from vard_http.client.requests import raw
 from vard_http.ctl.apis.lock_api import Locks
@@ -17,6 +16,7 @@ from vard_http.ctl.apis.v3.leases import LeaseTtls, format_lease
 from vard_http.ctl.apis.v3.ranges import KeyRange, Snapshot
 from vard_http.ctl.output.console import ExitCode, command_error, confirm, echo, echo_json
 from vard_http.ctl.output.formatting import encode_field, format_table, format_time, shorten
+from vard_http.util.formatting import pluralize, printable_path
 
 _HEADER: Final = ("STATE", "KEY", "VALUE", "CLIENT", "SINCE", "LEASE", "TIME LEFT")
 _VALUE_COLUMNS: Final = 40

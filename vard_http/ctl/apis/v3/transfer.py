@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Mapping, Sequence
 
 from vard_http.backup.plan import Mode, PathConflict, Plan, Step
-from vard_http.backup.tree import TreeEntry, pluralize, printable_path
+from vard_http.backup.tree import TreeEntry
 from vard_http.client import KeyNotFound, v3
 from vard_http.client.requests import raw
 from vard_http.ctl.api import needs_api
@@ -23,6 +23,7 @@ from vard_http.ctl.apis.v3.loader import Loader
 from vard_http.ctl.apis.v3.ranges import Snapshot, directory_of
 from vard_http.ctl.output.console import ExitCode, command_error
 from vard_http.ctl.session import V2
+from vard_http.util.formatting import pluralize, printable_path
 
 
 class V3Transfer(Transfer):

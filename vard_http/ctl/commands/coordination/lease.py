@@ -5,7 +5,6 @@ from typing import Any, Final
 
 import click
 
-from vard_http.backup.tree import pluralize, printable_path
 from vard_http.client import ClusterUnavailable, v3
 from vard_http.client.recipes.queueing import REFRESHES_PER_TTL, RETRY_SECONDS
 from vard_http.client.v3.messages import PERMISSION_DENIED
@@ -23,6 +22,7 @@ from vard_http.ctl.output.console import (
 )
 from vard_http.ctl.output.formatting import encode_field, format_table
 from vard_http.ctl.session import Session, pass_session
+from vard_http.util.formatting import pluralize, printable_path
 
 _HEADER: Final = ("LEASE", "TIME LEFT", "GRANTED", "KEYS")
 _KEYS_PER_ROW: Final = 3

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 import click
 
 from vard_http.backup.places.times import parse_time
-from vard_http.backup.tree import printable_path, text_of
+from vard_http.backup.tree import text_of
 from vard_http.client import ClientError, NotDirectory
 from vard_http.ctl.apis.backends import pass_keyspace
 from vard_http.ctl.apis.keyspace import Keyspace, KeyState, Moment
@@ -17,6 +17,7 @@ from vard_http.ctl.options import show_secrets_option
 from vard_http.ctl.output.console import ExitCode, command_error, echo_error
 from vard_http.ctl.output.objects import comparable, decodes_by_default, manager_of
 from vard_http.undo import Past
+from vard_http.util.formatting import printable_path
 from vard_http.util.terminal import Styled, write
 from vard_http.util.units import NANOSECONDS_PER_SECOND
 

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import click
 
-from vard_http.backup.tree import printable_path, text_of
+from vard_http.backup.tree import text_of
 from vard_http.client.requests import raw
 from vard_http.ctl.api import pass_backend
 from vard_http.ctl.apis.dump_format import FileFormat
@@ -18,6 +18,7 @@ from vard_http.ctl.options import optional_value_option
 from vard_http.ctl.output.console import ExitCode, command_error, echo, echo_error, spinner
 from vard_http.ctl.session import Session, pass_session
 from vard_http.util.files import atomic_write
+from vard_http.util.formatting import printable_path
 
 
 @click.command()

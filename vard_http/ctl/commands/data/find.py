@@ -5,7 +5,6 @@ from typing import Final
 
 import click
 
-from vard_http.backup.tree import printable_path
 from vard_http.client import ClientError, KeyNotFound
 from vard_http.client.requests import raw
 from vard_http.client.v3 import V3Missing
@@ -23,6 +22,7 @@ from vard_http.ctl.output.console import (
 from vard_http.ctl.output.formatting import ELLIPSIS, encode_field, output_width, shorten
 from vard_http.ctl.output.objects import binary_object_label
 from vard_http.ctl.session import Session, pass_session
+from vard_http.util.formatting import printable_path
 from vard_http.util.terminal import Styled, write
 
 _MIN_VALUE_COLUMNS: Final = 20

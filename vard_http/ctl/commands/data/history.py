@@ -5,7 +5,6 @@ from typing import Any, Final
 
 import click
 
-from vard_http.backup.tree import printable_path
 from vard_http.client.history import Change
 from vard_http.client.requests import raw
 from vard_http.ctl.apis.backends import pass_keyspace
@@ -18,6 +17,7 @@ from vard_http.ctl.output.console import ExitCode, command_error, echo, echo_jso
 from vard_http.ctl.output.formatting import encode_field, format_table, format_time
 from vard_http.ctl.output.objects import is_kubernetes_object, manager_of, preview
 from vard_http.ctl.session import Session, pass_session
+from vard_http.util.formatting import printable_path
 
 _HEADER: Final = ("INDEX", "WHEN", "BY", "CHANGE", "VALUE")
 _VALUE_COLUMNS: Final = 60

@@ -9,7 +9,6 @@ from typing import Final
 
 import click
 
-from vard_http.backup.tree import pluralize, printable_path
 from vard_http.client.requests import raw
 from vard_http.ctl.apis.backends import pass_keyspace
 from vard_http.ctl.apis.events import print_event
@@ -28,6 +27,7 @@ from vard_http.ctl.options import (
 )
 from vard_http.ctl.output.console import ExitCode, command_error, echo, echo_error
 from vard_http.ctl.session import Session, pass_session
+from vard_http.util.formatting import pluralize, printable_path
 
 _UINT64_MODULUS: Final = 1 << 64
 

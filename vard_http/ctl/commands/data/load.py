@@ -10,7 +10,6 @@ import click
 
 from vard_http.backup.execution import StepResult
 from vard_http.backup.plan import Mode, Plan, Step
-from vard_http.backup.tree import pluralize, printable_path
 from vard_http.ctl.api import api_flags
 from vard_http.ctl.apis.dump_format import V3_API, DocumentError, FileFormat, parse_file
 from vard_http.ctl.apis.transfer import Load
@@ -28,6 +27,7 @@ from vard_http.ctl.output.console import (
     spinner,
 )
 from vard_http.ctl.session import V3, Session, pass_session
+from vard_http.util.formatting import pluralize, printable_path
 
 _CONFLICT_ADVICE: Final = {
     "create": "; --mode overwrite changes values and TTLs",

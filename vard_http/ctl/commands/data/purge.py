@@ -9,11 +9,11 @@ from typing import Any, Final
 
 import click
 
-from vard_http.backup.tree import printable_path
 from vard_http.client import Client, ClientError, Response
 from vard_http.client.requests import Call, get_request, json_request
 from vard_http.ctl.output.console import ExitCode, command_error, echo, echo_error
 from vard_http.ctl.session import Session, pass_session
+from vard_http.util.formatting import printable_path
 
 _PURGE_PATH: Final = "/vard/history/purge"
 _POLL_INTERVAL_SECONDS: Final = 0.25

@@ -5,7 +5,7 @@ import time
 
 import click
 
-from vard_http.backup.tree import pluralize, printable_path, text_of
+from vard_http.backup.tree import text_of
 from vard_http.client import NotDirectory, NotFile, v3
 from vard_http.client.requests import raw
 from vard_http.client.v3.messages import NOT_FOUND
@@ -30,6 +30,7 @@ from vard_http.ctl.output.console import ExitCode, command_error, echo_error
 from vard_http.ctl.output.objects import decodes_by_default, is_kubernetes_object
 from vard_http.ctl.session import V3, Session, pass_session
 from vard_http.undo import CurrentKey, SkipReason, UndoPlan, Write, plan_undo
+from vard_http.util.formatting import pluralize, printable_path
 
 
 @click.command()

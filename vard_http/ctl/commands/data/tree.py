@@ -8,18 +8,14 @@ from typing import Final, NamedTuple
 
 import click
 
-from vard_http.backup.tree import (
-    Tree,
-    TreeEntry,
-    pluralize,
-    printable_path,
-)
+from vard_http.backup.tree import Tree, TreeEntry
 from vard_http.ctl.apis.backends import pass_keyspace
 from vard_http.ctl.apis.keyspace import Keyspace
 from vard_http.ctl.completion import complete_key
 from vard_http.ctl.options import optional_value_option
 from vard_http.ctl.output.formatting import output_width
 from vard_http.ctl.output.objects import preview
+from vard_http.util.formatting import pluralize, printable_path
 from vard_http.util.terminal import Styled, write
 
 _MIN_VALUE_COLUMNS: Final = 10

@@ -4,7 +4,7 @@ from typing import Final, NamedTuple
 
 import click
 
-from vard_http.backup.tree import pluralize, text_of
+from vard_http.backup.tree import text_of
 from vard_http.client.requests import raw
 from vard_http.ctl.commands.data.diff import parse_when, print_diff, reject_future, report_unknown
 from vard_http.ctl.commands.kubernetes.options import namespace_option, pass_history, printable
@@ -14,6 +14,7 @@ from vard_http.ctl.options import show_secrets_option
 from vard_http.ctl.output.console import echo, echo_error, echo_json
 from vard_http.ctl.output.formatting import format_table, format_time
 from vard_http.ctl.session import Session
+from vard_http.util.formatting import pluralize
 
 _HEADER: Final = ("REVISION", "WHEN", "BY", "CHANGE", "NAMESPACE", "OBJECT")
 

@@ -7,7 +7,6 @@ from typing import Any
 
 import click
 
-from vard_http.backup.tree import printable_path
 from vard_http.client.requests import raw
 from vard_http.ctl.api import v3_only
 from vard_http.ctl.apis.v3.standby_history import (
@@ -20,6 +19,7 @@ from vard_http.ctl.output.console import ExitCode, command_error
 from vard_http.ctl.session import Session
 from vard_http.kube.objects import CLUSTER_IDENTITY, Object
 from vard_http.pb.kubernetes import DEFAULT_PREFIX
+from vard_http.util.formatting import printable_path
 
 namespace_option = click.option(
     "--namespace", "-n", metavar="NAME", default="", help="The namespace."

@@ -6,7 +6,7 @@ from typing import Final
 
 import click
 
-from vard_http.backup.tree import pluralize, summarize_paths, text_of
+from vard_http.backup.tree import text_of
 from vard_http.client import ClientError, v3
 from vard_http.client.requests import raw
 from vard_http.ctl.apis.keyspace import Moment
@@ -36,6 +36,7 @@ from vard_http.ctl.output.formatting import format_table, format_time
 from vard_http.ctl.session import Session
 from vard_http.kube.objects import CLUSTER_IDENTITY, NAMESPACES, by_key, with_dependents
 from vard_http.kube.undelete import Action, Decision, NotPossible, Plan, plan_undelete
+from vard_http.util.formatting import pluralize, summarize_paths
 
 _HEADER: Final = ("ACTION", "OBJECT", "NOTE")
 

@@ -8,9 +8,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from itertools import chain
 from typing import Any, Final
 
-from vard_http.backup.tree import pluralize
 from vard_http.ctl.output.formatting import column_widths
-from vard_http.util.formatting import UNKNOWN, format_seconds
+from vard_http.util.formatting import UNKNOWN, format_seconds, pluralize
 
 _PERCENTILES: Final = (50, 90, 99, 99.9)
 

@@ -4,7 +4,6 @@ from typing import Final
 
 import click
 
-from vard_http.backup.tree import pluralize
 from vard_http.ctl.apis.reports import (
     CLIENT_HEADER,
     client_cells,
@@ -24,6 +23,7 @@ from vard_http.monitoring.reports.messages import (
     WatchersQuery,
     WatchersReport,
 )
+from vard_http.util.formatting import pluralize
 
 _HEADER: Final = ("BEHIND", "STATE", "COUNT", "MEMBER", "API", "RANGE", *CLIENT_HEADER)
 
