@@ -23,14 +23,7 @@ def render() -> str:
         "sections": _table(("Section", "Key", "Flag"), _section_rows(SECTIONS, "")),
         "settings": "\n\n".join(_groups()),
         "gates": _table(("Gate", "Default", "Same as", "Meaning"), _gate_rows()),
-        "without_effect": _table(
-            ("Flag", "Reason"),
-            (
-                (_flags(setting), f"{setting.no_effect[0].upper()}{setting.no_effect[1:]}.")
-                for setting in ETCD_SETTINGS.values()
-                if setting.no_effect
-            ),
-        ),
+        "without_effect": _table(("Flags", "Reason"), _rows_without_effect()),
         "obsolete": ", ".join(f"`--{name}`" for name in IGNORED_SETTINGS),
     }
     page = Path(__file__).with_suffix(".md").read_text("utf-8")
@@ -66,13 +59,18 @@ def _groups() -> Iterator[str]:
     active = (setting for setting in settings if not setting.no_effect)
     for group, members in groupby(active, lambda setting: setting.group):
         yield f"### {group}"
-        yield _table(("Flag", "Variable", "Default", "Meaning"), map(_setting_row, members))
+        yield _table(("Flag", "Default", "Meaning"), map(_setting_row, members))
 
 
 def _setting_row(setting: Setting) -> Sequence[str]:
-    variable = "" if setting.name in VARD_SETTINGS else f"ETCD_{setting.variable_suffix}"
     meaning = setting.help.replace("*", r"\*")
-    return _flags(setting), _code(variable), _code(setting.default), meaning
+    return _flags(setting), _code(setting.default), meaning
+
+
+def _rows_without_effect() -> Iterator[Sequence[str]]:
+    ignored = (setting for setting in ETCD_SETTINGS.values() if setting.no_effect)
+    for reason, settings in groupby(ignored, lambda setting: setting.no_effect):
+        yield "<br>".join(map(_flags, settings)), f"{reason[0].upper()}{reason[1:]}."
 
 
 def _gate_rows() -> Iterator[Sequence[str]]:

@@ -23,13 +23,11 @@ Prometheus's Python client. [Monitoring](monitoring.md) describes the alerts and
 - `vard_backup_*` need `--backup-dir`, and `grpc_server_handling_seconds` needs
   `--metrics=extensive`. Only a v2 proxy serves `etcd_proxy_*`.
 - `vard_standby_*` exist on a [standby](standby.md), where every member reports its leader's values.
-- Metrics with etcd's names have etcd's descriptions, although
-  [some measure something else](compatibility.md#metrics). In particular, `*_db_total_size_*` follow
-  the quota, and the file's size is `vard_database_size_bytes`.
+- Metrics with etcd's names are only listed, with their labels. `/metrics` has etcd's descriptions
+  of them, although [some measure something else](compatibility.md#metrics).
 """
 
-_SECTIONS = (
-    ("vard_http's own", ("vard_",)),
+_ETCD_SECTIONS = (
     ("With etcd's names: v2", ("etcd_http_", "etcd_debugging_store_")),
     ("With etcd's names: gRPC", ("grpc_",)),
     ("With etcd's names: v3, Raft, disk and process", ("",)),
@@ -75,16 +73,22 @@ def _strings(argument: ast.expr, module: ast.Module) -> list[str]:
 def _lines() -> Iterator[str]:
     yield _HEAD
     labels = _labels()
-    remaining = sorted((ROOT / "vard_http/httpapi/metrics.txt").read_text("utf-8").splitlines())
-    for title, prefixes in _SECTIONS:
-        yield f"## {title}\n\n| Metric | Type | Labels | Meaning |\n| --- | --- | --- | --- |"
-        for line in remaining:
-            if line.startswith(prefixes):
-                name, kind, text = line.split(" ", 2)
-                names = ", ".join(f"`{label}`" for label in labels.get(name, ()))
-                yield f"| `{name}` | {kind} | {names} | {text} |"
-        remaining = [line for line in remaining if not line.startswith(prefixes)]
-        yield ""
+    definitions = (ROOT / "vard_http/httpapi/metrics.txt").read_text("utf-8")
+    remaining = []
+    yield "## vard_http's own\n\n| Metric | Type | Meaning |\n| --- | --- | --- |"
+    for line in sorted(definitions.splitlines()):
+        name, kind, text = line.split(" ", 2)
+        if labels.get(name):
+            name += "{" + ",".join(labels[name]) + "}"
+        if name.startswith("vard_"):
+            yield f"| `{name}` | {kind} | {text} |"
+        else:
+            remaining.append(name)
+    for title, prefixes in _ETCD_SECTIONS:
+        yield f"\n## {title}\n"
+        yield from (f"- `{name}`" for name in remaining if name.startswith(prefixes))
+        remaining = [name for name in remaining if not name.startswith(prefixes)]
+    yield ""
 
 
 def render() -> str:
