@@ -12,10 +12,7 @@ import functools
 from typing import Final
 
 from vard_http import ETCD_VERSION
-
-# These are gRPC status codes.
-_FAILED_PRECONDITION: Final = 9
-_UNAVAILABLE: Final = 14
+from vard_http.util.grpc_codes import Code
 
 
 class Claim:
@@ -63,7 +60,9 @@ class Claim:
         # Error codes.
         self.maintenance_has_auth_codes: Final = since_3_6
         """Maintenance rejects a caller with the same statuses as KV, instead of with Unknown."""
-        self.unsupported_code: Final = _FAILED_PRECONDITION if since_3_6 else _UNAVAILABLE
+        self.unsupported_code: Final = int(
+            Code.FAILED_PRECONDITION if since_3_6 else Code.UNAVAILABLE
+        )
         """The errors `not capable` and `rpc not supported for learner` have this gRPC code."""
 
         # The JSON gateway.
