@@ -27,6 +27,7 @@ NEW_PATHS: Final = {
     "accounting.sampling": "web.accounting.sampling",
     "accounting.slow": "web.accounting.slow",
     "accounting.traffic": "web.accounting.traffic",
+    "backup.directory": "legacy.backup_directory",
     "claim": "config.claim",
     "client.asking": "client.legacy.asking",
     "client.asynchronous": "client.legacy.asynchronous",
@@ -169,7 +170,7 @@ NEW_PATHS: Final = {
     "replica.timer": "replica.cycle.timer",
     "replica.writer": "replica.disk.writer",
     "rotating_file": "config.log.rotating_file",
-    "server.discovery.grpc_client": "dial.grpc",
+    "server.discovery.grpc_client": "legacy.grpc_client",
     "storage.auto_vacuum": "storage.legacy.auto_vacuum",
     "storage.old_rows": "storage.legacy.old_rows",
     "terminal": "util.terminal",
@@ -291,7 +292,6 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
     "backup.continuous.shipper": {
         "SURVEY_INTERVAL_SECONDS": "backup.continuous.shipper:AUDIT_INTERVAL_SECONDS"
     },
-    "backup.directory": {"Draft": "legacy.files:Draft"},
     "backup.etcd.bbolt": {"DatabaseWriter": "gocompat.bbolt:DatabaseWriter"},
     "backup.etcd.database": {
         "is_importable_hash": "legacy.passwords:is_importable_hash",
@@ -359,22 +359,45 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
     "deploy.plan": {"Member": "deploy.plan:PlannedMember"},
     "dev.session": {"Session": "dev.session:DevSession"},
     "dial.dialing": {"run_blocking": "util.threads:run_blocking"},
+    "httpapi.scans": {"DOWNLOAD_BASE_SECONDS": "legacy.constants:DOWNLOAD_BASE_SECONDS"},
     "insight.endpoints": {"Insight": "monitoring.reports.endpoints:ReportEndpoints"},
     "monitoring.reports.endpoints": {"Insight": "monitoring.reports.endpoints:ReportEndpoints"},
     "net.tls.contexts": {
         "ReloadingContext": "dial.reloading_context:ReloadingContext",
         "describe_error": "dial.errors:describe_error",
     },
-    "server.v2_on_v3": {"LocalV3Client": "legacy.gateway:LocalV3Client"},
+    "peer.handshake": {"ACCEPTED": "legacy.constants:ACCEPTED"},
+    "peer.outbound": {
+        "CONNECT_TIMEOUT_SECONDS": "peer.dialer:CONNECT_TIMEOUT_SECONDS",
+        "TCP_CONNECT_TIMEOUT_SECONDS": "peer.dialer:TCP_CONNECT_TIMEOUT_SECONDS",
+        "TCP_USER_TIMEOUT_MS": "peer.connection:TCP_USER_TIMEOUT_MS",
+    },
+    "peer.transport": {"MAX_UNREAD_REPLY_BYTES": "legacy.constants:MAX_UNREAD_REPLY_BYTES"},
+    "replica.loop": {
+        "HOUSEKEEPING_INTERVAL_SECONDS": "replica.cycle.periodic:HOUSEKEEPING_INTERVAL_SECONDS",
+        "LEADER_TICK_INTERVAL_SECONDS": "replica.cycle.periodic:LEADER_TICK_INTERVAL_SECONDS",
+    },
+    "server.backups": {
+        "CLEANUP_TIMEOUT_SECONDS": "backup.background.threads:CLEANUP_TIMEOUT_SECONDS",
+        "WRITE_BATCH_BYTES": "legacy.constants:WRITE_BATCH_BYTES",
+    },
+    "server.proxy.forwarding": {"WRITE_CHUNK_BYTES": "legacy.constants:WRITE_CHUNK_BYTES"},
+    "server.proxy.main": {"IDLE_TIMEOUT_SECONDS": "dial.http.client:IDLE_TIMEOUT_SECONDS"},
     "server.starting": {"run_in_daemon_thread": "legacy.threads:run_in_daemon_thread"},
+    "server.v2_on_v3": {"LocalV3Client": "legacy.gateway:LocalV3Client"},
     "standby.session": {
         "Session": "standby.session:StandbySession",
-        "MAX_WATCHED_BACKLOG": "legacy.standby:MAX_WATCHED_BACKLOG",
+        "MAX_WATCHED_BACKLOG": "legacy.constants:MAX_WATCHED_BACKLOG",
         "SMALL_STORE_BYTES": "standby.verification:MAX_HASHED_BYTES",
     },
     "standby.source": {"Connection": "standby.source:SourceConnection"},
-    "standby.takeover": {"HASH_VALID_SECONDS": "legacy.standby:HASH_VALID_SECONDS"},
-    "storage.files": {"mark_merged": "legacy.files:mark_merged"},
+    "standby.takeover": {"HASH_VALID_SECONDS": "legacy.constants:HASH_VALID_SECONDS"},
+    "storage.errors": {"REPLACE_MEMBER_ADVICE": "legacy.constants:REPLACE_MEMBER_ADVICE"},
+    "storage.files": {
+        "mark_merged": "legacy.files:mark_merged",
+        "AT_REST": "legacy.constants:AT_REST",
+        "IN_USE": "legacy.constants:IN_USE",
+    },
     "v2.on_v3.changes": {
         "WatchCompacted": "gateway.protocol:WatchCompacted",
         "first_change": "legacy.gateway:first_change",
@@ -385,7 +408,9 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
         "snapshot_revision": "statemachine.mvcc.snapshot:snapshot_revision",
         "with_revision": "statemachine.mvcc.snapshot:with_revision",
     },
+    "v3.mvcc.auth_store": {"AUTH_READ_REQUESTS": "legacy.constants:AUTH_READ_REQUESTS"},
     "v3.mvcc.commands": {"lease_change": "legacy.mvcc:lease_change"},
+    "v3.mvcc.errors": {"LEADER_CHANGED": "legacy.constants:LEADER_CHANGED"},
     "v3.mvcc.transactions": {
         "check_ranges": "statemachine.mvcc.log.old_limits:check_ranges",
         "check_values": "statemachine.mvcc.log.old_limits:check_values",
@@ -393,11 +418,26 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
         "check_branch": "legacy.mvcc:check_branch",
         "choose_branch": "legacy.mvcc:choose_branch",
         "compare_holds": "legacy.mvcc:compare_holds",
+        "MAX_KEYS": "statemachine.mvcc.log.old_limits:MAX_KEYS",
+        "MAX_VALUE_BYTES": "statemachine.mvcc.log.old_limits:MAX_VALUE_BYTES",
     },
+    "v3.mvcc.validation": {
+        "MAX_NESTED_OPERATIONS": "statemachine.mvcc.log.old_limits:MAX_OPERATIONS"
+    },
+    "v3.mvcc.watch_stream": {
+        "MAX_WATCHER_MEMORY_BYTES": "legacy.constants:MAX_WATCHER_MEMORY_BYTES"
+    },
+    "v3.pb.protobuf": {"MAX_FIELDS": "statemachine.mvcc.log.old_limits:MAX_FIELDS"},
     "v3.rpc.calls": {"service_methods": "legacy.services:service_methods"},
+    "v3.services.compaction": {"MAX_HELD_BACK_SECONDS": "legacy.constants:MAX_HELD_BACK_SECONDS"},
     "v3.services.health": {"health_methods": "legacy.services:health_methods"},
+    "v3.services.interceptors": {"LEARNER_METHODS": "legacy.constants:LEARNER_METHODS"},
+    "v3.services.maintenance": {
+        "SNAPSHOT_STALL_TIMEOUT_SECONDS": "legacy.constants:SNAPSHOT_STALL_TIMEOUT_SECONDS"
+    },
     "v3.services.member": {"MemberHost": "legacy.services:MemberHost"},
     "v3.services.range_stream": {"range_stream_methods": "legacy.services:range_stream_methods"},
+    "v3.services.tokens": {"MAX_TOKENS_PER_USER": "legacy.constants:MAX_TOKENS_PER_USER"},
     "vard.session": {"Session": "vard.session:VardSession"},
 }
 """The names that have left a module, by its released path, and where each of them is now."""

@@ -23,7 +23,7 @@ from tests.harness.processes import Server as Process
 from tests.monitoring.drills import ALERTS, Drill
 from tests.monitoring.support import eventually, report, send, v2_client, v3_client
 from tests.standby.support import drain
-from vard_http.backup.directory import BackupDirectory
+from vard_http.backup.background.directory import BackupDirectory
 from vard_http.client import ClientError
 from vard_http.embed import Cluster, Server
 from vard_http.monitoring.diagnosis import rules

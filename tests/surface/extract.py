@@ -47,6 +47,11 @@ OTHER_NAMES = (
 )
 """Programs use these although none of PACKAGES exports them."""
 
+SUBCOMMANDS = (
+    *("backup", "salvage", "restore", "inspect", "import", "move", "resize", "gateway", "dev"),
+    *("init", "issue", "add-member", "renew", "install"),
+)
+
 MADE_BY_CLIENT = re.compile(r".*\.(Async)?(Lock|Election|Watch|Kept|Mirror|Txn|ClusterMember)")
 """Only a client or a cluster constructs these, so their constructors are not public."""
 
@@ -169,6 +174,9 @@ def subcommand(name: str) -> Iterator[str]:
     ):
         cli.main([name, "--help"])
     for parser in parsers:
+        if isinstance(parser, click.Group) and name in parser.commands:
+            yield from click_command(f"vard-http {name}", parser.commands[name])
+            continue
         if isinstance(parser, click.Command):
             yield from click_command(f"vard-http {name}", parser)
             continue
@@ -186,7 +194,7 @@ def commands() -> Iterator[str]:
     yield from (
         f"vard-http $ETCD_{setting.variable_suffix}" for setting in VARIABLE_SETTINGS.values()
     )
-    for name in ("backup", "salvage", "restore", "inspect", "import", "move", "gateway", "dev"):
+    for name in SUBCOMMANDS:
         yield from subcommand(name)
     yield from click_command("vardctl", vardctl)
 

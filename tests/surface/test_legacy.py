@@ -7,7 +7,9 @@ from contextlib import aclosing, closing
 from urllib.request import urlopen
 
 import pytest
+from vard_http.backup.directory import BackupDirectory, Draft
 from vard_http.ctl.dump_format import read_document
+from vard_http.server.discovery.grpc_client import CallFailed, Channel, ChannelSettings
 from vard_http.v2.on_v3.changes import first_change, open_watch
 from vard_http.v3.mvcc import commands
 from vard_http.v3.mvcc.transactions import check_branch, choose_branch, compare_holds
@@ -15,12 +17,14 @@ from vard_http.v3.services.member import MemberHost
 
 from tests.unit.statemachine.mvcc.support import Member
 from vard_http.backup.archive import TransferError
-from vard_http.backup.directory import Draft
 from vard_http.backup.etcd.database import (
     is_importable_hash,
     remove_costly_hashes,
     skipped_passwords_note,
 )
+from vard_http.backup.places.encryption import Recipients
+from vard_http.backup.places.local import LocalDirectory
+from vard_http.backup.places.transfer import Destination
 from vard_http.client.requests import Call, json_request
 from vard_http.client.v3.messages import read_response, to_base64
 from vard_http.embed import Server
@@ -76,15 +80,39 @@ async def test_the_health_methods_report_serving():
     assert service_methods("my.Service", {"Check": check}) == {b"/my.Service/Check": check}
 
 
-def test_a_draft_publishes_a_verified_backup(tmp_path):
+async def test_a_channel_takes_an_address_and_streams_the_responses_to_a_request():
+    async with Server(shared_loop=True) as server:
+        settings = ChannelSettings(prefers_tls=False, dial_seconds=None)
+        address = server.endpoint.removeprefix("http://")
+        with closing(await Channel.open(endpoint=address, settings=settings)) as channel:
+            await channel.call("/etcdserverpb.KV/Put", pb.PutRequest(b"k"), pb.PutResponse)
+            responses = channel.stream(
+                "/etcdserverpb.KV/Range", pb.RangeRequest(b"k"), pb.RangeResponse, half_close=True
+            )
+            assert [each.count async for each in responses] == [1]
+            channel.token = "\n"
+            with pytest.raises(CallFailed, match="token"):
+                await channel.call("/etcdserverpb.KV/Put", pb.PutRequest(b"k"), pb.PutResponse)
+
+
+def test_a_backup_directory_takes_a_path_or_a_destination(tmp_path):
     with Server() as server, urlopen(f"{server.endpoint}/vard/backup") as response:
         backup = response.read()
-    draft = Draft(tmp_path / "partial")
-    draft.write([backup[:10], backup[10:]])
-    draft.verify()
-    draft.publish(tmp_path / "backup")
-    draft.discard()
-    assert {path.name: path.read_bytes() for path in tmp_path.iterdir()} == {"backup": backup}
+    directory = BackupDirectory(tmp_path, "n1", 7, data_dir=tmp_path)
+    assert directory.newest(now=2e9) is None
+    with pytest.raises(OSError, match="needs the space"):
+        directory.require_space(1, reserve=1 << 70)
+    for time in (1_700_000_000.1234567, 1_700_000_001.1234567):
+        draft = directory.create_draft()
+        draft.write([backup[:10], backup[10:]])
+        file = directory.publish(draft, time)
+        draft.discard()
+    assert directory.newest(now=time) == file
+    directory.rotate(file, keep=1)
+    assert {path: path.read_bytes() for path in tmp_path.iterdir()} == {file.path: backup}
+
+    destination = Destination(LocalDirectory(tmp_path), Recipients(()))
+    assert BackupDirectory(destination, "n1", 7).newest(now_ns=2 * 10**18).name == file.path.name
 
 
 def test_a_damaged_draft_is_rejected_and_leaves_no_file(tmp_path):

@@ -84,7 +84,7 @@ def head_size(request: web.Request) -> int:
     return 2 * (len(request.raw_path) + sum(sizes))
 
 
-async def read_body(request: web.Request, limit: int, head_bytes: int) -> bytes | None:
+async def read_body(request: web.Request, limit: int, head_bytes: int = 0) -> bytes | None:
     """Returns the first `limit` bytes of the body, or None if its framing is invalid.
 
     Raises ConnectionError if the client leaves, or is disconnected for sending too slowly.

@@ -1,4 +1,4 @@
 """Functions and classes of earlier releases that the project itself no longer uses.
 
-`moved.OLD_NAMES` provides them under their old paths, and nothing else imports them.
+moved.py provides them under their old paths, and nothing else imports them.
 """

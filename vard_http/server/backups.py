@@ -2,7 +2,7 @@
 
 A backup is due one interval after the newest intact file, so a restart neither skips nor repeats
 one. The event loop reads the member's state in slices, and threads do all work on the files
-(backup/directory.py). No failure here stops the member.
+(backup/background/directory.py). No failure here stops the member.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from vard_http.backup import TransferError
+from vard_http.backup.background.directory import BackupDirectory, BackupFile
 from vard_http.backup.background.preconditions import (
     history_tag,
     require_current_data,
@@ -23,7 +24,6 @@ from vard_http.backup.background.status import BackupStatus
 from vard_http.backup.background.threads import stream_to_thread
 from vard_http.backup.continuous.service import ContinuousBackup
 from vard_http.backup.continuous.shipper import Schedule
-from vard_http.backup.directory import BackupDirectory, BackupFile
 from vard_http.backup.endpoint import backup_parts
 from vard_http.backup.places.address import open_place
 from vard_http.backup.places.encryption import Recipients

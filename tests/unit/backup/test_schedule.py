@@ -13,8 +13,8 @@ from hypothesis import given, strategies
 
 from tests.unit.httpapi.support import running_replica
 from vard_http.backup.archive import read_backup
+from vard_http.backup.background.directory import BackupDirectory
 from vard_http.backup.background.retention import count_expired
-from vard_http.backup.directory import BackupDirectory
 from vard_http.backup.places import local
 from vard_http.backup.places.encryption import Recipients
 from vard_http.backup.places.transfer import Destination

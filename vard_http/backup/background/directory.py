@@ -51,7 +51,7 @@ class BackupDirectory:
         self._destination = destination
         self._place = destination.place
         safe_name = _UNSAFE_IN_NAME.sub("_", name)[:_MAX_NAME_CHARACTERS]
-        self._prefix = f"{safe_name}-{format_id(member_id)}-"
+        self.prefix = f"{safe_name}-{format_id(member_id)}-"
         self._verifier = Verifier(self._place, monotonic)
         self.history_tag = 0
         """A wiped or forced member has its old name and ID, but must leave the old files alone."""
@@ -68,10 +68,10 @@ class BackupDirectory:
 
     def write(self, time_ns: int, parts: Iterable[bytes]) -> BackupFile:
         """Stores a backup, after deleting what a kill has left of the last one. Raises OSError."""
-        self._place.discard_unfinished(self._prefix)
+        self._place.discard_unfinished(self.prefix)
         tag = f"-h{self.history_tag:x}" if self.history_tag else ""
         suffix = SUFFIX + self._destination.recipients.suffix
-        name = f"{self._prefix}{format_stamp(time_ns)}{tag}{suffix}"
+        name = f"{self.prefix}{format_stamp(time_ns)}{tag}{suffix}"
         size = self._destination.store(name, parts)
         self._verifier.record_written(name, size)
         return BackupFile(truncate_time(time_ns), name, size)
@@ -95,9 +95,9 @@ class BackupDirectory:
     def _files(self) -> dict[BackupFile, StoredFile]:
         """Returns this member's backups, in the order of their times."""
         files = {}
-        for stored in self._place.files(self._prefix):
+        for stored in self._place.files(self.prefix):
             # The operator may have copied a file to a similar name.
-            match = _AFTER_PREFIX.fullmatch(stored.name.removeprefix(self._prefix))
+            match = _AFTER_PREFIX.fullmatch(stored.name.removeprefix(self.prefix))
             if match and int(match[2] or "0", 16) == self.history_tag:
                 with contextlib.suppress(ValueError):
                     files[BackupFile(parse_stamp(match[1]), stored.name, stored.size)] = stored
