@@ -90,14 +90,22 @@ def run(plane: ControlPlane, minutes: int, clients: Mapping[str, Client]) -> Non
         task.result()
 
     objects = ledger.verify()
+    print(f"{objects} objects are intact after {len(ledger.acknowledged)} acknowledged writes.")
     if minutes >= MINUTES_TO_JUDGE:
         for member, samples in zip(plane.members, zip(*history, strict=True), strict=True):
             check_growth(member.endpoint.name, samples)
-        growth = "memory and file size level off"
+        print("Memory and file size level off.")
     else:
-        growth = f"growth is judged only in runs of {MINUTES_TO_JUDGE} minutes or more"
-    writes = len(ledger.acknowledged)
-    print(f"Passed: {writes} acknowledged writes, {objects} objects intact, no election; {growth}.")
+        print(f"Growth is judged only in runs of {MINUTES_TO_JUDGE} minutes or more.")
+    _check_no_election(history)
+    print("Passed, without an election.")
+
+
+def _check_no_election(history: Sequence[Sequence[Sample]]) -> None:
+    """It comes last: a busy machine can cause an election, and the other checks still matter."""
+    for minute, samples in enumerate(history):
+        if {sample.term for sample in samples} != {history[0][0].term}:
+            raise Failure(f"there was an election in minute {minute}")
 
 
 def check_growth(name: str, samples: Sequence[Sample]) -> None:
@@ -136,7 +144,7 @@ def _churn(ledger: Ledger, stop: threading.Event) -> None:
 def _observe(
     plane: ControlPlane, minutes: int, tasks: Sequence[Future[None]]
 ) -> list[list[Sample]]:
-    """Prints and returns a sample of each member for each minute. An election raises Failure."""
+    """Prints and returns a sample of each member for each minute."""
     started = time.monotonic()
     history: list[list[Sample]] = []
     for minute in range(minutes + 1):
@@ -154,8 +162,6 @@ def _observe(
             for member, sample in zip(plane.members, samples, strict=True)
         )
         print(f"minute {minute:2}", *columns, sep=" | ", flush=True)
-        if {sample.term for sample in samples} != {history[0][0].term}:
-            raise Failure(f"there was an election in minute {minute}")
     return history
 
 
