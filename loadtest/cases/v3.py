@@ -126,6 +126,7 @@ GROUPS = (
         Row("get-1", "Get, 1 client"),
         Row("get-1000", "Get, 1,000 clients"),
         Row("sget-1000", "Serializable get, 1,000 clients"),
+        Row("txn-read", "Transaction that reads 128 keys"),
         Row("mixed", "90% gets, 10% puts"),
         Row("put-1", "Put, 1 client"),
         Row("put-1000", "Put, 1,000 clients"),
@@ -149,6 +150,8 @@ GROUPS = (
         Row("fan-out", "1,000 watchers of one key"),
         Row("watch-keys", "Watchers of 1,000 keys"),
         Row("catch-up", "Watch of past revisions"),
+        Row("put-watched", "Put to a key with 10,000 watches"),
+        Row("put-streams", "Put to a key with 10,000 watch streams"),
     ),
     _group(
         "tls",

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -151,6 +152,33 @@ func transactions() {
 		}
 		recordWrite(4 * smallValueBytes)
 		return verify(kvs[0])
+	}))
+}
+
+// readTransactions sends transactions that each get the same keys, one by one.
+func readTransactions(keyCount, size int) {
+	clients := connect(6)
+	key := numbered("/app/txn-read/%03d")
+	bulkLoad{key: key, count: keyCount, valueBytes: size, keysPerTxn: 8, workers: 1}.run(clients)
+	var reads []clientv3.Op
+	for number := 0; number < keyCount; number++ {
+		reads = append(reads, clientv3.OpGet(key(number)))
+	}
+	measure(closedLoop(12, func(ctx context.Context, worker int) error {
+		response, err := clients.of(worker).Txn(ctx).Then(reads...).Commit()
+		if err != nil {
+			return err
+		}
+		if len(response.Responses) != keyCount {
+			return incorrect("a transaction has %d responses", len(response.Responses))
+		}
+		for number, read := range reads {
+			kvs := response.Responses[number].GetResponseRange().GetKvs()
+			if len(kvs) != 1 || !bytes.Equal(kvs[0].Key, read.KeyBytes()) || verify(kvs[0]) != nil {
+				return incorrect("%q is missing or damaged", read.KeyBytes())
+			}
+		}
+		return nil
 	}))
 }
 

@@ -45,6 +45,7 @@ var cells = map[string]func(){
 	"put-1m":   func() { puts(6, 6, 1<<20, numbered("/app/1m/%07d")) },
 	"steady":   steadyPuts,
 	"txn":      transactions,
+	"txn-read": func() { readTransactions(128, 1000) },
 
 	"lease":     leaseLifecycles,
 	"keepalive": keepAlives,
@@ -67,9 +68,11 @@ var cells = map[string]func(){
 	"get-cold":   getPods,
 	"list-whole": listAllPods,
 
-	"fan-out":    func() { watchers(1, 1, 4) },
-	"watch-keys": func() { watchers(1000, 64, 256) },
-	"catch-up":   catchUp,
+	"fan-out":     func() { watchers(1, 1, 4) },
+	"watch-keys":  func() { watchers(1000, 64, 256) },
+	"put-watched": func() { watchedPuts(10_000, 3) },
+	"put-streams": func() { watchedPuts(10_000, 10_000) },
+	"catch-up":    catchUp,
 
 	"sizing-fill":      sizingFill,
 	"sizing-revisions": sizingRevisions,

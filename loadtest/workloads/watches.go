@@ -1,4 +1,4 @@
-// The cells of watches. In them, an operation is an event that a watcher received.
+// The cells of watches. In them, an operation is an event that a watcher received, or else a put.
 
 package main
 
@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/clientv3"
+	pb "go.etcd.io/etcd/etcdserver/etcdserverpb"
 )
 
 const timestampBytes = 8
@@ -76,6 +77,73 @@ func timeEvents(key string, responses clientv3.WatchChan, received *atomic.Int64
 			version = kv.Version
 			received.Add(1)
 		}
+	}
+}
+
+// watchedPuts has 50 writers put one key, whose watches are spread over the streams. The writers
+// stay at most 100 puts ahead of the events, so a server gains nothing by leaving those for later.
+func watchedPuts(watchCount, streamCount int) {
+	const maxPutsAhead = 100
+	watchClients := connect(30)
+	writeClients := connect(3)
+	key := fmt.Sprintf("/app/watched-%06d", runID())
+	var received, sent atomic.Int64
+	concurrently(len(watchClients), func(client int) {
+		for number := client; number < streamCount; number += len(watchClients) {
+			share := (watchCount + number) / streamCount
+			go countEvents(openWatches(watchClients[client], key, share), &received)
+		}
+	})
+	awaitBacklog := func(maxPuts int64) bool {
+		return awaitEvents(func() bool {
+			return received.Load() >= (sent.Load()-maxPuts)*int64(watchCount)
+		})
+	}
+	write := closedLoop(50, func(ctx context.Context, worker int) error {
+		awaitBacklog(maxPutsAhead)
+		_, err := put(ctx, writeClients.of(worker), key, smallValueBytes)
+		if err == nil {
+			sent.Add(1)
+		}
+		return err
+	})
+	measure(func(duration time.Duration) {
+		write(duration)
+		awaitBacklog(0)
+	})
+}
+
+// openWatches returns a stream with watches of one key. clientv3's Watcher would take more CPU time
+// for so many than the servers do.
+func openWatches(client *clientv3.Client, key string, count int) pb.Watch_WatchClient {
+	stream := must(pb.NewWatchClient(client.ActiveConnection()).Watch(background))
+	create := &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte(key)}}
+	for number := 0; number < count; number++ {
+		exitOn(stream.Send(&pb.WatchRequest{RequestUnion: create}))
+		if response := must(stream.Recv()); response.Canceled {
+			exitOn(fmt.Errorf("a watch was not created: %s", response.CancelReason))
+		}
+	}
+	return stream
+}
+
+// countEvents checks that each watch of the stream gets each version of its key once.
+func countEvents(stream pb.Watch_WatchClient, received *atomic.Int64) {
+	versions := map[int64]int64{}
+	for {
+		response, err := stream.Recv()
+		if !record(err) {
+			return
+		}
+		version := versions[response.WatchId]
+		for _, event := range response.Events {
+			if event.Kv.Version != version+1 {
+				record(incorrect("an event is missing or duplicated"))
+			}
+			version = event.Kv.Version
+		}
+		versions[response.WatchId] = version
+		received.Add(int64(len(response.Events)))
 	}
 }
 
