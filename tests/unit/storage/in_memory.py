@@ -12,7 +12,7 @@ from pathlib import Path
 from vard_http.statemachine.mvcc import store
 from vard_http.statemachine.mvcc.keys import index_loading
 from vard_http.statemachine.mvcc.log import apply
-from vard_http.statemachine.mvcc.watch import watch_hub
+from vard_http.statemachine.mvcc.watch import delivery
 from vard_http.storage import revisions, row_table, schema, stored_index, values
 
 
@@ -75,7 +75,7 @@ def use_tiny_slices(monkeypatch, rng):
     monkeypatch.setattr(values, "LARGE_VALUE_BYTES", rng.choice((2, 30, 1000)))
     monkeypatch.setattr(revisions, "DELETE_SLICE_SECONDS", math.inf)  # a seed must repeat exactly
     monkeypatch.setattr(apply, "SWEEP_SLICE_ROWS", rng.choice((1, 3, 50)))
-    monkeypatch.setattr(watch_hub, "MAX_BUFFERED_ROWS", rng.choice((1, 3, 1000)))
+    monkeypatch.setattr(delivery, "MAX_BUFFERED_ROWS", rng.choice((1, 3, 1000)))
     monkeypatch.setattr(store, "DELETE_SLICE_KEYS", rng.choice((1, 2, 50)))
     monkeypatch.setattr(stored_index, "SEGMENT_ROWS", 5)
     monkeypatch.setattr(stored_index, "RECENT_ROWS", 0)

@@ -30,7 +30,7 @@ class WatcherSyncer:
         """Schedules the next slice, unless one is scheduled already."""
         if not self._scheduled:
             self._scheduled = True
-            self._slices.schedule(self._run_slice)
+            self._slices.schedule(self._run_slice, self._applier.hub.pause)
 
     def _run_slice(self) -> None:
         self._scheduled = False

@@ -20,7 +20,7 @@ from vard_http.net.memory import CALL_OVERHEAD_BYTES, LARGE_CALL_BYTES, MemoryBu
 from vard_http.net.responses import ChunkStart, Response, SuccessResponse, header_block
 from vard_http.pb import jsonpb, plain_json, protojson
 from vard_http.pb.jsonpb import skip_whitespace, to_json
-from vard_http.pb.protobuf import Message, decode, encode
+from vard_http.pb.protobuf import Message
 from vard_http.statemachine.mvcc import errors
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.statemachine.mvcc.keys.readers import Pause
@@ -37,6 +37,7 @@ from vard_http.v3.rpc.calls import (
 )
 from vard_http.v3.rpc.grpc_wire import OK_CODE
 from vard_http.v3.rpc.json_errors import error_line, gateway_error, method_error, stream_error
+from vard_http.v3.rpc.json_lines import result_line
 from vard_http.v3.rpc.large_response import LargeResponse
 from vard_http.v3.rpc.metrics import UNEXPORTED, CallCounters
 from vard_http.v3.rpc.request_sizes import (
@@ -351,7 +352,7 @@ class JsonStream:
             return
         self._counters.sent += len(suffixes)
         for suffix in suffixes:
-            line = _result_line(response, suffix)
+            line = result_line(response, suffix)
             self._lines.append(line)
             self._unread_bytes += len(line)
             self.trace.response_bytes += len(line)
@@ -494,13 +495,6 @@ class JsonStream:
                 line.close()
         self._lines.clear()
         self._unread_bytes = 0
-
-
-def _result_line(response: Message, suffix: bytes) -> bytes:
-    """Returns the line for one response. `suffix` has further fields, encoded as protobuf."""
-    if suffix:
-        response = decode(type(response), encode(response) + suffix)
-    return b'{"result":%b}\n' % to_json(response)
 
 
 def _parse_requests(claim: Claim, request_type: type[Message], text: str) -> Iterator[Message]:

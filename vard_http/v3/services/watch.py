@@ -153,6 +153,9 @@ class WatchCall:
         """Does nothing, because watches continue after the client's last request."""
 
     def resume(self) -> None:
+        if self._closed:
+            return
+        self._stream.resume()
         self._unread_requests = 0
         self._apply_backpressure()
         if self._progress_due:

@@ -77,3 +77,17 @@ class MemoryRows:
 
     def flush_excess(self) -> None:
         """Does nothing, because there is no disk to flush to."""
+
+
+class ColdRows(MemoryRows):
+    """Has a row in its cache only after `cache` was called for it."""
+
+    def __init__(self):
+        super().__init__()
+        self.in_cache = {}
+
+    def cached(self, number):
+        return self.in_cache.get(number)
+
+    def cache(self, number, kv):
+        self.in_cache[number] = kv

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.unit.statemachine.mvcc.rows import MemoryRows
+from tests.unit.statemachine.mvcc.rows import ColdRows
 from tests.unit.v3.support import FakeMember, Services, run_loop
 from vard_http.pb.messages import PutRequest, RangeRequest
 from vard_http.statemachine.mvcc.keys.keyvalue import fields_of
@@ -13,20 +13,6 @@ from vard_http.statemachine.mvcc.log.apply import V3Applier
 from vard_http.util import clocks
 from vard_http.v3.rpc import large_response as streaming
 from vard_http.v3.rpc.calls import LocalCall
-
-
-class ColdRows(MemoryRows):
-    """Has a row in its cache only after `cache` was called for it."""
-
-    def __init__(self):
-        super().__init__()
-        self.in_cache = {}
-
-    def cached(self, number):
-        return self.in_cache.get(number)
-
-    def cache(self, number, kv):
-        self.in_cache[number] = kv
 
 
 class SlowDiskMember(FakeMember):

@@ -54,6 +54,7 @@ from vard_http.statemachine.mvcc.standby.commands import (
     decode_standby_command,
 )
 from vard_http.statemachine.mvcc.store import MvccStore
+from vard_http.statemachine.mvcc.watch.delivery import RESPONSES_PER_SLICE
 from vard_http.statemachine.mvcc.watch.watch_hub import WatchHub
 from vard_http.util.sizes import LARGE_MESSAGES
 
@@ -160,6 +161,7 @@ class V3Applier:
             # The stored rows already include this entry, for example because they came with the
             # leader's snapshot. Its outcome is not known here.
             return TIMED_OUT.error()
+        self.hub.spare_responses = RESPONSES_PER_SLICE
         outcome: object
         if kind == KIND_BATCH:
             outcome = apply_batch(store, decode_batch(body), self._publish)

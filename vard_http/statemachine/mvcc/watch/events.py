@@ -7,7 +7,7 @@ response is being sent.
 A row is the stored form of one change of one v3 key (rows.py).
 """
 
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from typing import Final, Generic, Protocol, TypeVar
 
 from vard_http.pb.messages import EventType
@@ -22,6 +22,7 @@ from vard_http.statemachine.mvcc.reads.deferred import (
     BATCH_ROWS,
     Deferred,
     prefixed_size,
+    read_batches,
 )
 from vard_http.statemachine.mvcc.watch.watcher_index import WatcherIndex
 
@@ -114,7 +115,7 @@ class DeferredEvents(Deferred):
             reader.check()
             rows = read_slice(revisions, number, self._revision)
             matching = [row for row in rows if self._filter.matches(row)][:remaining]
-            events = [self._encode(revisions, row) for row in matching]
+            events = yield from self._encode(revisions, reader, matching)
             number = rows[-1].number + 1
             remaining -= len(events)
             if events:
@@ -122,9 +123,19 @@ class DeferredEvents(Deferred):
             if remaining:
                 yield Pause.SLICE
 
-    def _encode(self, revisions: Revisions, row: Row) -> bytes:
-        previous = revisions.previous(row) if self._with_previous else ABSENT
-        return encode_event(row, None if is_deletion(previous) else revisions.kv(previous))
+    def _encode(
+        self, revisions: Revisions, reader: Reader, rows: list[Row]
+    ) -> Generator[Pause, None, list[bytes]]:
+        previous = [revisions.previous(row) if self._with_previous else ABSENT for row in rows]
+        stamps = [stamp for stamp in previous if not is_deletion(stamp)]
+        kvs: list[bytes] = []
+        for batch in read_batches(revisions, reader, stamps):
+            if isinstance(batch, Pause):
+                yield batch
+            else:
+                kvs += batch
+        kv_of = dict(zip(stamps, kvs, strict=True))
+        return [*map(encode_event, rows, map(kv_of.get, previous))]
 
 
 class LargeRevision(Generic[W]):

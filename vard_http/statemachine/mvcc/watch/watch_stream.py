@@ -38,8 +38,13 @@ class WatchStream:
         self.max_response = max_response
         self._watchers: dict[int, RangeWatcher] = {}
         self._next_watch_id = 0
-        self._progress_requested = False
+        self.awaits_progress = False
         self.unsynced_count = 0
+        self.is_blocked = False
+
+    def resume(self) -> None:
+        """Must be called when the client may have stopped being busy, before `catch_up`."""
+        self.is_blocked = False
 
     def close(self) -> None:
         """Removes all the stream's watchers from the hub."""
@@ -54,7 +59,7 @@ class WatchStream:
         elif request.cancel_request is not None:
             self._cancel(request.cancel_request.watch_id)
         elif request.progress_request is not None:
-            self._progress_requested = True
+            self.awaits_progress = True
             self.send_progress_if_synced()
 
     def reject(self, reason: str) -> None:
@@ -176,8 +181,8 @@ class WatchStream:
         A client resumes its watches at the revision after the one in the response. So no response
         is sent if that revision would precede the start revision of one of them.
         """
-        if self._progress_requested and not self.unsynced_count:
-            self._progress_requested = False
+        if self.awaits_progress and not self.unsynced_count:
+            self.awaits_progress = False
             resume_at = self._hub.revisions.revision + 1
             if all(watcher.start_revision <= resume_at for watcher in self._watchers.values()):
                 self._send(WatchResponse(watch_id=_NO_WATCH_ID))

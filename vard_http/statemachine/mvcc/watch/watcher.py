@@ -8,6 +8,8 @@ events go: first to the watcher's stream, and from there to the client.
 from collections.abc import Sequence
 from typing import Final, Protocol
 
+import msgspec
+
 from vard_http.pb import messages as pb
 from vard_http.pb.protobuf import encode
 from vard_http.statemachine.mvcc.keys.key_index import bounds
@@ -52,6 +54,10 @@ class EventSink(Protocol):
     """A response with more bytes than this is fragmented, if the watch allows that."""
     unsynced_count: int
     """The hub maintains this count of the stream's unsynced watchers."""
+    is_blocked: bool
+    """The hub sets this when it finds the client busy, and asks no more until `resume`."""
+    awaits_progress: bool
+    """True while a progress request is outstanding."""
 
     def deliver(self, watchers: "list[RangeWatcher]", revision: int, events: list[bytes]) -> None:
         """Sends the same encoded events to several watchers of the stream."""
@@ -68,8 +74,34 @@ class EventSink(Protocol):
         """Responds to an outstanding progress request if all the stream's watchers are synced."""
 
 
+class Subscription(msgspec.Struct, frozen=True, gc=False):
+    """Holds the options of a watch that determine its events."""
+
+    key: bytes
+    range_end: bytes
+    prev_kv: bool
+    no_put: bool
+    no_delete: bool
+
+    def passes_filters(self, row: Row) -> bool:
+        return not (self.no_delete if row.deleted else self.no_put)
+
+
 class RangeWatcher:
     """Holds one watch's key range, its options, and the next revision that it is to receive."""
+
+    __slots__ = (
+        "encoded_id",
+        "fragment_bytes",
+        "next_revision",
+        "number",
+        "prev_kv",
+        "progress_notify",
+        "quiet",
+        "start_revision",
+        "stream",
+        "subscription",
+    )
 
     def __init__(
         self,
@@ -82,8 +114,6 @@ class RangeWatcher:
         """The watch ID, which is unique within the stream."""
         self.encoded_id = encode(pb.WatchResponse(watch_id=number))
         self.stream = stream
-        self.key = request.key
-        self.range_end = request.range_end
         self.next_revision = request.start_revision
         self.start_revision = start_revision
         """What the client requested. A progress response must not move it back."""
@@ -92,8 +122,21 @@ class RangeWatcher:
         self.progress_notify = request.progress_notify
         self.quiet = True
         """True if no event was sent in the current progress notification interval."""
-        self._no_put = pb.FilterType.NOPUT in request.filters
-        self._no_delete = pb.FilterType.NODELETE in request.filters
+        self.subscription = Subscription(
+            request.key,
+            request.range_end,
+            request.prev_kv,
+            no_put=pb.FilterType.NOPUT in request.filters,
+            no_delete=pb.FilterType.NODELETE in request.filters,
+        )
+
+    @property
+    def key(self) -> bytes:
+        return self.subscription.key
+
+    @property
+    def range_end(self) -> bytes:
+        return self.subscription.range_end
 
     @property
     def memory_bytes(self) -> int:
@@ -104,13 +147,10 @@ class RangeWatcher:
 
     def wants(self, row: Row) -> bool:
         """Returns whether to send a change, given that its key is in the watched range."""
-        if row.revision < self.next_revision:
-            return False
-        return not (self._no_delete if row.deleted else self._no_put)
+        return row.revision >= self.next_revision and self.subscription.passes_filters(row)
 
     def matches(self, row: Row) -> bool:
         """Returns whether a change passes the watcher's range and filters, at any revision."""
         first, end = bounds(self.key, self.range_end)
         key = row.key
-        filtered = self._no_delete if row.deleted else self._no_put
-        return not filtered and first <= key and (end is None or key < end)
+        return self.subscription.passes_filters(row) and first <= key and (end is None or key < end)

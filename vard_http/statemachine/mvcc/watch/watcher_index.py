@@ -39,7 +39,13 @@ class WatcherIndex(Generic[W]):
     def __iter__(self) -> Iterator[W]:
         return iter(self._all)
 
+    def __contains__(self, watcher: W) -> bool:
+        return watcher in self._all
+
     def add(self, watcher: W, key: bytes, range_end: bytes) -> None:
+        """Adds a watcher, unless it is there already."""
+        if watcher in self._all:
+            return
         self._all[watcher] = None
         table = self._table_for(key, range_end)
         if table is None:

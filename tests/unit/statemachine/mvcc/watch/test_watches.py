@@ -24,8 +24,9 @@ from vard_http.pb.messages import (
 from vard_http.pb.protobuf import decode
 from vard_http.statemachine.mvcc.keys.key_index import bounds
 from vard_http.statemachine.mvcc.store import MvccStore
-from vard_http.statemachine.mvcc.watch import watch_hub
-from vard_http.statemachine.mvcc.watch.watch_hub import WATCHERS_PER_SLICE, WatchHub
+from vard_http.statemachine.mvcc.watch import delivery
+from vard_http.statemachine.mvcc.watch.delivery import RESPONSES_PER_SLICE
+from vard_http.statemachine.mvcc.watch.watch_hub import WatchHub
 from vard_http.statemachine.mvcc.watch.watch_stream import WatchStream
 from vard_http.statemachine.mvcc.watch.watcher_index import WatcherIndex
 
@@ -51,27 +52,30 @@ def test_every_watcher_gets_its_events_once_and_in_order(seed: int) -> None:
             stream = WatchStream(hub, client, 1 << 20)
             key, range_end = rng.choice(RANGES)
             start = rng.choice((0, rng.randint(1, store.revisions.revision + 5)))
-            watching.append((client, key, range_end, start or store.revisions.revision + 1))
+            watching.append((stream, key, range_end, start or store.revisions.revision + 1))
             stream.receive(create_watch(key, range_end, start))
         if rng.random() < 0.3 and watching:
-            rng.choice(watching)[0].busy ^= True
+            stream = rng.choice(watching)[0]
+            stream.client.busy ^= True
+            stream.resume()
         if rng.random() < 0.3:
             hub.catch_up()
         key = rng.choice(KEYS)
         put(store, hub, key)
         written.append((store.revisions.revision, key))
-    for client, *_ in watching:
-        client.busy = False
+    for stream, *_ in watching:
+        stream.client.busy = False
+        stream.resume()
     while hub.catch_up():
         pass
-    for client, key, range_end, start in watching:
+    for stream, key, range_end, start in watching:
         first, end = bounds(key, range_end)
         expected = [
             (revision, changed)
             for revision, changed in written
             if revision >= start and first <= changed and (end is None or changed < end)
         ]
-        assert client.changes(0) == expected
+        assert stream.client.changes(0) == expected
 
 
 def test_a_compacted_watcher_is_cancelled_with_the_compact_revision() -> None:
@@ -222,7 +226,7 @@ def test_many_watchers_are_notified_in_slices() -> None:
     store = MvccStore(MemoryRows())
     hub = WatchHub(store.revisions)
     client = FakeWatchClient()
-    streams = [WatchStream(hub, client, 1 << 20) for _ in range(3 * WATCHERS_PER_SLICE)]
+    streams = [WatchStream(hub, client, 1 << 20) for _ in range(3 * RESPONSES_PER_SLICE)]
     for stream in streams:
         stream.receive(create_watch(b"a"))
     client.responses.clear()
@@ -232,21 +236,8 @@ def test_many_watchers_are_notified_in_slices() -> None:
     stream.receive(WatchRequest(progress_request=WatchProgressRequest()))
     while hub.catch_up():
         notified.append(len(client.responses))
-    assert notified == [WATCHERS_PER_SLICE, 2 * WATCHERS_PER_SLICE]
+    assert notified == [0, RESPONSES_PER_SLICE, 2 * RESPONSES_PER_SLICE]
     assert [response.watch_id for response in client.responses] == [0] * len(streams) + [-1]
-
-
-def test_watchers_of_one_stream_with_the_same_events_are_notified_together() -> None:
-    store = MvccStore(MemoryRows())
-    hub = WatchHub(store.revisions)
-    client = FakeWatchClient()
-    stream = WatchStream(hub, client, 1 << 20)
-    for _ in range(3 * WATCHERS_PER_SLICE):
-        stream.receive(create_watch(b"a"))
-    client.responses.clear()
-    store.put(PutRequest(key=b"a"))
-    assert not hub.publish(store.changes)
-    assert {response.watch_id for response in client.responses} == {*range(3 * WATCHERS_PER_SLICE)}
 
 
 def test_watches_beyond_the_memory_limit_are_rejected() -> None:
@@ -326,7 +317,7 @@ def test_a_streamed_revision_gives_the_same_events_as_a_buffered_one(limit, opti
         return [event for response in actual for event in response.events]
 
     expected = responses()
-    monkeypatch.setattr(watch_hub, limit, 100)
+    monkeypatch.setattr(delivery, limit, 100)
     actual = responses()
     assert events(actual) == events(expected)
     assert sum(not item.fragment for item in actual) == sum(not item.fragment for item in expected)
