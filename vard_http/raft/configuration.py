@@ -87,6 +87,7 @@ def quorum_value(configuration: Configuration, values: Mapping[int, int]) -> int
 
     A voter that is missing from `values` counts as 0.
     """
-    reached = sorted([values.get(node, 0) for node in configuration.voters])
+    reached = [values.get(node, 0) for node in configuration.voters]
+    reached.sort()
     # The lower median: this voter and all voters after it form a majority.
     return reached[(len(reached) - 1) // 2]

@@ -117,14 +117,17 @@ class Raft:
     def deadline(self) -> int:
         """Returns the time, in milliseconds, at which `tick` next has work to do."""
         state = self.state
-        if state.is_leader:
-            return min(state.heartbeat_deadline, state.flush_deadline)
-        return state.election_deadline
+        if not state.is_leader:
+            return state.election_deadline
+        if state.flush_deadline < state.heartbeat_deadline:
+            return state.flush_deadline
+        return state.heartbeat_deadline
 
     def tick(self, now: int) -> None:
         """Advances the clock to `now` and handles the timers that have expired."""
         state = self.state
-        state.now = max(state.now, now)
+        if now > state.now:
+            state.now = now
         if state.is_leader:
             if state.now >= state.heartbeat_deadline:
                 check_quorum(state)
@@ -317,7 +320,8 @@ class Raft:
     def _newly_committed(self) -> list[Entry]:
         """Returns the next committed entries to apply and advances `last_delivered` past them."""
         state = self.state
-        last = min(state.commit_index, state.last_delivered + MAX_COMMITTED_ENTRIES_PER_READY)
+        limit = state.last_delivered + MAX_COMMITTED_ENTRIES_PER_READY
+        last = limit if state.commit_index > limit else state.commit_index
         committed = state.log.slice(state.last_delivered + 1, last + 1)
         state.last_delivered = last
         return committed

@@ -6,7 +6,6 @@ on Raft.
 
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
-from operator import attrgetter
 from typing import Protocol, TypeVar
 
 from vard_http.raft.configuration import decode_data
@@ -18,12 +17,14 @@ ITEM_OVERHEAD_BYTES = 32
 Item = TypeVar("Item", Entry, Proposal)
 
 _MAX_ITEMS_TO_SUM = 1024
-_get_data = attrgetter("data")
 
 
 def data_bytes(items: Sequence[Item]) -> int:
     """Returns the total size of the items' data."""
-    return sum(map(len, map(_get_data, items)))
+    size = 0
+    for item in items:  # For the usual few items, `sum` takes three times as long.
+        size += len(item.data)
+    return size
 
 
 def find_batch_end(items: Sequence[Item], start: int, max_bytes: int) -> int:

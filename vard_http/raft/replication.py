@@ -206,9 +206,10 @@ def _is_archived(state: State, index: int) -> bool:
 
 def schedule_flush(state: State) -> None:
     """Makes sure that a flush is scheduled, because a message was deferred."""
+    if state.flush_deadline != NEVER:
+        return
     delay = state.settings.notice_delay
-    due = max(state.now + min(1, delay), state.last_flush + delay)
-    state.flush_deadline = min(state.flush_deadline, due)
+    state.flush_deadline = max(state.now + min(1, delay), state.last_flush + delay)
 
 
 def build_append(state: State, progress: Progress, *, entries: bool = True) -> AppendEntries:

@@ -62,7 +62,7 @@ class Leadership:
     def leader_reachable(self) -> bool:
         """Returns whether proposals can reach a leader. Those sent to a dead leader are lost."""
         raft = self._raft
-        leader = raft.leader_id
+        leader = raft.state.leader_id
         return raft.accepts_proposals and (leader == self._me or self._transport.can_send(leader))
 
     def record_change(self) -> None:

@@ -13,10 +13,18 @@ from msgspec.structs import astuple
 from vard_http.raft.log import find_batch_end
 from vard_http.raft.messages import Entry, HardState, SnapshotMeta
 from vard_http.statemachine.mvcc.keys.stamps import count_fitting
+from vard_http.storage.codec import blob_checksum
 from vard_http.storage.database import Database
 from vard_http.storage.durable import INSERT_HARD_STATE, hard_state_row, read_hard_state
 from vard_http.storage.errors import damaged
-from vard_http.storage.log_batches import Append, Batch, decode, put_back, references_of
+from vard_http.storage.log_batches import (
+    Append,
+    Batch,
+    decode,
+    encode_plain,
+    put_back,
+    references_of,
+)
 from vard_http.storage.revisions import SqliteRevisions
 from vard_http.storage.values import LargeValues, Offer
 
@@ -33,7 +41,9 @@ _MAX_STARTUP_ENTRIES = 5000
 _MAX_BATCHES_PER_READ = 512
 
 _SELECT = "SELECT last, first, entries, crc, value_bytes, value_references FROM log"
-_INSERT_BATCH = "INSERT INTO log VALUES (?, ?, ?, ?, ?, ?)"
+_INSERT_PLAIN_BATCH = "INSERT INTO log VALUES (?, ?, ?, ?, 0, x'')"
+"""Its blob is passed as a bytearray, because sqlite3 looks for an adapter for each `bytes`."""
+
 _SIZE = "length(entries) + value_bytes"
 
 _DELETION_COST = "length(entries) + value_bytes / 8"
@@ -82,30 +92,35 @@ class LogTable:
                 raise ValueError(f"{len(entries)} entries from {first} to {last}")
         if hard_state is not None and hard_state.commit > last:
             raise ValueError(f"commit index {hard_state.commit} is beyond the log's end, {last}")
-        append = Append(entries, self._values, BATCH_BYTES)
-        size = sum([len(batch.entries) for batch in append.batches])
-        revisions_due = self.revisions.due
-        is_plain = len(append.batches) == 1 and first > self.last_index and hard_state is None
-        if is_plain and not (append.values or revisions_due):
+        is_plain = entries and first > self.last_index and hard_state is None
+        if is_plain and not self.revisions.due and (data := encode_plain(entries, BATCH_BYTES)):
             # This is the fast path: a single INSERT needs no explicit transaction.
-            self._database.write(_INSERT_BATCH, append.batches[0], size)
+            size = len(data)
+            row = (last, first, bytearray(data), blob_checksum(first, last, data))
+            self._database.write(_INSERT_PLAIN_BATCH, row, size)
         else:
-            with self._database.transaction(size) as connection:
-                if entries and first <= self.last_index:
-                    self._truncate(connection, first)
-                append.write(connection)
-                if hard_state is not None:
-                    connection.execute(INSERT_HARD_STATE, hard_state_row(hard_state))
-                if revisions_due:
-                    self.revisions.write(connection)
-            if revisions_due:
-                self.revisions.written()
-            append.offer_values()
-            size += sum([batch.value_bytes for batch in append.batches])
+            size = self._append_in_transaction(entries, hard_state)
         self.last_index = last
         if hard_state is not None:
             self.commit_index = hard_state.commit
         return size
+
+    def _append_in_transaction(self, entries: Sequence[Entry], hard_state: HardState | None) -> int:
+        append = Append(entries, self._values, BATCH_BYTES)
+        size = sum([len(batch.entries) for batch in append.batches])
+        revisions_due = self.revisions.due
+        with self._database.transaction(size) as connection:
+            if entries and entries[0].index <= self.last_index:
+                self._truncate(connection, entries[0].index)
+            append.write(connection)
+            if hard_state is not None:
+                connection.execute(INSERT_HARD_STATE, hard_state_row(hard_state))
+            if revisions_due:
+                self.revisions.write(connection)
+        if revisions_due:
+            self.revisions.written()
+        append.offer_values()
+        return size + sum([batch.value_bytes for batch in append.batches])
 
     def _truncate(self, connection: sqlite3.Connection, index: int) -> None:
         """Deletes the entries from `index` on. A batch that straddles `index` keeps its head."""

@@ -13,7 +13,7 @@ from zlib import crc32
 
 import msgspec
 
-from vard_http.raft.log import batches
+from vard_http.raft.log import ITEM_OVERHEAD_BYTES, batches
 from vard_http.raft.messages import Entry
 from vard_http.storage import codec, values
 from vard_http.storage.errors import damaged
@@ -46,6 +46,17 @@ class Batch(NamedTuple):
 def _checksum(first: int, last: int, entries: bytes, value_bytes: int, references: bytes) -> int:
     """Returns a batch's checksum. Without large values it is that of version 0.6 and older."""
     return crc32(references, codec.blob_checksum(first, last, entries)) ^ value_bytes
+
+
+def encode_plain(entries: Sequence[Entry], max_bytes: int) -> bytes | None:
+    """Returns the column `entries` if these fit into one batch and have no large value."""
+    total = len(entries) * ITEM_OVERHEAD_BYTES
+    for entry in entries:
+        size = len(entry.data)
+        if size >= values.LARGE_VALUE_BYTES and any(find_large_values(entry.data)):
+            return None
+        total += size
+    return codec.encode(entries) if total <= max_bytes else None
 
 
 class Append:

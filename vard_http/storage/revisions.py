@@ -275,12 +275,11 @@ class SqliteRevisions:
         with suppress(StorageFull):
             self._finish_truncating()
 
-    @property
     def _is_truncating(self) -> bool:
         return self._truncating_from != _NO_END
 
     def _finish_truncating(self) -> None:
-        if self._is_truncating:
+        if self._is_truncating():
             for _ in self._table.truncate(self._truncating_from):
                 self._cache = ValueCache(self._cache_bytes)
                 self._checkpoint_if_due()
@@ -309,7 +308,7 @@ class SqliteRevisions:
 
     def flush_due(self) -> None:
         """Writes until a single `write` can take all that is still pending."""
-        while self.due or self._exceeds_slice or self._is_truncating:
+        while self.due or self._exceeds_slice() or self._is_truncating():
             self.write_slice()
             self._checkpoint_if_due()
 
@@ -329,7 +328,7 @@ class SqliteRevisions:
     @property
     def due(self) -> bool:
         """Returns whether enough is pending to be written with the next log append."""
-        if self._is_truncating:
+        if self._is_truncating():
             return False
         pending_count = len(self._pending) + len(self._pending_metadata)
         if pending_count >= FLUSH_THRESHOLD_ROWS or self._pending_bytes >= FLUSH_THRESHOLD_BYTES:
@@ -339,17 +338,17 @@ class SqliteRevisions:
     @property
     def needs_own_write(self) -> bool:
         """Returns whether `write_slice` should run instead of waiting for a log append."""
-        # A request for a flush lapses once the history has nothing pending.
-        self._history_flush_requested = self._history_flush_requested and self._history.has_pending
+        if self._history_flush_requested:
+            # The request lapses once the history has nothing pending.
+            self._history_flush_requested = self._history.has_pending
         return (
             self._truncating_from != _NO_END  # Every cycle asks, and a property costs a call.
-            or self._exceeds_slice
+            or self._exceeds_slice()
             or self._history_flush_requested
             or self._history.needs_own_write
             or self._history.should_unpack
         )
 
-    @property
     def _exceeds_slice(self) -> bool:
         return len(self._pending) > SLICE_ROWS or self._pending_bytes > SLICE_BYTES
 
@@ -364,7 +363,7 @@ class SqliteRevisions:
         Returns whether that was all of it. Everything stays pending until `written`, so a write
         that was rolled back can be retried.
         """
-        self._slice = list(self._next_slice()) if self._exceeds_slice else self._pending.copy()
+        self._slice = list(self._next_slice()) if self._exceeds_slice() else self._pending.copy()
         self._table.insert(connection, self._slice)
         self._history.write(connection)
         if len(self._slice) < len(self._pending):
@@ -447,7 +446,7 @@ class SqliteRevisions:
 
     @property
     def index_due(self) -> bool:
-        if self._is_truncating or self._table.has_old_rows:
+        if self._is_truncating() or self._table.has_old_rows:
             return False
         return self._table.index.is_due(self._written_end)
 

@@ -159,7 +159,7 @@ class RaftLoop:
             admission.flush(now)
         if now >= self._periodic.next_housekeeping:
             self._periodic.run_housekeeping(now)
-        if self._reads:
+        if self._reads.are_waiting():
             for context in self._reads.contexts_to_request(now, now - READ_RETRY_SECONDS):
                 raft.read_index(context)
 
@@ -173,7 +173,7 @@ class RaftLoop:
                 self._scheduler.schedule()
                 break
         if self._writer.busy:
-            if self._reads:
+            if self._reads.are_waiting():
                 self._requests.serve_reads(self._handler.applied)
             # Requests must time out even if the write hangs.
             self._timer.set_if_idle(TIMEOUT_CHECK_INTERVAL_SECONDS)
@@ -212,7 +212,7 @@ class RaftLoop:
             and self._reconfiguration.auto_promote()
         ):
             scheduler.schedule()
-        if reads:
+        if reads.are_waiting():
             self._requests.serve_reads(self._handler.applied)
             if reads.due(self._cycle_started):
                 scheduler.schedule()

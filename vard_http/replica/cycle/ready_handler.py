@@ -25,6 +25,10 @@ SNAPSHOT_BYTES_PER_LOG_BYTE: Final = 2
 The leader retains all that is written during a transfer, and the receiver has to apply it.
 """
 
+# The two parts of an entry's data.
+_REQUEST_NUMBER: Final = slice(REQUEST_NUMBER_BYTES)
+_COMMAND: Final = slice(REQUEST_NUMBER_BYTES, None)
+
 
 class ReplicaReadyHandler:
     """The server's `ready.ReadyHandler`, which documents the steps."""
@@ -147,20 +151,21 @@ class ReplicaReadyHandler:
             entry = committed[0]
             if entry.kind == NORMAL:
                 data = entry.data
-                number = data[:REQUEST_NUMBER_BYTES]
+                number = data[_REQUEST_NUMBER]
                 proposal = pending.get(number)
                 # A command that was proposed here is still in memory and needs no decoding.
-                command = proposal.command if proposal else decode(data[REQUEST_NUMBER_BYTES:])
+                command = proposal.command if proposal else decode(data[_COMMAND])
                 started = monotonic()
                 outcome = machine.apply(entry.index, command)
-                self._apply_seconds += monotonic() - started
+                seconds = self._apply_seconds + monotonic() - started
                 if outcome is UNFINISHED:
+                    self._apply_seconds = seconds
                     self.is_inside_command = True
                     break
-                if self._apply_seconds > self._slow_apply_seconds:
+                if seconds > self._slow_apply_seconds:
                     self._metrics.slow_applies += 1
                     now = monotonic()
-                    self._metrics.applying.add(now - self._apply_seconds, now)
+                    self._metrics.applying.add(now - seconds, now)
                 self._apply_seconds = 0.0
                 self.applied = entry.index
                 if proposal is not None:

@@ -51,20 +51,15 @@ class StorageWriter:
     def run(self, job: Callable[[], None], on_done: JobDoneCallback) -> None:
         """Runs `job` in the storage thread, then calls `on_done` in the event loop."""
         self.busy = True
-        timed_job = functools.partial(self._run_timed, job)
-        self._storage.worker.run(timed_job, functools.partial(self._notify_loop, on_done))
-
-    def _run_timed(self, job: Callable[[], None]) -> None:
-        writing = self._metrics.writing
         started_at = clocks.monotonic()
-        writing.busy_since = started_at
-        try:
-            job()
-        finally:
-            writing.add(started_at, clocks.monotonic())
+        self._metrics.writing.busy_since = started_at
+        self._storage.worker.run(job, functools.partial(self._notify_loop, started_at, on_done))
 
-    def _notify_loop(self, on_done: JobDoneCallback, error: BaseException | None) -> None:
+    def _notify_loop(
+        self, started_at: float, on_done: JobDoneCallback, error: BaseException | None
+    ) -> None:
         """Reports the end of a job from the storage thread to the event loop."""
+        self._metrics.writing.add(started_at, clocks.monotonic())
         try:
             self._loop.call_soon_threadsafe(self._on_job_done, on_done, error)
         except RuntimeError:

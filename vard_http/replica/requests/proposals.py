@@ -5,6 +5,7 @@ applied, the number leads back to the client's callback.
 """
 
 from collections.abc import Callable, Iterable, Iterator
+from itertools import chain
 from typing import Any, Final
 
 import msgspec
@@ -18,7 +19,6 @@ from vard_http.statemachine import REQUEST_NUMBER_BYTES
 from vard_http.util.randomness import rng
 
 COUNTER_BITS: Final = 48
-_COUNTER_MASK: Final = (1 << COUNTER_BITS) - 1
 _MEMBER_ID_MASK: Final = 0xFFFF
 
 BatchSource = Callable[[], Iterable[tuple[Any, Callback]]]
@@ -49,7 +49,7 @@ class PendingProposals(dict[bytes, PendingProposal]):
     member's id and a 48-bit counter.
     """
 
-    __slots__ = ("_next", "_prefix")
+    __slots__ = ("_numbers",)
 
     def __init__(self, me: int, first: int) -> None:
         """The counter starts at `first`, which must be chosen at random on every start.
@@ -57,14 +57,13 @@ class PendingProposals(dict[bytes, PendingProposal]):
         A timestamp would not work. A host without a real-time clock boots with the same date each
         time, and the member would mistake entries of its previous run for its current requests.
         """
-        self._prefix = (me & _MEMBER_ID_MASK) << COUNTER_BITS
-        self._next = first
+        prefix = (me & _MEMBER_ID_MASK) << COUNTER_BITS
+        numbers = range(prefix, prefix + (1 << COUNTER_BITS))
+        self._numbers = chain(numbers[first + 1 :], numbers)
 
     def add(self, command: Any, done: Callback, now: float, size: int = 0) -> bytes:
         """Registers a proposal and returns its request number."""
-        counter = (self._next + 1) & _COUNTER_MASK
-        self._next = counter
-        number = (self._prefix | counter).to_bytes(REQUEST_NUMBER_BYTES, "big")
+        number = next(self._numbers).to_bytes(REQUEST_NUMBER_BYTES)
         self[number] = PendingProposal(command, done, now, size)
         return number
 
@@ -129,7 +128,7 @@ class Proposals:
         self._collect_batches()
         if self.queued and self._leadership.leader_reachable:
             count = len(self.queued)
-            if not self._raft.is_leader:
+            if not self._raft.state.is_leader:
                 # What a slow link cannot carry now waits here, where it can still time out.
                 count = find_batch_end(self.queued, 0, self._transport.room(self._raft.leader_id))
             if self._raft.propose(self.queued[:count]):

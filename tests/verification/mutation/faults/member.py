@@ -12,7 +12,11 @@ from vard_http.raft import Entry
 from vard_http.replica.cycle.loop import RaftLoop
 from vard_http.replica.cycle.ready_handler import ReplicaReadyHandler
 from vard_http.replica.disk.snapshotter import Snapshotter
-from vard_http.replica.requests.proposals import PendingProposals, Proposals
+from vard_http.replica.requests.proposals import (
+    COUNTER_BITS,
+    PendingProposals,
+    Proposals,
+)
 from vard_http.replica.requests.reads import ReadCallback
 from vard_http.replica.requests.waiting import WaitingRequests
 from vard_http.statemachine.mvcc.watch.watch_hub import WatchHub
@@ -103,7 +107,8 @@ def number_requests_by_the_date(patch: pytest.MonkeyPatch) -> None:
 
     def initialize(self: Proposals, *arguments: Any) -> None:
         original(self, *arguments)
-        self.pending._next = self._clock.time_ns() // 1_000_000 << 8
+        first = (self._clock.time_ns() // 1_000_000 << 8) % (1 << COUNTER_BITS)
+        self.pending = PendingProposals(self._raft.state.me, first)
 
     patch.setattr(Proposals, "__init__", initialize)
 
