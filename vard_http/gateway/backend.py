@@ -49,13 +49,11 @@ class UpstreamAccounts(Accounts):
 
     def __init__(self, upstream: UpstreamWatcher) -> None:
         super().__init__(upstream.mirror)
-        self._upstream = upstream
+        self.is_enabled = upstream.requires_auth
 
     @property
-    def enabled(self) -> bool:
-        return self._upstream.requires_auth()
-
-    enabled_uncounted = enabled
+    def enabled_uncounted(self) -> bool:
+        return self.is_enabled()
 
 
 class GatewayBackend:

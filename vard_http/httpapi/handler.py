@@ -29,12 +29,17 @@ from vard_http.net.tls import TlsContexts
 from vard_http.net.urls import UrlError
 from vard_http.net.websocket import accept_headers, wants_websocket
 from vard_http.util.logger import Logger
-from vard_http.v2.keys import KeysRequest, parse_keys_head
+from vard_http.v2.execution import StartWatch
+from vard_http.v2.keys import KeysRequest, Watch, parse_keys_head
 from vard_http.v2.keys_handler import start_watch
 from vard_http.web.request import Credentials, Request, Response
 from vard_http.web.route_table import Route
 
 log = Logger("api")
+
+
+def _no_watch(watch: Watch) -> None:
+    raise AssertionError("only the head of a request can ask for a watch")
 
 
 class ClientHandler(RequestHandler):
@@ -91,17 +96,13 @@ class ClientHandler(RequestHandler):
         if isinstance(match, KeysRequest):
             v2_api = self._service.v2_api
             fields = head.fields
-            agent = fields.headers.get(b"user-agent", b"")
             credentials = Credentials(
-                fields.authorization, writer.peer_names, writer.address, agent
+                fields.authorization, writer.peer_names, writer.address, fields.agent
             )
-            v2_api.handle_keys(
-                match,
-                body,
-                credentials,
-                writer.respond,
-                lambda watch: start_watch(v2_api, watch, credentials, writer),
-            )
+            watch: StartWatch = _no_watch
+            if type(match.read) is Watch:
+                watch = partial(start_watch, v2_api, credentials=credentials, writer=writer)
+            v2_api.handle_keys(match, body, credentials, writer.respond, watch)
         else:
             data = body if isinstance(body, bytes) else b""
             self._serve_endpoint(head, match, data, writer)

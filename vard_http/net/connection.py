@@ -146,12 +146,12 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         state = self._state
         if state is _HEAD and not (self._buffer or self.write_paused):
             # Fast path: `data` is exactly one request, and its head has been parsed before.
-            head_end = data.find(b"\r\n\r\n") + 4  # The head includes the four bytes found.
-            cached = self._head_cache.get(data[:head_end])
-            if cached is not None and cached[0].fields.length == len(data) - head_end:
+            lines, blank_line, body = data.partition(b"\r\n\r\n")
+            cached = self._head_cache.get(lines + blank_line)
+            if cached is not None and cached[0].fields.length == len(body):
                 self._head, self._route = cached
                 try:
-                    self._serve(data[head_end:])
+                    self._serve(body)
                 except Exception:
                     self._fail()
                 return

@@ -83,6 +83,8 @@ class Fields(msgspec.Struct, frozen=True):
     origin: bytes
     block: bytes = b""
     """Holds the header lines exactly as they were sent."""
+    agent: bytes = b""
+    """A copy of User-Agent."""
 
     def __repr__(self) -> str:
         return f"Fields({sorted(self.headers)!r})"
@@ -197,6 +199,7 @@ def _parse_fields(block: bytes, minor: int) -> Fields:
         headers.get(b"authorization", b""),
         headers.get(b"origin", b""),
         block,
+        headers.get(b"user-agent", b""),
     )
 
 

@@ -56,6 +56,7 @@ class Http1Writer(ResponseWriter):
         self.peer_names: tuple[bytes, ...] = ()
         self.write_paused = False
         self.on_disconnect: Callable[[], object] | None = None
+        self._id = id(self)
         self._handler = handler
         self._limiter = limiter
         self._transport: asyncio.Transport | None = None
@@ -100,7 +101,7 @@ class Http1Writer(ResponseWriter):
     def respond(self, response: Response) -> None:
         head = self._head
         transport = self._transport
-        if transport is None or transport.is_closing() or head is None:
+        if transport is None or head is None:
             return
         handler = self._handler
         cors = handler.cors.header_lines(head.fields.origin)
@@ -113,8 +114,10 @@ class Http1Writer(ResponseWriter):
         ):
             # Fast path. The write is not deferred if pipelined requests are waiting for it.
             data = render_success(response, cors, date)
-            if self._buffer or not self._limiter.outbox.defer(id(self), self._write_success, data):
+            if self._buffer or not self._limiter.outbox.defer(self._id, self._write_success, data):
                 self._write_success(data)
+            return
+        if transport.is_closing():
             return
         keep_alive = head.fields.keep_alive and not self._must_close
         parts, keep_alive = render(response, head, cors, date, keep_alive=keep_alive)

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable
 from email.utils import formatdate
+from functools import cache
 from typing import Final
 
 from vard_http.net.http1 import Head
@@ -30,11 +31,6 @@ _CORS: Final = (
     b"Access-Control-Allow-Origin: %b\r\n"
 )
 _CLOSE: Final = b"Connection: close\r\n"
-# Both templates take the status line, CORS lines, other headers, date, body size and body.
-_WITH_LENGTH_TEMPLATE: Final = b"%b%b%bDate: %b\r\nContent-Length: %d\r\n\r\n%b"
-_CHUNKED_TEMPLATE: Final = (
-    b"%b%b%bDate: %b\r\nTransfer-Encoding: chunked\r\n\r\n%x\r\n%b\r\n" + LAST_CHUNK
-)
 
 
 class Cors:
@@ -129,8 +125,18 @@ def render_success(response: SuccessResponse, cors: bytes, date: bytes) -> bytes
     """Returns the same bytes as `render`, faster. The request's head must be `is_simple`."""
     body = response.body
     size = len(body)
-    template = _WITH_LENGTH_TEMPLATE if size <= MAX_UNCHUNKED_BODY_BYTES else _CHUNKED_TEMPLATE
-    return template % (_STATUS_LINES[1][response.status], cors, response.headers, date, size, body)
+    if size <= MAX_UNCHUNKED_BODY_BYTES:
+        framing = _end_head_with_length(size)
+    else:
+        framing = b"\r\nTransfer-Encoding: chunked\r\n\r\n"
+        body = chunk(bytes(body)) + LAST_CHUNK
+    status_line = _STATUS_LINES[1][response.status]
+    return b"".join((status_line, cors, response.headers, b"Date: ", date, framing, body))
+
+
+@cache
+def _end_head_with_length(size: int) -> bytes:
+    return b"\r\nContent-Length: %d\r\n\r\n" % size
 
 
 def _framing(

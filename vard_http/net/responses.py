@@ -80,7 +80,7 @@ class Response(msgspec.Struct):
         return header_pairs(headers) if isinstance(headers, bytes) else headers
 
 
-class SuccessResponse(Response):
+class SuccessResponse(Response, gc=False):
     """Marks a 200 or 201 with only serialized headers and a body, which has a fast path."""
 
     headers: bytes

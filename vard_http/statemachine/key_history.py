@@ -10,6 +10,7 @@ from typing import Final, final
 
 import msgspec
 
+from vard_http.gocompat.encoding import KEYS_PREFIX
 from vard_http.statemachine import appliers
 from vard_http.statemachine.mvcc.keys.key_history import PERMANENT, V2, Change, KeyHistory, Span
 from vard_http.statemachine.v2 import Command, Directory, Event
@@ -20,8 +21,8 @@ KIND: Final = "by 0.3.0"
 USER_KEYS_PREFIX: Final = b"/1/"
 """The v2 store holds the keys of clients below this path."""
 
-_KEY_OFFSET: Final = len(b"/1")
-"""A path without this many leading bytes is the key as clients see it."""
+_END_OF_USER_PATHS: Final = USER_KEYS_PREFIX[:-1] + b"0"
+"""The byte after "/" is "0". Two comparisons cost half as much as `startswith`."""
 
 PREFIX: Final = appliers.encode(KIND, b"")
 """Every encoded AuthoredCommand starts with these bytes."""
@@ -85,7 +86,8 @@ class HistoryApplier:
         path = event.path
         index = event.index
         changes = self.changes
-        if event.refresh or not path.startswith(USER_KEYS_PREFIX) or not changes.is_enabled:
+        is_user_key = USER_KEYS_PREFIX <= path < _END_OF_USER_PATHS
+        if event.refresh or not is_user_key or not changes.is_enabled:
             return
         if self._last_index is None:
             self._last_index = changes.resume(index)
@@ -98,7 +100,7 @@ class HistoryApplier:
         if removed is not None:
             changes.add_all(_deleted_files(event, removed, by, self._directory_expiry(path)))
         elif prev is not None and prev.value is not None:
-            key = path[_KEY_OFFSET:]
+            key = path.removeprefix(KEYS_PREFIX)
             expires = prev.expires or PERMANENT
             above = self._directory_expiry(path)
             changes.add(
@@ -107,7 +109,7 @@ class HistoryApplier:
                 )
             )
         elif node is not None and node.value is not None:
-            changes.add(Change(V2, index, event.now, by, action, path[_KEY_OFFSET:]))
+            changes.add(Change(V2, index, event.now, by, action, path.removeprefix(KEYS_PREFIX)))
 
     def freeze(self) -> Iterator[bytes]:
         """Returns a chunk with only the latest change, followed by all changes that are on disk.
@@ -149,7 +151,7 @@ class HistoryApplier:
 
 def _deleted_files(event: Event, top: Directory, by: str, parent_expires: int) -> Iterator[Change]:
     """Yields a change for each file that was deleted with the directory `top`."""
-    stack = [(event.path[_KEY_OFFSET:], top, parent_expires)]
+    stack = [(event.path.removeprefix(KEYS_PREFIX), top, parent_expires)]
     while stack:
         path, directory, inherited = stack.pop()
         expires = earliest(inherited, directory.node.expires)

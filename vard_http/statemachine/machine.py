@@ -22,6 +22,7 @@ from typing import Final, TypeAlias
 
 import msgspec
 
+from vard_http.gocompat.encoding import KEYS_PREFIX
 from vard_http.raft import Change
 from vard_http.statemachine import appliers, key_history, members, vard_sessions
 from vard_http.statemachine.appliers import Applier, ApplierCommand
@@ -196,7 +197,8 @@ class ServerMachine:
             outcome = error.with_traceback(None)  # It would make a cycle with this frame.
         if type(command) is Set:
             # A member has published its attributes, or the leader has set the cluster version.
-            if command.path.startswith(SYSTEM_PREFIX):
+            # The comparison is the cheaper way to rule out the keys of users.
+            if command.path < KEYS_PREFIX and command.path.startswith(SYSTEM_PREFIX):
                 self.cluster = read_cluster(self.store)
         elif type(command) is Sync and command.now == self._partial_sync_time:
             self._partial_sync_time = None

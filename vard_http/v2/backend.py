@@ -138,6 +138,7 @@ class MemberBackend:
         self.get = store.get
         self.pin_reads = store.pin_reads
         self.watch = store.watch
+        self.raft_position = replica.raft_position
         store.on_deliver_error(lambda error: log.error("a watcher failed", exc_info=error))
         self.read_index: Callable[[ReadCallback], None] = replica.read
         self.read_barrier = replica.read_barrier
@@ -149,9 +150,6 @@ class MemberBackend:
             callback(StoreError(errors.RAFT_INTERNAL, _NO_SPACE, 0))
         else:
             self._replica.propose(AuthoredCommand(by, command), callback)
-
-    def raft_position(self) -> tuple[int, int]:
-        return self._replica.raft_position()
 
     @property
     def cluster(self) -> Cluster:

@@ -22,6 +22,7 @@ from vard_http.v2.authorizer import KeysAuthorizer
 from vard_http.v2.backend import Backend, Outcome
 from vard_http.v2.keys import Get, KeysRequest, Operation, Watch, Write, parse_operation
 from vard_http.v2.metering import KeysMeter, MeteredRequest
+from vard_http.v2.rendered_files import RenderedFiles
 from vard_http.web.accounting.recorder import Accounting
 from vard_http.web.request import JSON, Credentials, Request, Response
 
@@ -31,6 +32,7 @@ StartWatch = Callable[[Watch], None]
 RENDER_SLICE_SECONDS: Final = 0.01
 """Rendering a large directory yields to the event loop after this long."""
 
+_POSITION_HEADERS: Final = b"X-Etcd-Index: %d\r\nX-Raft-Index: %d\r\nX-Raft-Term: %d\r\n"
 _TOO_MANY_WATCHERS: Final = b"etcdserver: too many watchers"
 _UNAUTHORIZED: Final = b"Insufficient credentials"
 
@@ -58,10 +60,7 @@ class KeysService:
         self.durations = defaultdict[bytes, Histogram](partial(Histogram, REQUEST_BUCKETS_SECONDS))
         self.cluster_id = (b"X-Etcd-Cluster-Id", format_id(backend.cluster_id).encode())
         self._error_headers = header_block(((b"Content-Type", JSON), self.cluster_id))
-        self._success_headers_template = (
-            self._error_headers.replace(b"%", b"%%")
-            + b"X-Etcd-Index: %d\r\nX-Raft-Index: %d\r\nX-Raft-Term: %d\r\n"
-        )
+        self._files = RenderedFiles()
         self._headers_position: tuple[int, int, int] | None = None
         self._success_headers = b""
         """All reads between two writes have the same headers."""
@@ -89,7 +88,7 @@ class KeysService:
             operation = keys_request.read or parse_operation(
                 keys_request, body, clocks.time_ns(), self.limits.form_bytes
             )
-            if self.backend.accounts.enabled:
+            if self.backend.accounts.is_enabled():
                 self._authorize_and_execute(keys_request, operation, credentials, request, watch)
             else:
                 self._execute(keys_request.method, operation, credentials.address, request, watch)
@@ -147,21 +146,18 @@ class KeysService:
     ) -> None:
         """Executes an authorized operation. `author` identifies the client in the key history."""
         backend = self.backend
-        started = clocks.perf_counter()
         if type(operation) is Get:
             if operation.quorum:
                 # etcd does not count a request with wait=true, even if it is served as a read.
                 if not operation.waits:
                     self.received[b"QGET"] += 1
-                backend.read_index(partial(self._get, operation, b"QGET", started, request))
+                backend.read_index(partial(self._get, operation, b"QGET", request))
             else:
                 self.received[method] += 1
-                self._get(operation, method, started, request, None)
+                self._get(operation, method, request, None)
         elif type(operation) is Write:
             self.received[method] += 1
-            callback = partial(
-                self._respond_with_outcome, method, started, request, operation.brief
-            )
+            callback = partial(self._respond_with_outcome, method, request, operation.brief)
             backend.propose(operation.command, callback, author)
         elif 0 < self.limits.watchers <= backend.store.watchers:
             request.respond(
@@ -174,7 +170,6 @@ class KeysService:
         self,
         get: Get,
         method_label: bytes,
-        started: float,
         request: MeteredRequest,
         error: ReplicaError | None,
     ) -> None:
@@ -184,35 +179,37 @@ class KeysService:
                 get.path, get.recursive, get.sorted, now=clocks.time_ns()
             )
         except StoreError as store_error:
-            self._respond_with_outcome(method_label, started, request, False, store_error)
+            self._respond_with_outcome(method_label, request, False, store_error)
             return
-        if type(result) is Listing:
+        if type(result) is Event:
+            headers = self.success_headers(result.index)
+            response = SuccessResponse(200, headers, self._files.body_of(result))
+            request.respond(response, self.durations[method_label])
+        elif type(result) is Listing:
             # A large directory is rendered in slices, and must not change between them.
             request.listed_at = clocks.monotonic()
             body = bytearray()
-            end = partial(
-                self._respond_with_outcome, method_label, started, request, False, result, body
-            )
+            end = partial(self._respond_with_outcome, method_label, request, False, result, body)
             if not self._render(result.render_in_slices(body), end):
                 self.backend.pin_reads()
         else:
-            self._respond_with_outcome(method_label, started, request, False, result)
+            self._respond_with_outcome(method_label, request, False, result)
 
     def _respond_with_outcome(
         self,
         method_label: bytes,
-        started: float,
         request: MeteredRequest,
         brief: bool,
         outcome: Outcome,
         listing: bytearray | None = None,
     ) -> None:
-        """Responds, and records the request under `method_label` with its time since `started`."""
+        """Responds, and records the request under `method_label`."""
         if isinstance(outcome, Event):
             body = listing or (outcome.to_brief_json() if brief else outcome.to_json())
-            self.durations[method_label].observe(clocks.perf_counter() - started)
-            headers = self.success_headers(outcome.index)
-            request.respond(SuccessResponse(201 if outcome.is_new else 200, headers, body))
+            commit, term = self.backend.raft_position()
+            headers = self._error_headers + _POSITION_HEADERS % (outcome.index, commit, term)
+            status = 201 if outcome.prev is None and outcome.is_new else 200
+            request.respond(SuccessResponse(status, headers, body), self.durations[method_label])
         else:
             response = self.error_response(outcome)
             self.failed[method_label, response.status] += 1
@@ -234,7 +231,7 @@ class KeysService:
         position = (index, commit, term)
         if position != self._headers_position:
             self._headers_position = position
-            self._success_headers = self._success_headers_template % position
+            self._success_headers = self._error_headers + _POSITION_HEADERS % position
         return self._success_headers
 
     def watch_error_response(self, error: StoreError) -> Response:

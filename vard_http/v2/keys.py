@@ -43,7 +43,7 @@ class Watch(msgspec.Struct, frozen=True):
 
 
 @final
-class Write(msgspec.Struct, frozen=True):
+class Write(msgspec.Struct, frozen=True, gc=False):
     """Replicates a command. `brief` is the noValueOnSuccess parameter.
 
     `recursive` is the request's parameter, which is needed here only to check permissions.
@@ -110,12 +110,14 @@ def parse_operation(
     if type(body) is bytes:
         if len(body) > max_form_bytes:
             body = _TOO_LARGE
-        elif request.is_plain_put and body[:6] == b"value=":
+        elif request.is_plain_put:
             # Fast path for a form with only a value and no escapes. Searching for three single
             # bytes is many times faster than a regular expression.
-            value = body[6:].replace(b"+", b" ")
-            if not (_AMPERSAND in value or _PERCENT in value or _SEMICOLON in value):
-                return Write(store.Set(now, request.key, value), False)
+            value = body.removeprefix(b"value=")
+            if not (
+                value == body or _AMPERSAND in value or _PERCENT in value or _SEMICOLON in value
+            ):
+                return Write(store.Set(now, request.key, value.replace(b"+", b" ")), False)
     method = request.method
     key = request.key
     if method not in _READ_METHODS and key.count(b"/") > MAX_KEY_SEGMENTS + 1:

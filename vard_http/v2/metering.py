@@ -5,6 +5,7 @@ from collections.abc import Callable
 import msgspec
 
 from vard_http.gocompat.encoding import KEYS_PREFIX
+from vard_http.replica import Histogram
 from vard_http.util import clocks
 from vard_http.v2.authorizer import KeysAuthorizer
 from vard_http.v2.keys import METHODS, Get, KeysRequest
@@ -63,24 +64,24 @@ class MeteredRequest(msgspec.Struct):
     listed_at: float = 0.0
     """The rendering of a directory began at this time."""
 
-    def respond(self, response: Response) -> None:
-        """Counts the request, and sends its response."""
+    def respond(self, response: Response, durations: Histogram | None = None) -> None:
+        """Counts the request and responds. `durations` gets the time since its authorization."""
+        now = clocks.monotonic()
+        if durations is not None:
+            durations.observe(now - (self.authorized_at or self._received_at))
         meter = self._meter
         sampler = meter.samplers[self._head.method]
         sampler.countdown -= 1
-        received = self._body_bytes
-        if (
-            not sampler.countdown
-            or received + len(response.body) >= LARGE_BYTES
-            or clocks.monotonic() - self._received_at > meter.slow.min_seconds
-        ):
-            operation = self._operation(received, response)
+        size = self._body_bytes + len(response.body)
+        is_slow = now - self._received_at > meter.slow.min_seconds
+        if not sampler.countdown or size >= LARGE_BYTES or is_slow:
+            operation = self._operation(response)
             meter.accounting.count(sampler, operation)
-            if (now := clocks.monotonic()) - self._received_at > meter.slow.min_seconds:
+            if is_slow:
                 meter.slow.examine(operation, self._timeline(now))
         self._respond(response)
 
-    def _operation(self, body_bytes: int, response: Response) -> Operation:
+    def _operation(self, response: Response) -> Operation:
         head = self._head
         is_recursive = bool(self.listed_at) or (head.read is not None and head.read.recursive)
         return Operation(
@@ -88,7 +89,7 @@ class MeteredRequest(msgspec.Struct):
             self._meter.client_of(self._credentials, authorized=bool(self.authorized_at)),
             head.method.decode(),
             *range_of(head.key, recursive=is_recursive),
-            len(head.path) + len(head.query) + body_bytes,
+            len(head.path) + len(head.query) + self._body_bytes,
             len(response.body),
             str(response.status),
             # A missing key is a normal result, as it is in v3.

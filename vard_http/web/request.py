@@ -36,7 +36,7 @@ def method_not_allowed(allowed: bytes) -> Response:
     return plain_error(405, b"Method Not Allowed", (b"Allow", allowed))
 
 
-class Credentials(msgspec.Struct, frozen=True):
+class Credentials(msgspec.Struct, frozen=True, gc=False):
     """Holds the parts of a request that identify its client. `repr` omits them.
 
     `authorization` is the Authorization header, or empty. `peer_names` are the common names in the

@@ -26,13 +26,15 @@ class Accounts:
 
     def __init__(self, store: Store) -> None:
         self._store = store
+        self.is_enabled: Callable[[], bool] = store.auth_enabled
+        """Every request asks, and this costs less than the property."""
         self._users: _ParseCache[User] = {}
         self._roles: _ParseCache[Role] = {}
 
     @property
     def enabled(self) -> bool:
         """Returns whether v2 auth is enabled."""
-        return self._store.auth_enabled()
+        return self.is_enabled()
 
     @property
     def enabled_uncounted(self) -> bool:

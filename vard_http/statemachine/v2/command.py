@@ -116,7 +116,7 @@ _OPERATIONS: Final[Mapping[type[Command], Callable[..., Event]]] = {
 }
 """Maps each command to its Store method. The fields after `now` are the arguments, in order."""
 
-_COMMANDS_THAT_ADD = (Set, Create, Update, CompareAndSwap)
+_UPDATES = (Set, Update, CompareAndSwap)
 
 encode: Final[Callable[[Command], bytes]] = msgspec.msgpack.Encoder().encode
 _decoder: msgspec.msgpack.Decoder[Command] = msgspec.msgpack.Decoder(Command)
@@ -142,9 +142,9 @@ def added_bytes(command: Command) -> int:
 
     Deletes, reads and refreshes add nothing.
     """
-    if not isinstance(command, _COMMANDS_THAT_ADD) or getattr(command, "refresh", False):
-        return 0
-    return len(command.path) + len(command.value) + NODE_BYTES
+    if (isinstance(command, _UPDATES) and not command.refresh) or isinstance(command, Create):
+        return len(command.path) + len(command.value) + NODE_BYTES
+    return 0
 
 
 def apply(store: Store, command: Command) -> Event | None:

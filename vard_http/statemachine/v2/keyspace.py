@@ -119,9 +119,8 @@ class Keyspace:
         """Does the same as a plain `set`, with a fast path for an existing file without a TTL."""
         tree = self._tree
         parent_path, _, name = path.rpartition(b"/")
-        parent = find(tree.root, parent_path)
-        # A directory from an older epoch is shared with a snapshot, so `set` has to copy it.
-        if type(parent) is Directory and parent.epoch == tree.epoch:
+        parent = tree.find_unshared(parent_path)
+        if parent is not None:
             prev = parent.children.get(name)
             if type(prev) is Node and not prev.expires:
                 index = self.index = self.index + 1

@@ -130,17 +130,32 @@ class Tree:
         self.epoch = root.epoch
         self.size = size_of(root) if size is None else size
         self.root = root
+        self._last_path = b""
+        self._last_found: Directory | None = None
+        """The last result of `find_unshared`. Whatever may remove or share it resets it."""
 
     def freeze(self) -> Directory:
         """Returns the current root, whose content will not change any more."""
         self.epoch += 1
+        self._last_found = None
         return self.root
+
+    def find_unshared(self, path: bytes) -> Directory | None:
+        """Returns the directory at `path` if its files may be replaced without copying it."""
+        if self._last_found is None or path != self._last_path:
+            found = find(self.root, path)
+            if type(found) is not Directory or found.epoch != self.epoch:
+                return None
+            self._last_path = path
+            self._last_found = found
+        return self._last_found
 
     def writable_directory(self, names: Sequence[bytes], index: int) -> Directory:
         """Returns the directory at `names`, copied if necessary so that it may be modified.
 
         Missing directories are created with `index`. The path must not lead through a file.
         """
+        self._last_found = None
         epoch = self.epoch
         directory = self.root
         if directory.epoch != epoch:
