@@ -28,7 +28,7 @@ sys.exit({command}())
 @pytest.mark.parametrize(
     ("command", "argument", "module"),
     [
-        ("main", "--version", "vard_http.client"),
+        ("main", "--version", "vard_http.server"),
         ("main", "dev", "vard_http.dev.cli"),
         ("ctl", "--version", "vard_http.client"),
     ],
