@@ -39,6 +39,7 @@ class CellResult(msgspec.Struct):
     value_bytes: int
     elections: int
     cpu_seconds: list[float] = []
+    p90_ms: float = 0.0
 
 
 class Workloads:

@@ -6,10 +6,11 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from loadtest.case import Group, Row, Suite
-from loadtest.cases import backup, json_gateway, large, mix, nodes, standby, startup, v2, v3
+from loadtest.cases import backup, floods, json_gateway, large, mix, nodes, standby, startup, v2, v3
 
 GROUPS: tuple[Group, ...] = (
     *v3.GROUPS,
+    *floods.GROUPS,
     *nodes.GROUPS,
     *backup.GROUPS,
     *large.GROUPS,

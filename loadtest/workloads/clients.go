@@ -37,13 +37,13 @@ func configureClients() {
 }
 
 // dial opens the connection with the given number.
-func dial(number int) (*clientv3.Client, error) {
+func dial(number int, options ...grpc.DialOption) (*clientv3.Client, error) {
 	logging := zap.NewProductionConfig()
 	logging.Level = zap.NewAtomicLevelAt(zap.FatalLevel)
 	config := clientv3.Config{
 		Endpoints:   []string{endpoints[number%len(endpoints)]},
 		DialTimeout: requestTimeout,
-		DialOptions: []grpc.DialOption{grpc.WithBlock()},
+		DialOptions: append(options, grpc.WithBlock()),
 		TLS:         tlsConfig.Clone(),
 		LogConfig:   &logging,
 	}

@@ -18,6 +18,7 @@ type result struct {
 	Operations       int64     `json:"operations"`
 	Seconds          float64   `json:"seconds"`
 	P50Ms            float64   `json:"p50_ms"`
+	P90Ms            float64   `json:"p90_ms"`
 	P99Ms            float64   `json:"p99_ms"`
 	Errors           int64     `json:"errors"`
 	Incorrect        int64     `json:"incorrect"` // responses that failed their check
@@ -132,6 +133,7 @@ func finalResult() result {
 	sort.Slice(latencies, func(i, j int) bool { return latencies[i] < latencies[j] })
 	if count := len(latencies); count > 0 {
 		outcome.P50Ms = latencies[count/2].Seconds() * 1e3
+		outcome.P90Ms = latencies[count*90/100].Seconds() * 1e3
 		outcome.P99Ms = latencies[count*99/100].Seconds() * 1e3
 	}
 	return outcome

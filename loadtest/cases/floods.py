@@ -1,0 +1,44 @@
+"""Measures a modest client's latency while another client floods new members (floods.go)."""
+
+from collections.abc import Iterator, Sequence
+
+from loadtest.case import Bench, Group, Row
+from loadtest.cases.v3 import FLAGS
+from loadtest.cluster import V2_FLAGS
+from loadtest.results import Measurement
+from loadtest.workloads import workloads
+
+MIN_SECONDS = 8.0
+"""The modest client needs this long to send enough requests for a p90."""
+
+_ROWS = (
+    Row("flood-none", "A modest client's p90, alone", "ms"),
+    Row("flood-puts", "Its p90 beside 4,000 puts", "ms"),
+    Row("flood-follower", "Its p90 beside 4,000 puts to a follower", "ms"),
+    Row("flood-large", "Its p90 beside 100 puts of 500 KB", "ms"),
+    Row("flood-txns", "Its p90 beside 1,000 Txns of 128 puts", "ms"),
+    Row("flood-compares", "Its p90 beside 100 Txns that compare 10,000 keys", "ms"),
+    Row("flood-gets", "Its p90 beside 4,000 gets", "ms"),
+    Row("flood-lists", "Its p90 beside 40 lists of 10 MB", "ms"),
+    Row("flood-watches", "Its p90 beside 50 puts with 10,000 watches", "ms"),
+    Row("flood-json", "Its p90 beside 1,000 JSON puts", "ms"),
+    Row("flood-v2-puts", "Its p90 beside 1,000 v2 PUTs", "ms"),
+    Row("flood-v2-lists", "Its p90 beside 40 v2 lists of 10,000 keys", "ms"),
+)
+
+
+def _run(bench: Bench, rows: Sequence[str]) -> Iterator[Measurement]:
+    for row in rows:
+        cell, flags = ("flood-puts", ["-flood-follower"]) if row == "flood-follower" else (row, [])
+        with bench.cluster(flags=FLAGS + V2_FLAGS if "v2" in row else FLAGS) as cluster:
+            result = workloads().run(cell, cluster, max(bench.seconds, MIN_SECONDS), flags)
+        measurement = bench.measurement(row, result.p90_ms)
+        measurement.p99_ms = result.p99_ms
+        measurement.errors = result.errors
+        measurement.incorrect = result.incorrect
+        measurement.elections = result.elections
+        measurement.first_error = result.first_error
+        yield measurement
+
+
+GROUPS = (Group("floods", "v3", _ROWS, _run),)
