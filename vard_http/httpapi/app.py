@@ -13,6 +13,7 @@ server/routes.py lists each route with its methods, its handler and its guard. T
 run from top to bottom. Their rules are in routing.py, where the built-in listener finds them too.
 """
 
+import asyncio
 from collections.abc import Mapping
 from typing import Final, Protocol
 
@@ -40,6 +41,7 @@ from vard_http.net.memory import LARGE_CALL_BYTES
 from vard_http.net.responses import header_pairs
 from vard_http.net.urls import UrlError, split_target
 from vard_http.net.websocket import wants_websocket
+from vard_http.util import clocks
 from vard_http.util.logger import Logger
 from vard_http.web.request import TEXT, Request, Response, not_found
 from vard_http.web.route_table import Route
@@ -128,9 +130,27 @@ def _handler_of(route: Route) -> Handler:
             if rejection := routing.check_upgrade(service, call.headers):
                 return await respond(request, rejection)
             return await serve_websocket(request, call, route.websocket, route.max_body)
-        return await respond(request, await route.handler(service, call))
+        return await respond(request, await _call_in_turn(service, route, call))
 
     return handle
+
+
+async def _call_in_turn(service: Service, route: Route, call: Request) -> Response:
+    """HTTP/1 has one request at a time on a connection, so each request is a flow of its own."""
+    cost = route.cost(call.body)
+    if not cost:
+        return await route.handler(service, call)
+    flow = service.fairness.new_flow(call.address, call.peer_names)
+    ticket = flow.request(cost, clocks.monotonic())
+    try:
+        if ticket.is_waiting:
+            started = asyncio.Event()
+            ticket.wait(started.set)
+            await started.wait()
+        return await route.handler(service, msgspec.structs.replace(call, ticket=ticket))
+    finally:
+        # A request that never waits must count too, until this iteration of the loop has ended.
+        asyncio.get_running_loop().call_soon(ticket.release)
 
 
 @web.middleware

@@ -23,6 +23,7 @@ from vard_http.net import (
     RequestHandler,
     ResponseWriter,
 )
+from vard_http.net.fairness import costs
 from vard_http.net.handler import TOO_MANY_REQUESTS, Http2Factory
 from vard_http.net.listeners import BoundSocket, serve
 from vard_http.net.tls import TlsContexts
@@ -30,7 +31,7 @@ from vard_http.net.urls import UrlError
 from vard_http.net.websocket import accept_headers, wants_websocket
 from vard_http.util.logger import Logger
 from vard_http.v2.execution import StartWatch
-from vard_http.v2.keys import KeysRequest, Watch, parse_keys_head
+from vard_http.v2.keys import Get, KeysRequest, Watch, parse_keys_head
 from vard_http.v2.keys_handler import start_watch
 from vard_http.web.request import Credentials, Request, Response
 from vard_http.web.route_table import Route
@@ -80,6 +81,14 @@ class ClientHandler(RequestHandler):
         assert route is not None
         return routing.body_limit(route, head.method, head.fields.content_type)
 
+    def cost(self, match: KeysRequest | Match, body: bytes | bytearray) -> float:
+        if not isinstance(match, KeysRequest):
+            return match.route.cost(body)
+        read = match.read
+        if read is None or (type(read) is Get and read.quorum):
+            return costs.REQUEST + (len(body) + len(match.query)) * costs.PER_BYTE
+        return costs.EXEMPT  # A local read or a watch leaves no work for Raft.
+
     def overload_response(self) -> Response | None:
         return TOO_MANY_REQUESTS if self._service.memory.saturated else None
 
@@ -113,7 +122,14 @@ class ClientHandler(RequestHandler):
         route = match.route
         headers = head.fields.headers
         request = Request(
-            head.method, match.path, match.query, headers, body, writer.peer_names, writer.address
+            head.method,
+            match.path,
+            match.query,
+            headers,
+            body,
+            writer.peer_names,
+            writer.address,
+            ticket=writer.ticket,
         )
         if (
             route.shortcut is not None

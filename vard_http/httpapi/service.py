@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from vard_http.net import Cors, DateClock, MemoryBudget
+from vard_http.net.fairness.scheduler import FairScheduler
 from vard_http.net.urls import without_port
 from vard_http.replica import ServerReplica
 from vard_http.statemachine.mvcc.auth.auth_store import AuthStore
@@ -55,6 +56,7 @@ class Service:
         self.limits = limits
         self.accounting = accounting or Accounting()
         self.memory = memory or MemoryBudget()
+        self.fairness = FairScheduler()
         self.v2_api = make_v2_api(
             backend, limits, self.accounting, self.memory, caller_of_token, lambda: self.v3_access
         )

@@ -7,7 +7,7 @@ Its base class (http1_writer.py) writes the responses. A connection is in one of
 | -------- | ------------------------------ | -------------------- | ------------------------- |
 | HEAD     | waiting for a request head     | parsed               | a complete head           |
 | BODY     | the head is valid              | parsed               | a complete body           |
-| HANDLING | the handler has the request    | buffered, to a limit | `respond` or `begin`      |
+| HANDLING | the request waits or is served | buffered, to a limit | `respond` or `begin`      |
 | STREAM   | a streamed response has begun  | buffered, to a limit | `end` or the client's EOF |
 | CLOSING  | the last response was written  | discarded            | the close of the socket   |
 
@@ -19,7 +19,7 @@ The connection guarantees that:
 - the handler has at most one of its requests at a time, and never a partial or invalid one;
 - responses are written in the order of the requests, and none after the connection is lost;
 - a client cannot make the server buffer bytes or wait without a limit (memory.py);
-- one client cannot monopolize the event loop (MAX_REQUESTS_PER_ITERATION).
+- one client cannot monopolize the event loop (fairness/, MAX_REQUESTS_PER_ITERATION).
 
 The handler sees only the `ResponseWriter` interface (handler.py), which HTTP/2 implements too. A
 connection that starts with the HTTP/2 preface is handed over before any request,
@@ -27,15 +27,19 @@ and a handler can hand one over to a WebSocket with `switch_protocols`.
 """
 
 import asyncio
+from collections.abc import Callable
+from functools import partial
 from typing import Any, Final, cast
 
 from vard_http.net.addresses import remote_address
 from vard_http.net.body import BodyReader, BrokenBody
 from vard_http.net.charges import Charge
+from vard_http.net.fairness.queues import Flow
 from vard_http.net.handler import (
     BODY_TIMEOUT_SECONDS,
     HEAD_TIMEOUT_SECONDS,
     LARGE_WRITE_BYTES,
+    TOO_MANY_REQUESTS,
     RequestHandler,
 )
 from vard_http.net.http1 import MAX_DISCARDED_BYTES, BadRequest, Head, find_head_end
@@ -47,6 +51,7 @@ from vard_http.net.memory import LARGE_CALL_BYTES
 from vard_http.net.render import CONTINUE
 from vard_http.net.responses import Headers, Response, header_block
 from vard_http.net.tls import peer_common_names
+from vard_http.util import clocks
 from vard_http.util.logger import Logger
 
 log = Logger("wire")
@@ -70,6 +75,8 @@ _CLOSING: Final = State.CLOSING
 
 class Http1Connection(asyncio.Protocol, Http1Writer):
     """Serves one client's connection, provided that `limiter` admits it."""
+
+    _flow: Flow
 
     def __init__(self, handler: RequestHandler, limiter: ConnectionLimiter) -> None:
         Http1Writer.__init__(self, handler, limiter)
@@ -97,6 +104,7 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
             self.address = remote[0]
         if self._secure and self._handler.client_cert_auth:
             self.peer_names = peer_common_names(transport)
+        self._flow = self._limiter.fairness.new_flow(self.address, self.peer_names)
         if not self._limiter.admit(self):
             self.abort()
 
@@ -107,6 +115,8 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         self._buffer.clear()
         if self._request_bytes:
             self._charge = self._limiter.memory.abandoned.add(self._request_bytes)
+        if self.ticket is not None:
+            self.ticket.abandon()
         self._notify_drained()
         self._cancel()
 
@@ -302,6 +312,8 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         transport = self._transport
         assert transport is not None
         self._limiter.replace(self, protocol)
+        if self.ticket is not None:
+            self.ticket.release()
         self._request_bytes = 0
         self._state = _CLOSING
         transport.set_protocol(protocol)
@@ -335,16 +347,50 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         self._after_post = head.method == b"POST"
         size = head.memory_bytes + len(body) if type(body) is bytes else head.memory_bytes
         if size > LARGE_CALL_BYTES:
-            route = self._handler.overload_response() or route
+            route = self._overload_response() or route
             self._request_bytes = size
             self._update_reservation()
         if type(route) is Response:
             # The head alone determines the response, as for a 404 or a redirect.
             self.respond(route)
         else:
-            self._handler.serve(head, route, body, self)
+            self._submit(head, body)
+
+    def _overload_response(self) -> Response | None:
+        memory = self._limiter.memory
+        if self._flow.client.is_held_back and memory.rejects_large_request(is_held_back=True):
+            return TOO_MANY_REQUESTS
+        return self._handler.overload_response()
+
+    def _submit(self, head: Head, body: bytes | BrokenBody) -> None:
+        """Serves a request if its client's time slice and window allow it, or else queues it."""
+        flow = self._flow
+        if flow.client.slice_left <= 0:
+            flow.client.defer(partial(self._resume, self._submit, head, body))
+            return
+        started = clocks.monotonic()
+        if cost := self._handler.cost(self._route, body if type(body) is bytes else b""):
+            self.ticket = ticket = flow.request(cost, started)
+            if ticket.is_waiting:
+                serve = self._handler.serve
+                ticket.wait(partial(self._resume, serve, head, self._route, body, self))
+                return
+        self._handler.serve(head, self._route, body, self)
+        flow.spend(clocks.monotonic() - started)
+
+    def _resume(self, step: Callable[..., None], *arguments: object) -> None:
+        """Continues with a request that has waited, unless its client has left."""
+        if self._transport is None:
+            return
+        try:
+            step(*arguments)
+            if self._eof and self._state is _STREAM:
+                self.eof_received()  # It came before there was a stream to end.
+        except Exception:
+            self._fail()
 
     def _finish(self) -> None:
+        self.ticket = None
         self._request_bytes = 0
         self._head = None
         self._route = None

@@ -9,6 +9,8 @@ from collections.abc import Callable, Coroutine
 from typing import Any, Final, Protocol
 
 from vard_http.net.body import BrokenBody
+from vard_http.net.fairness import costs
+from vard_http.net.fairness.queues import Ticket
 from vard_http.net.http1 import Head, parse_head
 from vard_http.net.limits import ConnectionLimiter, UpgradedProtocol
 from vard_http.net.render import Cors, DateClock
@@ -48,6 +50,8 @@ class ResponseWriter(Protocol):
     """The common names in the client's verified certificate."""
     on_disconnect: Callable[[], object] | None
     """A handler may set this to be called if the client leaves before the response ends."""
+    ticket: Ticket | None = None
+    """The request's place in its client's window, unless it is exempt."""
 
     @property
     def write_paused(self) -> bool:
@@ -135,6 +139,10 @@ class RequestHandler(ABC):
         self, head: Head, route: Any, body: bytes | BrokenBody, writer: ResponseWriter, /
     ) -> None:
         """Responds to a complete request, immediately or later."""
+
+    def cost(self, route: Any, body: bytes | bytearray, /) -> float:
+        """Estimates the work of a request before it is served."""
+        return costs.EXEMPT
 
     def overload_response(self) -> Response | None:
         """Returns the response to a large HTTP/1 request if memory is short. None serves it."""

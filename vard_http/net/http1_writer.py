@@ -57,6 +57,7 @@ class Http1Writer(ResponseWriter):
         self.write_paused = False
         self.on_disconnect: Callable[[], object] | None = None
         self._id = id(self)
+        self.ticket = None
         self._handler = handler
         self._limiter = limiter
         self._transport: asyncio.Transport | None = None
@@ -99,6 +100,8 @@ class Http1Writer(ResponseWriter):
             self._transport.abort()
 
     def respond(self, response: Response) -> None:
+        if self.ticket is not None:
+            self.ticket.release()
         head = self._head
         transport = self._transport
         if transport is None or head is None:
@@ -147,6 +150,8 @@ class Http1Writer(ResponseWriter):
             self._finish()
 
     def begin(self, block: bytes, *, cors: bool = True) -> None:
+        if self.ticket is not None:
+            self.ticket.release()
         head = self._head
         transport = self._transport
         if transport is None or head is None:

@@ -16,6 +16,7 @@ from functools import partial
 from typing import Final, Protocol, cast
 
 from vard_http.net.addresses import join_host_port, remote_address
+from vard_http.net.fairness.queues import Flow
 from vard_http.net.handler import LARGE_WRITE_BYTES, RequestHandler
 from vard_http.net.http2 import (
     Connection,
@@ -45,7 +46,7 @@ This applies only while the connection's own window is closed, so that nothing c
 """
 
 BURST_SECONDS: Final = 0.005
-"""A connection processes events for this long before it yields to the event loop."""
+"""A connection processes events for at most this long before it yields to the event loop."""
 
 _MIN_ACCOUNTED_BYTES: Final = 16 << 10
 """A connection that holds no more than this is not charged to the memory budget."""
@@ -72,6 +73,8 @@ class Http2Connection(UpgradedProtocol):
 
     Without a `handler`, HTTP requests are rejected. A subclass may pass its own `http2`.
     """
+
+    flow: Flow
 
     def __init__(
         self,
@@ -141,6 +144,7 @@ class Http2Connection(UpgradedProtocol):
             self.peer = join_host_port(*remote)
         if self._by_certificate:
             self.certificate_names = peer_common_names(transport)
+        self.flow = self._limiter.fairness.new_flow(self.address, self.certificate_names)
         self.flush_soon()
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -203,19 +207,12 @@ class Http2Connection(UpgradedProtocol):
     # Events.
 
     def _process_events(self) -> None:
-        """Processes events for up to BURST_SECONDS, then continues the calls that were waiting."""
+        """Processes events in the client's time slice, then continues the waiting calls."""
         self._flush_pending = True  # The flush below covers everything that is sent until then.
         events = self._events
         try:
-            burst_end = clocks.monotonic() + BURST_SECONDS
-            while events:
-                event = events.popleft()
-                if type(event) is RequestReceived:
-                    self._handle_request(event)
-                else:
-                    self._dispatch_to_call(event)
-                if events and clocks.monotonic() > burst_end:
-                    break
+            if events and self.flow.client.slice_left > 0:
+                self._process_burst()
             while self._postponed and not self.is_full:
                 _, execute = self._postponed.popitem(last=False)
                 execute()
@@ -235,10 +232,25 @@ class Http2Connection(UpgradedProtocol):
         if events:
             self._process_soon()
 
+    def _process_burst(self) -> None:
+        events = self._events
+        client = self.flow.client
+        started = clocks.monotonic()
+        burst_end = started + min(client.scheduler.slice_seconds, BURST_SECONDS)
+        while events:
+            event = events.popleft()
+            if type(event) is RequestReceived:
+                self._handle_request(event)
+            else:
+                self._dispatch_to_call(event)
+            if events and clocks.monotonic() > burst_end:
+                break
+        client.spend(clocks.monotonic() - started)
+
     def _process_soon(self) -> None:
         if not self._processing_scheduled:
             self._processing_scheduled = True
-            self._loop.call_soon(self._process_scheduled)
+            self.flow.client.defer(self._process_scheduled)
 
     def _process_scheduled(self) -> None:
         self._processing_scheduled = False

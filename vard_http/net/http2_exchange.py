@@ -11,6 +11,7 @@ from collections.abc import Callable
 from typing import Any, Final, Protocol
 
 from vard_http.net.charges import Charge
+from vard_http.net.fairness.queues import Flow, Ticket
 from vard_http.net.handler import TOO_MANY_REQUESTS, WRITE_SLICE_BYTES, RequestHandler
 from vard_http.net.hpack import Field
 from vard_http.net.http1 import BadRequest, Hangup, Head
@@ -25,6 +26,7 @@ from vard_http.net.http2_output import Stream
 from vard_http.net.http2_stalls import Stalls
 from vard_http.net.memory import CALL_OVERHEAD_BYTES, LARGE_CALL_BYTES, MemoryBudget
 from vard_http.net.responses import Response, header_pairs
+from vard_http.util import clocks
 from vard_http.util.logger import Logger
 
 log = Logger("wire")
@@ -54,6 +56,7 @@ class ExchangeConnection(Protocol):
     certificate_names: tuple[bytes, ...]
     secure: bool
     http2: Connection
+    flow: Flow
     memory: MemoryBudget
     stalls: Stalls
     held_bytes: int
@@ -106,6 +109,7 @@ class Http2Exchange:
         self.address = connection.address
         self.peer_names = connection.certificate_names if handler.client_cert_auth else ()
         self.on_disconnect: Callable[[], object] | None = None
+        self.ticket: Ticket | None = None
         self._connection = connection
         self._output = connection.http2.output
         self._stream = stream
@@ -172,7 +176,9 @@ class Http2Exchange:
         self._body += kept
         self._received_bytes += len(data)
         self._hold(len(kept), waits_for_client=True)
-        if self._held_bytes > LARGE_CALL_BYTES and self.under_memory_pressure:
+        if self._held_bytes > LARGE_CALL_BYTES and self._connection.memory.rejects_large_request(
+            is_held_back=self._connection.flow.client.is_held_back
+        ):
             self.respond(TOO_MANY_REQUESTS)
         elif self._stream.ended:
             pass  # `half_close` follows.
@@ -205,11 +211,27 @@ class Http2Exchange:
         self._connection.stalls.bodies.pop(self._stream, None)
         self._connection.incomplete_bytes -= self._incomplete_bytes
         self._incomplete_bytes = 0
+        self._submit()
+
+    def _submit(self) -> None:
+        """Executes the complete request, now or in its turn."""
         if self._connection.is_full:
             # The client is not reading its responses, so no more are produced for now.
-            self._connection.postpone(self._stream, self._execute)
-        else:
-            self._execute()
+            self._release_ticket()
+            self._connection.postpone(self._stream, self._submit)
+            return
+        needs_ticket = self.ticket is None and type(self._route) is not Response
+        if needs_ticket and (cost := self._handler.cost(self._route, self._body)):
+            self.ticket = self._connection.flow.request(cost, clocks.monotonic())
+            if self.ticket.is_waiting:
+                self.ticket.wait(self._submit)
+                return
+        self._execute()
+
+    def _release_ticket(self) -> None:
+        if self.ticket is not None:
+            self.ticket.release()
+            self.ticket = None
 
     def _execute(self) -> None:
         """Passes the complete request to the handler."""
@@ -268,6 +290,7 @@ class Http2Exchange:
     def respond(self, response: Response) -> None:
         if self._closed:
             return
+        self._release_ticket()
         body = response.body
         is_long = len(body) > WRITE_SLICE_BYTES
         if is_long and not self._connection.memory.can_reserve(len(body)):
@@ -302,6 +325,7 @@ class Http2Exchange:
 
     def begin(self, block: bytes, *, cors: bool = True, status: int = 200) -> None:
         if not self._closed:
+            self._release_ticket()
             fields = self._fields(status, block, cors=cors)
             self._output.send_headers(self._stream, *fields, last=self._is_head_request)
             self._connection.flush_soon()
@@ -372,6 +396,8 @@ class Http2Exchange:
         if self._closed:
             return
         self._closed = True
+        if self.ticket is not None:
+            self.ticket.abandon()
         self._receiving = False
         self._body.clear()
         self._connection.remove_call(self._stream)

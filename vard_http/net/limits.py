@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from vard_http.config import Config
+from vard_http.net.fairness.scheduler import FairScheduler
 from vard_http.net.http2 import MAX_STREAMS
 from vard_http.net.memory import MIN_BUDGET_REQUESTS, Abortable, MemoryBudget
 from vard_http.net.outbox import Outbox
@@ -51,8 +52,10 @@ class ConnectionLimiter:
         evict_oldest: bool = False,
         memory: MemoryBudget | None = None,
         max_streams: int = MAX_STREAMS,
+        fairness: FairScheduler | None = None,
     ) -> None:
         self.memory = memory or MemoryBudget()
+        self.fairness = fairness or FairScheduler()
         self.max_streams = max_streams
         self._limit = limit
         self._evict_oldest = evict_oldest

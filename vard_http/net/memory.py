@@ -37,6 +37,8 @@ LARGE_CALL_BYTES: Final = 8 << 10
 CALL_OVERHEAD_BYTES: Final = 2 << 10
 """A call takes about this much memory besides its request and response."""
 
+_HEADROOM_DIVISOR: Final = 16
+
 CHECK_INTERVAL_SECONDS: Final = 1.0
 
 STALL_TIMEOUT_SECONDS: Final = 3.0
@@ -108,6 +110,11 @@ class MemoryBudget:
     def under_pressure(self) -> bool:
         """Returns whether more than half of the budget is used."""
         return self.used_bytes > self.limit // 2
+
+    def rejects_large_request(self, *, is_held_back: bool) -> bool:
+        """A client that is held back is rejected a little sooner, which leaves room for others."""
+        headroom = self.limit // _HEADROOM_DIVISOR if is_held_back else 0
+        return self.used_bytes > self.limit // 2 - headroom
 
     @property
     def congested(self) -> bool:

@@ -14,6 +14,7 @@ from vard_http.monitoring.reports.endpoints import ReportEndpoints
 from vard_http.monitoring.reports.peers import PATH as REPORTS_PATH
 from vard_http.monitoring.reports.peers import PartCollector
 from vard_http.monitoring.reports.statistics import ApiStatistics
+from vard_http.net.fairness.scheduler import FairScheduler
 from vard_http.net.tls import TlsContexts
 from vard_http.net.tls.self_test import SelfTest
 from vard_http.rejoin.detection import LossDetector
@@ -29,6 +30,7 @@ from vard_http.replica.maintenance.scrub import scrub
 from vard_http.resize.messages import RESIZE
 from vard_http.resize.service import ResizeService
 from vard_http.server.backups import make_backups
+from vard_http.server.fairness import DEMAND, ClusterFairness
 from vard_http.server.routes import member_routes, standby_route
 from vard_http.server.stalls import StallMonitor
 from vard_http.standby.member_settings import SETTINGS as STANDBY_SETTINGS
@@ -68,6 +70,17 @@ class Feature:
 
 def v3_api(v3: V3Api) -> Feature:
     return Feature(peer_methods={LEASES_PATH: v3.handle_lease_queries}, metrics=[v3.metrics])
+
+
+def fairness(replica: ServerReplica, scheduler: FairScheduler) -> Feature:
+    scheduler.enable()
+    cluster = ClusterFairness(replica, scheduler)
+    return Feature(
+        peer_methods={DEMAND.path: cluster.handle},
+        metrics=[cluster.metrics],
+        jobs=[cluster.run],
+        on_stop=[scheduler.close],
+    )
 
 
 def storage_maintenance(replica: ServerReplica, eraser: HistoryEraser) -> Feature:

@@ -374,6 +374,7 @@ class Member:
             self.peer_tls.client_context,
         )
         self._install(features.v3_api(self.v3))
+        self._install(features.fairness(replica, self.service.fairness))
         self._install(features.storage_maintenance(replica, self.eraser))
         self._install(features.hash_check(replica, config))
         self._install(features.certificate_expiry(self.client_tls, self.peer_tls))
@@ -448,6 +449,7 @@ class Member:
             self.service.limits.connections,
             memory=self.memory,
             max_streams=stream_limit(self.config),
+            fairness=self.service.fairness,
         )
         has_http_ports = bool(self.sockets["client-http"])
         http_sockets = self.sockets["client-http" if has_http_ports else "client"]

@@ -14,6 +14,7 @@ from vard_http.httpapi.key_history import history
 from vard_http.httpapi.metrics import metrics
 from vard_http.httpapi.service import Service, on_v2, serve_keys
 from vard_http.monitoring.reports.endpoints import MAX_BODY_BYTES, ReportEndpoints
+from vard_http.net.fairness import costs
 from vard_http.replica.maintenance.history_erasure import HistoryEraser
 from vard_http.standby import service as standby
 from vard_http.standby.messages import PATH as STANDBY_PATH
@@ -27,11 +28,13 @@ from vard_http.v2.keys import MAX_FORM_BYTES
 from vard_http.v3.assembly import PREFIXES as V3_PREFIXES
 from vard_http.v3.assembly import V3Api
 from vard_http.v3.services.catalog import PATHS as V3_PATHS
+from vard_http.v3.services.catalog import RPCS
 from vard_http.v3.services.catalog import WAITING_PATHS as V3_WAITING_PATHS
 from vard_http.web.route_table import ANY_METHOD, Route
 
 _v2 = partial(Route, v2=True)
 _monitoring = partial(Route, monitoring=True)
+_probe = partial(_monitoring, base_cost=costs.EXEMPT)
 _accounts = partial(_v2, max_body=auth.MAX_BODY_BYTES, guard=on_v2(auth.authorize_collection))
 
 V2_ROUTES: Final = (
@@ -57,7 +60,7 @@ V2_AUTH_ROUTES: Final = (
 
 PROCESS_ROUTES: Final = (
     Route("GET", "/version", diagnostics.version),
-    _monitoring("GET", "/health", probes.health),
+    _probe("GET", "/health", probes.health),
     Route("PUT", "/config/local/log", diagnostics.config_log),
 )
 
@@ -65,8 +68,8 @@ REPLICA_ROUTES: Final = (
     _v2("GET", "/v2/stats/self", diagnostics.stats_self),
     _v2("GET", "/v2/stats/leader", diagnostics.stats_leader),
     # /livez, /readyz, and a path below them for each check.
-    *(_monitoring("GET", path.decode(), probes.probe) for path in probes.PATHS),
-    _monitoring(ANY_METHOD, "/metrics", metrics),
+    *(_probe("GET", path.decode(), probes.probe) for path in probes.PATHS),
+    _monitoring(ANY_METHOD, "/metrics", metrics, base_cost=costs.REPORT),
     Route("GET", "/debug/vars", diagnostics.debug_vars),
     Route("GET", "/vard/backup", backup.backup, guard=backup.authorize),
     Route("POST", "/vard/history", history),
@@ -80,8 +83,12 @@ def v3_routes(v3: V3Api) -> list[Route]:
     gateway = partial(Route, handler=v3.handle, guard=v3.authorize, max_body=v3.max_body)
     routes = []
     for prefix in map(bytes.decode, V3_PREFIXES):
-        for path in V3_PATHS:
-            route = partial(gateway, may_wait_forever=path in V3_WAITING_PATHS)
+        for path, name in V3_PATHS.items():
+            route = partial(
+                gateway,
+                may_wait_forever=path in V3_WAITING_PATHS,
+                base_cost=costs.EXEMPT if RPCS[name].is_urgent else costs.TASK_REQUEST,
+            )
             if v3.is_streaming(path):
                 routes.append(route("POST,GET", f"{prefix}/{path}", websocket=v3.serve_websocket))
             else:

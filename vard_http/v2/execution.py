@@ -4,7 +4,7 @@ This is the v2 hot path, so it uses callbacks and starts no task for a request.
 """
 
 import asyncio
-from collections import defaultdict
+from collections import defaultdict, deque
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final
@@ -29,8 +29,8 @@ from vard_http.web.request import JSON, Credentials, Request, Response
 Respond = Callable[[Response], None]
 StartWatch = Callable[[Watch], None]
 
-RENDER_SLICE_SECONDS: Final = 0.01
-"""Rendering a large directory yields to the event loop after this long."""
+RENDER_SLICE_SECONDS: Final = 0.001
+"""Rendering large directories yields to the event loop after this long."""
 
 _POSITION_HEADERS: Final = b"X-Etcd-Index: %d\r\nX-Raft-Index: %d\r\nX-Raft-Term: %d\r\n"
 _TOO_MANY_WATCHERS: Final = b"etcdserver: too many watchers"
@@ -64,6 +64,8 @@ class KeysService:
         self._headers_position: tuple[int, int, int] | None = None
         self._success_headers = b""
         """All reads between two writes have the same headers."""
+        self._renderings: deque[tuple[Iterator[None], Callable[[], None]]] = deque()
+        """Listings take turns, so that many delay other requests no more than one does."""
 
     def handle_keys(
         self,
@@ -220,10 +222,18 @@ class KeysService:
         deadline = clocks.monotonic() + RENDER_SLICE_SECONDS
         for _ in slices:
             if clocks.monotonic() > deadline:
-                asyncio.get_running_loop().call_soon(self._render, slices, end)
+                if not self._renderings:
+                    asyncio.get_running_loop().call_soon(self._render_next)
+                self._renderings.append((slices, end))
                 return False
         end()
         return True
+
+    def _render_next(self) -> None:
+        slices, end = self._renderings.popleft()
+        if self._renderings:
+            asyncio.get_running_loop().call_soon(self._render_next)
+        self._render(slices, end)
 
     def success_headers(self, index: int) -> bytes:
         """Returns the headers of every successful /v2/keys response (v2 contract 3)."""

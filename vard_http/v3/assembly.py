@@ -259,6 +259,7 @@ class V3Api:
             claim=claim,
             counters=self.counters[path],
             certificate_names=request.peer_names,
+            ticket=request.ticket,
         )
 
     async def serve_websocket(self, request: Request, socket: WebSocket) -> None:

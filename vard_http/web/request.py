@@ -6,6 +6,7 @@ from typing import Final
 import msgspec
 
 from vard_http.gocompat.encoding import json_string
+from vard_http.net.fairness.queues import Ticket
 from vard_http.net.responses import Headers as Headers
 from vard_http.net.responses import Response as Response
 
@@ -73,6 +74,7 @@ class Request(msgspec.Struct, frozen=True):
     peer_names: tuple[bytes, ...] = ()
     address: str = ""
     prefix: bytes = b""
+    ticket: Ticket | None = None
 
     @property
     def credentials(self) -> Credentials:

@@ -8,6 +8,7 @@ from dataclasses import KW_ONLY, dataclass
 from functools import cached_property
 from typing import Any, Final
 
+from vard_http.net.fairness import costs
 from vard_http.net.websocket import WebSocket
 from vard_http.web.request import Request, Response
 
@@ -60,6 +61,14 @@ class Route:
     """True if --listen-metrics-urls serves the route too."""
     may_wait_forever: bool = False
     """If this is true, a half-close cancels the request, because the client may have left."""
+    base_cost: float = costs.TASK_REQUEST
+
+    def cost(self, body: bytes | bytearray) -> float:
+        """Estimates the work of a request without parsing its body."""
+        if self.base_cost == costs.EXEMPT or self.may_wait_forever:
+            return costs.EXEMPT
+        objects = body.count(b"{") if body.startswith(b"{") else 0
+        return self.base_cost + len(body) * costs.PER_BYTE + objects * costs.PER_JSON_OBJECT
 
     @property
     def is_subtree(self) -> bool:

@@ -14,7 +14,7 @@ from vard_http.monitoring.reports import messages as reports
 from vard_http.monitoring.reports.access import Rejected, is_within, readable_ranges, scope_of
 from vard_http.monitoring.reports.peers import PartCollector
 from vard_http.monitoring.reports.search import Search, describe_keys
-from vard_http.monitoring.reports.traffic import merge_traffic
+from vard_http.monitoring.reports.traffic import merge_held_back, merge_traffic
 from vard_http.monitoring.reports.usage import UsageScan
 from vard_http.monitoring.reports.watchers import most_notable
 from vard_http.pb.kubernetes import StoredObject
@@ -82,6 +82,7 @@ class ReportEndpoints:
             methods=rows["methods"],
             prefixes=rows["prefixes"],
             activity=rows["activity"],
+            held_back=merge_held_back(part.traffic for part in parts),
         )
 
     async def _slow(self, request: Request, query: reports.SlowQuery) -> reports.SlowReport:

@@ -66,6 +66,13 @@ class TrafficRow(msgspec.Struct):
     errors: float
 
 
+class HeldBack(msgspec.Struct):
+    """Says how many of a client's requests waited for their turn, on average over ten seconds."""
+
+    client: Client
+    waiting: float
+
+
 class TrafficReport(ClusterReport):
     """Lists the same traffic in five ways. `activity` is by client, method and prefix together."""
 
@@ -75,6 +82,7 @@ class TrafficReport(ClusterReport):
     methods: list[TrafficRow]
     prefixes: list[TrafficRow]
     activity: list[TrafficRow]
+    held_back: list[HeldBack] = []
 
 
 # Slow requests.

@@ -20,7 +20,7 @@ from vard_http.config.identity import format_id
 from vard_http.httpapi.peers import confirm
 from vard_http.httpapi.service import Service
 from vard_http.monitoring.reports.messages import MAX_ROWS, Contributor
-from vard_http.monitoring.reports.traffic import MemberTraffic, local_traffic
+from vard_http.monitoring.reports.traffic import MemberTraffic, local_held_back, local_traffic
 from vard_http.monitoring.reports.watchers import WatcherList, list_watchers
 from vard_http.raft import NOBODY
 from vard_http.replica.peer_calls import CONFIRM_PATH as CONFIRM_PATH
@@ -144,7 +144,9 @@ class PartCollector:
         scope: Scope = {"v2": query.v2, "v3": query.v3}
         accounting = self._service.accounting
         if query.topic == "traffic":
-            return Part(traffic=local_traffic(accounting, scope, query.seconds))
+            traffic = local_traffic(accounting, scope, query.seconds)
+            traffic.held_back = local_held_back(self._service, scope)
+            return Part(traffic=traffic)
         if query.topic == "slow":
             requests = accounting.slow.requests
             visible = [slow for slow in requests if scope[slow.api].includes(slow.client)]

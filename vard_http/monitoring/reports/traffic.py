@@ -6,9 +6,15 @@ from typing import Final
 
 import msgspec
 
-from vard_http.monitoring.reports.messages import MAX_TRAFFIC_ROWS, TrafficQuery, TrafficRow
+from vard_http.httpapi.service import Service
+from vard_http.monitoring.reports.messages import (
+    MAX_TRAFFIC_ROWS,
+    HeldBack,
+    TrafficQuery,
+    TrafficRow,
+)
 from vard_http.util import clocks
-from vard_http.web.accounting.model import Scope
+from vard_http.web.accounting.model import Client, Scope
 from vard_http.web.accounting.prefixes import parent_of
 from vard_http.web.accounting.recorder import Accounting
 from vard_http.web.accounting.traffic import Group, Load, Table, TableName, heaviest, new_tables
@@ -28,6 +34,7 @@ class MemberTraffic(msgspec.Struct):
 
     seconds: float
     tables: dict[TableName, list[tuple[Group, Load]]]
+    held_back: list[HeldBack] = []
 
 
 def local_traffic(accounting: Accounting, scope: Scope, seconds: float) -> MemberTraffic:
@@ -38,6 +45,26 @@ def local_traffic(accounting: Accounting, scope: Scope, seconds: float) -> Membe
         name: list(heaviest(table, MAX_TRAFFIC_ROWS).items()) for name, table in rates.items()
     }
     return MemberTraffic(length, tables)
+
+
+def local_held_back(service: Service, scope: Scope) -> list[HeldBack]:
+    """A client's queue serves both APIs, so the one that has auth decides who may see it."""
+    is_v3 = service.replica.mvcc.auth.enabled or not service.v2
+    visibility = scope["v3" if is_v3 else "v2"]
+    rows = (
+        HeldBack(Client.of(user.encode(), b"", address, b""), waiting)
+        for (user, address), waiting in service.fairness.held_back()
+    )
+    return [row for row in rows if visibility.includes(row.client)]
+
+
+def merge_held_back(parts: Iterable[MemberTraffic]) -> list[HeldBack]:
+    totals: defaultdict[Client, float] = defaultdict(float)
+    for part in parts:
+        for row in part.held_back:
+            totals[row.client] += row.waiting
+    rows = (HeldBack(client, round(total, _RATE_DECIMALS)) for client, total in totals.items())
+    return sorted(rows, key=lambda row: -row.waiting)
 
 
 def merge_traffic(

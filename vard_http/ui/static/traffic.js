@@ -42,6 +42,7 @@ const DETAILS = [
   { name: "Out/s", kind: "number", cell: (row) => bytes(row.sent) },
   { name: "Errors/s", kind: "number", cell: (row) => rate(row.errors) },
 ];
+const WAITING = { name: "Waiting requests", kind: "number", cell: (row) => rate(row.waiting) };
 const API = { name: "API", kind: "word", cell: (row) => row.api };
 
 const prefixColumn = (apis) => ({
@@ -115,6 +116,9 @@ class Rates {
       reload();
     };
     this.totals = h("span", { class: "dim" });
+    this.heldBack = table("Held back", CLIENT, WAITING);
+    this.heldBackPanel = panel("Held back in the last 10 s", null, this.heldBack.element);
+    this.heldBackPanel.hidden = true;
     const { activity, clients, prefixes, methods } = this.tables;
     this.element = h(
       "div",
@@ -125,6 +129,7 @@ class Rates {
         choice("Last", SPANS, setter("seconds")),
         choice("Rank by", ORDERS, setter("order")),
       ),
+      this.heldBackPanel,
       panel("By client, method and prefix", this.totals, activity.element),
       h(
         "div",
@@ -145,6 +150,10 @@ class Rates {
   }
 
   draw(report) {
+    // The member that responds may be an older one.
+    const heldBack = report.held_back ?? [];
+    this.heldBack.update(heldBack, "");
+    this.heldBackPanel.hidden = !heldBack.length;
     for (const [list, table] of Object.entries(this.tables))
       table.update(ranked(report, list, this.order).slice(0, MAX_ROWS), "No requests.");
     const totals = report.totals.map(

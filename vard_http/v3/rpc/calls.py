@@ -17,6 +17,7 @@ from typing import Any, Final, NamedTuple, Protocol
 import msgspec
 
 from vard_http.net.charges import Charge
+from vard_http.net.fairness.queues import Ticket
 from vard_http.pb.protobuf import Message
 from vard_http.statemachine.mvcc.errors import INTERNAL, StatusError
 from vard_http.util import clocks
@@ -64,6 +65,8 @@ class CallTrace(msgspec.Struct, gc=False):
     """The response of a unary call, if it is read from the store while it is sent."""
     charge: Charge | None = None
     """Keeps an abandoned call in the memory budget while a queue still refers to it."""
+    ticket: Ticket | None = None
+    """The call's place in its client's window."""
 
 
 class Call(Protocol):
@@ -170,6 +173,8 @@ class Unary(NamedTuple):
     offload: Offload | None = None
     """Decodes a request with very many fields. Without it, such a request is rejected."""
     on_learner: OnLearner = OnLearner.REJECT
+    is_exempt: bool = False
+    """If so, a call takes no place in its client's window (`net.fairness`)."""
 
 
 class Streaming(NamedTuple):

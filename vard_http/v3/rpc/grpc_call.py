@@ -11,6 +11,8 @@ from typing import Final, Protocol
 
 import msgspec
 
+from vard_http.net.fairness import costs
+from vard_http.net.fairness.queues import Flow
 from vard_http.net.hpack import Field
 from vard_http.net.http2 import Connection
 from vard_http.net.http2_output import Stream
@@ -19,6 +21,7 @@ from vard_http.net.memory import CALL_OVERHEAD_BYTES, LARGE_CALL_BYTES, MemoryBu
 from vard_http.pb.protobuf import DecodeError, Message, TooManyFields, decode, encode
 from vard_http.statemachine.mvcc.errors import (
     CANCELED,
+    DEADLINE_EXCEEDED,
     INTERNAL,
     RESOURCE_EXHAUSTED,
     TOO_MANY_REQUESTS,
@@ -58,6 +61,8 @@ MAX_FIELDS: Final = 32_768
 LARGE_MESSAGE_BYTES: Final = 64 << 10
 """A larger message is sent only if the memory budget of all clients allows it."""
 
+_ABANDONED_CODES: Final = (CANCELED, DEADLINE_EXCEEDED)
+
 
 class CallRoute(msgspec.Struct):
     """Holds what follows from a request's headers. Requests with equal headers share one route."""
@@ -81,6 +86,8 @@ class CallConnection(Protocol):
 
     certificate_names: tuple[bytes, ...]
     http2: Connection
+    flow: Flow
+    has_user: bool
     memory: MemoryBudget
     max_message_bytes: int
     held_bytes: int
@@ -90,6 +97,8 @@ class CallConnection(Protocol):
 
     @property
     def is_full(self) -> bool: ...
+
+    def identify(self, user: str) -> None: ...
 
     def remove_call(self, stream: Stream) -> None: ...
 
@@ -207,6 +216,7 @@ class GrpcCall(msgspec.Struct, eq=False):
         if self.closed:
             response.close()
             return
+        self._release_ticket()  # From here on, the call runs at its client's pace.
         self._route.counters.sent_bytes += response.size
         self.trace.response_bytes += response.size
         self.trace.responded_at = clocks.monotonic()
@@ -339,8 +349,12 @@ class GrpcCall(msgspec.Struct, eq=False):
 
     def _admit(self, size: int) -> bool:
         """Returns whether the call may hold `size` bytes. If not, it ends the call."""
-        if size > LARGE_CALL_BYTES and self._connection.memory.under_pressure:
-            self.end(TOO_MANY_REQUESTS.error())
+        if size > LARGE_CALL_BYTES:
+            # A call whose turn has come is about to free its memory.
+            has_started = self.trace.started_at > 0
+            is_held_back = self._connection.flow.client.is_held_back and not has_started
+            if self._connection.memory.rejects_large_request(is_held_back=is_held_back):
+                self.end(TOO_MANY_REQUESTS.error())
         return not self.closed
 
     def _account(self) -> None:
@@ -420,7 +434,7 @@ class GrpcCall(msgspec.Struct, eq=False):
             self._fail(error)
 
     def half_close(self) -> None:
-        """Handles the end of the request body. A unary request is executed now, or postponed."""
+        """Handles the end of the request body. A unary request that has to wait returns here."""
         if self.closed:
             return
         if self._stream.throttled:
@@ -430,6 +444,7 @@ class GrpcCall(msgspec.Struct, eq=False):
             self._await_client(False)
         if self._handler is None and self._connection.is_full:
             # The client is not reading its responses, so no more are produced for now.
+            self._release_ticket()
             if self._admit(self._held_bytes):
                 self._connection.postpone(self._stream, self.half_close)
             return
@@ -443,7 +458,15 @@ class GrpcCall(msgspec.Struct, eq=False):
                 method = self._route.method
                 assert type(method) is Unary
                 trace = self.trace
-                trace.started_at = clocks.monotonic()
+                now = clocks.monotonic()
+                if trace.ticket is None and not method.is_exempt:
+                    cost = costs.REQUEST + len(message) * costs.PER_BYTE
+                    trace.ticket = self._connection.flow.request(cost, now)
+                    if trace.ticket.is_waiting:
+                        if self._admit(self._held_bytes):
+                            trace.ticket.wait(self.half_close)
+                        return
+                trace.started_at = now
                 self._message = None
                 try:
                     trace.request = decode(method.request_type, message, MAX_FIELDS)
@@ -460,6 +483,11 @@ class GrpcCall(msgspec.Struct, eq=False):
         except Exception as error:
             self._fail(error)
 
+    def _release_ticket(self) -> None:
+        if self.trace.ticket is not None:
+            self.trace.ticket.release()
+            self.trace.ticket = None
+
     def _handle_large(self, method: Unary, call: Call, request: Message) -> None:
         if self._keep_request(self._request_bytes + expansion_of(request)):
             method.handle(call, request)
@@ -475,9 +503,17 @@ class GrpcCall(msgspec.Struct, eq=False):
         connection.incomplete_bytes -= self._incomplete_bytes
         connection.deadlines.pop(self, None)
         self._route.counters.record_end(self, code)
+        trace = self.trace
+        if trace.ticket is not None:
+            if code in _ABANDONED_CODES:
+                trace.ticket.abandon()
+            else:
+                trace.ticket.release()
+        if trace.user and not connection.has_user:
+            connection.identify(trace.user)
         if code != OK_CODE:
             size = CALL_OVERHEAD_BYTES + self._route.metadata_bytes + self._request_bytes
-            self.trace.charge = connection.memory.abandoned.add(size)
+            trace.charge = connection.memory.abandoned.add(size)
         if self._buffer:
             self._buffer.clear()
         # Each of the following refers back to this call.

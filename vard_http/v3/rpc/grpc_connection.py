@@ -35,6 +35,7 @@ class GrpcConnection(Http2Connection):
         self._by_certificate = server.limits.by_certificate
         self.max_message_bytes = server.limits.max_message_bytes
         self.deadlines = server.deadlines
+        self.has_user = False
         self.last_pinged_at = 0.0
         self._pings = PingPolicy(server.limits.min_ping_time)
 
@@ -45,6 +46,13 @@ class GrpcConnection(Http2Connection):
     def connection_lost(self, exc: Exception | None) -> None:
         super().connection_lost(exc)
         self._server.connections.discard(self)
+
+    def identify(self, user: str) -> None:
+        """Counts all further requests as those of the first user whom a call has authenticated."""
+        self.has_user = True
+        if user != self.flow.client.identity.user:
+            name = user.encode("utf-8", "surrogateescape")
+            self.flow = self._limiter.fairness.new_flow(self.address, [name])
 
     # Keepalive.
 

@@ -15,6 +15,7 @@ from typing import Final, cast
 
 from vard_http.config.claim import DEFAULT_CLAIM, Claim
 from vard_http.gocompat.gojson import GoJsonError
+from vard_http.net.fairness.queues import Ticket
 from vard_http.net.http1_writer import MAX_UNCHECKED_CHUNK_BYTES
 from vard_http.net.memory import CALL_OVERHEAD_BYTES, LARGE_CALL_BYTES, MemoryBudget, Reservation
 from vard_http.net.responses import ChunkStart, Response, SuccessResponse, header_block
@@ -79,6 +80,7 @@ async def handle_request(
     claim: Claim = DEFAULT_CLAIM,
     counters: CallCounters = UNEXPORTED,
     certificate_names: tuple[bytes, ...] = (),
+    ticket: Ticket | None = None,
 ) -> Response:
     """Calls `method` with the JSON in `body`, and returns the HTTP response.
 
@@ -112,6 +114,7 @@ async def handle_request(
     counters.record_start(metadata)
     trace = call.trace
     trace.started_at = trace.received_at
+    trace.ticket = ticket
     trace.request = request
     trace.request_bytes = len(body)
     trace.certificate_names = certificate_names

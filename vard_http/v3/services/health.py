@@ -18,7 +18,14 @@ from vard_http.v3.services.declaration import Allow, Rpc, RpcService, Shape
 class HealthService(RpcService):
     name = "grpc.health.v1.Health"
 
-    @Rpc("Check", pb.HealthCheckRequest, None, Allow.ANYONE, on_learner=OnLearner.SERVE)
+    @Rpc(
+        "Check",
+        pb.HealthCheckRequest,
+        None,
+        Allow.ANYONE,
+        on_learner=OnLearner.SERVE,
+        is_urgent=True,
+    )
     def check(self, call: Call, request: pb.HealthCheckRequest) -> None:
         if request.service:
             raise StatusError(NOT_FOUND, "unknown service")

@@ -5,6 +5,7 @@ Each method validates its request and passes it to `executor`.
 
 from functools import partial
 
+from vard_http.net.fairness import costs
 from vard_http.pb import messages as pb
 from vard_http.pb.protobuf import Message, encode
 from vard_http.statemachine.mvcc import validation
@@ -115,7 +116,10 @@ class KvService(RpcService):
     @Rpc("Txn", pb.TxnRequest, "kv/txn", Allow.PER_REQUEST, may_be_large=True)
     def txn(self, call: Call, request: pb.TxnRequest) -> None:
         """Proposes a Txn, unless it consists of Ranges only and can be served as a read."""
-        if validation.count_operations(request) > validation.LARGE_TXN_OPERATIONS:
+        operations = validation.count_operations(request)
+        if call.trace.ticket is not None:
+            call.trace.ticket.add_cost(operations * costs.PER_TXN_OPERATION)
+        if operations > validation.LARGE_TXN_OPERATIONS:
             self._offload(call, partial(self._check_large_txn, request), self._execute_large_txn)
             return
         if not self._backend.has_space(request):
@@ -124,8 +128,21 @@ class KvService(RpcService):
         self._check_txn(request)
         if _is_read_only(request):
             self._read_txn(call, request)
-        else:
-            self._executor.propose(call, request)
+            return
+        if call.trace.ticket is not None and (keys := self._compared_keys(request)):
+            call.trace.ticket.add_cost(keys * costs.PER_COMPARED_KEY)
+        self._executor.propose(call, request)
+
+    def _compared_keys(self, request: pb.TxnRequest) -> int:
+        """Counts the keys in compared ranges, which make a short request take long to apply."""
+        count = 0
+        for compare in request.compare:
+            if compare.range_end:
+                count += self._backend.store.revisions.count(compare.key, compare.range_end)
+        for operation in (*request.success, *request.failure):
+            if operation.request_txn is not None:
+                count += self._compared_keys(operation.request_txn)
+        return count
 
     def _check_txn(self, request: pb.TxnRequest) -> None:
         validation.check_txn(request, self._limits.txn_ops)

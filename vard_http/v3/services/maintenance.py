@@ -103,7 +103,14 @@ class MaintenanceService(RpcService):
         else:
             self._executor.propose(call, request)
 
-    @Rpc("Status", StatusRequest, "maintenance/status", Allow.USERS, on_learner=OnLearner.SERVE)
+    @Rpc(
+        "Status",
+        StatusRequest,
+        "maintenance/status",
+        Allow.USERS,
+        on_learner=OnLearner.SERVE,
+        is_urgent=True,
+    )
     async def status(self, call: Call, request: StatusRequest) -> StatusResponse:
         replica = self._replica
         problems = [] if self._backend.has_leader else [errors.NO_LEADER.text]

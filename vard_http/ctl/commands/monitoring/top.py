@@ -182,6 +182,9 @@ def _lines(
         for row in traffic.totals
     )
     yield Text(f"\nLast {traffic.seconds:.0f}s: {totals or 'no requests'}")
+    if traffic.held_back:
+        cells = [(format_rate(row.waiting), *client_cells(row.client)) for row in traffic.held_back]
+        yield from _table("Held back in the last 10s", ("WAITING", *CLIENT_HEADER), cells)
     rows = {
         "activity": traffic.activity,
         "client": traffic.clients,
@@ -190,11 +193,14 @@ def _lines(
     }
     for table in tables:
         if rows[table]:
-            cells = [_cells(row) for row in rows[table]]
-            header, _, body = format_filled_columns(_HEADER, cells).partition("\n")
-            yield Text(f"\n{_TITLES[table]}", style="bold")
-            yield Text(header, style="dim")
-            yield Text(body)
+            yield from _table(_TITLES[table], _HEADER, [_cells(row) for row in rows[table]])
+
+
+def _table(title: str, names: Sequence[str], cells: Sequence[tuple[str, ...]]) -> Iterator[Text]:
+    header, _, body = format_filled_columns(names, cells).partition("\n")
+    yield Text(f"\n{title}", style="bold")
+    yield Text(header, style="dim")
+    yield Text(body)
 
 
 def _cells(row: TrafficRow) -> tuple[str, ...]:

@@ -1,0 +1,132 @@
+"""One client floods complete members, and a modest one must hardly notice.
+
+Code takes no virtual time, so the bandwidth between the members stands in for their capacity.
+"""
+
+import asyncio
+import json
+from base64 import b64encode
+from dataclasses import dataclass
+from math import inf
+
+import pytest
+
+from tests.simulation.members.api import Api
+from tests.simulation.members.run import simulated_world
+from tests.simulation.members.test_slow_disks import DEFAULTS
+from tests.simulation.schedule import Schedule
+from tests.simulation.system.process import Machine, Process
+from vard_http.net.fairness import scheduler
+from vard_http.pb.messages import PutRequest, RangeRequest, RequestOp, TxnRequest
+
+FLOODER = "127.0.9.2"
+VALUE = b"v" * 50_000
+IN_FLIGHT = 60
+CONNECTIONS = 6
+MICROSECONDS_PER_BYTE = 0.03
+
+
+def put(api, host):
+    return api.call(host, "KV/Put", PutRequest(b"flood", VALUE))
+
+
+def txn(api, host):
+    writes = [RequestOp(request_put=PutRequest(b"%d" % n, VALUE[:5000])) for n in range(10)]
+    return api.call(host, "KV/Txn", TxnRequest(success=writes))
+
+
+def json_put(api, host):
+    body = {"key": "aw==", "value": b64encode(VALUE).decode()}
+    return api.request(host, "POST", "/v3/kv/put", body)
+
+
+def v2_put(api, host):
+    return api.request(host, "PUT", "/v2/keys/k?noValueOnSuccess=true", f"value={VALUE.decode()}")
+
+
+@dataclass
+class Outcome:
+    slowdown: float
+    held_back: list
+    metrics: str
+    window: float
+
+
+async def modest_p90(world, host):
+    now = asyncio.get_running_loop().time
+    latencies = []
+    for method, request in [("KV/Put", PutRequest(b"m")), ("KV/Range", RangeRequest(b"m"))] * 5:
+        await asyncio.sleep(0.02)
+        started = now()
+        await world.api.call(host, method, request)
+        latencies.append(now() - started)
+    return sorted(latencies)[-2]
+
+
+async def flood(send, host, is_over):
+    async def repeat(api):
+        while not is_over():
+            await send(api, host)
+
+    apis = [Api() for _ in range(CONNECTIONS)]
+    for api in apis:
+        await send(api, host)
+    await asyncio.gather(*(repeat(apis[number % CONNECTIONS]) for number in range(IN_FLIGHT)))
+
+
+async def measure(world, send, route, is_alone):
+    world.system.network.byte_time = MICROSECONDS_PER_BYTE
+    world.site.start()
+    await world.site.until_serving()
+    (leader,) = world.site.leaders
+    hosts = {"leader": leader, "follower": next(h for h in world.hosts if h is not leader)}
+    flooded, used = (hosts[role] for role in route)
+    term = leader.replica.raft.term
+    idle = await modest_p90(world, used)
+    if is_alone:
+        await asyncio.sleep(3)
+
+    is_over = False
+    flooder = Process(Machine(world.system, "flooder", FLOODER))
+    flooding = flooder.create_task(flood(send, flooded, lambda: is_over))
+    loaded = await (asyncio.sleep(0.55, idle) if is_alone else modest_p90(world, used))
+    window = flooded.member.service.fairness.window
+    is_over = True
+    while not flooding.done():  # noqa: ASYNC110
+        await asyncio.sleep(0.1)
+    flooding.result()
+    assert leader.replica.raft.term == term
+
+    report = json.loads(await world.api.request(used, "POST", "/vard/traffic", {}))
+    metrics = await world.api.request(flooded, "GET", "/metrics")
+    return Outcome(loaded / idle, report["held_back"], metrics.decode(), window)
+
+
+def simulate(send, route=("leader", "leader"), *, is_alone=False):
+    with simulated_world(f"members:size=3,{DEFAULTS},slow_disk", 0, Schedule()) as (world, run):
+        return run(measure(world, send, route, is_alone))
+
+
+@pytest.mark.parametrize(
+    ("send", "route"),
+    [
+        (put, ("leader", "leader")),
+        (txn, ("leader", "follower")),
+        (json_put, ("follower", "leader")),
+        (v2_put, ("follower", "follower")),
+    ],
+)
+def test_a_flood_waits_and_is_named_while_a_modest_client_is_served(send, route):
+    outcome = simulate(send, route)
+    assert outcome.slowdown < 10
+    assert [row["client"]["address"] for row in outcome.held_back] == [FLOODER]
+    assert f'vard_held_back_requests{{address="{FLOODER}"}}' in outcome.metrics
+
+
+def test_the_same_flood_does_harm_without_the_limits(monkeypatch):
+    monkeypatch.setattr(scheduler, "SHARED", scheduler.Limits(inf, inf))
+    assert simulate(put).slowdown > 10
+
+
+def test_a_client_that_is_alone_gets_the_larger_window():
+    assert simulate(put, is_alone=True).window >= scheduler.EXCLUSIVE.window

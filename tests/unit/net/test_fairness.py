@@ -1,0 +1,182 @@
+"""The queues of `net.fairness`, in virtual time."""
+
+import asyncio
+import functools
+from collections import Counter
+from random import Random
+
+import pytest
+
+from tests.simulation.system.process import Machine, Process, System
+from tests.simulation.system.seams import simulated_system
+from vard_http.net.fairness import costs, queues
+from vard_http.net.fairness.scheduler import EXCLUSIVE, SHARED, FairScheduler
+from vard_http.util import clocks
+
+
+def in_virtual_time(test):
+    @functools.wraps(test)
+    def run(**arguments):
+        with simulated_system(0) as system:
+            System.running = process = Process(Machine(system, "member", "127.0.9.1"))
+            system.run(process.create_task(test(**arguments)))
+
+    return run
+
+
+def new_scheduler():
+    scheduler = FairScheduler()
+    scheduler.enable()
+    return scheduler
+
+
+def submit(flow, cost, start=lambda ticket: None):
+    ticket = flow.request(cost, clocks.monotonic())
+    if ticket.is_waiting:
+        ticket.wait(lambda: start(ticket))
+    else:
+        start(ticket)
+    return ticket
+
+
+def keep_sending(flow, cost, served, latency=0.005):
+    def finish(ticket):
+        ticket.release()
+        served[flow] += cost
+        submit(flow, cost, start)
+
+    def start(ticket):
+        asyncio.get_running_loop().call_later(latency, finish, ticket)
+
+    submit(flow, cost, start)
+
+
+@pytest.mark.parametrize("seed", range(30))
+@in_virtual_time
+async def test_each_request_starts_once_and_in_order_and_leaves_nothing(seed):
+    rng = Random(seed)
+    scheduler = new_scheduler()
+    flows = [scheduler.new_flow(rng.choice("ab")) for _ in range(rng.choice([1, 3, 40]))]
+    submitted = []
+    started = []
+    withdrawn = set()
+
+    def start(ticket):
+        started.append(ticket)
+        client = ticket.flow.client
+        assert ticket.uses_reserve or client.window_cost - ticket.cost < scheduler.window + 1e-9
+        client.spend(rng.choice([0, 0.002]))
+        ticket.add_cost(rng.choice([0, 0, 0.01]))
+        if delay := rng.choice([0, 0.001, 0.02, 1000]):
+            asyncio.get_running_loop().call_later(delay, ticket.release)
+        else:
+            ticket.release()
+
+    for _ in range(200):
+        submitted.append(submit(rng.choice(flows), rng.choice([costs.REQUEST, 0.004]), start))
+        if rng.random() < 0.1:
+            ticket = rng.choice(submitted)
+            if ticket not in started:
+                withdrawn.add(ticket)
+            ticket.abandon()
+            scheduler.set_exclusive(rng.random() < 0.2)
+            await asyncio.sleep(rng.random() / 20)
+    await asyncio.sleep(100)
+
+    for flow in flows:
+        expected = [each for each in submitted if each.flow is flow and each not in withdrawn]
+        assert [each for each in started if each.flow is flow] == expected
+    await asyncio.sleep(1000)
+    for flow in flows:
+        client = flow.client
+        assert not any([flow.running, flow.waiting, client.running, client.flows])
+        assert (client.window_cost, client.reserve_cost) == pytest.approx((0, 0))
+    assert scheduler.held_back() == []
+
+
+@in_virtual_time
+async def test_connections_of_one_client_get_equal_work_whatever_their_requests_cost():
+    scheduler = new_scheduler()
+    served = Counter()
+    for cost, in_flight in [(costs.REQUEST, 1000), (0.001, 20), (0.008, 100)]:
+        flow = scheduler.new_flow("a")
+        for _ in range(in_flight):
+            keep_sending(flow, cost, served)
+    await asyncio.sleep(1)
+    assert len(served) == 3
+    assert min(served.values()) > 0.9 * max(served.values())
+
+
+@in_virtual_time
+async def test_flooding_clients_share_one_window_and_delay_nobody_else():
+    scheduler = new_scheduler()
+    flooders = [scheduler.new_flow(address) for address in "abc"]
+    for flow in flooders * 100:
+        keep_sending(flow, 0.001, Counter())
+    await asyncio.sleep(1)
+    assert sum(flow.client.window_cost for flow in flooders) < 2 * SHARED.window
+    assert not submit(scheduler.new_flow("d"), 0.01).is_waiting
+    assert not submit(scheduler.new_flow("a", [b"user"]), 0.01).is_waiting
+    assert not submit(scheduler.new_flow("a"), costs.REQUEST).is_waiting
+
+
+@in_virtual_time
+async def test_giving_requests_up_does_not_get_around_the_window():
+    flow = new_scheduler().new_flow("a")
+    first, second = (submit(flow, SHARED.window) for _ in range(2))
+    first.abandon()
+    await asyncio.sleep(SHARED.window)
+    assert second.is_waiting
+    await asyncio.sleep(queues.MIN_HOLD_SECONDS / 2)
+    assert not second.is_waiting
+
+
+@in_virtual_time
+async def test_a_slow_link_widens_the_window_but_a_flood_does_not():
+    for has_flood, window in [(False, SHARED.window + 0.05), (True, SHARED.window)]:
+        scheduler = new_scheduler()
+        keep_sending(scheduler.new_flow("a"), costs.REQUEST, Counter(), latency=0.05)
+        for _ in range(20 * has_flood):
+            keep_sending(scheduler.new_flow("b"), 0.001, Counter())
+        await asyncio.sleep(2)
+        assert scheduler.window == pytest.approx(window, rel=0.1)
+
+
+@pytest.mark.parametrize(
+    ("address", "cost", "is_shared"),
+    [("a", 0.001, False), ("b", 0.001, True), ("a", 0.00001, True)],
+)
+@in_virtual_time
+async def test_another_address_or_a_light_connection_is_company(address, cost, is_shared):
+    scheduler = new_scheduler()
+    keep_sending(scheduler.new_flow("a"), 0.001, Counter())
+    keep_sending(scheduler.new_flow(address), cost, Counter())
+    await asyncio.sleep(1)
+    assert scheduler.demand.is_shared == is_shared
+
+
+@in_virtual_time
+async def test_the_larger_window_ends_with_the_load():
+    scheduler = new_scheduler()
+    submit(scheduler.new_flow("a"), 1).release()
+    await scheduler.busy.wait()
+    scheduler.set_exclusive(True)
+    assert scheduler.window == EXCLUSIVE.window
+    await asyncio.sleep(1)
+    assert scheduler.window == SHARED.window
+
+
+@in_virtual_time
+async def test_clients_take_turns_on_the_event_loop():
+    scheduler = new_scheduler()
+    order = []
+
+    def work(client):
+        order.append(client.identity.address)
+        client.spend(SHARED.slice_seconds)
+
+    for address in "aaaabb":
+        client = scheduler.new_flow(address).client
+        client.defer(functools.partial(work, client))
+    await asyncio.sleep(1)
+    assert "".join(order) == "ababaa"

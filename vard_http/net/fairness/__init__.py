@@ -1,0 +1,1 @@
+"""Keeps one client's flood of requests from delaying the others (docs/internals/fairness.md)."""
