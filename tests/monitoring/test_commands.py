@@ -9,6 +9,8 @@ from tests.ctl.in_process import run_with_environment
 from tests.monitoring.support import enable_v3_auth, kubernetes_value, v2_client, v3_client
 from vard_http.ctl.output.objects import binary_object_notice
 from vard_http.embed import Server
+from vard_http.net.fairness.queues import ClientId
+from vard_http.net.fairness.scheduler import FairScheduler
 
 pytestmark = pytest.mark.smoke
 
@@ -90,3 +92,14 @@ def test_commands_say_what_permissions_hide():
         assert "only your own" in vardctl(server, "--user", "ann:ann", "watchers").err
         top = vardctl(server, "top")
         assert (top.status, "leader" in top.out, "give --user" in top.err) == (0, True, True)
+
+
+def test_top_shows_who_is_held_back_unless_auth_forbids_it(monkeypatch):
+    waiting = [(ClientId("flood\x1b[2J", "10.0.0.7"), 250.0)]  # The escape would clear the screen.
+    monkeypatch.setattr(FairScheduler, "held_back", lambda _: waiting)
+    with Server() as server:
+        out = vardctl(server, "top").out
+        assert re.search(r"Held back.*\n.*WAITING.*\n *250 +flood\S+ +10\.0\.0\.7", out)
+        assert "\x1b" not in out
+        enable_v3_auth(server)
+        assert "10.0.0.7" not in vardctl(server, "top").out

@@ -23,6 +23,9 @@ from tests.ui.steps import (
     tile,
     value_v3,
 )
+from vard_http import embed
+from vard_http.net.fairness.queues import ClientId
+from vard_http.net.fairness.scheduler import FairScheduler
 
 MARKUP = "<img src=x onerror=window.hacked=1>"
 FLOODED = "/registry/events/noisy/"
@@ -136,3 +139,13 @@ def test_a_lock_is_found_among_more_leases_than_are_listed(server: Server, page:
     page.get_by_label("Find a lock or lease").fill("far")
     expect(records(page, "Locks")).to_have_text([re.compile("^farholds")])
     expect(records(page, "Leases")).to_have_text([re.compile("^270f")])
+
+
+def test_the_traffic_view_names_who_is_held_back(browser, monkeypatch):
+    waiting = [(ClientId(MARKUP, "10.0.0.7"), 250.0)]
+    monkeypatch.setattr(FairScheduler, "held_back", lambda _: waiting)
+    with embed.Server() as member, open_page(browser, member.endpoint) as page:
+        page.get_by_role("link", name="All traffic").click()
+        expect(records(page, "Held back")).to_contain_text(f"{MARKUP}10.0.0.7250")
+        waiting.clear()
+        expect(page.get_by_text("Held back in the last")).to_be_hidden()
