@@ -145,6 +145,8 @@ def read_varint(data: bytes, position: int) -> tuple[int, int]:
     if number < 0x80:
         return number, position
     number &= 0x7F
+    if (byte := data[position]) < 0x80:  # Two bytes hold the length of most values.
+        return number | byte << 7, position + 1
     shift = 7
     while True:
         byte = data[position]

@@ -14,7 +14,7 @@ import msgspec
 from google_crc32c import value as crc32c
 
 from vard_http.storage.errors import damaged
-from vard_http.storage.sql import Query, insert_rows
+from vard_http.storage.sql import Query, as_parameter, insert_rows
 
 _CRC_MASK: Final = 0xFFFFFFFF
 
@@ -46,7 +46,7 @@ class BlobTable:
         self, connection: sqlite3.Connection, blobs: Iterable[tuple[int, int, bytes]]
     ) -> None:
         """Inserts blobs, each given as its ID, the CRC-32C of its data, and its data."""
-        rows = [(id, crc ^ (id & _CRC_MASK), data) for id, crc, data in blobs]
+        rows = [(id, crc ^ (id & _CRC_MASK), as_parameter(data)) for id, crc, data in blobs]
         insert_rows(connection, self._name, rows)
 
     def delete(self, connection: sqlite3.Connection, ids: Sequence[int]) -> None:

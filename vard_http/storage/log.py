@@ -26,6 +26,7 @@ from vard_http.storage.log_batches import (
     references_of,
 )
 from vard_http.storage.revisions import SqliteRevisions
+from vard_http.storage.sql import as_parameter
 from vard_http.storage.values import LargeValues, Offer
 
 BATCH_BYTES = 1 << 20
@@ -42,8 +43,6 @@ _MAX_BATCHES_PER_READ = 512
 
 _SELECT = "SELECT last, first, entries, crc, value_bytes, value_references FROM log"
 _INSERT_PLAIN_BATCH = "INSERT INTO log VALUES (?, ?, ?, ?, 0, x'')"
-"""Its blob is passed as a bytearray, because sqlite3 looks for an adapter for each `bytes`."""
-
 _SIZE = "length(entries) + value_bytes"
 
 _DELETION_COST = "length(entries) + value_bytes / 8"
@@ -96,7 +95,7 @@ class LogTable:
         if is_plain and not self.revisions.due and (data := encode_plain(entries, BATCH_BYTES)):
             # This is the fast path: a single INSERT needs no explicit transaction.
             size = len(data)
-            row = (last, first, bytearray(data), blob_checksum(first, last, data))
+            row = (last, first, as_parameter(data), blob_checksum(first, last, data))
             self._database.write(_INSERT_PLAIN_BATCH, row, size)
         else:
             size = self._append_in_transaction(entries, hard_state)

@@ -12,6 +12,7 @@ BUSY_TIMEOUT_MS = 60_000
 """A connection waits this long for a lock. Only the pool's connections take one, for an instant."""
 
 _ROWS_PER_STATEMENT = 64
+_MAX_COPIED_BYTES = 8 << 10
 
 Query = Callable[[str, Sequence[object]], list[tuple[Any, ...]]]
 """A Query runs SQL with parameters: it is `Database.query` or `Database.read`."""
@@ -39,6 +40,11 @@ def connect_for_reading(path: Path) -> sqlite3.Connection:
         " PRAGMA cell_size_check=ON; PRAGMA temp_store=MEMORY"
     )
     return connection
+
+
+def as_parameter(blob: bytes) -> bytes | bytearray:
+    """sqlite3 looks for an adapter for `bytes`, which takes longer than to copy a few pages."""
+    return bytearray(blob) if len(blob) <= _MAX_COPIED_BYTES else blob
 
 
 def insert_rows(

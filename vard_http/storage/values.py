@@ -172,10 +172,10 @@ class LargeValues:
         if not ids:
             return
         parameters = (id_list(ids),)
-        deleted = connection.execute(
-            f"DELETE FROM value WHERE id IN {IDS} AND id NOT IN (SELECT id FROM shared_value)",
-            parameters,
-        ).rowcount
+        # A condition on the table `value` would read the page of each value that stays.
+        unshared = "SELECT value FROM json_each(?) WHERE value NOT IN (SELECT id FROM shared_value)"
+        sql = f"DELETE FROM value WHERE id IN ({unshared})"
+        deleted = connection.execute(sql, parameters).rowcount
         connection.execute(f"DELETE FROM shared_value WHERE id IN {IDS}", parameters)
         # A deletion changes the value's leaf page. Freeing its overflow pages writes little.
         self._database.count_pages(deleted)
