@@ -19,7 +19,7 @@ from vard_http.util.logger import Logger
 
 log = Logger("v3")
 
-MAX_RUN_SECONDS: Final = 0.005
+MAX_RUN_SECONDS: Final = 0.001
 """After running slices for this long, the scheduler yields to the event loop."""
 
 MAX_FETCH_BYTES: Final = 1 << 20

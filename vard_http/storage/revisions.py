@@ -18,6 +18,7 @@ after its transaction is committed, so a reader that looks in the buffer first a
 other methods need exclusive use of the storage.
 """
 
+import math
 import sqlite3
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
@@ -57,6 +58,12 @@ _BACKLOG_BYTES_DIVISOR: Final = 4
 
 DELETE_SLICE_SECONDS: Final = 0.004
 """A slice stops deleting after this time, because writes and heartbeats wait for it."""
+
+_FULL_SLICE_PAUSE_SECONDS: Final = 0.016
+"""After a shorter pause since the last slice, the next one is shorter in proportion.
+
+A busy member or a slow disk makes long pauses, and needs full slices to keep up.
+"""
 
 # A slice of deletions looks at the clock after this many rows or bytes, and has at most this many
 # such steps.
@@ -102,6 +109,7 @@ class SqliteRevisions:
         """The rows on disk end about here. It is only used to schedule the stored index."""
         self._history = history or SqliteKeyHistory(database)
         self._cache_bytes = cache_bytes
+        self._deleted_at = -math.inf
         self._truncating_from = _NO_END
         """While a full disk delays `truncate`, the rows on disk from this number on don't count."""
         self._reset()
@@ -460,14 +468,16 @@ class SqliteRevisions:
     def _delete(self, connection: sqlite3.Connection) -> list[int]:
         """Deletes a slice of the dropped rows, and returns their numbers."""
         numbers = list(islice(self._dropped, DELETE_STEP_ROWS * DELETE_SLICE_STEPS))
-        deadline = clocks.monotonic() + DELETE_SLICE_SECONDS
+        started_at = clocks.monotonic()
+        fraction = min(1.0, (started_at - self._deleted_at) / _FULL_SLICE_PAUSE_SECONDS)
         count = 0
         while step := numbers[count : count + DELETE_STEP_ROWS]:
             sizes = [self._dropped[number] for number in step]
             step = step[: count_fitting(sizes, _DELETE_STEP_BYTES)]
             self._table.delete(connection, step)
             count += len(step)
-            if clocks.monotonic() >= deadline:
+            self._deleted_at = clocks.monotonic()
+            if self._deleted_at - started_at >= fraction * DELETE_SLICE_SECONDS:
                 break
         return numbers[:count]
 

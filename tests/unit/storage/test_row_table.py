@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+from types import SimpleNamespace
 import random
 from unittest.mock import Mock
 
@@ -72,6 +73,20 @@ def test_a_slice_of_deletions_ends_by_count_and_by_time(opened, monkeypatch, lim
     stored.clean_up()
     assert_stored(opened, rows[1:])
     assert stored.pending_drops == len(rows) - 1
+
+
+def test_a_slice_of_deletions_is_shorter_after_a_short_pause(opened, monkeypatch):
+    rows = [row(n, n + 1) for n in range(1, 10)]
+    stored = stored_with(opened, rows)
+    stored.drop({item.number: item.size for item in rows})
+    monkeypatch.setattr(revisions, "DELETE_STEP_ROWS", 1)
+    monkeypatch.setattr(revisions, "DELETE_SLICE_STEPS", 3)
+    remaining = []
+    for now in (0.0, 0.0, 1.0):
+        monkeypatch.setattr(revisions, "clocks", SimpleNamespace(monotonic=lambda now=now: now))
+        stored.clean_up()
+        remaining.append(stored.pending_drops)
+    assert remaining == [6, 5, 2]
 
 
 def test_a_rolled_back_write_of_rows_can_be_retried(opened):

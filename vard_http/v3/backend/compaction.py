@@ -5,7 +5,8 @@ store's state, so it also finishes what a restart, a snapshot or a long read has
 without waiting for another write.
 
 It alternates between sweeping the index, which finds the rows to drop (mvcc/keys/obsolete.py), and
-deleting these in the storage thread. Both are done in slices of a few milliseconds.
+deleting these in the storage thread. Both are done in slices of about a millisecond, which grow
+under load.
 
 A row is the stored form of one change of one v3 key (mvcc/keys/rows.py).
 """
@@ -26,6 +27,13 @@ log = Logger("compaction")
 RETRY_SECONDS: Final = 5.0
 """A deletion that has failed, as on a full disk, is retried after this long."""
 
+REST_SECONDS: Final = 0.001
+"""A request takes several iterations of the event loop, and must not wait for a slice in each."""
+
+MIN_SLICE_ROWS: Final = 200
+SWEPT_ROWS_PER_NEW_ROW: Final = 8
+"""A slice grows with the rows written since the last one, so that the sweep outpaces the writes."""
+
 
 class Compactor:
     """Finds and drops compacted rows (a sweep) in slices, between which the event loop runs."""
@@ -36,6 +44,8 @@ class Compactor:
         self._loop = asyncio.get_running_loop()
         self._scheduled = False
         self._closed = False
+        self._next_row = 0
+        """The store's next row number at the last slice."""
         self._waiting: list[tuple[int, Callable[[], None]]] = []
         """Each callback is stored with the compaction revision that it waits for."""
         self._held_back: tuple[int, float] | None = None
@@ -77,8 +87,11 @@ class Compactor:
             replica.when_free(partial(self._sweep, now))
             return
         self._end_slow_readers()
-        if self._applier.sweep(now):
-            self._loop.call_soon(self._work)
+        next_row = self._applier.store.revisions.next_number
+        limit = max(MIN_SLICE_ROWS, SWEPT_ROWS_PER_NEW_ROW * (next_row - self._next_row))
+        self._next_row = next_row
+        if self._applier.sweep(now, limit):
+            self._loop.call_later(REST_SECONDS, self._work)
             return
         self._notify()
         if not start_cleanup(replica, self._on_cleaned_up):

@@ -7,7 +7,7 @@ from tests.unit.replica.support import AdjustableClock, until
 from tests.unit.statemachine.mvcc.rows import MemoryRows
 from vard_http.pb.messages import CompactionRequest, PutRequest
 from vard_http.statemachine.mvcc.log.apply import V3Applier
-from vard_http.v3.backend.compaction import Compactor
+from vard_http.v3.backend.compaction import MIN_SLICE_ROWS, SWEPT_ROWS_PER_NEW_ROW, Compactor
 
 
 def compacted_applier(rows):
@@ -45,6 +45,19 @@ async def test_a_compaction_from_before_a_restart_is_finished():
     restarted = V3Applier(rows)
     await run_once(Compactor(idle_replica(rows), restarted))
     assert len(rows) == 1
+
+
+async def test_a_slice_grows_with_the_writes_since_the_last_one():
+    rows = MemoryRows()
+    applier = compacted_applier(rows)
+    limits = []
+    applier.sweep = lambda _, limit: limits.append(limit)
+    compactor = Compactor(idle_replica(rows), applier)
+    for puts in (0, 100, 0):
+        for _ in range(puts):
+            applier.store.put(PutRequest(key=b"k"))
+        await run_once(compactor)
+    assert limits == [MIN_SLICE_ROWS, 100 * SWEPT_ROWS_PER_NEW_ROW, MIN_SLICE_ROWS]
 
 
 async def test_the_callback_waits_until_the_storage_has_deleted_the_rows():

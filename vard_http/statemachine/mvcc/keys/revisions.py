@@ -476,7 +476,8 @@ class Revisions:
             item = row.item
             # A later row of the key may have been dropped first, and taken this one with it.
             if item.last:
-                sizes.update({number_of(old): size_of(old) for old in item.forget(row.stamp + 1)})
+                for old in item.forget(row.stamp + 1):
+                    sizes[number_of(old)] = size_of(old)
                 if not item.last:
                     self._index.remove(item.key)
         self.rows.drop(sizes)

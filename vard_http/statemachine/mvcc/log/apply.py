@@ -211,7 +211,7 @@ class V3Applier:
         if self.hub.is_watched and self.hub.publish(changes):
             self._on_work()
 
-    def sweep(self, now: int = 0) -> bool:
+    def sweep(self, now: int = 0, max_rows: int = SWEEP_SLICE_ROWS) -> bool:
         """Does a slice of the work that follows a compaction, and returns whether more remains.
 
         It changes what the storage will write, so it must not run during a write. The key history
@@ -220,10 +220,11 @@ class V3Applier:
         if self._free_slice():
             return True
         revisions = self.store.revisions
+        limit = min(max_rows, SWEEP_SLICE_ROWS)
         is_ahead = revisions.rows.pending_drops >= MAX_PENDING_DROPS
         if self._sweep_holds or revisions.is_writing or is_ahead:
-            return revisions.release_compacted(SWEEP_SLICE_ROWS)
-        more = revisions.sweep(SWEEP_SLICE_ROWS, self.history_rules, now)
+            return revisions.release_compacted(limit)
+        more = revisions.sweep(limit, self.history_rules, now)
         if revisions.rows.pending_drops:
             self.store.persist_history()
         if self._history is not None and not more:
