@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import contextlib
-from types import SimpleNamespace
 import random
+from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
