@@ -22,7 +22,7 @@ _WATCHER_BYTES: Final = 1 << 10
 """A watcher of a key or a prefix is charged this much against the memory limit."""
 
 _RANGE_WATCHER_BYTES: Final = 24 << 10
-"""A watcher of any other range is charged more, because every change is compared with it."""
+"""A watcher of any other range is charged more, because every change may be compared with it."""
 
 
 class WatchClient(Protocol):

@@ -1,11 +1,14 @@
 """Finds the watchers of a changed key without testing every watcher."""
 
 from collections.abc import Iterator
-from typing import Generic, TypeVar
+from typing import Final, Generic, TypeVar
 
-from vard_http.statemachine.mvcc.keys.key_index import bounds
+from vard_http.statemachine.mvcc.keys.key_index import KeyRange, bounds
 
 W = TypeVar("W")
+
+_MAX_COMMON_PREFIX_BYTES: Final = 256
+"""Finding a common prefix takes a step for each byte."""
 
 
 def is_key_or_prefix(key: bytes, range_end: bytes) -> bool:
@@ -17,20 +20,33 @@ def is_key_or_prefix(key: bytes, range_end: bytes) -> bool:
     return last_byte < 0xFF and range_end == key[:-1] + bytes((last_byte + 1,))
 
 
+def _prefix_of(key: bytes, range_end: bytes) -> bytes:
+    """Returns a prefix of all keys in a range."""
+    if is_key_or_prefix(key, range_end):
+        return key
+    first, end = bounds(key, range_end)
+    length = 0
+    for low, high in zip(first[:_MAX_COMMON_PREFIX_BYTES], end or b"", strict=False):
+        if low != high:
+            break
+        length += 1
+    return first[:length]
+
+
 class WatcherIndex(Generic[W]):
     """Indexes watchers by the key range that they watch (v3 contract 3.2).
 
     Most watchers watch one key or one prefix. They are found by looking up the changed key, and its
-    prefix of each length that is watched. Only the other ranges are compared one by one.
+    prefix of each length that is watched. Any other range is listed under the common prefix of its
+    bounds, and then compared with the key.
 
     Dicts whose values are None serve as ordered sets.
     """
 
     def __init__(self) -> None:
-        self._prefixes: dict[int, dict[bytes, dict[W, None]]] = {}
+        self._prefixes: dict[int, dict[bytes, dict[W, KeyRange]]] = {}
         """Keyed by the length of the prefix, then by the prefix."""
         self._keys: dict[bytes, dict[W, None]] = {}
-        self._ranges: dict[W, tuple[bytes, bytes | None]] = {}
         self._all: dict[W, None] = {}
 
     def __len__(self) -> int:
@@ -47,25 +63,24 @@ class WatcherIndex(Generic[W]):
         if watcher in self._all:
             return
         self._all[watcher] = None
-        table = self._table_for(key, range_end)
-        if table is None:
-            self._ranges[watcher] = bounds(key, range_end)
+        if range_end:
+            prefix = _prefix_of(key, range_end)
+            table = self._prefixes.setdefault(len(prefix), {})
+            table.setdefault(prefix, {})[watcher] = bounds(key, range_end)
         else:
-            table.setdefault(key, {})[watcher] = None
+            self._keys.setdefault(key, {})[watcher] = None
 
     def remove(self, watcher: W, key: bytes, range_end: bytes) -> None:
         """Removes a watcher that was added with this range."""
         del self._all[watcher]
-        table = self._table_for(key, range_end)
-        if table is None:
-            del self._ranges[watcher]
-            return
-        del table[key][watcher]
-        if not table[key]:
-            del table[key]
+        prefix = _prefix_of(key, range_end)
+        table = self._prefixes[len(prefix)] if range_end else self._keys
+        del table[prefix][watcher]
+        if not table[prefix]:
+            del table[prefix]
             if range_end and not table:
                 # Every prefix length costs a lookup per change, so unused ones are removed.
-                del self._prefixes[len(key)]
+                del self._prefixes[len(prefix)]
 
     def watchers_of(self, key: bytes) -> Iterator[W]:
         """Yields the watchers of `key`. The index must not change meanwhile."""
@@ -73,15 +88,6 @@ class WatcherIndex(Generic[W]):
             yield from self._keys[key]
         for length, table in self._prefixes.items():
             if length <= len(key) and (watchers := table.get(key[:length])) is not None:
-                yield from watchers
-        for watcher, (first, end) in self._ranges.items():
-            if first <= key and (end is None or key < end):
-                yield watcher
-
-    def _table_for(self, key: bytes, range_end: bytes) -> dict[bytes, dict[W, None]] | None:
-        """Returns the lookup table for a single key or a prefix, or None for any other range."""
-        if not range_end:
-            return self._keys
-        if is_key_or_prefix(key, range_end):
-            return self._prefixes.setdefault(len(key), {})
-        return None
+                for watcher, (first, end) in watchers.items():
+                    if first <= key and (end is None or key < end):
+                        yield watcher

@@ -208,7 +208,8 @@ def test_large_responses_are_fragmented_if_the_watch_allows_it() -> None:
 def test_the_watcher_index_matches_a_linear_search() -> None:
     rng = random.Random(3)
     index: WatcherIndex[int] = WatcherIndex()
-    ranges = {number: rng.choice(RANGES) for number in range(100)}
+    choices = (*RANGES, (b"a", b"abc"), (b"ab", b"az"), (b"abb", b"abd"), (b"\0a", b"\0"))
+    ranges = {number: rng.choice(choices) for number in range(100)}
     for number, (key, range_end) in ranges.items():
         index.add(number, key, range_end)
     for number in rng.sample(sorted(ranges), 40):
