@@ -412,10 +412,15 @@ class MvccStore:
         pending: PendingResponse,
     ) -> Sliced[None]:
         branch = yield from evaluation.choose_branch(request)
+        response.succeeded = branch.succeeded
+        reads = [read for op in branch.operations if (read := op.request_range) is not None]
+        self.counters.ranges += len(reads)
+        if len(reads) > 1:
+            self.counters.txns += 1
+        if (yield from pending.add_short_ranges(response, reads, evaluation.bound)):
+            return
         responses = []
-        for operation in branch.operations:
-            read = operation.request_range
-            assert read is not None
+        for read in reads:
             if is_single_key_read(read) and evaluation.bound == self.revisions.end:
                 result = pending.add_key(read.key, evaluation.revision)
             else:
@@ -423,10 +428,6 @@ class MvccStore:
             responses.append(pb.ResponseOp(response_range=result))
             if budget.ends_slice(OPERATION_KEYS):
                 yield
-        self.counters.ranges += len(responses)
-        if len(responses) > 1:
-            self.counters.txns += 1
-        response.succeeded = branch.succeeded
         response.responses = responses
 
     def compact(self, request: pb.CompactionRequest) -> pb.CompactionResponse:

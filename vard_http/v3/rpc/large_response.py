@@ -170,7 +170,7 @@ def _is_small_and_complete(message: Message) -> bool:
     if message.response_put is not None:
         return message.response_put.prev_kv is None
     if message.response_range is not None:
-        return not message.response_range.kvs
+        return not isinstance(message.response_range.kvs, Deferred)
     return message.response_delete_range is not None and not message.response_delete_range.prev_kvs
 
 
@@ -241,7 +241,8 @@ def _lay_out_json(message: Message) -> Iterator[bytes | _Gap]:
         opening, closing = (b"[", b"]") if field.repeated else (b"", b"")
         yield b'"%b":%b' % (field.name.encode(), opening)
         if isinstance(value, Deferred):
-            yield _Gap(value, partial(_render_json, field.kind.kind), b",")
+            kind = field.kind if is_message(field.kind) else field.kind.kind
+            yield _Gap(value, partial(_render_json, kind), b",")
         else:
             for position, inner in enumerate(value if field.repeated else (value,)):
                 if position:

@@ -76,7 +76,7 @@ def _steps(call: Call, pending: PendingResponse, slices: SliceScheduler) -> Iter
     """Produces and sends the response, yielding between slices."""
     yield from pending.select()
     if (
-        not pending.is_large_txn
+        not pending.prefers_streaming
         and pending.size <= SMALL_RESPONSE_BYTES
         and pending.count <= SMALL_RESPONSE_VALUES
     ):

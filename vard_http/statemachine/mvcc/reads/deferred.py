@@ -5,7 +5,7 @@ See pending.py for the responses that hold such fields.
 """
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterator, Sequence
+from collections.abc import Generator, Iterator, Sequence
 from typing import Final
 
 from vard_http.pb.protobuf import varint
@@ -73,7 +73,7 @@ class EncodedValues(Deferred):
         self.size += _total_prefixed_size(sizes)
 
     def batches(self, revisions: Revisions, reader: Reader) -> Iterator[list[bytes] | Pause]:
-        for batch in _batch_slices(self._sizes):
+        for batch in batch_slices(self._sizes):
             if batch.start:
                 yield Pause.SLICE
             yield self._kvs[batch]
@@ -88,7 +88,7 @@ def read_batches(
     """
     rows = revisions.rows
     sizes = sizes or sizes_of(stamps)
-    for batch in _batch_slices(sizes):
+    for batch in batch_slices(sizes):
         if batch.start:
             yield Pause.SLICE
         numbers = numbers_of(stamps[batch])
@@ -105,7 +105,20 @@ def read_batches(
         yield kvs
 
 
-def _batch_slices(sizes: Sequence[int]) -> Iterator[slice]:
+def read_all(
+    revisions: Revisions, reader: Reader, stamps: Sequence[int]
+) -> Generator[Pause, None, list[bytes]]:
+    """Works like `read_batches`, but returns all KeyValues together."""
+    kvs: list[bytes] = []
+    for batch in read_batches(revisions, reader, stamps):
+        if isinstance(batch, Pause):
+            yield batch
+        else:
+            kvs += batch
+    return kvs
+
+
+def batch_slices(sizes: Sequence[int]) -> Iterator[slice]:
     """Divides messages of these sizes into batches."""
     start = 0
     while start < len(sizes):

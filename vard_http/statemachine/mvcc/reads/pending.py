@@ -14,15 +14,23 @@ history (stamps.py).
 """
 
 from collections.abc import Callable, Iterator
-from typing import Final, NamedTuple, TypeVar
+from itertools import islice
+from typing import Any, Final, NamedTuple, TypeVar
 
 from vard_http.pb import messages as pb
-from vard_http.pb.protobuf import Message
+from vard_http.pb.protobuf import Message, decode
 from vard_http.statemachine.mvcc.keys.readers import Fetch, Pause, Reader
 from vard_http.statemachine.mvcc.keys.revisions import PRELOAD_ROWS, Revisions
 from vard_http.statemachine.mvcc.keys.stamps import number_of, size_of, start_of
-from vard_http.statemachine.mvcc.reads.deferred import Deferred, DeferredValues
-from vard_http.statemachine.mvcc.reads.ranges import Selection
+from vard_http.statemachine.mvcc.reads.deferred import (
+    BATCH_ROWS,
+    Deferred,
+    DeferredValues,
+    read_all,
+)
+from vard_http.statemachine.mvcc.reads.ranges import Selection, select_short
+from vard_http.statemachine.mvcc.reads.short_ranges import MIN_SHORT_RANGES, DeferredRanges
+from vard_http.statemachine.mvcc.slice_budget import OPERATION_KEYS, SliceBudget, Sliced
 from vard_http.statemachine.mvcc.validation import LARGE_TXN_OPERATIONS, OPERATION_MEMORY_BYTES
 
 _RANGES_PER_SLICE: Final = 2
@@ -71,6 +79,11 @@ class _Field(NamedTuple):
     message: Message
     name: str
     deferred: Deferred
+
+    def fill(self, values: list[Any]) -> None:
+        # PutResponse.prev_kv is the only deferred field that is not repeated.
+        is_single = isinstance(self.message, pb.PutResponse)
+        setattr(self.message, self.name, values[0] if is_single else values)
 
 
 class PendingResponse:
@@ -130,6 +143,30 @@ class PendingResponse:
                 self.defer(response, "kvs", DeferredValues((item.last,)))
         return response
 
+    def add_short_ranges(
+        self, response: pb.TxnResponse, reads: list[pb.RangeRequest], bound: int
+    ) -> Sliced[bool]:
+        """Works like `add_range` for all Ranges of a Txn whose revisions `open` keeps readable.
+
+        Returns False, and adds nothing, unless they are many and all of them are short.
+        """
+        if len(reads) < MIN_SHORT_RANGES:
+            return False
+        assert response.header is not None
+        ranges = DeferredRanges(response.header.revision)
+        budget = SliceBudget()
+        for read in reads:
+            end = start_of(read.revision + 1) if read.revision > 0 else bound
+            short = select_short(self._revisions, read, end)
+            if short is None or not ranges.add(*short):
+                return False
+            if read.range_end:
+                budget.spend_on_search(self._revisions.chunks)
+            if budget.ends_slice(OPERATION_KEYS):
+                yield
+        self.defer(response, "responses", ranges)
+        return True
+
     def defer(self, message: Message, name: str, deferred: Deferred) -> None:
         """Puts `deferred` into a field of the response or of a message nested in it."""
         if deferred.count:
@@ -178,20 +215,45 @@ class PendingResponse:
         """Returns the number of KeyValues or events that are still to be read."""
         return sum(field.deferred.count for field in self._fields)
 
+    @property
+    def prefers_streaming(self) -> bool:
+        """Returns whether even a response with few values is better not `read`."""
+        if self._fields and type(self._fields[0].deferred) is DeferredRanges:
+            return True
+        return self.is_large_txn
+
     def read(self) -> Iterator[Pause]:
-        """Reads the values into the message, one field at a time."""
+        """Reads the values into the message. At a pause, the rest may be streamed instead."""
+        if len(self._fields) > 1 and self.count <= BATCH_ROWS:
+            yield from self._read_stored_values()
         while self._fields:
-            message, name, deferred = self._fields[-1]
-            values: list[bytes] = []
-            for batch in self.batches(deferred):
+            field = self._fields[-1]
+            values: list[Any] = []
+            for batch in self.batches(field.deferred):
                 if isinstance(batch, Pause):
                     yield batch
+                elif type(field.deferred) is DeferredRanges:
+                    values += [decode(pb.ResponseOp, operation) for operation in batch]
                 else:
                     values += batch
-            # PutResponse.prev_kv is the only deferred field that is not repeated.
-            is_single = isinstance(message, pb.PutResponse)
-            setattr(message, name, values[0] if is_single else values)
-            self._fields.pop()
+            self._fields.pop().fill(values)
+
+    def _read_stored_values(self) -> Iterator[Pause]:
+        """Reads all DeferredValues together, so that they share their fetches."""
+        stamps = []
+        stored = []
+        others = []
+        for field in self._fields:
+            if type(field.deferred) is DeferredValues:
+                stamps += field.deferred.stamps
+                stored.append(field)
+            else:
+                others.append(field)
+        kvs = yield from read_all(self._revisions, self._reader, stamps)
+        remaining = iter(kvs)
+        for field in stored:
+            field.fill([*islice(remaining, field.deferred.count)])
+        self._fields = others
 
     def batches(self, deferred: Deferred) -> Iterator[list[bytes] | Pause]:
         """Reads one deferred field in batches, without storing its values in the message."""

@@ -24,6 +24,9 @@ from vard_http.statemachine.mvcc.reads.deferred import DeferredValues, EncodedVa
 KEYS_PER_SLICE: Final = 512
 """A selection pauses after this many keys to let other work run."""
 
+_SHORT_RANGE_KEYS: Final = 16
+"""A short range has fewer keys than this."""
+
 _COUNTS_PER_SLICE: Final = 8192
 """Counting a key is much cheaper than selecting it."""
 
@@ -45,6 +48,8 @@ _SORT_KEYS: Final[dict[int, _SortKey]] = {
     pb.SortTarget.VALUE: itemgetter(3),
 }
 
+_SORT_ORDERS: Final = frozenset(map(int, pb.SortOrder))
+
 _Run = list[Any]
 """A run is the sorted result of one slice.
 
@@ -62,6 +67,32 @@ def is_single_key_read(request: pb.RangeRequest) -> bool:
         or request.keys_only
         or _is_filtered(request)
     )
+
+
+def select_short(
+    revisions: Revisions, request: pb.RangeRequest, bound: int
+) -> tuple[list[int], int, bool] | None:
+    """The fast path of `Selection`: returns the stamps, `count` and `more`, or None to decline.
+
+    It takes a single key or a short range, without sorting, filters or `keys_only`.
+    """
+    if request.sort_order or request.sort_target or request.keys_only or _is_filtered(request):
+        return None
+    if request.range_end:
+        first, end = bounds(request.key, request.range_end)
+        stamps, next_key = revisions.stamps_below(first, end, bound, _SHORT_RANGE_KEYS)
+        if next_key is not None:
+            return None
+    else:
+        item = revisions.get(request.key)
+        stamp = DELETION if item is None else item.before(bound)
+        stamps = [] if stamp & DELETION else [stamp]
+    count = len(stamps)
+    if request.count_only:
+        return [], count, False
+    if 0 < request.limit < count:
+        return stamps[: request.limit], count, True
+    return stamps, count, False
 
 
 class Selection:
@@ -89,6 +120,11 @@ class Selection:
     def run(self) -> Iterator[Pause]:
         """Computes `count`, `more` and `values`. Raises StatusError."""
         self._reader.check()
+        if short := select_short(self._revisions, self._request, self._bound):
+            stamps, self.count, self.more = short
+            self._reserve(_STAMP_BYTES * len(stamps))
+            self.values = DeferredValues(stamps)
+            return
         yield from self._count()
         runs = yield from self._scan()
         self.more = 0 < self._limit < sum(map(len, runs))
@@ -244,5 +280,4 @@ def _passes_filters(fields: _Described, request: pb.RangeRequest) -> bool:
 
 def _sort_key_of(request: pb.RangeRequest) -> _SortKey | None:
     """Returns the sort key function, or None for key order. An unknown sort order is ignored."""
-    known = request.sort_order in (pb.SortOrder.NONE, pb.SortOrder.ASCEND, pb.SortOrder.DESCEND)
-    return _SORT_KEYS.get(request.sort_target) if known else None
+    return _SORT_KEYS.get(request.sort_target) if request.sort_order in _SORT_ORDERS else None

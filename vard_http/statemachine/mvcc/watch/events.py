@@ -22,7 +22,7 @@ from vard_http.statemachine.mvcc.reads.deferred import (
     BATCH_ROWS,
     Deferred,
     prefixed_size,
-    read_batches,
+    read_all,
 )
 from vard_http.statemachine.mvcc.watch.watcher_index import WatcherIndex
 
@@ -128,12 +128,7 @@ class DeferredEvents(Deferred):
     ) -> Generator[Pause, None, list[bytes]]:
         previous = [revisions.previous(row) if self._with_previous else ABSENT for row in rows]
         stamps = [stamp for stamp in previous if not is_deletion(stamp)]
-        kvs: list[bytes] = []
-        for batch in read_batches(revisions, reader, stamps):
-            if isinstance(batch, Pause):
-                yield batch
-            else:
-                kvs += batch
+        kvs = yield from read_all(revisions, reader, stamps)
         kv_of = dict(zip(stamps, kvs, strict=True))
         return [*map(encode_event, rows, map(kv_of.get, previous))]
 
