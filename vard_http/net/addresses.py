@@ -28,3 +28,10 @@ def unmapped(host: str) -> str:
 def join_host_port(host: str, port: int) -> str:
     """Returns `host:port`, with an IPv6 address in brackets."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+def host_of(peer: str) -> str:
+    """Returns an address without its port, which only gRPC's addresses have."""
+    if peer.startswith("["):
+        return peer[1:].partition("]")[0]
+    return peer.partition(":")[0] if peer.count(":") == 1 else peer

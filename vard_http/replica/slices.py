@@ -1,7 +1,7 @@
 """Schedules long reads in short slices, so that they do not block the event loop.
 
 A long read is a generator that yields a `Pause` after each slice of work. All such reads share one
-queue and one time budget, so together they delay other requests no more than a single one does.
+time budget, so together they delay other requests no more than a single one does.
 
 A read that needs rows from the disk yields a `Fetch`. The scheduler passes the rows of all waiting
 reads to another thread together, and resumes the reads when it has them. An `Offload` runs in that
@@ -9,13 +9,14 @@ thread by itself.
 """
 
 import asyncio
-from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+import copy
+from collections.abc import Callable, Hashable, Iterator, Sequence
 from functools import partial
 from typing import Final, TypeVar
 
 from vard_http.statemachine.mvcc.keys.readers import Fetch, Offload, Pause
 from vard_http.util.logger import Logger
+from vard_http.util.round_robin import RoundRobin
 
 log = Logger("v3")
 
@@ -24,6 +25,9 @@ MAX_RUN_SECONDS: Final = 0.001
 
 MAX_FETCH_BYTES: Final = 1 << 20
 """Further reads join a fetch only while it is smaller than this."""
+
+_FETCHED: Final = object()
+"""Owns the steps whose rows have arrived. Their clients have taken turns for the fetch."""
 
 ReadRows = Callable[[Sequence[int], Callable[[list[bytes] | None], None]], None]
 """ReadRows reads the KeyValues of rows in the background. It calls back with None if that fails."""
@@ -37,35 +41,25 @@ T = TypeVar("T")
 
 
 class SliceScheduler:
-    """Runs slices in the order in which they were scheduled."""
+    """Runs the slices of one client in order. The member's own reads count as one more client."""
 
     def __init__(
         self, read_rows: ReadRows, clock: Callable[[], float], offload: RunInBackground
     ) -> None:
         """`clock` returns seconds."""
-        self._offload = offload
-        self._read_rows = read_rows
-        self._clock = clock
         self._loop = asyncio.get_running_loop()
-        self._ready: deque[Step] = deque()
-        self._fetches: deque[tuple[Fetch, Step]] = deque()
-        """These steps wait for rows that have not been requested yet."""
-        self._scheduled = False
-        self._fetching = False
+        self._queues = _Queues(read_rows, clock, offload)
+        self._client = ""
+
+    def for_client(self, address: str) -> "SliceScheduler":
+        """Returns a scheduler that shares this one's time budget, and takes turns with it."""
+        scheduler = copy.copy(self)
+        scheduler._client = address
+        return scheduler
 
     def schedule(self, step: Step, pause: Pause = Pause.SLICE) -> None:
-        """Runs `step` after the queued steps or, for a Fetch, once its rows have been read."""
-        if isinstance(pause, Fetch):
-            self._fetches.append((pause, step))
-            if not self._fetching:
-                self._fetching = True
-                # Requests that have arrived together can still join.
-                self._loop.call_soon(self._fetch)
-        elif isinstance(pause, Offload):
-            self._offload(pause.run, partial(self.schedule, step))
-        else:
-            self._ready.append(step)
-            self._run_soon()
+        """Runs `step` in its turn or, for a Fetch, once its rows have been read."""
+        self._queues.add(self._client, step, pause)
 
     async def next_part(self, parts: Iterator[T | Pause]) -> T | None:
         """Returns the next item of `parts` that is not a Pause, or None at its end.
@@ -93,6 +87,34 @@ class SliceScheduler:
         else:
             result.set_result(part)
 
+
+class _Queues:
+    def __init__(
+        self, read_rows: ReadRows, clock: Callable[[], float], offload: RunInBackground
+    ) -> None:
+        self._offload = offload
+        self._read_rows = read_rows
+        self._clock = clock
+        self._loop = asyncio.get_running_loop()
+        self._ready: RoundRobin[Step] = RoundRobin()
+        self._fetches: RoundRobin[tuple[Fetch, Step]] = RoundRobin()
+        """These steps wait for rows that have not been requested yet."""
+        self._scheduled = False
+        self._fetching = False
+
+    def add(self, client: Hashable, step: Step, pause: Pause = Pause.SLICE) -> None:
+        if isinstance(pause, Fetch):
+            self._fetches.add(client, (pause, step))
+            if not self._fetching:
+                self._fetching = True
+                # Requests that have arrived together can still join.
+                self._loop.call_soon(self._fetch)
+        elif isinstance(pause, Offload):
+            self._offload(pause.run, partial(self.add, client, step))
+        else:
+            self._ready.add(client, step)
+            self._run_soon()
+
     def _run_soon(self) -> None:
         if self._ready and not self._scheduled:
             self._scheduled = True
@@ -107,7 +129,7 @@ class SliceScheduler:
         taken = []
         size = 0
         while self._fetches and size < MAX_FETCH_BYTES:
-            fetch, step = self._fetches.popleft()
+            fetch, step = self._fetches.take()
             taken.append((fetch, step))
             size += fetch.size
         self._fetching = bool(taken)
@@ -121,18 +143,18 @@ class SliceScheduler:
             if kvs is not None:
                 fetch.kvs = kvs[start : start + len(fetch.numbers)]
                 start += len(fetch.numbers)
-            self._ready.append(step)
+            self._ready.add(_FETCHED, step)
         self._run()
         # Fetching only after the steps have used their rows bounds the memory that rows take.
         if self._ready:
-            self.schedule(self._fetch)
+            self.add(_FETCHED, self._fetch)
         else:
             self._fetch()
 
     def _run(self) -> None:
         deadline = self._clock() + MAX_RUN_SECONDS
         while self._ready:
-            step = self._ready.popleft()
+            step = self._ready.take()
             try:
                 step()
             except Exception:

@@ -84,10 +84,11 @@ def v3_routes(v3: V3Api) -> list[Route]:
     routes = []
     for prefix in map(bytes.decode, V3_PREFIXES):
         for path, name in V3_PATHS.items():
+            is_exempt = RPCS[name].is_urgent or v3.is_streaming(path)
             route = partial(
                 gateway,
                 may_wait_forever=path in V3_WAITING_PATHS,
-                base_cost=costs.EXEMPT if RPCS[name].is_urgent else costs.TASK_REQUEST,
+                base_cost=costs.EXEMPT if is_exempt else costs.TASK_REQUEST,
             )
             if v3.is_streaming(path):
                 routes.append(route("POST,GET", f"{prefix}/{path}", websocket=v3.serve_websocket))

@@ -4,7 +4,7 @@ This is the v2 hot path, so it uses callbacks and starts no task for a request.
 """
 
 import asyncio
-from collections import defaultdict, deque
+from collections import defaultdict
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final
@@ -17,6 +17,7 @@ from vard_http.net.responses import SuccessResponse, header_block
 from vard_http.replica import REQUEST_BUCKETS_SECONDS, Histogram, ReplicaError, await_callback
 from vard_http.statemachine.v2 import Event, Listing, StoreError, errors
 from vard_http.util import clocks
+from vard_http.util.round_robin import RoundRobin
 from vard_http.v2 import keys as keyspace
 from vard_http.v2.authorizer import KeysAuthorizer
 from vard_http.v2.backend import Backend, Outcome
@@ -64,7 +65,7 @@ class KeysService:
         self._headers_position: tuple[int, int, int] | None = None
         self._success_headers = b""
         """All reads between two writes have the same headers."""
-        self._renderings: deque[tuple[Iterator[None], Callable[[], None]]] = deque()
+        self._renderings: RoundRobin[Callable[[], object]] = RoundRobin()
         """Listings take turns, so that many delay other requests no more than one does."""
 
     def handle_keys(
@@ -192,7 +193,7 @@ class KeysService:
             request.listed_at = clocks.monotonic()
             body = bytearray()
             end = partial(self._respond_with_outcome, method_label, request, False, result, body)
-            if not self._render(result.render_in_slices(body), end):
+            if not self._render(result.render_in_slices(body), end, request.address):
                 self.backend.pin_reads()
         else:
             self._respond_with_outcome(method_label, request, False, result)
@@ -217,23 +218,23 @@ class KeysService:
             self.failed[method_label, response.status] += 1
             request.respond(response)
 
-    def _render(self, slices: Iterator[None], end: Callable[[], None]) -> bool:
+    def _render(self, slices: Iterator[None], end: Callable[[], None], address: str) -> bool:
         """Renders one time slice. Returns True after calling `end`, or reschedules itself."""
         deadline = clocks.monotonic() + RENDER_SLICE_SECONDS
         for _ in slices:
             if clocks.monotonic() > deadline:
                 if not self._renderings:
                     asyncio.get_running_loop().call_soon(self._render_next)
-                self._renderings.append((slices, end))
+                self._renderings.add(address, partial(self._render, slices, end, address))
                 return False
         end()
         return True
 
     def _render_next(self) -> None:
-        slices, end = self._renderings.popleft()
+        render = self._renderings.take()
         if self._renderings:
             asyncio.get_running_loop().call_soon(self._render_next)
-        self._render(slices, end)
+        render()
 
     def success_headers(self, index: int) -> bytes:
         """Returns the headers of every successful /v2/keys response (v2 contract 3)."""

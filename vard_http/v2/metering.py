@@ -64,6 +64,10 @@ class MeteredRequest(msgspec.Struct):
     listed_at: float = 0.0
     """The rendering of a directory began at this time."""
 
+    @property
+    def address(self) -> str:
+        return self._credentials.address
+
     def respond(self, response: Response, durations: Histogram | None = None) -> None:
         """Counts the request and responds. `durations` gets the time since its authorization."""
         now = clocks.monotonic()

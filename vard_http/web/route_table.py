@@ -65,7 +65,7 @@ class Route:
 
     def cost(self, body: bytes | bytearray) -> float:
         """Estimates the work of a request without parsing its body."""
-        if self.base_cost == costs.EXEMPT or self.may_wait_forever:
+        if self.base_cost == costs.EXEMPT:
             return costs.EXEMPT
         objects = body.count(b"{") if body.startswith(b"{") else 0
         return self.base_cost + len(body) * costs.PER_BYTE + objects * costs.PER_JSON_OBJECT

@@ -19,6 +19,7 @@ from tests.simulation.system.process import Machine, Process
 from vard_http.net.fairness import scheduler
 from vard_http.pb.messages import PutRequest, RangeRequest, RequestOp, TxnRequest
 
+PROFILE = f"members:size=3,{DEFAULTS},slow_disk"
 FLOODER = "127.0.9.2"
 VALUE = b"v" * 50_000
 IN_FLIGHT = 60
@@ -103,7 +104,7 @@ async def measure(world, send, route, is_alone):
 
 
 def simulate(send, route=("leader", "leader"), *, is_alone=False):
-    with simulated_world(f"members:size=3,{DEFAULTS},slow_disk", 0, Schedule()) as (world, run):
+    with simulated_world(PROFILE, 0, Schedule()) as (world, run):
         return run(measure(world, send, route, is_alone))
 
 
@@ -130,3 +131,50 @@ def test_the_same_flood_does_harm_without_the_limits(monkeypatch):
 
 def test_a_client_that_is_alone_gets_the_larger_window():
     assert simulate(put, is_alone=True).window >= scheduler.EXCLUSIVE.window
+
+
+async def window_over_slow_links(world):
+    world.system.network.delays = (50_000,)
+    world.site.start()
+    await world.site.until_serving()
+    (leader,) = world.site.leaders
+    await put(world.api, leader)
+    for _ in range(4):
+        await asyncio.gather(*(small_txn(world.api, leader) for _ in range(20)))
+    return leader.member.service.fairness.window
+
+
+def small_txn(api, host):
+    writes = [RequestOp(request_put=PutRequest(b"%d" % number)) for number in range(128)]
+    return api.call(host, "KV/Txn", TxnRequest(success=writes))
+
+
+def test_the_window_covers_the_round_trip_of_a_slow_link(monkeypatch):
+    monkeypatch.setattr(scheduler, "EXCLUSIVE", scheduler.SHARED)
+    with simulated_world(PROFILE, 0, Schedule()) as (world, run):
+        assert 0.1 <= run(window_over_slow_links(world)) < 0.13
+
+
+async def seconds_of_a_local_read_without_quorum(world):
+    world.site.start()
+    await world.site.until_serving()
+    (leader,) = world.site.leaders
+    await put(world.api, leader)
+    for host in world.hosts:
+        if host is not leader:
+            host.kill()
+    await asyncio.sleep(3)
+    writes = asyncio.gather(*(put(world.api, leader) for _ in range(200)), return_exceptions=True)
+    await asyncio.sleep(0.5)
+    now = asyncio.get_running_loop().time
+    started = now()
+    await world.api.call(leader, "KV/Range", RangeRequest(b"m", serializable=True))
+    seconds = now() - started
+    await writes
+    return seconds
+
+
+def test_writes_that_wait_for_a_quorum_do_not_hold_up_local_reads(monkeypatch):
+    monkeypatch.setattr(scheduler, "EXCLUSIVE", scheduler.SHARED)
+    with simulated_world(PROFILE, 0, Schedule()) as (world, run):
+        assert run(seconds_of_a_local_read_without_quorum(world)) < 1

@@ -11,6 +11,7 @@ from tests.simulation.system.process import Machine, Process, System
 from tests.simulation.system.seams import simulated_system
 from vard_http.net.fairness import costs, queues
 from vard_http.net.fairness.scheduler import EXCLUSIVE, SHARED, FairScheduler
+from vard_http.replica.slices import SliceScheduler
 from vard_http.util import clocks
 
 
@@ -39,14 +40,14 @@ def submit(flow, cost, start=lambda ticket: None):
     return ticket
 
 
-def keep_sending(flow, cost, served, latency=0.005):
+def keep_sending(flow, cost, served):
     def finish(ticket):
         ticket.release()
         served[flow] += cost
         submit(flow, cost, start)
 
     def start(ticket):
-        asyncio.get_running_loop().call_later(latency, finish, ticket)
+        asyncio.get_running_loop().call_later(0.005, finish, ticket)
 
     submit(flow, cost, start)
 
@@ -132,14 +133,13 @@ async def test_giving_requests_up_does_not_get_around_the_window():
 
 
 @in_virtual_time
-async def test_a_slow_link_widens_the_window_but_a_flood_does_not():
-    for has_flood, window in [(False, SHARED.window + 0.05), (True, SHARED.window)]:
-        scheduler = new_scheduler()
-        keep_sending(scheduler.new_flow("a"), costs.REQUEST, Counter(), latency=0.05)
-        for _ in range(20 * has_flood):
-            keep_sending(scheduler.new_flow("b"), 0.001, Counter())
-        await asyncio.sleep(2)
-        assert scheduler.window == pytest.approx(window, rel=0.1)
+async def test_clients_take_turns_for_long_reads():
+    slices = SliceScheduler(None, clocks.monotonic, None)
+    order = []
+    for address in "aaaabb":
+        slices.for_client(address).schedule(functools.partial(order.append, address))
+    await asyncio.sleep(1)
+    assert "".join(order) == "ababaa"
 
 
 @pytest.mark.parametrize(

@@ -51,7 +51,6 @@ class Scheduler(Protocol):
 
     window: float
     slice_seconds: float
-    idle_latencies: deque[float]
 
     def record_active(self, flow: Flow) -> None: ...
 
@@ -65,8 +64,6 @@ class Ticket(msgspec.Struct, eq=False):
     """The monotonic time at which the request began to wait or to run."""
     is_waiting: bool = False
     uses_reserve: bool = False
-    is_alone: bool = False
-    """True if its client had nothing else in flight."""
 
     def wait(self, start: Callable[[], object]) -> None:
         """Calls `start` in the request's turn. It is required if the ticket `is_waiting`."""
@@ -79,6 +76,8 @@ class Ticket(msgspec.Struct, eq=False):
         if self not in client.running:
             return
         self.cost += cost
+        if self.flow.used:  # Otherwise the period in which it started has ended.
+            self.flow.used += cost
         if self.uses_reserve:
             client.reserve_cost += cost
         else:
@@ -97,8 +96,6 @@ class Ticket(msgspec.Struct, eq=False):
             client.reserve_cost -= self.cost
         else:
             client.window_cost -= self.cost
-        if self.is_alone and self.cost <= RESERVE:
-            client.scheduler.idle_latencies.append(clocks.monotonic() - self.since)
         if client.is_window_limited:
             client.start_soon()
 
@@ -109,7 +106,6 @@ class Ticket(msgspec.Struct, eq=False):
         """
         client = self.flow.client
         if self in client.running and client.is_held_back:
-            self.is_alone = False
             seconds = 2 * (client.scheduler.window + self.cost)
             asyncio.get_running_loop().call_later(min(seconds, MIN_HOLD_SECONDS), self.release)
         else:
@@ -133,12 +129,8 @@ class Flow:
         """Returns the ticket for a complete request, which starts now unless it `is_waiting`."""
         client = self.client
         scheduler = client.scheduler
-        if not self.used:
-            scheduler.record_active(self)
-        self.used += cost
         ticket = Ticket(self, cost, now)
         if not client.flows and client.window_cost < scheduler.window:
-            ticket.is_alone = not client.running
             client.window_cost += cost
         elif not (self.running or self.waiting) and client.reserve_cost + cost <= RESERVE:
             ticket.uses_reserve = True
@@ -148,6 +140,9 @@ class Flow:
             return ticket
         client.running[ticket] = None
         self.running += 1
+        if not self.used:
+            scheduler.record_active(self)
+        self.used += cost
         return ticket
 
     def spend(self, seconds: float) -> None:
@@ -261,6 +256,9 @@ class ClientQueue:
         self.running[ticket] = None
         self.window_cost += ticket.cost
         flow.running += 1
+        if not flow.used:
+            self.scheduler.record_active(flow)
+        flow.used += ticket.cost
         _run(start)
         flow.credit -= min(ticket.cost, MIN_HOLD_SECONDS)
 
@@ -276,7 +274,6 @@ class ClientQueue:
         cutoff = clocks.monotonic() - MIN_HOLD_SECONDS - _SLOWDOWN * self.scheduler.window
         for ticket in list(self.running):
             if ticket.since + _SLOWDOWN * ticket.cost <= cutoff:
-                ticket.is_alone = False
                 ticket.release()
         if self.flows:
             self.start_soon()

@@ -34,7 +34,6 @@ _ADDRESS_PERIODS: Final = 8
 _BUSY_COST: Final = 0.1 * PERIOD_SECONDS
 """With less work in a period, no client would gain from higher limits."""
 
-_LATENCY_SAMPLES: Final = 15
 _ADDRESS_HASH_MASK: Final = 0xFFFF
 
 
@@ -45,12 +44,10 @@ class FairScheduler:
         self.window = inf
         """A client may start a request while those in flight cost less than this."""
         self.slice_seconds = inf
-        self.idle_latencies: deque[float] = deque(maxlen=_LATENCY_SAMPLES)
-        """How long small requests took in this period while their client had no other."""
         self.waited_seconds = 0.0
         self.busy = asyncio.Event()
         """It is set after each period in which higher limits might have helped."""
-        self._round_trips = deque([0.0] * _LATENCY_SAMPLES, _LATENCY_SAMPLES)
+        self._round_trip = 0.0
         self._is_enabled = False
         self._is_exclusive = False
         self._clients: WeakValueDictionary[ClientId, ClientQueue] = WeakValueDictionary()
@@ -90,6 +87,14 @@ class FairScheduler:
         self._is_exclusive = is_exclusive
         self._update_limits()
 
+    def set_round_trip(self, seconds: float) -> None:
+        """Takes the time that a write needs without any queue, or `inf` without a quorum.
+
+        Over a slow link or disk, it takes that much work in flight to keep the member busy.
+        """
+        self._round_trip = seconds
+        self._update_limits()
+
     @property
     def demand(self) -> Demand:
         last = self._demands[-1]
@@ -123,11 +128,11 @@ class FairScheduler:
         self._record_waits(list(dict.fromkeys(flow.client for flow in used)))
         if sum(used.values()) >= _BUSY_COST or self._held_back_clients:
             self.busy.set()
+            self._is_exclusive &= not self.demand.is_shared
         else:
             self._is_exclusive = False
-            # Latencies under load depend on the window, which would then grow without end.
-            self._round_trips += self.idle_latencies
-        self.idle_latencies.clear()
+            if self._round_trip == inf:
+                self._round_trip = 0.0  # Nobody would report that the quorum is back.
         self._update_limits()
         self._timer = None
         if any(self._waits) or self.demand.addresses:
@@ -157,8 +162,6 @@ class FairScheduler:
 
     def _update_limits(self) -> None:
         limits = EXCLUSIVE if self._is_exclusive else SHARED
-        # Over a slow link or disk, it takes a round trip's worth of work to keep the member busy.
-        round_trip = sorted(self._round_trips)[_LATENCY_SAMPLES // 2]
         clients = max(1, self._held_back_clients)
-        self.window = (limits.window + min(round_trip, EXCLUSIVE.window)) / clients
+        self.window = max(limits.window, self._round_trip) / clients
         self.slice_seconds = limits.slice_seconds / clients

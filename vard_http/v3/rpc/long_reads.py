@@ -7,6 +7,7 @@ and a large one is streamed as a `LargeResponse`.
 from collections.abc import Iterator
 from typing import Final
 
+from vard_http.net.addresses import host_of
 from vard_http.replica.slices import SliceScheduler
 from vard_http.statemachine.mvcc.keys.readers import Pause
 from vard_http.statemachine.mvcc.reads.pending import PendingResponse
@@ -55,12 +56,15 @@ class LongRead:
         if pause is None:
             self._waits_for_client = True
         else:
-            self._slices.schedule(self.step, pause)
+            self._schedule(pause)
 
     def resume(self) -> None:
         if self._waits_for_client:
             self._waits_for_client = False
-            self._slices.schedule(self.step)
+            self._schedule(Pause.SLICE)
+
+    def _schedule(self, pause: Pause) -> None:
+        self._slices.for_client(host_of(self._call.peer)).schedule(self.step, pause)
 
     def close(self) -> None:
         self._steps = iter(())  # The generator may refer back to the owner of this read.
@@ -90,4 +94,5 @@ def _steps(call: Call, pending: PendingResponse, slices: SliceScheduler) -> Iter
                 return
             yield pause
     laid_out = yield from lay_out_in_slices(pending.message)
-    call.send_large(LargeResponse(pending, slices, laid_out), last=True)
+    own_slices = slices.for_client(host_of(call.peer))
+    call.send_large(LargeResponse(pending, own_slices, laid_out), last=True)

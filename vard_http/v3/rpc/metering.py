@@ -5,6 +5,7 @@ from typing import Final
 
 import msgspec
 
+from vard_http.net.addresses import host_of
 from vard_http.pb import administration, messages
 from vard_http.pb.protobuf import Message
 from vard_http.statemachine.mvcc.errors import CANCELED
@@ -42,16 +43,9 @@ def client_of(call: Call) -> Client:
     return Client.of(
         trace.user.encode("utf-8", "surrogateescape"),
         names[0] if names else b"",
-        _host_of(call.peer),
+        host_of(call.peer),
         call.metadata.get(b"user-agent", b""),
     )
-
-
-def _host_of(peer: str) -> str:
-    """Returns an address without its port, which only gRPC's addresses have."""
-    if peer.startswith("["):
-        return peer[1:].partition("]")[0]
-    return peer.partition(":")[0] if peer.count(":") == 1 else peer
 
 
 def _range_of(request: Message | None) -> tuple[bytes | None, bytes]:

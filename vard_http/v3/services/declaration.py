@@ -88,7 +88,7 @@ class Rpc:
     may_wait_forever: bool = False
     """No timeout limits the wait for the first response."""
     is_urgent: bool = False
-    """Keepalives and probes do not wait behind their client's other requests."""
+    """A probe does not wait for its client's window. Neither does any stream."""
     may_be_large: bool = False
     """A request with very many fields is decoded in a thread instead of being rejected."""
     precheck: Callable[[Any], object] | None = None
@@ -140,8 +140,7 @@ class RpcService:
         if iscoroutinefunction(handler):
             handler = task_handler(partial(self._guard, rpc, handler) if is_guarded else handler)
         offload = self._offload if rpc.may_be_large else None
-        is_exempt = rpc.is_urgent or rpc.may_wait_forever
-        return Unary(rpc.request_type, handler, offload, rpc.on_learner, is_exempt)
+        return Unary(rpc.request_type, handler, offload, rpc.on_learner, rpc.is_urgent)
 
     async def _guard(
         self,

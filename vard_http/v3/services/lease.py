@@ -70,7 +70,6 @@ class LeaseService(RpcService):
         "lease/keepalive",
         Allow.PER_REQUEST,
         shape=Shape.STREAM_HANDLER,
-        is_urgent=True,
     )
     def keep_alive(self, call: Call) -> KeepAliveStream:
         return KeepAliveStream(self._backend, self._forwarder, self._authorizer, call)

@@ -188,6 +188,8 @@ class LockService(RpcService):
         created = _create_revision(enqueued)
         if _key_read_by(enqueued, _OLDEST_KEY).created == created:
             return enqueued.header
+        if call.trace.ticket is not None:
+            call.trace.ticket.release()  # The holder's Unlock may be waiting for this place.
         try:
             return await self._wait_for_predecessors(call, key, created, if_deleted)
         except asyncio.CancelledError:

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
+from vard_http.net.addresses import host_of
 from vard_http.pb.messages import WatchRequest, WatchResponse
 from vard_http.pb.protobuf import encode
 from vard_http.statemachine.mvcc.errors import COMPACTED, INTERNAL, StatusError
@@ -182,7 +183,8 @@ class WatchCall:
         response.open()
         self._backend.fill_header(response.message)
         try:
-            self.call.send_large(LargeResponse(response, self._backend.slices))
+            slices = self._backend.slices.for_client(host_of(self.call.peer))
+            self.call.send_large(LargeResponse(response, slices))
         except StatusError as error:
             self.call.end(error)
 

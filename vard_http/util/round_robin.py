@@ -1,0 +1,30 @@
+"""A queue in which nobody waits behind more than one item of each other owner."""
+
+from collections import OrderedDict, deque
+from collections.abc import Hashable
+from typing import Generic, TypeVar
+
+T = TypeVar("T")
+
+
+class RoundRobin(Generic[T]):
+    """Keeps the items of each owner in order."""
+
+    def __init__(self) -> None:
+        self._queues: OrderedDict[Hashable, deque[T]] = OrderedDict()
+
+    def __bool__(self) -> bool:
+        return bool(self._queues)
+
+    def add(self, owner: Hashable, item: T) -> None:
+        if owner not in self._queues:
+            self._queues[owner] = deque()
+        self._queues[owner].append(item)
+
+    def take(self) -> T:
+        """Raises KeyError if the queue is empty."""
+        owner, items = self._queues.popitem(last=False)
+        item = items.popleft()
+        if items:
+            self._queues[owner] = items
+        return item
