@@ -16,7 +16,7 @@ MAX_BUFFERED_BYTES: Final = 4 << 20
 RESPONSES_PER_SLICE: Final = 128
 """Other work runs after about this many small responses."""
 
-RESPONSE_COST_BYTES: Final = 8 << 10
+RESPONSE_COST_BYTES: Final = 4 << 10
 """One more response takes about as long as sending this many more bytes."""
 
 MAX_SEND_BYTES: Final = 64 << 10
