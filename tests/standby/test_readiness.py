@@ -171,7 +171,8 @@ def test_each_setting_that_differs_is_named_until_it_is_equal(kind):
         "auto-compaction-retention": "1h",
     }
     with start_server(kind, [f"--{name}={value}" for name, value in settings.items()]) as old:
-        post_v3(old, "kv/compaction", revision=put(old, "k", "v"))
+        post_v3(old, "kv/compaction", revision=put(old, "k", "v"), physical=True)
+        before = content(old)
         with Server(standby_of=url_of(old), claim_version="3.4.1") as standby:
             await_status(standby, healthy=True)
             result = vardctl(standby, *DRY_RUN)
@@ -183,6 +184,7 @@ def test_each_setting_that_differs_is_named_until_it_is_equal(kind):
             await_status(standby, healthy=True)
             result = vardctl(standby, *DRY_RUN)
         assert (result.status, result.err) == (0, "")
+        assert content(old) == before, "probing the limits has changed the source"
 
 
 def test_a_source_with_auth_is_not_opened_through_v2():
@@ -197,9 +199,11 @@ def test_the_dry_run_and_both_imports_warn_of_clients_without_a_token(etcd, tmp_
     version = parse_release(post_v3(etcd, "maintenance/status")["version"])
     put(etcd, "k", "v")
     enable_auth(etcd)
+    before = content(etcd)
     with Server(standby_of=url_of(etcd), standby_user="root:secret") as standby:
         await_status(standby, healthy=True)
         outputs = [vardctl(standby, *DRY_RUN).err]
+    assert content(etcd) == before, "following or the dry run has changed the source"
     with Server() as target:
         outputs.append(
             run("import", "--from", url_of(etcd), "--from-user=root:secret", "--to", url_of(target))
