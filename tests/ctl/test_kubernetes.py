@@ -334,6 +334,14 @@ def test_a_changed_image_is_two_lines_with_its_manager(store):
     assert store.vardctl(f"get --v3 {key}").out.startswith("k8s")
 
 
+def test_a_listed_secret_is_not_said_to_be_left_out(store):
+    store.client.compact(store.write({}))
+    store.client.put("/registry/secrets/shop/new", secret("hunter1"))
+    result = store.vardctl("kubernetes changes")
+    assert "secret/new" in result.out
+    assert "/registry/secrets/: changes may be missing" in result.err
+
+
 def test_no_command_shows_a_secret_unless_asked(store):
     key = "/registry/secrets/shop/database"
     then = store.client.put(key, secret("hunter1"))

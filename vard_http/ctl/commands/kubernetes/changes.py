@@ -6,7 +6,7 @@ import click
 
 from vard_http.backup.tree import text_of
 from vard_http.client.requests import raw
-from vard_http.ctl.commands.data.diff import parse_when, print_diff, reject_future, report_unknown
+from vard_http.ctl.commands.data.diff import parse_when, print_diff, reject_future
 from vard_http.ctl.commands.kubernetes.options import namespace_option, pass_history, printable
 from vard_http.ctl.commands.kubernetes.past import History
 from vard_http.ctl.commands.kubernetes.scan import Change, Selection
@@ -73,7 +73,11 @@ def changes(
             if values := found[line]:
                 labels = (str(line.revision - 1), str(line.revision))
                 print_diff(raw(line.key), *values, *labels, show_secrets=show_secrets)
-    report_unknown(history.prefix + raw(prefix) for prefix in scan.unknown)
+    for prefix in scan.unknown:
+        echo_error(
+            f"{printable(text_of(history.prefix) + prefix)}: changes may be missing, because its"
+            " history was purged or is not kept (--history-exclude)"
+        )
     if not scan.is_complete:
         echo_error(f"Earlier changes are missing: {scan.reach}")
     else:
