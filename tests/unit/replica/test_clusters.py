@@ -46,6 +46,9 @@ def leader_of(replicas: list[ServerReplica]) -> ServerReplica:
 
 
 def have_converged(replicas: list[ServerReplica]) -> bool:
+    """Hashing megabytes at each poll would starve the replicas, which share the event loop."""
+    if len({replica.applied for replica in replicas}) > 1:
+        return False
     return len({replica.machine.digest() for replica in replicas}) == 1
 
 
