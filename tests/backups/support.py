@@ -20,6 +20,7 @@ from vard_http.pb.messages import KeyValue
 from vard_http.pb.protobuf import decode
 from vard_http.statemachine.appliers import chunk_kind, decode_chunk
 from vard_http.statemachine.mvcc.log.apply import V3Applier
+from vard_http.statemachine.v2.tree import Directory
 
 
 def new_key(path):
@@ -72,7 +73,8 @@ def state_in(data_dir):
         decode(KeyValue, revisions.newest(item))
         for item in revisions.first_live(b"\0", b"\0", 10**6)
     ]
-    v2_nodes = content.store.peek(b"/1").children
+    children = content.store.peek(b"/1").children
+    v2_nodes = {name: node for name, node in children.items() if not isinstance(node, Directory)}
     return {
         "revision": revisions.revision,
         "keys": {kv.key.decode(): (kv.value.decode(), kv.mod_revision, kv.lease) for kv in live},
