@@ -38,6 +38,8 @@ class Connection(asyncio.Protocol):
         self._on_data = on_data
         self._head: bytearray | None = bytearray()
         self.accepted: asyncio.Future[hs.Acceptance] = loop.create_future()
+        # A dialer that is cancelled while it connects never reads the error, and asyncio logs that.
+        self.accepted.add_done_callback(lambda future: future.cancelled() or future.exception())
         self.ended: asyncio.Future[None] = loop.create_future()
         """Completes when the connection has closed, or has been passed to another protocol."""
 
