@@ -104,7 +104,8 @@ def check_takeover(workload, source, standby):
     expected = workload.keys_at(revision)
     wait_until_verified(standby, revision)
     stop = kill_command(*source.members.values())
-    assert standby.vardctl("standby", "takeover", "--yes", "--stop-source", stop).status == 0
+    result = standby.vardctl("standby", "takeover", "--yes", "--discard-v2", "--stop-source", stop)
+    assert result.status == 0, result
     _, client = standby.connect()
     assert {*client.range("/")} == expected
     assert client.put("/step", "promoted") == revision + 1
