@@ -392,6 +392,13 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
     },
     "standby.source": {"Connection": "standby.source:SourceConnection"},
     "standby.takeover": {"HASH_VALID_SECONDS": "legacy.constants:HASH_VALID_SECONDS"},
+    "statemachine.mvcc.watch.watch_hub": {
+        "GROUPED_WATCHERS_PER_SEND": "legacy.constants:GROUPED_WATCHERS_PER_SEND",
+        "MAX_BUFFERED_BYTES": "statemachine.mvcc.watch.delivery:MAX_BUFFERED_BYTES",
+        "MAX_BUFFERED_ROWS": "statemachine.mvcc.watch.delivery:MAX_BUFFERED_ROWS",
+        "MAX_GROUP_BYTES": "legacy.constants:MAX_GROUP_BYTES",
+        "WATCHERS_PER_SLICE": "statemachine.mvcc.watch.catch_up:WATCHERS_PER_SLICE",
+    },
     "storage.errors": {"REPLACE_MEMBER_ADVICE": "legacy.constants:REPLACE_MEMBER_ADVICE"},
     "storage.files": {
         "mark_merged": "legacy.files:mark_merged",

@@ -17,6 +17,7 @@ AUTH_READ_REQUESTS: Final = [
     administration.AuthRoleListRequest,
 ]
 DOWNLOAD_BASE_SECONDS: Final = 600.0
+GROUPED_WATCHERS_PER_SEND: Final = 16
 HASH_VALID_SECONDS: Final = 60.0
 IN_USE: Final = 1
 LEADER_CHANGED: Final = Status(UNAVAILABLE, "etcdserver: leader changed")
@@ -27,6 +28,7 @@ LEARNER_METHODS: Final = (
     b"/grpc.health.v1.Health/List",
     b"/grpc.health.v1.Health/Watch",
 )
+MAX_GROUP_BYTES: Final = 64 << 10
 MAX_HELD_BACK_SECONDS: Final = 120.0
 MAX_TOKENS_PER_USER: Final = 16_384
 MAX_UNREAD_REPLY_BYTES: Final = 1 << 20
