@@ -57,6 +57,10 @@ class SliceScheduler:
         scheduler._client = address
         return scheduler
 
+    def is_waiting(self, address: str) -> bool:
+        """Returns whether slices of this client wait for their turn."""
+        return self._queues.is_waiting(address)
+
     def schedule(self, step: Step, pause: Pause = Pause.SLICE) -> None:
         """Runs `step` in its turn or, for a Fetch, once its rows have been read."""
         self._queues.add(self._client, step, pause)
@@ -114,6 +118,9 @@ class _Queues:
         else:
             self._ready.add(client, step)
             self._run_soon()
+
+    def is_waiting(self, client: Hashable) -> bool:
+        return self._ready.has_items_of(client)
 
     def _run_soon(self) -> None:
         if self._ready and not self._scheduled:

@@ -16,6 +16,9 @@ class RoundRobin(Generic[T]):
     def __bool__(self) -> bool:
         return bool(self._queues)
 
+    def has_items_of(self, owner: Hashable) -> bool:
+        return owner in self._queues
+
     def add(self, owner: Hashable, item: T) -> None:
         if owner not in self._queues:
             self._queues[owner] = deque()

@@ -42,6 +42,13 @@ class LongRead:
         self._steps = steps
         self._waits_for_client = False
 
+    def start(self) -> None:
+        """Runs the first slice immediately, unless it would overtake others of the same client."""
+        if self._slices.is_waiting(host_of(self._call.peer)):
+            self._schedule(Pause.SLICE)
+        else:
+            self.step()
+
     def step(self) -> None:
         """Runs one slice, and schedules the next."""
         if self._call.closed:
@@ -72,8 +79,8 @@ class LongRead:
 
 
 def send_deferred(call: Call, pending: PendingResponse, slices: SliceScheduler) -> None:
-    """Responds to `call`. The first slice runs immediately, and most responses need no other."""
-    LongRead(call, pending, slices, _steps(call, pending, slices)).step()
+    """Responds to `call`. Most responses need only one slice."""
+    LongRead(call, pending, slices, _steps(call, pending, slices)).start()
 
 
 def _steps(call: Call, pending: PendingResponse, slices: SliceScheduler) -> Iterator[Pause]:

@@ -103,7 +103,7 @@ class RangeStreamCall:
         if isinstance(result, PendingResponse):
             steps = self._select_and_send(result)
             self._read = LongRead(self._call, result, self._backend.slices, steps)
-            self._read.step()
+            self._read.start()
         else:
             self._send_last(result, result.kvs)
 

@@ -51,6 +51,7 @@ from vard_http.statemachine.mvcc.standby.commands import (
     KIND_STANDBY,
     KIND_STANDBY_STATE,
     Append,
+    Compact,
     decode_standby_command,
 )
 from vard_http.statemachine.mvcc.store import MvccStore
@@ -174,7 +175,7 @@ class V3Applier:
         elif kind in (KIND_STANDBY, KIND_STANDBY_STATE):
             outcome = self._apply_slice(self._unfinished or self._apply_standby(body))
         else:
-            outcome = apply_command(store, body, kind)
+            outcome = apply_command(store, body, kind, self.hub.flush_postponed)
         if outcome is None:
             return None
         store.applied = index
@@ -189,6 +190,8 @@ class V3Applier:
         command = decode_standby_command(body)
         revisions = self.store.revisions
         before = revisions.revision
+        if isinstance(command, Compact):
+            self.hub.flush_postponed()
         outcome = yield from apply_standby_command(self.store, command, self._publish)
         if not isinstance(command, Append):
             if revisions.revision > before:

@@ -176,7 +176,12 @@ def check_request(request: Message) -> None:
         raise ValueError(error.text) from error
 
 
-def apply_command(store: MvccStore, body: bytes, kind: str = KIND_V3) -> Outcome | None:
+def apply_command(
+    store: MvccStore,
+    body: bytes,
+    kind: str = KIND_V3,
+    before_compaction: Callable[[], None] = lambda: None,
+) -> Outcome | None:
     """Applies a command and returns the outcome for the client.
 
     Returns None if only a slice is done. The caller must then apply the same command again.
@@ -198,6 +203,8 @@ def apply_command(store: MvccStore, body: bytes, kind: str = KIND_V3) -> Outcome
             revisions.by = author_of(user.encode("utf-8", "surrogateescape"), address)
         if kind == KIND_BOUNDED and isinstance(request, pb.TxnRequest):
             old_limits.check_values(store.revisions, request)
+        if isinstance(request, pb.CompactionRequest):
+            before_compaction()
         return operation.apply(store, request)
     except StatusError as error:
         return error.with_traceback(None)  # It would make a cycle with the caller's frame.

@@ -39,6 +39,8 @@ from vard_http.statemachine.mvcc.watch.watcher_groups import WatcherGroup, Watch
 RESPONSES_PER_ROW: Final = 2
 """Each row adds this to the budget, so the watchers of other keys cannot use up its share."""
 
+MAX_FLUSHED_SLICES: Final = 16
+
 
 class WatchHub:
     """Tracks all synced and unsynced watchers of one member, and sends them their events."""
@@ -47,6 +49,8 @@ class WatchHub:
         self.revisions = revisions
         self._groups = WatcherGroups()
         self._catch_up = CatchUp(revisions, self._groups)
+        self._owes_events = False
+        """True if `publish` has postponed watchers that may not have caught up yet."""
         self.spare_responses = RESPONSES_PER_SLICE
         """The budget of `publish`. The applier resets it for each log entry."""
         self.memory_bytes = 0
@@ -115,6 +119,7 @@ class WatchHub:
             if watchers and not self._send(group, watchers, rows, encoder):
                 self._groups.postpone(group, watchers, revision)
                 has_postponed = True
+                self._owes_events = True
         return has_postponed
 
     def _send(
@@ -166,7 +171,15 @@ class WatchHub:
 
         Returns whether it should be called again, after `pause`.
         """
-        return self._catch_up.run_slice()
+        has_more = self._catch_up.run_slice()
+        self._owes_events &= has_more
+        return has_more
+
+    def flush_postponed(self) -> None:
+        """Precedes a compaction, which would cancel watchers whose clients are not to blame."""
+        for _ in range(MAX_FLUSHED_SLICES):
+            if self._owes_events:
+                self.catch_up()
 
     @property
     def pause(self) -> Pause:

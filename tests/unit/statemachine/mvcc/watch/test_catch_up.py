@@ -9,6 +9,8 @@ from tests.unit.statemachine.mvcc.support import FakeWatchClient, create_watch
 from vard_http.pb import messages as pb
 from vard_http.pb.protobuf import decode
 from vard_http.statemachine.mvcc.keys.readers import Fetch
+from vard_http.statemachine.mvcc.log.apply import V3Applier
+from vard_http.statemachine.mvcc.log.commands import KIND_V3, encode_command
 from vard_http.statemachine.mvcc.store import MvccStore
 from vard_http.statemachine.mvcc.watch import catch_up, delivery
 from vard_http.statemachine.mvcc.watch.delivery import RESPONSES_PER_SLICE
@@ -165,3 +167,21 @@ def test_tiny_slices_keep_events_and_progress_in_order(member, seed, monkeypatch
             if response.watch_id == -1:
                 later = FakeWatchClient(responses=responses[position:]).changes(1)
                 assert all(revision > response.header.revision for revision, _ in later)
+
+
+@pytest.mark.parametrize(("count", "prev_kv"), [(1, True), (300, False)])
+@pytest.mark.parametrize("slices_between", [0, 1])
+def test_a_compaction_spares_watchers_that_the_member_has_postponed(count, prev_kv, slices_between):
+    applier = V3Applier(ColdRows())
+    stream = WatchStream(applier.hub, FakeWatchClient(), 100)
+    for _ in range(count):
+        stream.receive(create_watch(b"a", prev_kv=prev_kv))
+    for index in range(1, 5):
+        applier.apply(index, KIND_V3, encode_command(pb.PutRequest(key=b"a"), 0, ""))
+    for _ in range(slices_between):
+        applier.catch_up()
+    applier.apply(5, KIND_V3, encode_command(pb.CompactionRequest(revision=5), 0, ""))
+    while applier.catch_up():
+        pass
+    assert sum(event_counts(stream)) == 4 * count
+    assert not any(response.canceled for response in stream.client.responses)
