@@ -209,7 +209,8 @@ def schedule_flush(state: State) -> None:
     if state.flush_deadline != NEVER:
         return
     delay = state.settings.notice_delay
-    state.flush_deadline = max(state.now + min(1, delay), state.last_flush + delay)
+    due = max(state.now + min(1, delay), state.last_flush + delay)
+    state.flush_deadline = min(due, NEVER)
 
 
 def build_append(state: State, progress: Progress, *, entries: bool = True) -> AppendEntries:
