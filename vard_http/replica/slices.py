@@ -15,6 +15,7 @@ from functools import partial
 from typing import Final, TypeVar
 
 from vard_http.statemachine.mvcc.keys.readers import Fetch, Offload, Pause
+from vard_http.util import threads
 from vard_http.util.logger import Logger
 from vard_http.util.round_robin import RoundRobin
 
@@ -167,5 +168,6 @@ class _Queues:
             except Exception:
                 log.exception("a read failed")
             if self._clock() >= deadline:
+                threads.yield_gil()
                 break
         self._run_soon()

@@ -37,7 +37,6 @@ class ClusterFairness:
         self._scheduler = scheduler
         self._calls: dict[int, deque[float]] = {}
         """The durations of the recent calls to each member that responds."""
-        self._commits: deque[float] = deque(maxlen=_SAMPLES)
         self._had_leader = True
 
     async def run(self) -> None:
@@ -50,7 +49,6 @@ class ClusterFairness:
             peers = [member for member in replica.cluster.members if member != replica.me]
             self._calls = {peer: self._calls[peer] for peer in peers if peer in self._calls}
             demands = await asyncio.gather(*map(self._demand_of, peers))
-            self._commits.append(replica.storage.commit_seconds)
             scheduler.set_exclusive(not combined([scheduler.demand, *demands]).is_shared)
             # Without a quorum nothing ends, so a window would only delay timeouts and local reads.
             # An ordinary election is too short to be seen twice.
@@ -80,7 +78,13 @@ class ClusterFairness:
         to_leader = fastest.get(self._replica.raft.leader_id, 0.0)
         nearest_first = sorted([0.0, *fastest.values()])  # This member is part of the quorum.
         to_quorum = nearest_first[len(nearest_first) // 2]
-        return min(to_leader + to_quorum + 2 * min(self._commits), MAX_ROUND_TRIP_SECONDS)
+        return min(to_leader + to_quorum + 2 * self._fastest_commit(), MAX_ROUND_TRIP_SECONDS)
+
+    def _fastest_commit(self) -> float:
+        """Looks at all since the start, because during a flood every commit may be large."""
+        commits = self._replica.metrics.wal_fsync
+        buckets = zip((0.0, *commits.bounds), commits.counts, strict=True)
+        return next((lower_bound for lower_bound, count in buckets if count), 0.0)
 
     async def handle(self, _body: bytes) -> Response:
         return Response(200, (CONTENT_JSON,), msgspec.json.encode(self._scheduler.demand))

@@ -6,6 +6,7 @@ needs no seam, because it goes through the event loop.
 
 import asyncio
 import contextvars
+import time
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future, ThreadPoolExecutor
 from queue import SimpleQueue
@@ -21,6 +22,7 @@ __all__ = [
     "current_thread",
     "in_thread",
     "run_blocking",
+    "yield_gil",
 ]
 
 P = ParamSpec("P")
@@ -51,3 +53,12 @@ def run_blocking(coroutine: Coroutine[Any, Any, T]) -> T:
     """Runs a coroutine in a thread of its own, because the caller's may have an event loop."""
     with ThreadPoolExecutor(1) as thread:
         return thread.submit(asyncio.run, coroutine).result()
+
+
+def yield_gil() -> None:
+    """Lets a waiting thread run. Work that keeps the event loop busy calls it after each slice.
+
+    Each iteration of the loop releases the GIL too briefly for another thread to wake up, and that
+    restarts the interval after which Python would force a switch. The storage thread then starves.
+    """
+    time.sleep(1e-6)  # The kernel's timer slack makes this about 50 µs.

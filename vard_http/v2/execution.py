@@ -16,7 +16,7 @@ from vard_http.net import BrokenBody
 from vard_http.net.responses import SuccessResponse, header_block
 from vard_http.replica import REQUEST_BUCKETS_SECONDS, Histogram, ReplicaError, await_callback
 from vard_http.statemachine.v2 import Event, Listing, StoreError, errors
-from vard_http.util import clocks
+from vard_http.util import clocks, threads
 from vard_http.util.round_robin import RoundRobin
 from vard_http.v2 import keys as keyspace
 from vard_http.v2.authorizer import KeysAuthorizer
@@ -235,6 +235,7 @@ class KeysService:
         if self._renderings:
             asyncio.get_running_loop().call_soon(self._render_next)
         render()
+        threads.yield_gil()
 
     def success_headers(self, index: int) -> bytes:
         """Returns the headers of every successful /v2/keys response (v2 contract 3)."""

@@ -17,7 +17,7 @@ from typing import Final, NamedTuple, Protocol
 
 import msgspec
 
-from vard_http.util import clocks
+from vard_http.util import clocks, threads
 from vard_http.util.logger import Logger
 
 log = Logger("wire")
@@ -208,6 +208,7 @@ class ClientQueue:
         # Work that defers itself again runs in the next slice, however little time it has spent.
         for _ in range(len(self._deferred)):
             if self.slice_left <= 0:
+                threads.yield_gil()
                 return  # Whoever has used the slice up has scheduled the next one.
             work, since = self._deferred.popleft()
             self.waited_seconds += now - since

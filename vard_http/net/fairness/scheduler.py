@@ -17,7 +17,7 @@ class Limits(NamedTuple):
     slice_seconds: float
 
 
-SHARED: Final = Limits(window=0.006, slice_seconds=0.001)
+SHARED: Final = Limits(window=0.004, slice_seconds=0.001)
 """These keep latency low. Clients that are held back divide them among themselves."""
 
 EXCLUSIVE: Final = Limits(window=0.08, slice_seconds=0.01)
@@ -28,8 +28,8 @@ PERIOD_SECONDS: Final = 0.25
 REPORTED_SECONDS: Final = 10
 MAX_REPORTED_CLIENTS: Final = 10
 
-_ADDRESS_PERIODS: Final = 8
-"""An address counts as present for this many periods after its last request."""
+_ADDRESS_PERIODS: Final = 12
+"""An address counts as present if it was seen in the last period, or in two of this many."""
 
 _BUSY_COST: Final = 0.1 * PERIOD_SECONDS
 """With less work in a period, no client would gain from higher limits."""
@@ -98,7 +98,9 @@ class FairScheduler:
     @property
     def demand(self) -> Demand:
         last = self._demands[-1]
-        return Demand(combined(self._demands).addresses, last.lightest, last.heaviest)
+        seen = Counter(address for demand in self._demands for address in demand.addresses)
+        regular = tuple(address for address, periods in seen.items() if periods > 1)
+        return combined([last, Demand(regular)])
 
     def held_back(self) -> list[tuple[ClientId, float]]:
         """Returns how many requests of the worst clients waited on average, in REPORTED_SECONDS."""
@@ -135,7 +137,7 @@ class FairScheduler:
                 self._round_trip = 0.0  # Nobody would report that the quorum is back.
         self._update_limits()
         self._timer = None
-        if any(self._waits) or self.demand.addresses:
+        if any(self._waits) or any(demand.addresses for demand in self._demands):
             self._start_period()
 
     def _record_demand(self, used: dict[Flow, float]) -> None:

@@ -25,7 +25,7 @@ _FILE_TEMPLATE: Final = b',{"key":"%b/%%b","value":"%%b","modifiedIndex":%%d,"cr
 """This is formatted twice: first with the directory's key, then with the fields of a file."""
 _FIELDS_PER_FILE: Final = 4
 """A batch is a flat list with the name, value, modifiedIndex and createdIndex of each file."""
-_FIELDS_PER_SLICE: Final = 1024 * _FIELDS_PER_FILE
+_FIELDS_PER_SLICE: Final = 512 * _FIELDS_PER_FILE
 """Limits both the size of a batch and the work in one slice."""
 _UNBATCHED_NODE_COST: Final = 16
 """A directory or a file with a TTL counts as this many fields of work."""
