@@ -28,7 +28,16 @@ PACKAGES = ("net", "httpapi", "v2.api", "v3.rpc", "v3.services", "v3.mvcc.watch"
 MODULES = tuple(f"vard_http.{name}" for name in PACKAGES)
 FOLDERS = [module.replace(".", "/") for module in MODULES if "v2" not in module]
 """Buffers from these folders must be freed. Those from v2's parser become stored values."""
-CALL_STATE = ("Call", "Stream", "Exchange", "Watch", "Watcher", "Queue", "Reservation", "Buffer")
+CALL_STATE = (
+    "Call",
+    "Stream",
+    "Exchange",
+    "Watch",
+    "Watcher",
+    "ResponseQueue",
+    "Reservation",
+    "Buffer",
+)
 """The classes whose instances belong to one call have names that end like this."""
 
 INVALID_TOKEN = ((b"authorization", b"expired.1"),)
