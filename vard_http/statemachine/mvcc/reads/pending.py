@@ -193,6 +193,7 @@ class PendingResponse:
     def select(self) -> Iterator[Pause]:
         """Selects the keys of all recorded ranges."""
         if self.prepare is not None:
+            self._reader.check()  # Even the first slice may have waited for its turn.
             for _ in self.prepare(self):
                 yield Pause.SLICE
                 self._reader.check()

@@ -274,3 +274,16 @@ def test_a_sliced_delete_is_invisible_until_its_last_slice(
     if not by_lease:
         response = finished(outcome)
         assert response.deleted == len(set(response.prev_kvs)) == 35
+
+
+def test_a_txn_that_is_evicted_before_its_first_slice_compares_nothing():
+    store = MvccStore(MemoryRows())
+    store.put(PutRequest(key=b"a"))
+    exists = Compare(key=b"a", target=CompareTarget.VERSION, result=CompareResult.GREATER)
+    pending = store.read_only_txn(TxnRequest([exists]))
+    pending.open()
+    store.put(PutRequest(key=b"a"))
+    store.compact(CompactionRequest(revision=3))
+    store.revisions.readers.close_before(3)
+    with pytest.raises(StatusError):
+        list(pending.select())
