@@ -30,6 +30,7 @@ from vard_http.client import ClientError
 from vard_http.embed import Server
 from vard_http.standby import source
 from vard_http.standby.local import LocalCopy
+from vard_http.standby.messages import ACCOUNTS_CHANGED
 from vard_http.statemachine.mvcc.standby import commands
 
 TAKEOVER = ("standby", "takeover", "--yes", "--stop-source")
@@ -167,7 +168,8 @@ def test_a_change_of_the_standbys_own_password_under_the_fence_aborts_it(etcd):
         subprocess.run(change, input=b"new\n", check=True, timeout=TIMEOUT_SECONDS)
 
         def is_aborted():
-            assert "own login fails" in await_status(standby)["abort_reason"]
+            # Either the comparison of the accounts or the failing login notices it first.
+            assert ACCOUNTS_CHANGED in await_status(standby)["abort_reason"]
 
         eventually(is_aborted)
 
