@@ -136,7 +136,7 @@ system-deps: $(VENV)/.dev seaweedfs helm
 # in `make test` a few files hold most of the work, so idle workers take tests from the others.
 CORES := $(shell nproc)
 IN_PROCESS = $(BIN)/pytest $(FLAGS) -n $(CORES) --dist worksteal
-END_TO_END = $(BIN)/pytest $(FLAGS) -n $$((3 * $(CORES))) --dist loadfile --no-loadscope-reorder
+END_TO_END = $(BIN)/pytest $(FLAGS) -n $$((2 * $(CORES))) --dist loadfile --no-loadscope-reorder
 IF_ETCD = $$(command -v etcd >/dev/null || echo and not etcd)
 
 # `make test` runs on a bare Debian, so even with CI set it may skip a test that needs a program.
