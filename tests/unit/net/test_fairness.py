@@ -180,3 +180,14 @@ async def test_clients_take_turns_on_the_event_loop():
         client.defer(functools.partial(work, client))
     await asyncio.sleep(1)
     assert "".join(order) == "ababaa"
+
+
+@in_virtual_time
+async def test_a_pause_during_one_request_makes_no_other_connection_light():
+    scheduler = new_scheduler()
+    flows = [scheduler.new_flow("a") for _ in range(2)]
+    for _ in range(10):
+        flows[0].spend(0.05)
+        flows[1].spend(costs.REQUEST)
+        await asyncio.sleep(0.1)
+    assert not scheduler.demand.is_shared

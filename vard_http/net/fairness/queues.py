@@ -17,6 +17,7 @@ from typing import Final, NamedTuple, Protocol
 
 import msgspec
 
+from vard_http.net.fairness import costs
 from vard_http.util import clocks, threads
 from vard_http.util.logger import Logger
 
@@ -150,7 +151,8 @@ class Flow:
         client = self.client
         if seconds and not self.used:
             client.scheduler.record_active(self)
-        self.used += seconds
+        # A pause of the process would make this connection look heavy, and so all others light.
+        self.used += seconds if seconds < costs.REQUEST else costs.REQUEST
         client.slice_left -= seconds
         if client.slice_left <= 0:
             client.renew_slice_soon()
