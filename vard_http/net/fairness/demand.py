@@ -13,7 +13,7 @@ class Demand(msgspec.Struct, frozen=True):
     """Summarizes recent requests. Members exchange it, so it is a format."""
 
     addresses: tuple[int, ...] = ()
-    """Up to two of the clients' addresses, each as a short hash that does not disclose it."""
+    """Up to two of the clients' addresses, each as a hash of 16 bits."""
     lightest: float | None = None
     """The least cost in one period of a connection that sends requests regularly."""
     heaviest: float = 0.0

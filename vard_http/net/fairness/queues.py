@@ -101,7 +101,7 @@ class Ticket(msgspec.Struct, eq=False):
             client.start_soon()
 
     def abandon(self) -> None:
-        """Frees the place of a request that its client has given up, once its work has drained.
+        """Frees the place of a request that its client has given up, after its estimated work.
 
         Raft cannot cancel it, so a client with short timeouts would otherwise have no limit.
         """
