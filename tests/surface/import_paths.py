@@ -2,6 +2,7 @@
 
 import ast
 import pkgutil
+import re
 
 from tests.releases import version_key
 
@@ -18,11 +19,18 @@ def modules_in(root, package="vard_http"):
     }
 
 
+def frozen_modules_in(root):
+    """A module or package whose name begins with an underscore may change in any release."""
+    return {
+        name: file for name, file in modules_in(root).items() if not re.search(r"\._[^_]", name)
+    }
+
+
 def import_lines(root, version):
     """Yields a release's modules, and their functions and classes."""
     if version_key(version) < CLIENT_PATHS_KEPT_SINCE:
         return
-    for module, file in modules_in(root).items():
+    for module, file in frozen_modules_in(root).items():
         is_client = module.split(".")[1:2] == ["client"]
         if not is_client and version_key(version) < ALL_PATHS_KEPT_SINCE:
             continue

@@ -8,7 +8,7 @@ import pytest
 
 from tests.releases import VERSIONS, unpack, version_key
 from tests.surface.extract import attributes
-from tests.surface.import_paths import ALL_PATHS_KEPT_SINCE, modules_in
+from tests.surface.import_paths import ALL_PATHS_KEPT_SINCE, frozen_modules_in
 
 ASSEMBLY_OF_0_7 = {
     "client.connections:IncomingResponse",
@@ -107,7 +107,7 @@ def broken_names(module, source):
 def test_the_constants_exist_and_the_calls_are_accepted(version, tmp_path):
     broken = {
         f"{path.removeprefix('vard_http.')}:{name}"
-        for path, file in modules_in(unpack(version, tmp_path)).items()
+        for path, file in frozen_modules_in(unpack(version, tmp_path)).items()
         for name in broken_names(pkgutil.resolve_name(f"{path}:"), file.read_bytes())
     }
     if version == "0.7.0":
