@@ -177,14 +177,25 @@ class OldCluster:
     def wait_until_healthy(self):
         wait_until(lambda: "\n0 failed" in self.vardctl("check").out, "the check has no failure")
 
+    def run_old(self, *arguments):
+        """Runs the old version's `vard-http`."""
+        subprocess.run(
+            [sys.executable, "-m", "vard_http", *arguments], cwd=self.release, check=True
+        )
+
     def back_up(self, path):
-        """Uses the old version's command."""
-        backup = ["backup", f"--endpoint={self.urls[0]}", *self._login, path]
-        subprocess.run([sys.executable, "-m", "vard_http", *backup], cwd=self.release, check=True)
+        self.run_old("backup", f"--endpoint={self.urls[0]}", *self._login, path)
 
     def upgrade(self, server):
-        server.terminate()
-        server.source = None
+        self._restart(server, None)
+
+    def roll_back(self, server):
+        self._restart(server, self.release)
+
+    def _restart(self, server, source):
+        if server.alive:
+            server.terminate()
+        server.source = source
         server.start()
         self.wait_until_healthy()
 
