@@ -37,6 +37,8 @@ _LEADER_MESSAGES: Final = (msg.AppendEntries, msg.CommitIndex, msg.InstallSnapsh
 
 def handle_message(state: State, source: int, message: HandledMessage) -> None:
     """Handles any message except a forwarded proposal (Raft.v `handleMessage`)."""
+    if state.has_conflict:
+        return
     # The two ReadIndex messages are valid in any term, and never change it.
     if type(message) is msg.ReadIndex:
         handle_read_index(state, source, message)

@@ -44,12 +44,18 @@ def handle_append_entries(state: State, leader: int, m: AppendEntries) -> None:
     commit = state.commit_index
     index = m.prev_log_index + len(m.entries)
     if m.prev_log_index < commit:
-        # Committed entries always match the leader's. Skip them, as some may be compacted.
-        log.merge(m.entries[commit - m.prev_log_index :])
+        # Skip the committed entries, as some may be compacted. If the last matches, all do.
+        skipped = min(index, commit) - m.prev_log_index
+        term = m.entries[skipped - 1].term if skipped else m.prev_log_term
+        if not state.accepts_leader_entry(m.prev_log_index + skipped, term):
+            return
+        log.merge(m.entries[skipped:])
         index = max(index, commit)
     elif log.term_at(m.prev_log_index) == m.prev_log_term:
         log.merge(m.entries)
     else:
+        if m.prev_log_index == commit and not state.accepts_leader_entry(commit, m.prev_log_term):
+            return
         hint = log.conflict_hint(m.prev_log_index, m.prev_log_term)
         reply = AppendEntriesReply(state.current_term, False, m.prev_log_index, *hint, m.read_round)
         state.send(leader, reply)

@@ -78,7 +78,8 @@ def receive_chunk(state: State, leader: int, m: InstallSnapshot) -> None:
     term = state.current_term
     if m.meta.index <= state.commit_index:
         # The snapshot contains nothing new.
-        state.send(leader, AppendEntriesReply(term, True, state.commit_index))
+        if state.accepts_leader_entry(m.meta.index, m.meta.term):
+            state.send(leader, AppendEntriesReply(term, True, state.commit_index))
         return
     if state.log.term_at(m.meta.index) == m.meta.term:
         # The log already has the snapshot's last entry, so only the commit index changes.

@@ -98,6 +98,8 @@ class State:
         """Raft.v's `lastApplied`. The state machine may be behind it; see `Raft.last_delivered`."""
         self.commit_index = max(recovered.hard_state.commit, recovered.snapshot.index)
         assert self.commit_index <= self.log.last_index
+        self.has_conflict = False
+        """A leader has contradicted a committed entry; see `accepts_leader_entry`."""
 
         self._set_role(Role.FOLLOWER)
         self.leader_id = NOBODY
@@ -152,6 +154,8 @@ class State:
         whose log is long enough to lead. Its own vote does not count then (thesis 4.2.2).
         """
         log = self.log
+        if self.has_conflict:
+            return False
         if self.me in log.configuration.voters:
             return True
         changed_at = log.configuration_index
@@ -159,6 +163,19 @@ class State:
             changed_at > self.commit_index
             and self.me in log.configuration_at(changed_at - 1).voters
         )
+
+    def accepts_leader_entry(self, index: int, term: int) -> bool:
+        """Checks a leader's `term` at a committed `index` (Leader Completeness).
+
+        It can differ only if other servers have lost durable state. What this one has applied
+        cannot be undone, so it then takes no further part, and the caller has to stop it.
+        """
+        own_term = self.log.term_at(index)
+        if own_term == term or (own_term is None and term <= self.log.offset_term):
+            return True
+        self.has_conflict = True
+        self.become_follower(self.current_term, NOBODY)
+        return False
 
     def peers(self) -> list[int]:
         """Returns all other servers, including learners."""

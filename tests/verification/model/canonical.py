@@ -155,6 +155,7 @@ def state(s: State, names: Names) -> Form:
         meta(s.snapshot, names),
         s.last_delivered,
         s.commit_index,
+        s.has_conflict,
         s.role.value,
         names[s.leader_id],
         s.lease_holds(),
