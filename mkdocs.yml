@@ -89,6 +89,7 @@ nav:
       - Architecture: internals/architecture.md
       - A tour of the Raft code: internals/raft-tour.md
       - Storage and the v3 store: internals/v3-store.md
+      - The decision at a start: internals/start.md
       - Fairness: internals/fairness.md
       - The standby: internals/standby.md
       - Departures from Raft.v: internals/raft.md

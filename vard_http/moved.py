@@ -149,6 +149,7 @@ NEW_PATHS: Final = {
     "logger": "util.logger",
     "logs": "config.log.setup",
     "randomness": "util.randomness",
+    "rejoin.decision": "legacy.start_decision",
     "replica.admission": "replica.cluster.admission",
     "replica.free_space": "replica.maintenance.free_space",
     "replica.full_disk": "replica.cycle.full_disk",
@@ -377,7 +378,12 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
         "HOUSEKEEPING_INTERVAL_SECONDS": "replica.cycle.periodic:HOUSEKEEPING_INTERVAL_SECONDS",
         "LEADER_TICK_INTERVAL_SECONDS": "replica.cycle.periodic:LEADER_TICK_INTERVAL_SECONDS",
     },
+    "resize.joining": {
+        "SURVEY_TIMEOUT_SECONDS": "rejoin.detection:INSTALLATION_TIMEOUT_SECONDS",
+        "check_no_other_cluster": "legacy.start_checks:check_no_other_cluster",
+    },
     "server.backups": {
+        "check_restored_members": "legacy.start_checks:check_restored_members",
         "CLEANUP_TIMEOUT_SECONDS": "backup.background.threads:CLEANUP_TIMEOUT_SECONDS",
         "WRITE_BATCH_BYTES": "legacy.constants:WRITE_BATCH_BYTES",
     },

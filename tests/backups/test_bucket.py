@@ -32,7 +32,7 @@ from tests.backups.support import (
 from tests.cluster.transfers import cluster_created_by, run
 from tests.ctl import in_process
 from tests.ctl.in_process import run_with_environment
-from tests.harness import v3
+from tests.harness import processes, v3
 from tests.harness.cluster import running_cluster
 from tests.harness.ports import lease_port
 from tests.harness.processes import start_server
@@ -312,7 +312,11 @@ def rejecting_store():
 def test_credentials_appear_nowhere(rejecting_store):
     os.environ["AWS_SESSION_TOKEN"] = "session-token"
     flags = [f"--backup-dir={URL}/x", "--backup-continuous", "--log-level=debug"]
-    with start_server("vard", flags) as server:
+    with processes.Server("vard", extra_flags=flags) as server:
+        server.spawn()
+        wait_until(lambda: "it cannot be read" in server.log())
+        for server.extra_flags in ([], flags):
+            server.restart()
         url = server.endpoint.client_url
         wait_until(lambda: metric(url, "failing"))
         texts = [server.log(), fetch(f"{url}/metrics"), run("inspect", URL, status=1)]

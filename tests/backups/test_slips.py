@@ -42,6 +42,11 @@ def test_another_history_leaves_the_backups_alone(way, is_continuous, member, pl
         (report,) = inspect(place)["backups"]
         if way == "wiped":  # With the same ports, it gets the same IDs.
             shutil.rmtree(tmp_path / "data")
+            place.rename(tmp_path / "unmounted")  # It would not start empty beside its backups.
+            server.start()
+            server.stop()
+            shutil.rmtree(place, ignore_errors=True)
+            (tmp_path / "unmounted").rename(place)
         other = server if way == "wiped" else member(**settings, force_new_cluster=True)
         other.start()
         with closing(other):

@@ -48,13 +48,21 @@ def vardctl(server, *arguments):
     return subprocess.Popen([*command, "--no-sync", *arguments], stdout=subprocess.PIPE, text=True)
 
 
-def run_advice(through, text):
-    """Runs each `vardctl` command that `text` quotes, once and in order. Returns the output."""
+def run_advice(through, text, meanwhile=None):
+    """Runs each `vardctl` command that `text` quotes, once and in order. Returns the output.
+
+    The server `meanwhile` is started with the settings that `member add` prints.
+    """
     commands = dict.fromkeys(re.findall(r"`vardctl (.*?)`", text))
     assert commands, text
     output = ""
     for command in commands:
         with vardctl(through, *shlex.split(command)) as process:
+            if meanwhile and command.startswith("member add"):
+                line = next(line for line in process.stdout if "ETCD_INITIAL_CLUSTER=" in line)
+                members = "--initial-cluster=" + line.split('"')[1]
+                meanwhile.extra_flags = [*meanwhile.extra_flags, EXISTING, members]
+                meanwhile.spawn()
             output += process.communicate(timeout=TIMEOUT_SECONDS)[0]
             assert process.returncode == 0, command
     return output
@@ -77,3 +85,14 @@ def assert_healthy(servers):
     wait_converged(servers)
     assert len(v3.post_v3(servers[0], "cluster/member/list")["members"]) == len(servers)
     assert not learners(servers[0])
+
+
+def failure_of(server):
+    server.spawn()
+    assert server.wait_end() == 1
+    return server.log().splitlines()[-1]
+
+
+def advised(text, subcommand, **placeholders):
+    (command,) = re.findall(rf"`vard-http ({subcommand}.*?)`", text)
+    return [placeholders.get(word, word) for word in shlex.split(command)]

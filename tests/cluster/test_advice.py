@@ -4,7 +4,6 @@ tests/unit/test_advice.py checks that each recommended recovery has such a test,
 """
 
 import re
-import shlex
 import shutil
 from contextlib import closing
 
@@ -16,8 +15,10 @@ from tests.cluster.membership import id_of
 from tests.cluster.repairs import (
     EXISTING,
     REJOIN,
+    advised,
     assert_healthy,
     damage,
+    failure_of,
     force,
     run_advice,
     vardctl,
@@ -28,17 +29,6 @@ from tests.cluster.transfers import run
 from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.ports import lease_port
 from tests.harness.processes import start_server
-
-
-def failure_of(server):
-    server.spawn()
-    assert server.wait_end() == 1
-    return server.log().splitlines()[-1]
-
-
-def advised(text, subcommand, **placeholders):
-    (command,) = re.findall(rf"`vard-http ({subcommand}.*?)`", text)
-    return [placeholders.get(word, word) for word in shlex.split(command)]
 
 
 def start_as_printed(server, output):

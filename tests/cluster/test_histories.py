@@ -161,7 +161,7 @@ def test_the_members_that_were_forced_out_do_not_serve_again():
 
         add_member(survivor, intact.endpoint)
         intact.spawn()
-        assert intact.wait_end() == 0
+        assert_exits_and_keeps_its_data(intact, history_of(survivor))
         survivor.kill()
         intact.spawn()
         assert_exits_and_keeps_its_data(intact, history_of(survivor))
@@ -200,4 +200,5 @@ def test_a_rolling_upgrade_gives_an_id_that_only_forcing_changes(tmp_path):
         for _ in range(2):
             force(first)
             seen.add(history_of(first))
+            first.restart()
         assert len(seen) == 3

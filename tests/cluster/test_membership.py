@@ -312,7 +312,8 @@ def test_force_new_cluster_lets_one_survivor_continue_alone() -> None:
         assert etcd_index(third) == index + 2 * 2 + 2
         write(third, "b", "2")
         first.spawn()
-        assert_ended_as_removed(first)
+        assert first.wait_end() == 1
+        assert "which has removed this member" in first.log()
 
 
 def test_a_forced_cluster_can_grow_again() -> None:

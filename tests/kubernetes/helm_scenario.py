@@ -174,11 +174,22 @@ def lose_quorum(kubelet, directory):
 
         wait(is_stored, "the annotation", kubelet.check)
 
-    lose_volumes(kubelet, "forced-0", "forced-1")
-    annotate({FORCE_ANNOTATION: "true"})
-    os.kill(survivor.pid, signal.SIGTERM)
-    wait(lambda: survivor.starts > 1, "the restart", kubelet.check)
-    annotate({})
-    release.await_members()
-    release.require_keys(["/key"])
+    def restart():
+        def starts():
+            logs = directory.glob("forced-2*.log")
+            return sum(path.read_text().count("listening for peers") for path in logs)
+
+        before = starts()
+        os.kill(survivor.pid, signal.SIGTERM)
+        wait(lambda: starts() > before, "the restart", kubelet.check)
+
+    for was_forced in (False, True):
+        lose_volumes(kubelet, "forced-0", "forced-1")
+        if was_forced:
+            restart()
+        annotate({FORCE_ANNOTATION: "true"})
+        restart()
+        annotate({})
+        release.await_members()
+        release.require_keys(["/key"])
     release.uninstall()

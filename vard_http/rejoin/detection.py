@@ -1,23 +1,24 @@
-"""Stops a member that runs on an earlier copy of its data, or on data of another history."""
+"""Asks `decide_start` about a member's data, before Raft starts and while it makes no progress."""
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from ssl import SSLContext
 from typing import Final
 
-from vard_http.config.identity import format_id
+from msgspec.structs import replace
+
 from vard_http.peer import Handshake
-from vard_http.raft import NOBODY, Raft
-from vard_http.raft.configuration import is_quorum
-from vard_http.raft.history import History
-from vard_http.rejoin.decision import find_loss
-from vard_http.rejoin.report import BOOTSTRAP_TERM, Query, Report
+from vard_http.raft import Raft
+from vard_http.rejoin._messages import describe_loss, exit_error, explain
+from vard_http.rejoin._reading import indexes_to_compare, last_committed, read_data
+from vard_http.rejoin._start import decide_start
+from vard_http.rejoin._start.facts import Data, Flags
+from vard_http.rejoin._start.outcomes import Cause, Exit, Outdated, Proof, Resume, Wait
+from vard_http.rejoin.report import BOOTSTRAP_TERM, Query, Reports, responses
 from vard_http.rejoin.survey import survey
 from vard_http.replica import ServerReplica
-from vard_http.replica.cluster.history import describe_history, describe_peers
-from vard_http.replica.cluster.logged import read_logged
-from vard_http.replica.errors import DataLost, OtherHistory
+from vard_http.replica.errors import DataLost, StartError
 from vard_http.storage.notes import NOTES, Notes, Verdict, read_notes, write_notes
 from vard_http.util.logger import Logger
 
@@ -25,6 +26,9 @@ log = Logger("rejoin")
 
 FIRST_TIMEOUT_SECONDS: Final = 0.5
 """The first check delays the start. A member must still start while all others are down."""
+
+INSTALLATION_TIMEOUT_SECONDS: Final = 3.0
+"""With --auto-resize, only the first check can find the cluster of a later installation."""
 
 PEER_TIMEOUT_SECONDS: Final = 2.0
 """A peer that can connect but cannot be reached is heard after this delay."""
@@ -35,7 +39,7 @@ SERVING_INTERVAL_SECONDS: Final = 10.0
 
 
 class LossDetector:
-    """Compares the log with what the others remember that this member has acknowledged."""
+    """Stops a member whose data is outdated or of another history, and keeps its notes."""
 
     def __init__(
         self,
@@ -44,10 +48,17 @@ class LossDetector:
         own_urls: Sequence[str],
         initial_peers: Sequence[Sequence[str]],
         make_context: Callable[[], SSLContext],
+        flags: Flags | None = None,
     ) -> None:
         self._replica = replica
         self._raft = raft
-        self._own_urls = own_urls
+        self._flags = flags or Flags(
+            name=replica.settings.name,
+            data_dir=replica.settings.data_dir,
+            peer_urls=tuple(own_urls),
+        )
+        self._notes = Notes()
+        self._is_removed = asyncio.Event()
         self._initial_peers = initial_peers
         self._make_context = make_context
         self._has_published = replica.published.done
@@ -57,46 +68,49 @@ class LossDetector:
         self._paused = asyncio.Queue[tuple[Sequence[str], asyncio.Transport]]()
 
     def check_verdict(self) -> None:
-        """Raises DataLost or OtherHistory if an earlier process has found that, or StorageError."""
-        replica = self._replica
-        notes = read_notes(self._data_dir)
-        verdict = notes.verdict
-        history = replica.history_guard.claim().history
-        if notes.superseded_by is not None and history == notes.history:
-            theirs = (
-                f"it was removed by {describe_history(notes.superseded_by)}; to go back all the"
-                f" same, delete {NOTES} there"
-            )
-            raise OtherHistory(replica.settings.data_dir, describe_history(history), theirs)
-        if verdict is None:
-            return
-        is_same_data = (
-            (verdict.cluster_id, verdict.member_id) == (replica.cluster_id, replica.me)
-            and history in (notes.history, None)  # --force-new-cluster begins another.
-            and self._raft.state.log.last_index < verdict.required_index
-        )
-        if is_same_data:
-            raise self._data_lost(verdict.cause)
-        self._store()
+        """Decides by the directory alone, and records this start.
+
+        Raises StartError or StorageError.
+        """
+        self._notes = read_notes(self._data_dir)
+        try:
+            self._decide({})
+        except StartError:
+            # A forced start may be the remedy, and must then know of one without the flag.
+            self._store(self._notes)
+            raise
+        self.note_history()
 
     def note_history(self) -> None:
-        """Lets a repair know the history even if the database is damaged by then."""
+        """Drops obsolete notes. A repair needs the history even if the database is damaged."""
+        notes = self._notes
         history = self._replica.history_guard.claim().history
-        if read_notes(self._data_dir).history != history:
-            self._store()
+        is_needed = (
+            notes != Notes()
+            or (self._flags.auto_rejoin and history is not None)
+            or notes.had_force_flag(history) != self._flags.force_new_cluster
+        )
+        if is_needed and not self._replica.is_halted:
+            self._store(Notes(history))
 
-    def _store(self, verdict: Verdict | None = None, superseded_by: History | None = None) -> None:
-        history = self._replica.history_guard.claim().history
+    def _store(self, notes: Notes) -> None:
+        notes = replace(notes, force_flag=self._flags.force_new_cluster)
+        if notes == self._notes:
+            return
+        self._notes = notes
         try:
-            write_notes(self._data_dir, Notes(history, verdict, superseded_by))
+            write_notes(self._data_dir, notes)
         except OSError as error:
             log.error("cannot write", path=str(self._data_dir / NOTES), cause=str(error))
 
     async def check_before_start(self) -> None:
         """Raises DataLost or OtherHistory."""
-        # A new directory has been checked before it was created.
-        if self._replica.term > BOOTSTRAP_TERM:
-            await self._check(self._replica.known_peer_urls(), FIRST_TIMEOUT_SECONDS)
+        peers = self._replica.known_peer_urls()
+        if self._flags.auto_resize:
+            peers = sorted({*peers, *map(tuple, self._initial_peers)})
+            await self._wait_for_permission(peers, INSTALLATION_TIMEOUT_SECONDS)
+        elif self._replica.term > BOOTSTRAP_TERM:  # A new directory was checked before it was made.
+            await self._wait_for_permission(peers, FIRST_TIMEOUT_SECONDS)
 
     def accept_peer(self, handshake: Handshake, connection: asyncio.Transport) -> None:
         """Works like the replica's method, but a starting member first asks what the peer knows.
@@ -115,8 +129,10 @@ class LossDetector:
 
     async def run(self) -> None:
         """Stops the replica if a check fails."""
+        self._replica.presence.register_removal_handler(self._is_removed.set)
         try:
             async with asyncio.TaskGroup() as checks:
+                checks.create_task(self._check_removal())
                 checks.create_task(self._check_periodically())
                 while True:
                     urls, connection = await self._paused.get()
@@ -127,7 +143,7 @@ class LossDetector:
                 self._replica.finished.set_exception(errors.exceptions[0])
 
     async def _check_and_resume(self, urls: Sequence[str], connection: asyncio.Transport) -> None:
-        await self._check([urls], PEER_TIMEOUT_SECONDS)
+        await self._wait_for_permission([urls], PEER_TIMEOUT_SECONDS)
         if not connection.is_closing():
             connection.resume_reading()
 
@@ -146,94 +162,73 @@ class LossDetector:
             )
             if not replica.is_leader and replica.commit_index == commit_index:
                 await self._check(replica.known_peer_urls(), TIMEOUT_SECONDS)
-                if replica.leader == NOBODY:
-                    self._warn_of_voting_learners()
 
-    def _warn_of_voting_learners(self) -> None:
-        """A leader would correct the list (`missing_promotion`), but may need this very vote."""
-        replica = self._replica
-        for member in read_logged(replica).members.values():
-            if member.learner and member.id in replica.voters and not member.name:
-                self._warn(
-                    f"member {member.id:x} at {','.join(member.peer_urls)} is listed as a learner,"
-                    " but an earlier version has made it a voter; start it, or if that is"
-                    " impossible, start one member once with --force-new-cluster"
-                )
+    async def _check_removal(self) -> None:
+        """If a forced cluster has removed this member, its directory must not be deleted."""
+        await self._is_removed.wait()
+        await self._check(self._replica.known_peer_urls(), PEER_TIMEOUT_SECONDS)
+        self._replica.presence.leave()
+
+    async def _wait_for_permission(
+        self, peers: Iterable[Sequence[str]], timeout_seconds: float
+    ) -> None:
+        while not await self._check(peers, timeout_seconds):
+            await asyncio.sleep(STARTING_INTERVAL_SECONDS)
+            peers = self._replica.known_peer_urls()
+            timeout_seconds = TIMEOUT_SECONDS
+
+    async def _check(self, peers: Iterable[Sequence[str]], timeout_seconds: float) -> bool:
+        committed = last_committed(self._raft.state)
+        query = Query(compare=indexes_to_compare(self._raft.state))
+        reports = await survey(peers, query, timeout_seconds, self._make_context)
+        return self._decide(reports, committed)
+
+    def _decide(self, reports: Reports, committed: tuple[int, int] = (0, 0)) -> bool:
+        """Returns whether the member may take part now. Raises StartError if it never may."""
+        flags = self._flags
+        local = read_data(self._replica, self._notes, reports, committed)
+        match outcome := decide_start(local, flags, reports):
+            case Resume(warnings):
+                for warning in warnings:
+                    self._warn(explain(warning, local, flags, reports))
+                return True
+            case Wait(cause) if cause is not Cause.UNDECIDED:
+                self._warn(explain(outcome, local, flags, reports))
+            case Outdated():
+                raise self._stop_outdated(outcome, local, reports)
+            case Exit():
+                raise self._stop(outcome, local, reports)
+        return False
+
+    def _stop_outdated(self, outcome: Outdated, local: Data, reports: Reports) -> DataLost:
+        self._replica.halt()  # The log must not grow beyond what the verdict is about.
+        verdict = self._notes.verdict
+        if verdict is None or outcome.proof is not Proof.STORED_VERDICT:
+            related = filter(local.is_related, responses(reports).values())
+            acknowledged = max(report.acknowledged_by(local.member_id) for report in related)
+            cause = describe_loss(outcome.proof, local, acknowledged)
+            verdict = replace(self._verdict(cause, acknowledged), survivor=outcome.survivor)
+            self._store(Notes(local.claim.history, verdict))
+        flags = self._flags
+        return DataLost(
+            verdict.cause, local.member_id, flags.name, flags.peer_urls, verdict.survivor
+        )
+
+    def _stop(self, outcome: Exit, local: Data, reports: Reports) -> StartError:
+        self._replica.halt()
+        if outcome.is_final and outcome.cause is Cause.SUPERSEDED:
+            forced = responses(reports)[outcome.peers[0]].claim.history
+            self._store(Notes(local.claim.history, superseded_by=forced))
+        elif outcome.is_final:
+            verdict = self._verdict("other members have committed different entries")
+            self._store(Notes(local.claim.history, replace(verdict, has_diverged=True)))
+        return exit_error(outcome, local, self._flags, reports)
+
+    def _verdict(self, cause: str, acknowledged: int = 0) -> Verdict:
+        required_index = max(self._raft.state.log.last_index + 1, acknowledged)
+        return Verdict(self._replica.cluster_id, self._replica.me, required_index, cause)
 
     def _warn(self, text: str) -> None:
         if text not in self._warnings:
             self._warnings.add(text)
             log.warning(text)
-
-    async def _check(self, peers: Iterable[Sequence[str]], timeout_seconds: float) -> None:
-        replica = self._replica
-        reports = await survey(peers, Query(), timeout_seconds, self._make_context)
-        claim = replica.history_guard.claim()
-        foreign = {}
-        for url, report in reports.items():
-            if isinstance(report, str) or report.cluster_id != format_id(replica.cluster_id):
-                continue
-            if claim.conflicts_with(report.claim):
-                foreign[url] = report
-            else:
-                self._check_log(url, report)
-        if foreign:
-            self._meet_other_history(foreign)
-
-    def _check_log(self, url: str, report: Report) -> None:
-        replica = self._replica
-        me = format_id(replica.me)
-        state = self._raft.state
-        last_index = state.log.last_index
-        is_new = state.current_term == BOOTSTRAP_TERM and not state.snapshot.index
-        first_run = replica.machine.first_run
-        proof = find_loss(report, me, last_index, self._is_mine, is_new=is_new, first_run=first_run)
-        if proof is None:
-            return
-        if replica.history_guard.is_restored and not replica.published.done():
-            # A repair would undo the restore. Without a leader, the others may be restored next.
-            if report.is_leader:
-                theirs = describe_peers({url: report.claim.history})
-                raise OtherHistory(replica.settings.data_dir, "a restored backup", theirs)
-            return
-        replica.halt()  # The log must not grow beyond what the verdict is about.
-        what = "lost its data" if is_new else "started from an earlier copy of its data"
-        cause = f"member {me} has {what}: {proof}"
-        acknowledged = [member.acknowledged for member in report.members if member.id == me]
-        required_index = max([last_index + 1, *acknowledged])
-        self._store(Verdict(replica.cluster_id, replica.me, required_index, cause))
-        raise self._data_lost(cause)
-
-    def _data_lost(self, cause: str) -> DataLost:
-        replica = self._replica
-        return DataLost(cause, format_id(replica.me), replica.settings.name, self._own_urls)
-
-    def _meet_other_history(self, foreign: Mapping[str, Report]) -> None:
-        """Only the side that is removed or cannot serve exits, so that the other continues."""
-        replica = self._replica
-        ours = describe_history(replica.history_guard.claim().history)
-        theirs = describe_peers({url: report.claim.history for url, report in foreign.items()})
-        self._warn(f"this member has data of {ours}, but {theirs}; it accepts only its own history")
-        members = read_logged(replica).members
-        for report in foreign.values():
-            history = report.claim.history
-            is_forced = history is not None and history.origin == "forced"
-            if is_forced and format_id(replica.me) in report.removed:
-                # The removed members may be a majority, and must not serve again beside it.
-                replica.halt()
-                self._store(superseded_by=history)
-                replica.presence.leave()
-                return
-        # A machine with a removed member's directory may be about to become a new member.
-        foreign_ids = {report.member_id for report in foreign.values()}
-        remaining = [
-            id
-            for id, member in members.items()
-            if format_id(id) not in foreign_ids
-            and (not member.name or foreign.keys().isdisjoint(member.peer_urls))
-        ]
-        if not is_quorum(self._raft.configuration, remaining):
-            raise OtherHistory(replica.settings.data_dir, ours, theirs)
-
-    def _is_mine(self, urls: Sequence[str]) -> bool:
-        return sorted(urls) == sorted(self._own_urls)

@@ -1,7 +1,8 @@
 """What members tell each other about their data. These messages are a format between versions."""
 
-from collections.abc import Mapping
-from typing import Annotated, Final
+from collections.abc import Collection, Iterable, Mapping
+from enum import Enum, auto
+from typing import Annotated, Final, Self
 
 import msgspec
 
@@ -11,6 +12,8 @@ PATH: Final = b"/vard/rejoin"
 
 BOOTSTRAP_TERM: Final = 1
 """The initial entries have this term, in which no leader is ever elected."""
+
+MAX_COMPARED_ENTRIES: Final = 16
 
 Id = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{1,16}$")]
 """The ID of a member or a cluster, in hexadecimal."""
@@ -25,6 +28,14 @@ class Query(msgspec.Struct, frozen=True):
     """The sender has lost the data of this member, and asks the leader for a successor."""
     token: int = 0
     """The sender's `Report.token`, by which the leader recognizes it at that member's URL."""
+    compare: Annotated[tuple[int, ...], msgspec.Meta(max_length=MAX_COMPARED_ENTRIES)] = ()
+    """The indexes for `Report.committed`."""
+
+
+class EntryDigest(msgspec.Struct, frozen=True):
+    index: int
+    term: int
+    checksum: int
 
 
 class ListedMember(msgspec.Struct, frozen=True):
@@ -33,9 +44,13 @@ class ListedMember(msgspec.Struct, frozen=True):
     has_published: bool
     acknowledged: int = 0
     """It had this committed entry on disk. Only a present or former leader knows one."""
-    first_run: int = 0
+    first_run: int | None = None
+    """0.8 does not report it. Never send None, which 0.9 cannot decode."""
     is_voter: bool = True
     """According to Raft's latest configuration, which decides what a quorum is."""
+    is_learner: bool = False
+    """According to the member list. 0.9 reports neither this nor the name."""
+    name: str = ""
 
     @property
     def has_taken_part(self) -> bool:
@@ -66,7 +81,48 @@ class Report(msgspec.Struct, frozen=True):
     claim: HistoryClaim = HistoryClaim()
     token: int = 0
     """A random number, from a member without data."""
+    term: int = 0
+    committed: tuple[EntryDigest, ...] = ()
+    """Its last committed entry, and those of `Query.compare` before it. 0.9 reports none."""
+    has_force_flag: bool = False
+    """It runs with --force-new-cluster, which its next start would therefore ignore."""
+    waits_for_backups: bool = False
+    """It founds no cluster, because its --backup-dir may have a state of this one."""
+
+    @property
+    def has_directory(self) -> bool:
+        """A member that has just joined lists nobody, and 0.8 does not report its own ID."""
+        return bool(self.members or self.member_id)
+
+    def acknowledged_by(self, member_id: str) -> int:
+        return next((each.acknowledged for each in self.members if each.id == member_id), 0)
 
 
-Reports = Mapping[str, Report | str]
-"""By peer URL, for each other member: its report, or why there is none."""
+class Silence(Enum):
+    REFUSED = auto()
+    TIMED_OUT = auto()
+    OTHER = auto()
+
+
+class NoReport(str):
+    """Why a peer has sent none. It is a string, because earlier releases returned only the text."""
+
+    cause: Silence
+
+    def __new__(cls, text: str, cause: Silence = Silence.OTHER) -> Self:
+        self = super().__new__(cls, text)
+        self.cause = cause
+        return self
+
+
+Reports = Mapping[str, Report | NoReport]
+"""By peer URL, for each member that was asked."""
+
+
+def responses(reports: Reports) -> dict[str, Report]:
+    return {url: report for url, report in reports.items() if isinstance(report, Report)}
+
+
+def are_quorum(members: Iterable[ListedMember], ids: Collection[str | None]) -> bool:
+    voters = {member.id for member in members if member.is_voter}
+    return 2 * len(voters.intersection(ids)) > len(voters)

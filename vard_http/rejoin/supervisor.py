@@ -21,7 +21,8 @@ import msgspec
 from vard_http.config.identity import format_id
 from vard_http.httpapi.metrics import family
 from vard_http.raft import Raft
-from vard_http.rejoin.report import BOOTSTRAP_TERM, ListedMember, Query, Report
+from vard_http.rejoin._reading import digests, list_member
+from vard_http.rejoin.report import BOOTSTRAP_TERM, ListedMember, NoReport, Query, Report
 from vard_http.rejoin.survey import REPORTS, survey
 from vard_http.replica import MembershipError, ReplicaError, ServerReplica
 from vard_http.replica.cluster.join import SslContextFactory
@@ -68,9 +69,11 @@ class Supervisor:
         *,
         replaces_members: bool,
         make_context: SslContextFactory | None = None,
+        has_force_flag: bool = False,
     ) -> None:
         """Without `make_context`, it does not check who asks for a replacement."""
         self._make_context = make_context
+        self._has_force_flag = has_force_flag
         self._replica = replica
         self._raft = raft
         self._reconfiguration = replica.reconfiguration
@@ -106,6 +109,8 @@ class Supervisor:
             # The sender may take an ID from this list, so its addition must be committed.
             members = {id: each for id, each in members.items() if id in replica.cluster.members}
         raft_log = self._raft.state.log
+        commit_index = replica.commit_index
+        compared = {commit_index, *(index for index in query.compare if index < commit_index)}
         return Report(
             format_id(replica.cluster_id),
             # A member that has joined, and has an empty log, knows of an existing cluster.
@@ -120,6 +125,9 @@ class Supervisor:
             member_id=format_id(replica.me),
             last_entry=(raft_log.last_term, raft_log.last_index),
             claim=replica.history_guard.claim(),
+            term=replica.term,
+            committed=tuple(digests(self._raft.state, compared)),
+            has_force_flag=self._has_force_flag,
         )
 
     async def _check_sender(self, lost: int, token: int) -> None:
@@ -132,7 +140,7 @@ class Supervisor:
             return
         reports = await survey([member.peer_urls], Query(), TIMEOUT_SECONDS, self._make_context)
         ((url, found),) = reports.items()
-        if isinstance(found, str):
+        if isinstance(found, NoReport):
             # A member behind NAT can never be reached; it has only its certificate.
             peer = self._replica.transport.peers.get(lost)
             if peer is None or not peer.is_reverse:
@@ -147,14 +155,7 @@ class Supervisor:
             raise MembershipError(f"another process responds at this member's URL, {url}")
 
     def _listed(self, member: Member) -> ListedMember:
-        return ListedMember(
-            format_id(member.id),
-            member.peer_urls,
-            has_published=bool(member.name),
-            acknowledged=self._acknowledged.get(member.id, 0),
-            first_run=member.first_run,
-            is_voter=member.id in self._replica.voters,
-        )
+        return list_member(member, self._replica.voters, self._acknowledged.get(member.id, 0))
 
     def _record_acknowledgements(self) -> None:
         # An entry that is not committed may be overwritten, so its absence proves nothing.
@@ -190,7 +191,7 @@ class Supervisor:
                 old_id=format_id(old),
                 new_id=format_id(successor.id),
             )
-        elif successor.name and await self._catches_up(successor.id):
+        elif successor.has_started and await self._catches_up(successor.id):
             await self._reconfiguration.promote(successor.id)
             log.info("a member has rejoined", name=successor.name, id=format_id(successor.id))
 

@@ -11,8 +11,7 @@ import msgspec
 from vard_http.dial.errors import describe_error
 from vard_http.dial.http import HttpClient
 from vard_http.net.tls import TlsError
-from vard_http.rejoin.decision import received
-from vard_http.rejoin.report import PATH, Query, Report, Reports
+from vard_http.rejoin.report import PATH, NoReport, Query, Report, Reports, Silence, responses
 from vard_http.replica.peer_calls import (
     CallFailed,
     PeerMethod,
@@ -21,7 +20,7 @@ from vard_http.replica.peer_calls import (
 
 MAX_REPORT_BYTES: Final = 4 << 20
 
-TIMED_OUT: Final = "timed out"
+TIMED_OUT: Final = NoReport("timed out", Silence.TIMED_OUT)
 
 REPORTS: Final = PeerMethod(PATH, Query, Report, MAX_REPORT_BYTES)
 """The only method without an addressee: its purpose is to learn who listens at a URL."""
@@ -37,9 +36,9 @@ async def survey(
 
     Any other does not, because a former leader may know more than the present one.
     """
-    reports: dict[str, Report | str] = {}
+    reports: dict[str, Report | NoReport] = {}
     async with aclosing(HttpClient(make_context)) as client:
-        names: dict[asyncio.Task[Report | str], str] = {}
+        names: dict[asyncio.Task[Report | NoReport], str] = {}
         for urls in members:
             reports[urls[0]] = TIMED_OUT
             names |= {asyncio.create_task(_ask(client, url, query)): urls[0] for url in urls}
@@ -49,7 +48,7 @@ async def survey(
                 while pending and not _is_complete(reports):
                     done, pending = await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
                     for task in done:
-                        if isinstance(reports[names[task]], str):
+                        if isinstance(reports[names[task]], NoReport):
                             reports[names[task]] = task.result()
         except TimeoutError:
             pass
@@ -61,16 +60,25 @@ async def survey(
 
 
 def _is_complete(reports: Reports) -> bool:
-    arrived = list(received(reports))
+    arrived = responses(reports).values()
     return len(arrived) == len(reports) or any(report.is_confirmed for report in arrived)
 
 
-async def _ask(client: HttpClient, url: str, query: Query) -> Report | str:
+async def _ask(client: HttpClient, url: str, query: Query) -> Report | NoReport:
     try:
         return REPORTS.decode_reply(*await REPORTS.post(client, url, msgspec.json.encode(query)))
     except Unsupported:
-        return "status 404; it may run a version before 0.8"
+        return NoReport("status 404; it may run a version before 0.8")
     except CallFailed as error:
-        return str(error)
+        return NoReport(str(error), _silence(error))
     except (OSError, TlsError, ValueError) as error:
-        return describe_error(error)
+        return NoReport(describe_error(error), _silence(error))
+
+
+def _silence(error: BaseException) -> Silence:
+    """The HTTP client wraps the error of the connection."""
+    if isinstance(error, ConnectionRefusedError):
+        return Silence.REFUSED
+    if isinstance(error, TimeoutError):
+        return Silence.TIMED_OUT
+    return _silence(error.__cause__) if error.__cause__ else Silence.OTHER

@@ -30,13 +30,13 @@ NO_DATA: Final = b"this member has no data yet"
 
 
 class WaitingPort(RequestHandler):
-    """Responds with one fixed report, and rejects Raft connections."""
+    """Responds with `report`, and rejects Raft connections."""
 
     def __init__(self, report: Report) -> None:
         super().__init__(Cors(()))
         self.raft_connections = 0
         """A member that tries to connect has data, even if --initial-cluster does not list it."""
-        self._report = Response(200, (CONTENT_JSON,), msgspec.json.encode(report))
+        self.report = report
 
     def find_route(self, head: Head, *, secure: bool) -> bytes:
         return head.target
@@ -49,8 +49,10 @@ class WaitingPort(RequestHandler):
     ) -> None:
         if route == handshake.PATH.encode():
             self.raft_connections += 1
-        unavailable = plain_error(503, NO_DATA)
-        writer.respond(self._report if route == PATH else unavailable)
+        if route == PATH:
+            writer.respond(Response(200, (CONTENT_JSON,), msgspec.json.encode(self.report)))
+        else:
+            writer.respond(plain_error(503, NO_DATA))
 
     @asynccontextmanager
     async def listening(

@@ -15,27 +15,43 @@ def add_command(name: str, peer_urls: Sequence[str]) -> str:
 class DataLost(StartError):
     """The member has lost votes or entries, so Raft would be unsafe if it took part again."""
 
-    def __init__(self, cause: str, member: str, name: str, peer_urls: Sequence[str]) -> None:
-        super().__init__(
-            f"{cause}. It must not take part under this ID. To repair it, run `vardctl member"
-            f" remove {member}` and `{add_command(name, peer_urls)}` against the other members,"
-            " move its data directory away, and start it with --initial-cluster-state=existing and"
-            " the --initial-cluster that this prints. With --auto-rejoin on all members, it does"
-            " this by itself. Only if most members have lost their data, start an intact one once"
-            " with --force-new-cluster in place of the removal"
+    def __init__(
+        self, cause: str, member: str, name: str, peer_urls: Sequence[str], survivor: str = ""
+    ) -> None:
+        """`survivor` is the URL of an intact member, if the others are known to lack a quorum."""
+        add = (
+            f"`{add_command(name, peer_urls)}` against the other members, move its data directory"
+            " away, and start it with --initial-cluster-state=existing and the --initial-cluster"
+            " that this prints"
         )
+        if survivor:
+            remedy = (
+                f"The others have no quorum without it, so start the member at {survivor} once with"
+                f" --force-new-cluster. To add this one again, run {add}"
+            )
+        else:
+            remedy = (
+                f"To repair it, run `vardctl member remove {member}` and {add}. With --auto-rejoin"
+                " on all members, it does this by itself. Only if half of the voters or more have"
+                " lost their data, start an intact one once with --force-new-cluster in place of"
+                " the removal"
+            )
+        super().__init__(f"{cause}. It must not take part under this ID. {remedy}")
         self.cause = cause
 
 
 class OtherHistory(StartError):
     """Only an operator knows which of two histories is wanted, so nothing repairs this."""
 
-    def __init__(self, data_dir: str, ours: str, theirs: str) -> None:
+    def __init__(self, data_dir: str, ours: str, theirs: str, choices: str = "") -> None:
+        choices = choices or (
+            "If it has the data that you want, stop the other members, and start all on their"
+            " directories of this history. Otherwise move this directory away, and start this"
+            " member with --initial-cluster-state=existing"
+        )
         super().__init__(
             f"{data_dir} has data of {ours}, but {theirs}. The two cannot be merged, and this"
-            " directory is kept as it is. If it has the data that you want, stop the other members,"
-            " and start all on their directories of this history. Otherwise move this directory"
-            " away, and start this member with --initial-cluster-state=existing"
+            f" directory is kept as it is. {choices}"
         )
 
 

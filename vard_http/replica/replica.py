@@ -67,6 +67,7 @@ class Replica(Generic[M]):
         self.cluster_id = storage.identity.cluster_id
         self.started = clock.time_ns()
         self.finished: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self.has_started = False
         self.metrics = Metrics()
         self.traffic = Traffic(transport.active_since)
 
@@ -265,6 +266,7 @@ class Replica(Generic[M]):
 
     def start(self) -> None:
         """Starts the member. `published` completes when it is ready to serve clients."""
+        self.has_started = True
         self.presence.update_peers()
         self.presence.publish()
         self._context.scheduler.wake()

@@ -282,7 +282,12 @@ def _load_state(
     if _is_unused(recovered, machine):
         machine.first_run = random_id()
     identity = storage.identity
-    state = raft.Recovered(recovered.hard_state, snapshot, recovered.entries)
+    hard_state = recovered.hard_state
+    if recovered.entries and hard_state.commit < v3.store.applied <= recovered.entries[-1].index:
+        # The stored commit index lags. The store skips the entries that its rows cover, so Raft
+        # must know never to replace them.
+        hard_state = raft.HardState(hard_state.term, hard_state.vote, v3.store.applied)
+    state = raft.Recovered(hard_state, snapshot, recovered.entries)
     now_ms = int(clock.monotonic() * 1000)
     core = raft.Raft(identity.node_id, state, raft_settings, rng, now_ms, storage)
     log.info(
@@ -302,7 +307,7 @@ def _is_unused(recovered: Durable, machine: ServerMachine) -> bool:
     """Returns whether the directory is as it was created or restored, before any election."""
     if recovered.snapshot is None:
         return recovered.hard_state.term == 1
-    has_started = any(member.name for member in machine.cluster.members.values())
+    has_started = any(member.has_started for member in machine.cluster.members.values())
     is_same_term = recovered.hard_state.term == recovered.snapshot.term
     return is_same_term and not (has_started or recovered.entries)
 
@@ -458,7 +463,7 @@ def force_new_cluster(storage: Storage, recovered: Durable, clock: Clock | None 
         entries.append(raft.Entry(index, state.term, raft.NORMAL, no_request + command))
     storage.append(entries, raft.HardState(state.term, state.vote, index))
     log.warning(
-        "forcing a new cluster; remove that setting before the next start",
+        "forcing a new cluster; remove that setting, which later starts ignore",
         member=format_id(me),
         commit_index=index,
     )

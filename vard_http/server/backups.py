@@ -30,7 +30,7 @@ from vard_http.backup.places.encryption import Recipients
 from vard_http.backup.places.transfer import Destination
 from vard_http.config import Config
 from vard_http.config.setting import verification_error
-from vard_http.replica import ServerReplica, StartError
+from vard_http.replica import ServerReplica
 from vard_http.util import threads
 from vard_http.util.logger import Logger
 from vard_http.util.units import NANOSECONDS_PER_SECOND
@@ -60,23 +60,6 @@ def check_backup_settings(config: Config) -> None:
         Recipients(config.backup_recipient)
     except TransferError as error:
         raise verification_error(f"--backup-recipient: {error}") from None
-
-
-def check_restored_members(replica: ServerReplica, config: Config) -> None:
-    """Raises StartError if data that was restored for one member is first started as one of many.
-
-    The member would be its own quorum, and serve old data beside the cluster of its flags.
-    """
-    state = replica.raft.state
-    names = [member.name for member in replica.cluster.members.values()]
-    is_restored_alone = names == [""] and state.log.last_index == state.snapshot.index
-    is_intended = config.force_new_cluster or config.initial_restore
-    if is_restored_alone and len(config.initial_cluster) > 1 and not is_intended:
-        raise StartError(
-            f"{config.data_dir} was restored as a cluster of one member, but --initial-cluster has"
-            f" {len(config.initial_cluster)}; restore all of them with that --initial-cluster, or"
-            " replace only this one with `vardctl member remove` and `vardctl member add`"
-        )
 
 
 def make_backups(

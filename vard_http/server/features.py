@@ -134,15 +134,18 @@ def rejoin(
 ) -> Feature:
     make_context = peer_tls.client_context
     supervisor = Supervisor(
-        replica, replica.raft, replaces_members=config.auto_rejoin, make_context=make_context
+        replica,
+        replica.raft,
+        replaces_members=config.auto_rejoin,
+        make_context=make_context,
+        has_force_flag=config.force_new_cluster,
     )
     initial = config.initial_cluster
     urls = [url for name in initial if name != config.name for url in initial[name]]
 
     async def establish_history() -> None:
         await replica.history_guard.establish()
-        if config.auto_rejoin:
-            detector.note_history()
+        detector.note_history()
 
     return Feature(
         peer_methods={REJOIN_PATH: supervisor.handle},

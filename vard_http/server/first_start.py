@@ -1,10 +1,12 @@
-"""--initial-restore and --initial-root-password-file, for where no operator can run commands."""
+"""What only a new cluster does: looking for its backups, restoring one, and enabling auth."""
 
 import asyncio
 import contextlib
 import os
 import shlex
 import sys
+from collections.abc import Callable
+from functools import partial
 from http import HTTPStatus
 from pathlib import Path
 from typing import Final
@@ -13,6 +15,8 @@ import orjson
 
 from vard_http.config import Config
 from vard_http.config.setting import verification_error
+from vard_http.rejoin._reading import read_flags
+from vard_http.rejoin._start.facts import Backups
 from vard_http.replica import ServerReplica, StartError
 from vard_http.statemachine.mvcc.auth.auth_store import ROOT
 from vard_http.storage import exists
@@ -23,6 +27,17 @@ from vard_http.v3.assembly import V3Api
 log = Logger("start")
 
 RETRY_SECONDS: Final = 1.0
+
+
+def backup_search(config: Config) -> Callable[[str], Backups] | None:
+    """Returns None unless this member would decide with which data a new cluster begins."""
+    is_joiner = read_flags(config).restorer not in ("", config.name)
+    if not config.backup_dir or config.standby_of or is_joiner:
+        return None
+    # The import is late, because it loads the backup commands.
+    from vard_http.server._own_backups import find_newer_backup
+
+    return partial(find_newer_backup, config)
 
 
 async def restore_as_only_member(config: Config) -> None:

@@ -23,6 +23,7 @@ from vard_http.net.limits import memory_budget, stream_limit
 from vard_http.net.listeners import bound_urls
 from vard_http.net.tls import TlsContexts, TlsSettings, client_settings, peer_settings
 from vard_http.peer import HandshakeGuard, PeerListener
+from vard_http.rejoin._reading import read_flags
 from vard_http.rejoin.detection import LossDetector
 from vard_http.rejoin.forcing import may_force
 from vard_http.rejoin.repair import Repair, wait_until_rejoined
@@ -30,12 +31,13 @@ from vard_http.replica import ServerReplica, StartError
 from vard_http.replica.errors import DataLost
 from vard_http.replica.maintenance.history_erasure import HistoryEraser
 from vard_http.replica.start import load_replica
-from vard_http.resize.joining import become_voter, check_no_other_cluster, request_addition
+from vard_http.resize.joining import become_voter, request_addition
 from vard_http.server import features
-from vard_http.server.backups import check_backup_settings, check_restored_members
+from vard_http.server.backups import check_backup_settings
 from vard_http.server.discovery import discover_cluster
 from vard_http.server.features import BackgroundJob
 from vard_http.server.first_start import (
+    backup_search,
     enable_auth,
     enable_auth_after_takeover,
     read_root_password,
@@ -193,22 +195,27 @@ class Member:
         return self._former_peers is not None or not exists(Path(self.config.data_dir))
 
     async def discover(self) -> None:
-        """Finds the cluster, if the member is new and uses discovery or --auto-rejoin.
+        """Finds the cluster, if the member is new and uses discovery, --auto-rejoin or backups.
 
-        Raises ConfigError, DiscoveryError or StorageError.
+        Raises ConfigError, DiscoveryError, StartError or StorageError.
         """
         if self.is_new:
             self.config = await discover_cluster(self.config)
-            if self.config.auto_rejoin:
-                request = None
-                if self.config.auto_resize:
-                    request = partial(request_addition, self.config, self.peer_tls.client_context)
-                repair = Repair(self.config, self.peer_tls, self._former_peers or (), request)
-                self._identity = await repair.run(self.sockets["peer"])
-                if repair.is_first_start and self.config.initial_restore:
-                    await restore_as_only_member(self.config)
+            if self.config.auto_rejoin or self.config.backup_dir:
+                await self._find_identity()
         elif self.config.discovery or self.config.discovery_token:
             log.warning("discovery token ignored: this member already has data")
+
+    async def _find_identity(self) -> None:
+        config = self.config
+        request = None
+        if config.auto_resize:
+            request = partial(request_addition, config, self.peer_tls.client_context)
+        peers = self._former_peers or ()
+        repair = Repair(config, self.peer_tls, peers, request, backup_search(config))
+        self._identity = await repair.run(self.sockets["peer"])
+        if repair.is_first_start and config.initial_restore:
+            await restore_as_only_member(config)
 
     def load(self) -> None:
         """Opens the data directory and builds the APIs. It blocks the event loop meanwhile.
@@ -229,7 +236,8 @@ class Member:
         config = self.config
         self._connections, self._vard_connections = divide_connections(max_connections(), config)
         make_context = self.peer_tls.client_context
-        return load_replica(config, make_context, self._identity, partial(may_force, make_context))
+        decide_force = partial(may_force, make_context, flags=read_flags(config))
+        return load_replica(config, make_context, self._identity, decide_force)
 
     def _assemble(self, make_replica: Callable[[], ServerReplica]) -> None:
         self.replica = make_replica()
@@ -237,7 +245,6 @@ class Member:
         self.on_stop(self._peer_cleanup.close)
         self._cleanup.push_async_callback(self.replica.stop)
         self._is_loaded = True
-        check_restored_members(self.replica, self.config)
         self.peers = PeerHandler(self.replica)
         self._build_apis()
         self._add_features()
@@ -252,8 +259,6 @@ class Member:
         self.replica.hold()
         await self._serve_peers()
         await self._loss_detector.check_before_start()
-        if self.config.auto_resize and self._identity is None:  # It starts on existing data.
-            await check_no_other_cluster(self.replica, self.config, self.peer_tls.client_context)
         self.replica.start()
         await self._serve_metrics()
         for job in self._jobs:
@@ -372,6 +377,7 @@ class Member:
             config.initial_advertise_peer_urls,
             [urls for name, urls in config.initial_cluster.items() if name != config.name],
             self.peer_tls.client_context,
+            read_flags(config),
         )
         self._install(features.v3_api(self.v3))
         self._install(features.fairness(replica, self.service.fairness))

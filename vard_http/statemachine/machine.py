@@ -160,7 +160,7 @@ class ServerMachine:
         it lacks `kind`, it will fail to join a cluster whose log already contains that kind.
         """
         for member in self.cluster.members.values():
-            if member.name and kind not in member.commands:
+            if member.has_started and kind not in member.commands:
                 raise UnsupportedByCluster(f"member {member.name} does not know {kind!r} yet")
 
     def supports(self, kind: str) -> bool:
@@ -221,7 +221,7 @@ class ServerMachine:
             self._partial_sync_time = cutoff if cutoff < now else None
             yield Sync(cutoff)
         if self.cluster.version is None:
-            all_started = all(member.name for member in self.cluster.members.values())
+            all_started = all(member.has_started for member in self.cluster.members.values())
             if all_started or leader_seconds > VERSION_WAIT_SECONDS:
                 yield Set(now, members.VERSION, members.CLUSTER_VERSION)
 

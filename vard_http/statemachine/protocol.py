@@ -40,6 +40,10 @@ class Member(msgspec.Struct, frozen=True):
     first_run: int = 0
     """`HistoryClaim.first_run` of the process that has published last."""
 
+    @property
+    def has_started(self) -> bool:
+        return bool(self.name)
+
 
 class Cluster(msgspec.Struct, frozen=True):
     """Holds the members by id, the ids of removed members, and the cluster version.

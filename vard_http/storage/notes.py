@@ -20,6 +20,15 @@ class Verdict(msgspec.Struct, frozen=True):
     required_index: int
     """A log that reaches this index is of a later copy, which an operator has put in place."""
     cause: str
+    survivor: str = ""
+    """If the others had no quorum without this member, the URL of the one to force."""
+    has_diverged: bool = False
+    """It has writes that the others lack. 0.9 ignores this, and takes it to be outdated."""
+
+    @property
+    def is_about_first_run_by_0_9(self) -> bool:
+        """That release stored only this text, which is therefore a format."""
+        return self.cause.endswith("it has run before, but its directory is new or restored")
 
 
 class Notes(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -27,6 +36,14 @@ class Notes(msgspec.Struct, frozen=True, omit_defaults=True):
     verdict: Verdict | None = None
     superseded_by: History | None = None
     """The history of a forced cluster that has removed this member."""
+    force_flag: bool | None = None
+    """Whether the last start had --force-new-cluster. 0.9 does not record it."""
+
+    def had_force_flag(self, history: History | None) -> bool:
+        """A forced `history` implies the flag, until a start of it without the flag is noted."""
+        if history is not None and history.origin == "forced":
+            return history != self.history or self.force_flag is not False
+        return bool(self.force_flag)
 
 
 def read_notes(data_dir: Path) -> Notes:

@@ -36,6 +36,7 @@ class Operator:
         self._is_changing_members = False
         self._is_taking_over = False
         self._backup = None
+        self._has_forced = False
 
     def _can_spare(self, site, host):
         """Counts a learner against the majority, because it may be promoted meanwhile."""
@@ -231,6 +232,12 @@ class Operator:
         for host in site.hosts:
             host.has_lost_data = host is not survivor
         survivor.stop()
+        if self._has_forced:
+            survivor.start()  # The flag acts again only after a start without it.
+            while not (survivor.replica and survivor.replica.has_started):  # noqa: ASYNC110
+                await asyncio.sleep(0.05)
+            survivor.stop()
+        self._has_forced = True
         survivor.flags["force-new-cluster"] = "true"
         survivor.start()
         await site.until_serving([survivor])

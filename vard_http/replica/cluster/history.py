@@ -61,7 +61,7 @@ class HistoryGuard:
         self._applier = replica.machine.history_id
         logged = read_logged(replica)
         self._members_at_start = logged.members
-        has_whole_log = not any(member.name for member in replica.cluster.members.values())
+        has_whole_log = not any(member.has_started for member in replica.cluster.members.values())
         self._is_founder = bool(logged.members) and has_whole_log and not logged.has_old_version
         """If so, no client can have written yet."""
         self._has_started_on_snapshot = bool(replica.applied)
@@ -85,7 +85,7 @@ class HistoryGuard:
             return self._claim
         logged = read_logged(replica)
         lacks_id = logged.history is None and not logged.has_proposed_history
-        started = (member for member in logged.members.values() if member.name)
+        started = (member for member in logged.members.values() if member.has_started)
         self._claim = HistoryClaim(
             logged.history,
             committed_without_id=replica.commit_index if lacks_id else 0,
@@ -112,7 +112,7 @@ class HistoryGuard:
             # Such members can elect a leader, which would overwrite this log before it has an ID.
             for members in (cluster.members, self._members_at_start):
                 known = members.get(handshake.source)
-                if known is not None and known.name and known.first_run != theirs.first_run:
+                if known is not None and known.has_started and known.first_run != theirs.first_run:
                     raise HandshakeRejected(
                         HTTPStatus.PRECONDITION_FAILED.value,
                         f"member {known.id:x} has run before, but its directory is new or restored",
@@ -141,13 +141,13 @@ class HistoryGuard:
     def _may_have_old_members(self) -> bool:
         """A member that repairs itself has no published version for a while."""
         replica = self._replica
-        is_unknown = any(not member.name for member in rejoining(replica.cluster))
+        is_unknown = any(not member.has_started for member in rejoining(replica.cluster))
         return is_unknown or not replica.machine.supports(history_id.KIND)
 
     def _knows_all_versions(self) -> bool:
         replica = self._replica
         has_waited = replica.clock.monotonic() - replica.leadership.elected_at > START_WAIT_SECONDS
-        return has_waited or all(member.name for member in replica.cluster.members.values())
+        return has_waited or all(member.has_started for member in replica.cluster.members.values())
 
     def _new_history(self) -> History:
         draw = partial(History, random_id(), max(0, self._replica.clock.time_ns()))

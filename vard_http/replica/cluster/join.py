@@ -44,6 +44,10 @@ class RemoteMember(msgspec.Struct, frozen=True, rename="camel"):
     name: str = ""
     client_urls: tuple[str, ...] = msgspec.field(name="clientURLs", default=())
 
+    @property
+    def has_started(self) -> bool:
+        return bool(self.name)
+
 
 class RemoteCluster(msgspec.Struct, frozen=True):
     """Describes a running cluster. Its `members` are sorted by id."""
@@ -69,7 +73,7 @@ def join(
             " could not retrieve cluster information from the given URLs"
         )
     me = assign_ids(cluster, remote.members, resolve)[name]
-    if any(member.id == me and member.name for member in remote.members):
+    if any(member.id == me and member.has_started for member in remote.members):
         raise already_bootstrapped(me, name, cluster)
     return remote.id, me
 
@@ -92,8 +96,7 @@ def is_bootstrapped(
         _other_peer_urls(cluster, name), BOOTSTRAP_CHECK_TIMEOUT_SECONDS, make_context, log.debug
     )
     listed = remote.members if remote is not None else ()
-    # A member publishes its client URLs on its first start.
-    return any(other.id == member and other.client_urls for other in listed)
+    return any(other.id == member and other.has_started for other in listed)
 
 
 def fetch_cluster(

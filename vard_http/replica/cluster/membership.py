@@ -33,7 +33,7 @@ def check_add(cluster: Cluster, connected: IsConnected, *, learner: bool = False
     """
     members = cluster.voters
     # A member has a name only after its first start.
-    started = sum(bool(member.name) for member in members)
+    started = sum(member.has_started for member in members)
     is_single_member = started == len(members) == 1
     if not learner and started < _quorum(len(members) + 1) and not is_single_member:
         raise MembershipError(_TOO_FEW_STARTED)

@@ -53,6 +53,11 @@ class Presence:
         """
         self.known_cluster = context.machine.cluster
         """The membership that `update_peers` saw last."""
+        self._handle_removal: Callable[[], None] = self.leave
+
+    def register_removal_handler(self, handle: Callable[[], None]) -> None:
+        """It takes the place of `leave` if only a peer, and not the log, tells of the removal."""
+        self._handle_removal = handle
 
     def publish(self) -> None:
         """Proposes this member's name and client URLs, and retries until they are applied."""
@@ -97,7 +102,7 @@ class Presence:
     def on_removed(self) -> None:
         """Handles a peer's report that this member was removed; the entry may never arrive here."""
         self._reconfiguration.on_removed()
-        self._loop.call_later(REMOVAL_GRACE_SECONDS, self.leave)
+        self._loop.call_later(REMOVAL_GRACE_SECONDS, self._handle_removal)
 
     def leave(self) -> None:
         """Logs etcd's messages for a removed member, and signals that the replica has finished."""

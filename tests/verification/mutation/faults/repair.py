@@ -6,7 +6,7 @@ import pytest
 
 from vard_http.raft import Change
 from vard_http.raft.history import HistoryClaim
-from vard_http.rejoin import decision
+from vard_http.rejoin._start import with_data, without_data
 from vard_http.rejoin.detection import LossDetector
 from vard_http.rejoin.report import ListedMember
 from vard_http.rejoin.supervisor import Supervisor
@@ -17,7 +17,7 @@ from vard_http.replica.cluster.admission import Admission
 def rejoin_under_the_old_id(patch: pytest.MonkeyPatch) -> None:
     """A wiped member votes again, although it has forgotten its votes and entries."""
     patch.setattr(ListedMember, "has_taken_part", False)
-    patch.setattr(LossDetector, "_check_log", lambda detector, url, report: None)
+    patch.setattr(with_data, "find_loss", lambda local, flags, report: None)
 
 
 def forget_replacements_of_other_leaders(patch: pytest.MonkeyPatch) -> None:
@@ -54,7 +54,7 @@ def count_delivered_entries_as_applied(patch: pytest.MonkeyPatch) -> None:
 
 def join_only_under_a_leader(patch: pytest.MonkeyPatch) -> None:
     """As in 0.8, a new member waits for a quorum that needs its vote."""
-    patch.setattr(decision, "_complete_quorum", lambda voters, trusts_minority: None)
+    patch.setattr(without_data, "_complete_quorum", lambda voters, trusts_minority: None)
 
 
 def accept_any_history(patch: pytest.MonkeyPatch) -> None:

@@ -1,13 +1,12 @@
-"""Tries the decision of an empty member on every combination of the others' states."""
+"""Tries the released `rejoin.decision` on every combination of the others' states."""
 
 from itertools import product
 
 import pytest
 from msgspec.structs import replace
-
 from vard_http.rejoin.decision import Bootstrap, Join, Replace, decide, find_loss
+
 from vard_http.rejoin.report import ListedMember, Report
-from vard_http.replica.cluster.succession import successor_id
 
 MINE = ("http://me:1",)
 OTHERS = (ListedMember("b", ("http://b:1",), True), ListedMember("c", ("http://c:1",), True))
@@ -57,13 +56,6 @@ def test_forcing_a_new_cluster_is_not_advised_while_the_old_one_may_be_healthy(r
 def test_only_a_log_that_lacks_an_acknowledged_entry_is_outdated():
     assert find_loss(LEADER, "a", 9, MINE.__eq__) is None
     assert "entry 9" in find_loss(LEADER, "a", 8, MINE.__eq__)
-
-
-def test_the_ids_of_successors_are_a_format():
-    assert (successor_id(1), successor_id(1, will_vote=False)) == (
-        0x8C967D0B44E88000,
-        0x4888A60B1951319C,
-    )
 
 
 @pytest.mark.parametrize("has_waited", [False, True])

@@ -1,0 +1,117 @@
+"""All disks go back to images of different moments, as from snapshots of virtual machines."""
+
+import shutil
+
+import pytest
+
+from tests.cluster.client import wait_converged
+from tests.cluster.clusters import leader_first, stable_cluster
+from tests.cluster.repairs import (
+    REJOIN,
+    advised,
+    assert_healthy,
+    failure_of,
+    force,
+    run_advice,
+    set_back,
+    wait_for_log,
+    wipe,
+)
+from tests.cluster.transfers import run
+from tests.harness import v3
+from tests.releases import VERSIONS, unpack
+
+
+def take_image(server):
+    server.pause()
+    shutil.copytree(server.directory / "data", server.directory / "image")
+    server.resume()
+
+
+def diverge(cluster, elections=0, source=None):
+    """Two members run, and have the key "new". The third is down, and alone has the key "old"."""
+    *earlier, later = cluster.servers
+    wait_converged(cluster.servers)
+    for server in earlier:
+        take_image(server)
+    for _ in range(elections):
+        leader, follower, _ = leader_first(cluster)
+        target = str(int(follower.endpoint.member_id, 16))
+        v3.post_v3(leader, "maintenance/transfer-leadership", targetID=target)
+    for _ in range(20):
+        v3.put(later, "old", "x" * 75_000)
+    take_image(later)
+    for server in cluster.servers:
+        wipe(server)
+        (server.directory / "image").rename(server.directory / "data")
+    for server in earlier:
+        server.source = source
+        server.spawn()
+    for server in earlier:
+        server.wait_ready()
+    for _ in range(60):
+        v3.put(earlier[0], "new", "value")
+
+
+@pytest.mark.parametrize(
+    ("elections", "release", "flags", "wanted"),
+    [
+        (0, None, [], "new"),
+        (1, None, [REJOIN], "new"),
+        (3, None, [], "old"),
+        (0, VERSIONS[-1], [], "old"),
+    ],
+)
+def test_a_later_image_never_serves_beside_two_earlier_ones(
+    elections, release, flags, wanted, tmp_path
+):
+    """By the number of elections, its last term is below, equal to or above their new one."""
+    with stable_cluster(*flags) as cluster:
+        first, second, later = cluster.servers
+        diverge(cluster, elections, release and unpack(release, tmp_path))
+        served = later.log().count("ready to serve")
+        message = failure_of(later)
+        assert "committed different entries" in message
+        assert later.log().count("ready to serve") == served > 0
+        v3.put(second, "new", "still writable")
+        run(*advised(message, "backup", FILE=tmp_path / "saved"))
+        if wanted == "old":
+            first.kill()
+            second.kill()
+            assert "committed different entries" in failure_of(later)
+            force(later)
+        else:
+            shutil.rmtree(later.directory / "data")
+            if not flags:
+                run_advice(first, message, meanwhile=later)
+            else:
+                later.start()
+        assert_healthy(cluster.alive())
+        assert [key for key in ("old", "new") if v3.get(later, key)] == [wanted]
+
+
+def test_two_diverged_members_wait_until_one_is_forced():
+    with stable_cluster() as cluster:
+        first, second, later = cluster.servers
+        diverge(cluster)
+        second.kill()
+        first.kill()
+        first.spawn()
+        later.spawn()
+        wait_for_log(first, "start the remaining members")
+        later.kill()
+        force(first)
+        assert v3.get(first, "new")
+
+
+def test_one_of_two_is_not_told_to_use_a_quorum_that_is_gone():
+    with stable_cluster(size=2) as cluster:
+        leader, victim = leader_first(cluster)
+        set_back(victim, leader)
+        for _ in range(2):
+            message = failure_of(victim)
+            assert f"{leader.endpoint.peer_url} once with --force-new-cluster" in message
+        force(leader)
+        shutil.rmtree(victim.directory / "data")
+        run_advice(leader, message, meanwhile=victim)
+        assert_healthy(cluster.servers)

@@ -1,0 +1,118 @@
+"""The results of `decide_start`. `rejoin._messages` has the text and the remedy of each cause."""
+
+from dataclasses import dataclass
+from enum import Enum, auto
+
+
+class Cause(Enum):
+    UNDECIDED = auto()
+    """The caller has to find out more: a fact is None, or a peer was not asked or is slow."""
+
+    # Without data
+    FOUNDERS_SILENT = auto()
+    FOUNDERS_DIFFER = auto()
+    UNLISTED_MEMBER = auto()
+    BACKUPS = auto()
+    BACKUPS_OF_PEER = auto()
+    NOT_RESTORED_YET = auto()
+    NO_PEERS = auto()
+    LEADER_SILENT = auto()
+    ELECTION = auto()
+    QUORUM_LOST = auto()
+    ALL_DATA_LOST = auto()
+    NOT_ADDED = auto()
+    LEADER_DOES_NOT_REPAIR = auto()
+    OLD_ID_LISTED = auto()
+    DUPLICATE = auto()
+
+    # Why --force-new-cluster is ignored
+    FLAG_LEFT_SET = auto()
+    CLUSTER_WORKS = auto()
+
+    # With data that only an operator may give up
+    OTHER_HISTORY = auto()
+    SUPERSEDED = auto()
+    DIVERGED = auto()
+    RESTORED_BESIDE_CLUSTER = auto()
+    RESTORED_ALONE = auto()
+
+    # Warnings of a member without a leader
+    ADDRESSES_DIFFER = auto()
+    LEARNER_VOTES = auto()
+
+
+class Proof(Enum):
+    """Shows that a member has forgotten votes or entries."""
+
+    NEW_DIRECTORY = auto()
+    OTHER_FIRST_RUN = auto()
+    LOG_TOO_SHORT = auto()
+    REPLACED = auto()
+    STORED_VERDICT = auto()
+
+
+@dataclass(frozen=True)
+class Reason:
+    cause: Cause
+    peers: tuple[str, ...] = ()
+    """The URLs of those that it is about."""
+
+
+@dataclass(frozen=True)
+class Wait(Reason):
+    """Take no part, and ask again."""
+
+
+@dataclass(frozen=True)
+class Exit(Reason):
+    """Stop with an error, and keep the directory as it is."""
+
+    is_final: bool = False
+    """Later starts must exit too, even if the `peers` are down by then."""
+
+
+@dataclass(frozen=True)
+class Outdated:
+    """Never take part under this ID again. --auto-rejoin continues as without data."""
+
+    proof: Proof
+    survivor: str = ""
+    """If the others have no quorum without this member, the URL of the one to force."""
+
+
+@dataclass(frozen=True)
+class Resume:
+    warnings: tuple[Reason, ...] = ()
+
+
+@dataclass(frozen=True)
+class Force:
+    """Remove all other members, and begin a new history."""
+
+
+@dataclass(frozen=True)
+class FollowFlags:
+    """Found or join a cluster by --initial-cluster-state, with etcd's checks and messages."""
+
+
+@dataclass(frozen=True)
+class Bootstrap:
+    """Found a cluster, empty or from --initial-restore."""
+
+
+@dataclass(frozen=True)
+class Join:
+    """Set any old files aside, and start empty under an ID that has never been used."""
+
+    cluster_id: str
+    member_id: str
+
+
+@dataclass(frozen=True)
+class Replace:
+    """Set any old files aside, and ask the leader for a successor of `member_id`."""
+
+    member_id: str
+
+
+Outcome = Resume | Force | FollowFlags | Bootstrap | Join | Replace | Wait | Outdated | Exit
