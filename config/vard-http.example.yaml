@@ -188,6 +188,9 @@ pre-vote: true
 # No history is recorded for keys with one of these prefixes.
 # history-exclude: /registry/secrets/,/registry/events/,/registry/leases/,/registry/masterleases/
 
+# Queue the requests of a client that floods the member, and keep a part of each shared limit for others.
+# enable-fairness: true
+
 # Serve the web UI at /ui. If false, /ui returns 404.
 # enable-ui: true
 

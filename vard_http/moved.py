@@ -148,6 +148,7 @@ NEW_PATHS: Final = {
     "kubernetes": "pb.kubernetes",
     "logger": "util.logger",
     "logs": "config.log.setup",
+    "net.fairness.demand": "legacy._demand",
     "randomness": "util.randomness",
     "rejoin.decision": "legacy.start_decision",
     "replica.admission": "replica.cluster.admission",
@@ -363,6 +364,11 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
     "httpapi.scans": {"DOWNLOAD_BASE_SECONDS": "legacy.constants:DOWNLOAD_BASE_SECONDS"},
     "insight.endpoints": {"Insight": "monitoring.reports.endpoints:ReportEndpoints"},
     "monitoring.reports.endpoints": {"Insight": "monitoring.reports.endpoints:ReportEndpoints"},
+    "net.fairness.scheduler": {
+        "EXCLUSIVE": "legacy._demand:EXCLUSIVE",
+        "Limits": "legacy._demand:Limits",
+        "SHARED": "legacy._demand:SHARED",
+    },
     "net.tls.contexts": {
         "ReloadingContext": "dial.reloading_context:ReloadingContext",
         "describe_error": "dial.errors:describe_error",
@@ -387,6 +393,7 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
         "CLEANUP_TIMEOUT_SECONDS": "backup.background.threads:CLEANUP_TIMEOUT_SECONDS",
         "WRITE_BATCH_BYTES": "legacy.constants:WRITE_BATCH_BYTES",
     },
+    "server.fairness": {"DEMAND": "legacy._demand:DEMAND"},
     "server.proxy.forwarding": {"WRITE_CHUNK_BYTES": "legacy.constants:WRITE_CHUNK_BYTES"},
     "server.proxy.main": {"IDLE_TIMEOUT_SECONDS": "dial.http.client:IDLE_TIMEOUT_SECONDS"},
     "server.starting": {"run_in_daemon_thread": "legacy.threads:run_in_daemon_thread"},

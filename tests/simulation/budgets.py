@@ -13,7 +13,7 @@ from random import Random
 
 import vard_http
 from vard_http.net.fairness import costs
-from vard_http.net.fairness.scheduler import SHARED
+from vard_http.net.fairness.scheduler import QUEUE_SECONDS
 from vard_http.storage import revisions
 
 PACKAGES = ("raft", "replica", "statemachine", "storage", "v3.backend", "v3.leases")
@@ -70,5 +70,5 @@ def choose_budgets(patch, seed, share):
             for module in modules:
                 patch.setattr(module, name, value)
     if Random(f"{seed} window").random() < share / 2:
-        patch.setattr(costs, "REQUEST", SHARED.window)  # Even a few clients then have to wait.
+        patch.setattr(costs, "REQUEST", QUEUE_SECONDS)  # Even a few clients then have to wait.
     patch.setattr(revisions, "DELETE_SLICE_SECONDS", math.inf)  # a seed must repeat exactly

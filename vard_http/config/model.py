@@ -174,6 +174,7 @@ class Config:
     compact_hash_check_time: int = _setting("compact-hash-check-time")
     corrupt_check_time: int = _setting("corrupt-check-time")
     force_new_cluster: bool = _setting("force-new-cluster")
+    enable_fairness: bool = _setting("enable-fairness")
 
     warnings: tuple[str, ...] = ()
     """Holds one-line warnings to show to the operator before the server starts."""

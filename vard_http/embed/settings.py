@@ -70,6 +70,7 @@ class Settings(TypedDict, total=False):
     history_bytes: int
     history_retention: str | timedelta
     history_exclude: str | Sequence[str]
+    enable_fairness: bool
     enable_ui: bool
     discovery_token: str
     discovery_endpoints: str | Sequence[str]

@@ -35,6 +35,7 @@ from vard_http.httpapi.aiohttp_io import (
 from vard_http.httpapi.aiohttp_requests import OpenRequests
 from vard_http.httpapi.service import Service
 from vard_http.net.addresses import unmapped
+from vard_http.net.fairness._lanes import http_lane
 from vard_http.net.handler import TOO_MANY_REQUESTS
 from vard_http.net.http1 import MAX_HEAD_BYTES
 from vard_http.net.memory import LARGE_CALL_BYTES
@@ -141,13 +142,19 @@ async def _call_in_turn(service: Service, route: Route, call: Request) -> Respon
     if not cost:
         return await route.handler(service, call)
     flow = service.fairness.new_flow(call.address, call.peer_names)
-    ticket = flow.request(cost, clocks.monotonic())
+    lane = http_lane(call.method, call.path, call.query, call.body)
+    ticket = flow.in_lane(lane).request(cost, clocks.monotonic())
+    call = msgspec.structs.replace(call, ticket=ticket)
     try:
-        if ticket.is_waiting:
+        if not ticket.is_waiting:
+            return await route.handler(service, call)
+        async with asyncio.timeout(None) as timeout:
             started = asyncio.Event()
-            ticket.wait(started.set)
+            ticket.wait(started.set, lambda: timeout.reschedule(0))
             await started.wait()
-        return await route.handler(service, msgspec.structs.replace(call, ticket=ticket))
+            return await route.handler(service, call)
+    except TimeoutError:
+        return service.timeout_response(route)
     finally:
         # A request that never waits must count too, until this iteration of the loop has ended.
         asyncio.get_running_loop().call_soon(ticket.release)

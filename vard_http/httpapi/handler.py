@@ -24,6 +24,7 @@ from vard_http.net import (
     ResponseWriter,
 )
 from vard_http.net.fairness import costs
+from vard_http.net.fairness._lanes import QUORUM_READ, WRITE, Lane, http_lane
 from vard_http.net.handler import TOO_MANY_REQUESTS, Http2Factory
 from vard_http.net.listeners import BoundSocket, serve
 from vard_http.net.tls import TlsContexts
@@ -89,6 +90,15 @@ class ClientHandler(RequestHandler):
             return costs.REQUEST + (len(body) + len(match.query)) * costs.PER_BYTE
         return costs.EXEMPT  # A local read or a watch leaves no work for Raft.
 
+    def lane(self, head: Head, match: KeysRequest | Match, body: bytes | bytearray) -> Lane:
+        if isinstance(match, KeysRequest):
+            return WRITE if match.read is None else QUORUM_READ
+        return http_lane(head.method, match.path, match.query, body)
+
+    def timeout_response(self, match: KeysRequest | Match) -> Response:
+        route = match.route if isinstance(match, Match) else self._service.keys_route
+        return self._service.timeout_response(route)
+
     def overload_response(self) -> Response | None:
         return TOO_MANY_REQUESTS if self._service.memory.saturated else None
 
@@ -111,7 +121,7 @@ class ClientHandler(RequestHandler):
             watch: StartWatch = _no_watch
             if type(match.read) is Watch:
                 watch = partial(start_watch, v2_api, credentials=credentials, writer=writer)
-            v2_api.handle_keys(match, body, credentials, writer.respond, watch)
+            v2_api.handle_keys(match, body, credentials, writer.respond, watch, writer)
         else:
             data = body if isinstance(body, bytes) else b""
             self._serve_endpoint(head, match, data, writer)

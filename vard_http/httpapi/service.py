@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from vard_http.net import Cors, DateClock, MemoryBudget
 from vard_http.net.fairness.scheduler import FairScheduler
+from vard_http.net.handler import TIMED_OUT
 from vard_http.net.urls import without_port
 from vard_http.replica import ServerReplica
 from vard_http.statemachine.mvcc.auth.auth_store import AuthStore
@@ -18,7 +19,7 @@ from vard_http.v2.keys import PREFIX as KEYS_PREFIX
 from vard_http.v2.keys_handler import keys
 from vard_http.v2.service import TokenResolver, V2Service
 from vard_http.web.accounting.recorder import Accounting
-from vard_http.web.request import Request
+from vard_http.web.request import Request, Response
 from vard_http.web.route_table import Route, RouteTable
 
 if TYPE_CHECKING:
@@ -103,6 +104,12 @@ class Service:
         """Ends the threads that check passwords, and marks the service as stopped."""
         self.stopped = True
         self.v2_api.authorizer.passwords.close()
+
+    def timeout_response(self, route: Route | None) -> Response:
+        """Returns the response to a request whose wait for its turn has made it overdue."""
+        if route is self.keys_route:
+            return self.v2_api.timeout_response()
+        return route.timeout_response() if route and route.timeout_response else TIMED_OUT
 
     def is_misdirected(self, host: bytes) -> bool:
         """Returns whether --host-whitelist rejects plain HTTP requests with this Host header."""

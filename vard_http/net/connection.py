@@ -65,6 +65,8 @@ MAX_REQUESTS_PER_ITERATION: Final = 64
 LINGER_SECONDS: Final = 0.5
 """A client has this long to read the last response before the socket is closed."""
 
+_FIRST_PROBE_SECONDS: Final = 0.01
+
 # The hot path reads these, because a global is faster than an attribute of an enum.
 _HEAD: Final = State.HEAD
 _BODY: Final = State.BODY
@@ -141,6 +143,8 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
             self.end()
         elif self._state is _HANDLING and self._handler.may_wait_forever(self._route):
             self.abort()
+        elif self._state is _HANDLING and not self._secure:
+            self._probe_soon(_FIRST_PROBE_SECONDS)
         elif self._state is _BODY and self._body is not None:
             self._body.feed_eof()
             self._process_buffer()
@@ -151,6 +155,21 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
                 self._close_gracefully(BadRequest("400 Bad Request").to_bytes())
         # A TLS transport cannot stay half-open.
         return self._state not in (_HEAD, _BODY) and not self._secure
+
+    def _probe_soon(self, seconds: float) -> None:
+        asyncio.get_running_loop().call_later(seconds, self._probe, 2 * seconds)
+
+    def _probe(self, next_seconds: float) -> None:
+        """Finds out whether a client has half-closed or left, if its work could still be dropped.
+
+        Both look the same until something is sent. A closed socket then answers with a reset,
+        which fails the next write.
+        """
+        if self._state is not _HANDLING or self._head is None:
+            return
+        is_queued = self.ticket is not None and self.ticket.is_waiting
+        if (is_queued or self._head.method == b"GET") and self._send_byte_early():
+            self._probe_soon(next_seconds)
 
     def data_received(self, data: bytes) -> None:
         state = self._state
@@ -369,18 +388,27 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
             flow.client.defer(partial(self._resume, self._submit, head, body))
             return
         started = clocks.monotonic()
-        if cost := self._handler.cost(self._route, body if type(body) is bytes else b""):
-            self.ticket = ticket = flow.request(cost, started)
+        data = body if type(body) is bytes else b""
+        if cost := self._handler.cost(self._route, data):
+            lane = self._handler.lane(head, self._route, data)
+            self.ticket = ticket = flow.in_lane(lane).request(cost, started)
             if ticket.is_waiting:
                 serve = self._handler.serve
-                ticket.wait(partial(self._resume, serve, head, self._route, body, self))
+                start = partial(self._resume, serve, head, self._route, body, self)
+                ticket.wait(start, self._time_out)
                 return
         self._handler.serve(head, self._route, body, self)
         flow.spend(clocks.monotonic() - started)
 
+    def _time_out(self) -> None:
+        """Closes the connection, so that a late response is not taken for the next request's."""
+        self._must_close = True
+        self._cancel()
+        self.respond(self._handler.timeout_response(self._route))
+
     def _resume(self, step: Callable[..., None], *arguments: object) -> None:
         """Continues with a request that has waited, unless its client has left."""
-        if self._transport is None:
+        if self._transport is None or self._transport.is_closing():
             return
         try:
             step(*arguments)
@@ -391,6 +419,7 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
 
     def _finish(self) -> None:
         self.ticket = None
+        self._has_written = False
         self._request_bytes = 0
         self._head = None
         self._route = None

@@ -10,6 +10,7 @@ from typing import Any, Final, Protocol
 
 from vard_http.net.body import BrokenBody
 from vard_http.net.fairness import costs
+from vard_http.net.fairness._lanes import WRITE, Lane
 from vard_http.net.fairness.queues import Ticket
 from vard_http.net.http1 import Head, parse_head
 from vard_http.net.limits import ConnectionLimiter, UpgradedProtocol
@@ -35,6 +36,10 @@ WRITE_SLICE_BYTES: Final = 256 << 10
 
 TOO_MANY_REQUESTS: Final = Response(
     429, ((b"Content-Type", b"text/plain; charset=utf-8"),), b"too many requests\n"
+)
+
+TIMED_OUT: Final = Response(
+    503, ((b"Content-Type", b"text/plain; charset=utf-8"),), b"request timed out\n"
 )
 
 Http2Factory = Callable[[ConnectionLimiter, "RequestHandler"], UpgradedProtocol]
@@ -143,6 +148,13 @@ class RequestHandler(ABC):
     def cost(self, route: Any, body: bytes | bytearray, /) -> float:
         """Estimates the work of a request before it is served."""
         return costs.EXEMPT
+
+    def lane(self, head: Head, route: Any, body: bytes | bytearray, /) -> Lane:
+        return WRITE
+
+    def timeout_response(self, route: Any, /) -> Response:
+        """Returns the response to a request whose wait for its turn has made it overdue."""
+        return TIMED_OUT
 
     def overload_response(self) -> Response | None:
         """Returns the response to a large HTTP/1 request if memory is short. None serves it."""

@@ -33,6 +33,10 @@ MAX_UNCHECKED_CHUNK_BYTES: Final = 1 << 20
 """A client that keeps up with a stream gets chunks of this size even under memory pressure."""
 
 
+_RESPONSE_START: Final = b"HTTP/1."
+"""Every response begins with this, so it can be sent before the response is known."""
+
+
 class State(enum.Enum):
     """Says how far a connection is with its current request. See the table in connection.py."""
 
@@ -69,6 +73,9 @@ class Http1Writer(ResponseWriter):
         self._must_close = False
         """True if the body was not read to its end, so no further request can be found."""
         self._missing_chunk_bytes = 0
+        self._early_bytes = 0
+        """This much of _RESPONSE_START was sent already, and the next write has to skip it."""
+        self._has_written = False
         self._drained: asyncio.Future[None] | None = None
 
     @abstractmethod
@@ -98,6 +105,21 @@ class Http1Writer(ResponseWriter):
     def abort(self) -> None:
         if self._transport is not None:
             self._transport.abort()
+
+    def _send_byte_early(self) -> bool:
+        """Sends one more byte of the coming response. Returns False if that is not possible."""
+        byte = _RESPONSE_START[self._early_bytes : self._early_bytes + 1]
+        transport = self._transport
+        if not byte or self._has_written or transport is None or transport.is_closing():
+            return False
+        self._early_bytes += 1
+        transport.write(byte)
+        return True
+
+    def _skip_early_bytes(self, data: bytes | memoryview) -> bytes | memoryview:
+        rest = data[self._early_bytes :]
+        self._early_bytes = 0
+        return rest
 
     def respond(self, response: Response) -> None:
         if self.ticket is not None:
@@ -146,7 +168,7 @@ class Http1Writer(ResponseWriter):
     def _write_success(self, data: bytes) -> None:
         # The connection may have closed while the response was in the outbox.
         if self._transport is not None and not self._transport.is_closing():
-            self._transport.write(data)
+            self._transport.write(self._skip_early_bytes(data) if self._early_bytes else data)
             self._finish()
 
     def begin(self, block: bytes, *, cors: bool = True) -> None:
@@ -162,7 +184,8 @@ class Http1Writer(ResponseWriter):
         cors_lines = self._handler.cors.header_lines(head.fields.origin) if cors else b""
         date = self._handler.clock.date()
         keep_alive = head.fields.keep_alive and not self._must_close
-        transport.write(render_stream(head, block, cors_lines, date, keep_alive=keep_alive))
+        start = render_stream(head, block, cors_lines, date, keep_alive=keep_alive)
+        transport.write(self._skip_early_bytes(start))
 
     def send(self, part: bytes) -> None:
         if self._head is None:
@@ -196,7 +219,8 @@ class Http1Writer(ResponseWriter):
         if len(data) > LARGE_WRITE_BYTES and not self._limiter.memory.can_reserve(len(data)):
             transport.abort()
             return
-        transport.write(data)
+        self._has_written = True
+        transport.write(self._skip_early_bytes(data) if self._early_bytes else data)
         if self.write_paused:
             self._update_reservation()
 

@@ -222,11 +222,19 @@ class Http2Exchange:
             return
         needs_ticket = self.ticket is None and type(self._route) is not Response
         if needs_ticket and (cost := self._handler.cost(self._route, self._body)):
-            self.ticket = self._connection.flow.request(cost, clocks.monotonic())
+            assert self._head is not None
+            lane = self._handler.lane(self._head, self._route, self._body)
+            self.ticket = self._connection.flow.in_lane(lane).request(cost, clocks.monotonic())
             if self.ticket.is_waiting:
-                self.ticket.wait(self._submit)
+                self.ticket.wait(self._submit, self._time_out)
                 return
         self._execute()
+
+    def _time_out(self) -> None:
+        cancel = self.on_disconnect
+        self.respond(self._handler.timeout_response(self._route))
+        if cancel is not None:
+            cancel()
 
     def _release_ticket(self) -> None:
         if self.ticket is not None:

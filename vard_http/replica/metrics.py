@@ -137,6 +137,8 @@ class Metrics:
         self.log_bytes_written = 0
         self.wal_fsync = Histogram(DISK_BUCKETS_SECONDS)
         """Times each durable append to the Raft log."""
+        self.last_appends: deque[tuple[float, int]] = deque(maxlen=3)
+        """The seconds and bytes of each. The storage thread adds to it, so read a copy."""
         self.backend_commit = Histogram(DISK_BUCKETS_SECONDS)
         """Times each checkpoint that copies SQLite's write-ahead log into the database."""
         self.snapshot_save = Histogram(DISK_BUCKETS_SECONDS)

@@ -1,19 +1,18 @@
-"""Adapts the limits of clients to the whole cluster, and exports who is held back.
+"""Measures how long a write waits for disks and links, and exports who is held back.
 
-All members share one log, so a flood through one member delays the clients of the others too.
+The latency of writes would not do: it grows with the work in flight, which would grow with it.
 """
 
 import asyncio
-from collections import defaultdict, deque
+from collections import defaultdict
 from collections.abc import Iterator
 from math import inf
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import msgspec
 
 from vard_http.httpapi.metrics import family
-from vard_http.net.fairness.demand import Demand, combined
-from vard_http.net.fairness.scheduler import FairScheduler
+from vard_http.net.fairness.scheduler import PERIOD_SECONDS, QUEUE_SECONDS, FairScheduler
 from vard_http.replica import ServerReplica
 from vard_http.replica.peer_calls import CallFailed, PeerMethod, Unsupported
 from vard_http.util import clocks
@@ -22,72 +21,108 @@ from vard_http.web.request import CONTENT_JSON, Response
 if TYPE_CHECKING:
     from prometheus_client import Metric
 
-DEMAND: Final = PeerMethod(b"/vard/demand", type(None), Demand, timeout_seconds=1.0)
+SYNC_TIME: Final = PeerMethod(b"/vard/sync-time", type(None), float, timeout_seconds=1.0)
 
-MAX_ROUND_TRIP_SECONDS: Final = 0.25
+MAX_ROUND_TRIP_SECONDS: Final = 0.5
 """A window of more work could cause an election."""
 
-_SAMPLES: Final = 40
-"""The shortest of this many durations counts as one without queueing."""
+_SYNCS_PER_WRITE: Final = 4
+"""The leader and then a follower each finish the sync in progress, and do one for the write."""
+
+_WRITE_SECONDS_PER_BYTE: Final = 20e-9
+"""For this long a disk counts as busy with an append's bytes. More work would not shorten that."""
+
+_UPDATE_SECONDS: Final = 0.02
+_MAX_CALLS_PER_MEASUREMENT: Final = 3
+_JITTER_SECONDS: Final = 0.002
+
+
+class _Delays(NamedTuple):
+    """The seconds of a round trip to a member, and of a sync of its disk."""
+
+    link: float = 0.0
+    sync: float = 0.0
 
 
 class ClusterFairness:
     def __init__(self, replica: ServerReplica, scheduler: FairScheduler) -> None:
         self._replica = replica
         self._scheduler = scheduler
-        self._calls: dict[int, deque[float]] = {}
-        """The durations of the recent calls to each member that responds."""
-        self._had_leader = True
+        self._peers: dict[int, _Delays] = {}
+        self._measuring: set[int] = set()
 
     async def run(self) -> None:
-        """Asks the other members only while this one is busy."""
+        """Measures only while the scheduler is busy."""
         replica = self._replica
         scheduler = self._scheduler
-        while True:
-            await scheduler.busy.wait()
-            scheduler.busy.clear()
-            peers = [member for member in replica.cluster.members if member != replica.me]
-            self._calls = {peer: self._calls[peer] for peer in peers if peer in self._calls}
-            demands = await asyncio.gather(*map(self._demand_of, peers))
-            scheduler.set_exclusive(not combined([scheduler.demand, *demands]).is_shared)
-            # Without a quorum nothing ends, so a window would only delay timeouts and local reads.
-            # An ordinary election is too short to be seen twice.
-            has_leader = bool(replica.raft.leader_id)
-            scheduler.set_round_trip(self._round_trip() if has_leader or self._had_leader else inf)
-            self._had_leader = has_leader
+        async with asyncio.TaskGroup() as tasks:
+            while True:
+                await scheduler.busy.wait()
+                scheduler.busy.clear()
+                for member in replica.cluster.members:
+                    if member != replica.me and member not in self._measuring:
+                        self._measuring.add(member)
+                        tasks.create_task(self._measure_and_rest(member))
+                await self._wait_for_leader()
+                scheduler.set_round_trip(self._round_trip())
+                await asyncio.sleep(_UPDATE_SECONDS)
 
-    async def _demand_of(self, member: int) -> Demand:
-        started = clocks.monotonic()
+    async def _wait_for_leader(self) -> None:
+        """Lifts the limit meanwhile, unless it is an ordinary election, which is short."""
+        while not self._replica.raft.leader_id:
+            await asyncio.sleep(PERIOD_SECONDS)
+            self._scheduler.set_round_trip(inf)
+
+    async def _measure_and_rest(self, member: int) -> None:
+        """Believes that a link has become slower only if several calls in a row say so."""
+        known = self._peers.get(member, _Delays())
+        samples = []
         try:
-            demand = await self._replica.calls.call(member, DEMAND, None)
-        except Unsupported:
-            demand = Demand()
+            for _ in range(_MAX_CALLS_PER_MEASUREMENT):
+                samples.append(await self._call(member))
+                if samples[-1].link <= known.link + _JITTER_SECONDS:
+                    break
+            self._peers[member] = min(samples)
         except CallFailed:
-            self._calls.pop(member, None)
-            return Demand()
-        self._calls.setdefault(member, deque(maxlen=_SAMPLES)).append(clocks.monotonic() - started)
-        return demand
+            self._peers.pop(member, None)
+        await asyncio.sleep(PERIOD_SECONDS)
+        self._measuring.remove(member)
+
+    async def _call(self, member: int) -> _Delays:
+        started = clocks.monotonic()
+        cpu_before = clocks.process_time()
+        try:
+            sync = await self._replica.calls.call(member, SYNC_TIME, None)
+        except Unsupported:
+            sync = self._sync_seconds()
+        # The reply has also waited for this member's own work.
+        own_work = min(clocks.process_time() - cpu_before, QUEUE_SECONDS)
+        return _Delays(max(0.0, clocks.monotonic() - started - own_work), sync)
 
     def _round_trip(self) -> float:
-        """Adds the ways to the leader and to a quorum, and two commits.
+        """Adds the ways to the leader and to a quorum, and syncs of the slowest disk on them."""
+        members = self._replica.cluster.members
+        own = _Delays(sync=self._sync_seconds())
+        leader = self._peers.get(self._replica.raft.leader_id, own)
+        voters = [
+            delays
+            for member, delays in self._peers.items()
+            if member in members and not members[member].learner
+        ]
+        fastest_first = sorted(
+            [own, *voters], key=lambda each: each.link + _SYNCS_PER_WRITE * each.sync
+        )
+        quorum = fastest_first[len(fastest_first) // 2]
+        sync = max(own.sync, leader.sync, quorum.sync)
+        return min(leader.link + quorum.link + _SYNCS_PER_WRITE * sync, MAX_ROUND_TRIP_SECONDS)
 
-        A write's own latency would not do: it grows with the window, which would grow with it.
-        """
-        # A first call also opens the connection.
-        fastest = {member: min(times) for member, times in self._calls.items() if len(times) > 1}
-        to_leader = fastest.get(self._replica.raft.leader_id, 0.0)
-        nearest_first = sorted([0.0, *fastest.values()])  # This member is part of the quorum.
-        to_quorum = nearest_first[len(nearest_first) // 2]
-        return min(to_leader + to_quorum + 2 * self._fastest_commit(), MAX_ROUND_TRIP_SECONDS)
-
-    def _fastest_commit(self) -> float:
-        """Looks at all since the start, because during a flood every commit may be large."""
-        commits = self._replica.metrics.wal_fsync
-        buckets = zip((0.0, *commits.bounds), commits.counts, strict=True)
-        return next((lower_bound for lower_bound, count in buckets if count), 0.0)
+    def _sync_seconds(self) -> float:
+        appends = self._replica.metrics.last_appends.copy()
+        waits = sorted(seconds - size * _WRITE_SECONDS_PER_BYTE for seconds, size in appends)
+        return max(0.0, waits[len(waits) // 2]) if waits else 0.0
 
     async def handle(self, _body: bytes) -> Response:
-        return Response(200, (CONTENT_JSON,), msgspec.json.encode(self._scheduler.demand))
+        return Response(200, (CONTENT_JSON,), msgspec.json.encode(self._sync_seconds()))
 
     def metrics(self) -> Iterator["Metric"]:
         """Names no users, because /metrics needs no credentials."""

@@ -30,7 +30,7 @@ from vard_http.replica.maintenance.scrub import scrub
 from vard_http.resize.messages import RESIZE
 from vard_http.resize.service import ResizeService
 from vard_http.server.backups import make_backups
-from vard_http.server.fairness import DEMAND, ClusterFairness
+from vard_http.server.fairness import SYNC_TIME, ClusterFairness
 from vard_http.server.routes import member_routes, standby_route
 from vard_http.server.stalls import StallMonitor
 from vard_http.standby.member_settings import SETTINGS as STANDBY_SETTINGS
@@ -72,11 +72,14 @@ def v3_api(v3: V3Api) -> Feature:
     return Feature(peer_methods={LEASES_PATH: v3.handle_lease_queries}, metrics=[v3.metrics])
 
 
-def fairness(replica: ServerReplica, scheduler: FairScheduler) -> Feature:
-    scheduler.enable()
+def fairness(replica: ServerReplica, scheduler: FairScheduler, *, enabled: bool = True) -> Feature:
+    """Even if it is not `enabled`, the other members may ask about this one's disk."""
+    if enabled:
+        scheduler.timeout_seconds = replica.settings.request_timeout
+        scheduler.enable()
     cluster = ClusterFairness(replica, scheduler)
     return Feature(
-        peer_methods={DEMAND.path: cluster.handle},
+        peer_methods={SYNC_TIME.path: cluster.handle},
         metrics=[cluster.metrics],
         jobs=[cluster.run],
         on_stop=[scheduler.close],

@@ -380,7 +380,9 @@ class Member:
             read_flags(config),
         )
         self._install(features.v3_api(self.v3))
-        self._install(features.fairness(replica, self.service.fairness))
+        self._install(
+            features.fairness(replica, self.service.fairness, enabled=self.config.enable_fairness)
+        )
         self._install(features.storage_maintenance(replica, self.eraser))
         self._install(features.hash_check(replica, config))
         self._install(features.certificate_expiry(self.client_tls, self.peer_tls))

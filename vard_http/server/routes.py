@@ -88,6 +88,7 @@ def v3_routes(v3: V3Api) -> list[Route]:
             route = partial(
                 gateway,
                 may_wait_forever=path in V3_WAITING_PATHS,
+                timeout_response=v3.timeout_response,
                 base_cost=costs.EXEMPT if is_exempt else costs.TASK_REQUEST,
             )
             if v3.is_streaming(path):

@@ -6,9 +6,9 @@ argument, keeps the real clock.
 """
 
 from datetime import datetime, tzinfo
-from time import monotonic, perf_counter, sleep, time, time_ns
+from time import monotonic, perf_counter, process_time, sleep, time, time_ns
 
-__all__ = ["monotonic", "now", "perf_counter", "sleep", "time", "time_ns"]
+__all__ = ["monotonic", "now", "perf_counter", "process_time", "sleep", "time", "time_ns"]
 
 
 def now(zone: tzinfo | None = None) -> datetime:

@@ -3,9 +3,8 @@
 This is the v2 hot path, so it uses callbacks and starts no task for a request.
 """
 
-import asyncio
 from collections import defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from functools import partial
 from typing import Final
 
@@ -16,13 +15,13 @@ from vard_http.net import BrokenBody
 from vard_http.net.responses import SuccessResponse, header_block
 from vard_http.replica import REQUEST_BUCKETS_SECONDS, Histogram, ReplicaError, await_callback
 from vard_http.statemachine.v2 import Event, Listing, StoreError, errors
-from vard_http.util import clocks, threads
-from vard_http.util.round_robin import RoundRobin
+from vard_http.util import clocks
 from vard_http.v2 import keys as keyspace
+from vard_http.v2._listings import ListingQueue, Rendering
 from vard_http.v2.authorizer import KeysAuthorizer
 from vard_http.v2.backend import Backend, Outcome
 from vard_http.v2.keys import Get, KeysRequest, Operation, Watch, Write, parse_operation
-from vard_http.v2.metering import KeysMeter, MeteredRequest
+from vard_http.v2.metering import Caller, KeysMeter, MeteredRequest
 from vard_http.v2.rendered_files import RenderedFiles
 from vard_http.web.accounting.recorder import Accounting
 from vard_http.web.request import JSON, Credentials, Request, Response
@@ -35,6 +34,7 @@ RENDER_SLICE_SECONDS: Final = 0.001
 
 _POSITION_HEADERS: Final = b"X-Etcd-Index: %d\r\nX-Raft-Index: %d\r\nX-Raft-Term: %d\r\n"
 _TOO_MANY_WATCHERS: Final = b"etcdserver: too many watchers"
+_TIMED_OUT: Final = b"etcdserver: request timed out"
 _UNAUTHORIZED: Final = b"Insufficient credentials"
 
 
@@ -44,6 +44,10 @@ class ClientLimits(msgspec.Struct, frozen=True):
     form_bytes: int = keyspace.MAX_FORM_BYTES
     connections: int = 0
     watchers: int = 0
+
+
+class _AwaitingCaller:
+    disconnected = False
 
 
 class KeysService:
@@ -65,8 +69,7 @@ class KeysService:
         self._headers_position: tuple[int, int, int] | None = None
         self._success_headers = b""
         """All reads between two writes have the same headers."""
-        self._renderings: RoundRobin[Callable[[], object]] = RoundRobin()
-        """Listings take turns, so that many delay other requests no more than one does."""
+        self._listings = ListingQueue(RENDER_SLICE_SECONDS)
 
     def handle_keys(
         self,
@@ -75,16 +78,19 @@ class KeysService:
         credentials: Credentials,
         respond: Respond,
         watch: StartWatch,
+        caller: Caller | None = None,
     ) -> None:
         """Executes a /v2/keys request.
 
         Exactly one callback is called, immediately or later: `respond`, or `watch` for a watch,
-        which the caller starts because it owns the connection.
+        which the caller starts because it owns the connection. But a listing is dropped once
+        `caller` has disconnected.
         """
         size = len(body) if type(body) is bytes else 0
         request = MeteredRequest(
             self.meter, keys_request, size, credentials, respond, clocks.monotonic()
         )
+        request.caller = caller
         try:
             # As in etcd, the form is parsed before permissions are checked. The check depends on
             # `recursive`, and an invalid form gets a 400 even from an unauthorized client.
@@ -132,11 +138,15 @@ class KeysService:
         keys_request = keyspace.parse_keys_head(
             request.method, request.path, request.query, content_type
         )
-        result: Response | Watch = await await_callback(
-            lambda resolve: self.handle_keys(
-                keys_request, request.body, request.credentials, resolve, resolve
+        caller = _AwaitingCaller()
+        try:
+            result: Response | Watch = await await_callback(
+                lambda resolve: self.handle_keys(
+                    keys_request, request.body, request.credentials, resolve, resolve, caller
+                )
             )
-        )
+        finally:
+            caller.disconnected = True
         return result
 
     def _execute(
@@ -193,7 +203,7 @@ class KeysService:
             request.listed_at = clocks.monotonic()
             body = bytearray()
             end = partial(self._respond_with_outcome, method_label, request, False, result, body)
-            if not self._render(result.render_in_slices(body), end, request.address):
+            if not self._listings.start(Rendering(request, result.render_in_slices(body), end)):
                 self.backend.pin_reads()
         else:
             self._respond_with_outcome(method_label, request, False, result)
@@ -218,25 +228,6 @@ class KeysService:
             self.failed[method_label, response.status] += 1
             request.respond(response)
 
-    def _render(self, slices: Iterator[None], end: Callable[[], None], address: str) -> bool:
-        """Renders one time slice. Returns True after calling `end`, or reschedules itself."""
-        deadline = clocks.monotonic() + RENDER_SLICE_SECONDS
-        for _ in slices:
-            if clocks.monotonic() > deadline:
-                if not self._renderings:
-                    asyncio.get_running_loop().call_soon(self._render_next)
-                self._renderings.add(address, partial(self._render, slices, end, address))
-                return False
-        end()
-        return True
-
-    def _render_next(self) -> None:
-        render = self._renderings.take()
-        if self._renderings:
-            asyncio.get_running_loop().call_soon(self._render_next)
-        render()
-        threads.yield_gil()
-
     def success_headers(self, index: int) -> bytes:
         """Returns the headers of every successful /v2/keys response (v2 contract 3)."""
         commit, term = self.backend.raft_position()
@@ -250,6 +241,9 @@ class KeysService:
         """Returns the response to a rejected watch. Watches are counted only when they fail."""
         self.failed[b"GET", error.status] += 1
         return self.error_response(error)
+
+    def timeout_response(self) -> Response:
+        return self.error_response(StoreError(errors.RAFT_INTERNAL, _TIMED_OUT, 0))
 
     def error_response(self, error: StoreError | ReplicaError) -> Response:
         """Returns the v2 error response for a store error or a failure of the cluster."""

@@ -1,6 +1,7 @@
 """Reports /v2/keys requests to the member's `Accounting`."""
 
 from collections.abc import Callable
+from typing import Protocol
 
 import msgspec
 
@@ -50,6 +51,12 @@ class KeysMeter:
             self.accounting.count(sampler, watch)
 
 
+class Caller(Protocol):
+    @property
+    def disconnected(self) -> bool:
+        """Returns whether the client can no longer receive the response."""
+
+
 class MeteredRequest(msgspec.Struct):
     """Follows one request to its response. Times are monotonic seconds, or 0 if not reached."""
 
@@ -63,6 +70,11 @@ class MeteredRequest(msgspec.Struct):
     """Set only while auth is enabled."""
     listed_at: float = 0.0
     """The rendering of a directory began at this time."""
+    caller: Caller | None = None
+
+    @property
+    def is_abandoned(self) -> bool:
+        return self.caller is not None and self.caller.disconnected
 
     @property
     def address(self) -> str:

@@ -25,6 +25,7 @@ from vard_http.net.websocket import WebSocket
 from vard_http.pb.messages import TxnRequest, TxnResponse, WatchCreateRequest, WatchRequest
 from vard_http.replica import ServerReplica
 from vard_http.statemachine.mvcc.auth.auth_store import ROOT
+from vard_http.statemachine.mvcc.errors import TIMED_OUT
 from vard_http.statemachine.mvcc.keys.retention import (
     HOUR_SECONDS,
     PeriodicRetention,
@@ -218,6 +219,9 @@ class V3Api:
 
     def _is_allowed(self, request: Request) -> bool:
         return not (request.peer_names and self._backend.store.auth.enabled)
+
+    def timeout_response(self) -> Response:
+        return json_errors.method_error(self._backend.claim, TIMED_OUT.error())
 
     def shortcut(self, path: str) -> Shortcut | None:
         """Returns the faster way to serve a path of the gateway, if it has one."""

@@ -62,6 +62,8 @@ class Route:
     may_wait_forever: bool = False
     """If this is true, a half-close cancels the request, because the client may have left."""
     base_cost: float = costs.TASK_REQUEST
+    timeout_response: Callable[[], Response] | None = None
+    """Words the timeout of a request that has waited for its turn, as this route's API does."""
 
     def cost(self, body: bytes | bytearray) -> float:
         """Estimates the work of a request without parsing its body."""

@@ -8,5 +8,4 @@ from vard_http.net.fairness import scheduler
 @pytest.fixture(autouse=True)
 def without_time_slices(monkeypatch):
     """These tests count iterations of the event loop, and a slow machine must not need more."""
-    for name in ("SHARED", "EXCLUSIVE"):
-        monkeypatch.setattr(scheduler, name, getattr(scheduler, name)._replace(slice_seconds=inf))
+    monkeypatch.setattr(scheduler, "SLICE_SECONDS", inf)

@@ -50,7 +50,6 @@ class Outcome:
     slowdown: float
     held_back: list
     metrics: str
-    window: float
 
 
 async def modest_p90(world, host):
@@ -75,7 +74,7 @@ async def flood(send, host, is_over):
     await asyncio.gather(*(repeat(apis[number % CONNECTIONS]) for number in range(IN_FLIGHT)))
 
 
-async def measure(world, send, route, is_alone):
+async def measure(world, send, route):
     world.system.network.byte_time = MICROSECONDS_PER_BYTE
     world.site.start()
     await world.site.until_serving()
@@ -84,14 +83,11 @@ async def measure(world, send, route, is_alone):
     flooded, used = (hosts[role] for role in route)
     term = leader.replica.raft.term
     idle = await modest_p90(world, used)
-    if is_alone:
-        await asyncio.sleep(3)
 
     is_over = False
     flooder = Process(Machine(world.system, "flooder", FLOODER))
     flooding = flooder.create_task(flood(send, flooded, lambda: is_over))
-    loaded = await (asyncio.sleep(0.55, idle) if is_alone else modest_p90(world, used))
-    window = flooded.member.service.fairness.window
+    loaded = await modest_p90(world, used)
     is_over = True
     while not flooding.done():  # noqa: ASYNC110
         await asyncio.sleep(0.1)
@@ -100,12 +96,12 @@ async def measure(world, send, route, is_alone):
 
     report = json.loads(await world.api.request(used, "POST", "/vard/traffic", {}))
     metrics = await world.api.request(flooded, "GET", "/metrics")
-    return Outcome(loaded / idle, report["held_back"], metrics.decode(), window)
+    return Outcome(loaded / idle, report["held_back"], metrics.decode())
 
 
-def simulate(send, route=("leader", "leader"), *, is_alone=False):
+def simulate(send, route=("leader", "leader")):
     with simulated_world(PROFILE, 0, Schedule()) as (world, run):
-        return run(measure(world, send, route, is_alone))
+        return run(measure(world, send, route))
 
 
 @pytest.mark.parametrize(
@@ -125,12 +121,8 @@ def test_a_flood_waits_and_is_named_while_a_modest_client_is_served(send, route)
 
 
 def test_the_same_flood_does_harm_without_the_limits(monkeypatch):
-    monkeypatch.setattr(scheduler, "SHARED", scheduler.Limits(inf, inf))
+    monkeypatch.setattr(scheduler, "QUEUE_SECONDS", inf)
     assert simulate(put).slowdown > 10
-
-
-def test_a_client_that_is_alone_gets_the_larger_window():
-    assert simulate(put, is_alone=True).window >= scheduler.EXCLUSIVE.window
 
 
 async def window_over_slow_links(world):
@@ -149,10 +141,9 @@ def small_txn(api, host):
     return api.call(host, "KV/Txn", TxnRequest(success=writes))
 
 
-def test_the_window_covers_the_round_trip_of_a_slow_link(monkeypatch):
-    monkeypatch.setattr(scheduler, "EXCLUSIVE", scheduler.SHARED)
+def test_the_window_covers_the_round_trip_of_a_slow_link():
     with simulated_world(PROFILE, 0, Schedule()) as (world, run):
-        assert 0.1 <= run(window_over_slow_links(world)) < 0.13
+        assert 0.1 <= run(window_over_slow_links(world)) < 0.15
 
 
 async def seconds_of_a_local_read_without_quorum(world):
@@ -174,7 +165,6 @@ async def seconds_of_a_local_read_without_quorum(world):
     return seconds
 
 
-def test_writes_that_wait_for_a_quorum_do_not_hold_up_local_reads(monkeypatch):
-    monkeypatch.setattr(scheduler, "EXCLUSIVE", scheduler.SHARED)
+def test_writes_that_wait_for_a_quorum_do_not_hold_up_local_reads():
     with simulated_world(PROFILE, 0, Schedule()) as (world, run):
         assert run(seconds_of_a_local_read_without_quorum(world)) < 1

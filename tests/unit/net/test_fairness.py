@@ -10,7 +10,7 @@ import pytest
 from tests.simulation.system.process import Machine, Process, System
 from tests.simulation.system.seams import simulated_system
 from vard_http.net.fairness import costs, queues
-from vard_http.net.fairness.scheduler import EXCLUSIVE, SHARED, FairScheduler
+from vard_http.net.fairness.scheduler import QUEUE_SECONDS, SLICE_SECONDS, FairScheduler
 from vard_http.replica.slices import SliceScheduler
 from vard_http.util import clocks
 
@@ -65,7 +65,7 @@ async def test_each_request_starts_once_and_in_order_and_leaves_nothing(seed):
     def start(ticket):
         started.append(ticket)
         client = ticket.flow.client
-        assert ticket.uses_reserve or client.window_cost - ticket.cost < scheduler.window + 1e-9
+        assert ticket.uses_reserve or client.window_cost - ticket.cost < scheduler.capacity + 1e-9
         client.spend(rng.choice([0, 0.002]))
         ticket.add_cost(rng.choice([0, 0, 0.01]))
         if delay := rng.choice([0, 0.001, 0.02, 1000]):
@@ -80,7 +80,7 @@ async def test_each_request_starts_once_and_in_order_and_leaves_nothing(seed):
             if ticket not in started:
                 withdrawn.add(ticket)
             ticket.abandon()
-            scheduler.set_exclusive(rng.random() < 0.2)
+            scheduler.set_round_trip(rng.choice([0, 0, 0.05]))
             await asyncio.sleep(rng.random() / 20)
     await asyncio.sleep(100)
 
@@ -93,6 +93,7 @@ async def test_each_request_starts_once_and_in_order_and_leaves_nothing(seed):
         assert not any([flow.running, flow.waiting, client.running, client.flows])
         assert (client.window_cost, client.reserve_cost) == pytest.approx((0, 0))
     assert scheduler.held_back() == []
+    assert scheduler.cost_in_flight == pytest.approx(0)
 
 
 @in_virtual_time
@@ -115,7 +116,7 @@ async def test_flooding_clients_share_one_window_and_delay_nobody_else():
     for flow in flooders * 100:
         keep_sending(flow, 0.001, Counter())
     await asyncio.sleep(1)
-    assert sum(flow.client.window_cost for flow in flooders) < 2 * SHARED.window
+    assert sum(flow.client.window_cost for flow in flooders) < 2 * QUEUE_SECONDS
     assert not submit(scheduler.new_flow("d"), 0.01).is_waiting
     assert not submit(scheduler.new_flow("a", [b"user"]), 0.01).is_waiting
     assert not submit(scheduler.new_flow("a"), costs.REQUEST).is_waiting
@@ -124,9 +125,9 @@ async def test_flooding_clients_share_one_window_and_delay_nobody_else():
 @in_virtual_time
 async def test_giving_requests_up_does_not_get_around_the_window():
     flow = new_scheduler().new_flow("a")
-    first, second = (submit(flow, SHARED.window) for _ in range(2))
+    first, second = (submit(flow, QUEUE_SECONDS) for _ in range(2))
     first.abandon()
-    await asyncio.sleep(SHARED.window)
+    await asyncio.sleep(QUEUE_SECONDS)
     assert second.is_waiting
     await asyncio.sleep(queues.MIN_HOLD_SECONDS / 2)
     assert not second.is_waiting
@@ -142,30 +143,6 @@ async def test_clients_take_turns_for_long_reads():
     assert "".join(order) == "ababaa"
 
 
-@pytest.mark.parametrize(
-    ("address", "cost", "is_shared"),
-    [("a", 0.001, False), ("b", 0.001, True), ("a", 0.00001, True)],
-)
-@in_virtual_time
-async def test_another_address_or_a_light_connection_is_company(address, cost, is_shared):
-    scheduler = new_scheduler()
-    keep_sending(scheduler.new_flow("a"), 0.001, Counter())
-    keep_sending(scheduler.new_flow(address), cost, Counter())
-    await asyncio.sleep(1)
-    assert scheduler.demand.is_shared == is_shared
-
-
-@in_virtual_time
-async def test_the_larger_window_ends_with_the_load():
-    scheduler = new_scheduler()
-    submit(scheduler.new_flow("a"), 1).release()
-    await scheduler.busy.wait()
-    scheduler.set_exclusive(True)
-    assert scheduler.window == EXCLUSIVE.window
-    await asyncio.sleep(1)
-    assert scheduler.window == SHARED.window
-
-
 @in_virtual_time
 async def test_clients_take_turns_on_the_event_loop():
     scheduler = new_scheduler()
@@ -173,7 +150,7 @@ async def test_clients_take_turns_on_the_event_loop():
 
     def work(client):
         order.append(client.identity.address)
-        client.spend(SHARED.slice_seconds)
+        client.spend(SLICE_SECONDS)
 
     for address in "aaaabb":
         client = scheduler.new_flow(address).client
@@ -183,11 +160,36 @@ async def test_clients_take_turns_on_the_event_loop():
 
 
 @in_virtual_time
-async def test_a_pause_during_one_request_makes_no_other_connection_light():
+async def test_nobody_waits_below_the_capacity_however_small_its_window_is():
     scheduler = new_scheduler()
-    flows = [scheduler.new_flow("a") for _ in range(2)]
-    for _ in range(10):
-        flows[0].spend(0.05)
-        flows[1].spend(costs.REQUEST)
-        await asyncio.sleep(0.1)
-    assert not scheduler.demand.is_shared
+    scheduler.window = costs.REQUEST
+    flow = scheduler.new_flow("a")
+    assert not any(submit(flow, QUEUE_SECONDS / 10).is_waiting for _ in range(10))
+
+
+@in_virtual_time
+async def test_a_faster_processor_gets_more_work(monkeypatch):
+    scheduler = new_scheduler()
+    submit(scheduler.new_flow("a"), 0.3).release()
+    monkeypatch.setattr(clocks, "process_time", lambda: 0.1)
+    await asyncio.sleep(1)
+    assert scheduler.capacity == pytest.approx(3 * QUEUE_SECONDS)
+
+
+@in_virtual_time
+async def test_the_timeout_runs_from_the_arrival_whether_a_request_has_started_or_not():
+    scheduler = new_scheduler()
+    scheduler.timeout_seconds = 7
+    flow = scheduler.new_flow("a")
+    submit(flow, 0.1)
+    arrived = clocks.monotonic()
+    started = []
+    failed = []
+    for _ in range(20):
+        flow.request(0.1, arrived).wait(
+            lambda: started.append(clocks.monotonic() - arrived),
+            lambda: failed.append(clocks.monotonic() - arrived),
+        )
+    await asyncio.sleep(30)
+    assert 0 < len(started) < len(failed) == 20
+    assert max(started) < min(failed) < max(failed) < 7.1

@@ -1,7 +1,7 @@
 """Estimates the work of a request, in seconds of one core.
 
-The estimates only size a client's window, so a factor of two does not matter. They are constants
-because a measured cost would include the other clients' work and the machine's pauses.
+Only their proportions matter, and those only roughly: the scheduler measures how much estimated
+work the processor does in a second.
 """
 
 from typing import Final

@@ -2,7 +2,8 @@
 
 A client has two limits. Its *time slice* bounds what it does in one iteration of the event loop.
 Its *window* bounds the cost of its requests in flight, and so the part of Raft's queues that is
-ahead of another client's request. A request beyond either limit waits here, still encoded.
+ahead of another client's request. It binds only while all clients together fill the member's
+capacity. A request beyond either limit waits here, still encoded.
 
 Each client has limits of its own, so the event loop serves the clients in turn. A client's
 connections take turns by deficit round robin.
@@ -12,12 +13,12 @@ from __future__ import annotations
 
 import asyncio
 from collections import OrderedDict, deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple, Protocol
 
 import msgspec
 
-from vard_http.net.fairness import costs
+from vard_http.net.fairness._lanes import WRITE, Lane
 from vard_http.util import clocks, threads
 from vard_http.util.logger import Logger
 
@@ -41,6 +42,15 @@ _SLOWDOWN: Final = 5
 
 _EXPIRY_CHECK_SECONDS: Final = 0.05
 
+_LATE_SECONDS: Final = 0.5
+"""Raft's timeout begins when a request starts. After a longer wait, the queue enforces it."""
+
+_LATEST_START: Final = 0.9
+"""A request fails once it has waited for this part of its timeout.
+
+Under overload, all requests would otherwise be executed and then time out.
+"""
+
 
 class ClientId(NamedTuple):
     user: str
@@ -52,8 +62,16 @@ class Scheduler(Protocol):
 
     window: float
     slice_seconds: float
+    capacity: float
+    cost_in_flight: float
+    timeout_seconds: float
+    busy: asyncio.Event
+
+    def queue_of(self, identity: ClientId, lane: Lane) -> ClientQueue: ...
 
     def record_active(self, flow: Flow) -> None: ...
+
+    def record_waiting(self, client: ClientQueue) -> None: ...
 
 
 class Ticket(msgspec.Struct, eq=False):
@@ -65,9 +83,17 @@ class Ticket(msgspec.Struct, eq=False):
     """The monotonic time at which the request began to wait or to run."""
     is_waiting: bool = False
     uses_reserve: bool = False
+    waited_seconds: float = 0.0
+    time_out: Callable[[], object] | None = None
 
-    def wait(self, start: Callable[[], object]) -> None:
-        """Calls `start` in the request's turn. It is required if the ticket `is_waiting`."""
+    def wait(
+        self, start: Callable[[], object], time_out: Callable[[], object] | None = None
+    ) -> None:
+        """Calls `start` in the request's turn. It is required if the ticket `is_waiting`.
+
+        `time_out` has to fail the request, which may have started by then.
+        """
+        self.time_out = time_out
         self.flow.waiting[self] = start
         self.flow.client.enqueue(self.flow)
 
@@ -77,6 +103,7 @@ class Ticket(msgspec.Struct, eq=False):
         if self not in client.running:
             return
         self.cost += cost
+        client.scheduler.cost_in_flight += cost
         if self.flow.used:  # Otherwise the period in which it started has ended.
             self.flow.used += cost
         if self.uses_reserve:
@@ -88,17 +115,28 @@ class Ticket(msgspec.Struct, eq=False):
         """Frees the place of a request that has its response. Further calls do nothing."""
         flow = self.flow
         client = flow.client
+        if self.time_out is not None:
+            self.time_out = None
+            client.late.pop(self, None)
         if self not in client.running:
             flow.waiting.pop(self, None)
             return
         del client.running[self]
         flow.running -= 1
+        client.scheduler.cost_in_flight -= self.cost
         if self.uses_reserve:
             client.reserve_cost -= self.cost
         else:
             client.window_cost -= self.cost
         if client.is_window_limited:
             client.start_soon()
+
+    def leave_window(self) -> None:
+        """Frees the place of a request that keeps running, and keeps its deadline."""
+        time_out = self.time_out
+        self.time_out = None
+        self.release()
+        self.time_out = time_out
 
     def abandon(self) -> None:
         """Frees the place of a request that its client has given up, after its estimated work.
@@ -114,9 +152,9 @@ class Ticket(msgspec.Struct, eq=False):
 
 
 class Flow:
-    """The requests of one connection."""
+    """The requests of one connection in one lane."""
 
-    __slots__ = ("client", "credit", "running", "used", "waiting")
+    __slots__ = ("_lanes", "client", "credit", "running", "used", "waiting")
 
     def __init__(self, client: ClientQueue) -> None:
         self.client = client
@@ -125,13 +163,24 @@ class Flow:
         self.credit = QUANTUM
         self.used = 0.0
         """The cost of its requests in the scheduler's current period."""
+        self._lanes: dict[Lane, Flow] | None = None
+
+    def in_lane(self, lane: Lane) -> Flow:
+        """Returns the same connection's flow for `lane`. This one must be that for writes."""
+        if lane == WRITE:
+            return self
+        if self._lanes is None:
+            self._lanes = {}
+        if lane not in self._lanes:
+            self._lanes[lane] = Flow(self.client.scheduler.queue_of(self.client.identity, lane))
+        return self._lanes[lane]
 
     def request(self, cost: float, now: float) -> Ticket:
         """Returns the ticket for a complete request, which starts now unless it `is_waiting`."""
         client = self.client
         scheduler = client.scheduler
         ticket = Ticket(self, cost, now)
-        if not client.flows and client.window_cost < scheduler.window:
+        if not client.flows and (scheduler.cost_in_flight < scheduler.capacity or client.has_room):
             client.window_cost += cost
         elif not (self.running or self.waiting) and client.reserve_cost + cost <= RESERVE:
             ticket.uses_reserve = True
@@ -141,6 +190,7 @@ class Flow:
             return ticket
         client.running[ticket] = None
         self.running += 1
+        scheduler.cost_in_flight += cost
         if not self.used:
             scheduler.record_active(self)
         self.used += cost
@@ -149,10 +199,6 @@ class Flow:
     def spend(self, seconds: float) -> None:
         """Counts the time that a request has taken on the event loop."""
         client = self.client
-        if seconds and not self.used:
-            client.scheduler.record_active(self)
-        # A pause of the process would make this connection look heavy, and so all others light.
-        self.used += seconds if seconds < costs.REQUEST else costs.REQUEST
         client.slice_left -= seconds
         if client.slice_left <= 0:
             client.renew_slice_soon()
@@ -173,6 +219,8 @@ class ClientQueue:
         self._is_renewal_scheduled = False
 
         self.running: dict[Ticket, None] = {}
+        self.late: dict[Ticket, None] = {}
+        """These have started after _LATE_SECONDS or more, and have no response yet."""
         self.window_cost = 0.0
         self.reserve_cost = 0.0
         self.flows: OrderedDict[Flow, None] = OrderedDict()
@@ -185,6 +233,11 @@ class ClientQueue:
     @property
     def is_held_back(self) -> bool:
         return bool(self.flows)
+
+    @property
+    def has_room(self) -> bool:
+        scheduler = self.scheduler
+        return self.window_cost < scheduler.window or scheduler.cost_in_flight < scheduler.capacity
 
     # The time slice.
 
@@ -206,6 +259,8 @@ class ClientQueue:
     def _run_slice(self) -> None:
         self._is_renewal_scheduled = False
         self.slice_left = self.scheduler.slice_seconds
+        if self._deferred:
+            self.scheduler.record_waiting(self)
         now = clocks.monotonic()
         # Work that defers itself again runs in the next slice, however little time it has spent.
         for _ in range(len(self._deferred)):
@@ -234,7 +289,7 @@ class ClientQueue:
         began = clocks.monotonic()
         now = began
         slice_end = began + self.slice_left
-        while self.flows and self.window_cost < self.scheduler.window and now <= slice_end:
+        while self.flows and self.has_room and now <= slice_end:
             flow = next(iter(self.flows))
             if flow.credit <= 0:
                 flow.credit += QUANTUM
@@ -246,18 +301,26 @@ class ClientQueue:
                 del self.flows[flow]
         self.spend(now - began)
         self._is_start_scheduled = False
-        if self.flows and self.window_cost < self.scheduler.window:
+        if self.flows and self.has_room:
             self.start_soon()
         elif self.flows:
-            self._wait_for_window()
+            self.is_window_limited = True
+            self.scheduler.busy.set()
+        self._expire_soon()
 
     def _start_next(self, flow: Flow, now: float) -> None:
         ticket, start = flow.waiting.popitem(last=False)
-        self.waited_seconds += now - ticket.since
+        ticket.waited_seconds = now - ticket.since
+        self.waited_seconds += ticket.waited_seconds
+        if ticket.waited_seconds < _LATE_SECONDS:
+            ticket.time_out = None
+        elif ticket.time_out is not None:
+            self.late[ticket] = None
         ticket.since = now
         ticket.is_waiting = False
         self.running[ticket] = None
         self.window_cost += ticket.cost
+        self.scheduler.cost_in_flight += ticket.cost
         flow.running += 1
         if not flow.used:
             self.scheduler.record_active(flow)
@@ -265,21 +328,37 @@ class ClientQueue:
         _run(start)
         flow.credit -= min(ticket.cost, MIN_HOLD_SECONDS)
 
-    def _wait_for_window(self) -> None:
-        self.is_window_limited = True
-        if not self._is_expiry_scheduled:
+    def _expire_soon(self) -> None:
+        if (self.flows or self.late) and not self._is_expiry_scheduled:
             self._is_expiry_scheduled = True
             asyncio.get_running_loop().call_later(_EXPIRY_CHECK_SECONDS, self._expire)
 
     def _expire(self) -> None:
-        """Frees the places of the requests that have held them too long. They keep running."""
+        """Frees the places that were held too long, and fails the requests that are overdue."""
         self._is_expiry_scheduled = False
-        cutoff = clocks.monotonic() - MIN_HOLD_SECONDS - _SLOWDOWN * self.scheduler.window
+        now = clocks.monotonic()
+        cutoff = now - MIN_HOLD_SECONDS - _SLOWDOWN * self.scheduler.window
         for ticket in list(self.running):
             if ticket.since + _SLOWDOWN * ticket.cost <= cutoff:
+                ticket.leave_window()
+        for ticket in list(self._overdue(now)):
+            if time_out := ticket.time_out:
                 ticket.release()
+                _run(time_out)
         if self.flows:
             self.start_soon()
+        self._expire_soon()
+
+    def _overdue(self, now: float) -> Iterator[Ticket]:
+        timeout = self.scheduler.timeout_seconds
+        for ticket in self.late:
+            if ticket.waited_seconds + now - ticket.since >= timeout:
+                yield ticket
+        for flow in self.flows:
+            for ticket in flow.waiting:
+                if now - ticket.since < _LATEST_START * timeout:
+                    break
+                yield ticket
 
 
 def _run(work: Callable[[], object]) -> None:

@@ -1,59 +1,62 @@
-"""Sets the limits of all clients of a member, and records who waits."""
+"""Sets the limits of all clients of a member, and records who waits.
+
+There is one rule. A member takes as much work as it can do while a write waits for disks and
+links, plus QUEUE_SECONDS. More would not raise its throughput, and would only delay other clients.
+"""
 
 import asyncio
-import zlib
-from collections import Counter, deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Sequence
+from importlib import import_module
 from math import inf
-from typing import Final, NamedTuple
+from typing import Final
 from weakref import WeakValueDictionary
 
-from vard_http.net.fairness.demand import Demand, combined
+from vard_http.net.fairness._lanes import WRITE, Lane
 from vard_http.net.fairness.queues import ClientId, ClientQueue, Flow
+from vard_http.util import clocks
 
+QUEUE_SECONDS: Final = 0.016
+"""This much work makes batches efficient. A flood delays other clients by about as much."""
 
-class Limits(NamedTuple):
-    window: float
-    slice_seconds: float
-
-
-SHARED: Final = Limits(window=0.004, slice_seconds=0.001)
-"""These keep latency low. Clients that are held back divide them among themselves."""
-
-EXCLUSIVE: Final = Limits(window=0.08, slice_seconds=0.01)
-"""A client that is alone gets large batches, but none that could cause an election."""
+SLICE_SECONDS: Final = 0.002
 
 PERIOD_SECONDS: Final = 0.25
 
 REPORTED_SECONDS: Final = 10
 MAX_REPORTED_CLIENTS: Final = 10
 
-_ADDRESS_PERIODS: Final = 12
-"""An address counts as present if it was seen in the last period, or in two of this many."""
+_MIN_SPEED: Final = 0.5
+"""A member with few requests seems slower than it is, because its batches are small."""
 
-_BUSY_COST: Final = 0.1 * PERIOD_SECONDS
-"""With less work in a period, no client would gain from higher limits."""
-
-_ADDRESS_HASH_MASK: Final = 0xFFFF
+_MAX_SPEED: Final = 4.0
+"""A member that rejects its requests seems faster than it is."""
 
 
 class FairScheduler:
     """Until `enable` is called, no request waits. A proxy and the peer port leave it at that."""
 
     def __init__(self) -> None:
+        self.capacity = inf
+        """No request waits while `cost_in_flight`, that of all clients, is less than this."""
+        self.cost_in_flight = 0.0
         self.window = inf
-        """A client may start a request while those in flight cost less than this."""
+        """Beyond the capacity, a client may start a request while its own cost less than this."""
         self.slice_seconds = inf
+        self.timeout_seconds = inf
+        """Limits the time from the arrival of a request that has to wait until its response."""
         self.waited_seconds = 0.0
         self.busy = asyncio.Event()
-        """It is set after each period in which higher limits might have helped."""
+        """It is set while the capacity matters, so that the round trip has to be measured."""
         self._round_trip = 0.0
+        self._speed = 1.0
+        """The estimated cost that a second of processor time has served in the last period."""
+        self._cpu_at_period_start = 0.0
         self._is_enabled = False
-        self._is_exclusive = False
-        self._clients: WeakValueDictionary[ClientId, ClientQueue] = WeakValueDictionary()
+        self._clients: WeakValueDictionary[tuple[ClientId, Lane], ClientQueue]
+        self._clients = WeakValueDictionary()
         self._active: list[Flow] = []
-        self._previously_used: dict[Flow, float] = {}
-        self._demands: deque[Demand] = deque([Demand()], _ADDRESS_PERIODS)
+        self._waiting: dict[ClientQueue, None] = {}
         self._waits: deque[dict[ClientId, float]] = deque(
             [{}], round(REPORTED_SECONDS / PERIOD_SECONDS)
         )
@@ -75,17 +78,14 @@ class FairScheduler:
         It must be verified, or a client could multiply its share by inventing names.
         """
         user = names[0].decode("utf-8", "backslashreplace") if names else ""
-        identity = ClientId(user, address)
-        client = self._clients.get(identity)
+        return Flow(self.queue_of(ClientId(user, address), WRITE))
+
+    def queue_of(self, identity: ClientId, lane: Lane) -> ClientQueue:
+        client = self._clients.get((identity, lane))
         if client is None:
             client = ClientQueue(self, identity)
-            self._clients[identity] = client
-        return Flow(client)
-
-    def set_exclusive(self, is_exclusive: bool) -> None:
-        """Takes the verdict on the whole cluster's demand. It lasts while this member is busy."""
-        self._is_exclusive = is_exclusive
-        self._update_limits()
+            self._clients[identity, lane] = client
+        return client
 
     def set_round_trip(self, seconds: float) -> None:
         """Takes the time that a write needs without any queue, or `inf` without a quorum.
@@ -94,13 +94,6 @@ class FairScheduler:
         """
         self._round_trip = seconds
         self._update_limits()
-
-    @property
-    def demand(self) -> Demand:
-        last = self._demands[-1]
-        seen = Counter(address for demand in self._demands for address in demand.addresses)
-        regular = tuple(address for address, periods in seen.items() if periods > 1)
-        return combined([last, Demand(regular)])
 
     def held_back(self) -> list[tuple[ClientId, float]]:
         """Returns how many requests of the worst clients waited on average, in REPORTED_SECONDS."""
@@ -112,58 +105,63 @@ class FairScheduler:
 
     def record_active(self, flow: Flow) -> None:
         """Is called for the first request of a connection in each period."""
-        if not self._is_enabled:
-            return
-        self._active.append(flow)
-        if self._timer is None:
+        if self._is_enabled:
+            self._active.append(flow)
+            self._start_period()
+
+    def record_waiting(self, client: ClientQueue) -> None:
+        if self._is_enabled:
+            self._waiting[client] = None
             self._start_period()
 
     def _start_period(self) -> None:
-        self._timer = asyncio.get_running_loop().call_later(PERIOD_SECONDS, self._end_period)
+        if self._timer is None:
+            self._cpu_at_period_start = clocks.process_time()
+            self._timer = asyncio.get_running_loop().call_later(PERIOD_SECONDS, self._end_period)
 
     def _end_period(self) -> None:
-        used = {flow: flow.used for flow in self._active}
-        self._active.clear()
-        for flow in used:
-            flow.used = 0.0
-        self._record_demand(used)
-        self._record_waits(list(dict.fromkeys(flow.client for flow in used)))
-        if sum(used.values()) >= _BUSY_COST or self._held_back_clients:
-            self.busy.set()
-            self._is_exclusive &= not self.demand.is_shared
-        else:
-            self._is_exclusive = False
-            if self._round_trip == inf:
-                self._round_trip = 0.0  # Nobody would report that the quorum is back.
-        self._update_limits()
         self._timer = None
-        if any(self._waits) or any(demand.addresses for demand in self._demands):
+        self._measure_speed()
+        self._record_waits()
+        self._update_limits()
+        if self.cost_in_flight > QUEUE_SECONDS * self._speed:
+            self.busy.set()  # The round trip may have become shorter.
+        if any(self._waits):
             self._start_period()
 
-    def _record_demand(self, used: dict[Flow, float]) -> None:
-        addresses = {flow.client.identity.address for flow in used}
-        hashes = {zlib.crc32(address.encode()) & _ADDRESS_HASH_MASK for address in addresses}
-        # A heavy connection looks light in the period in which it starts or ends.
-        before = self._previously_used
-        steady = (max(cost, before[flow]) for flow, cost in used.items() if flow in before)
-        lightest = min(steady, default=None)
-        heaviest = max(used.values(), default=0.0)
-        self._demands.append(Demand(tuple(sorted(hashes)[:2]), lightest, heaviest))
-        self._previously_used = used
+    def _measure_speed(self) -> None:
+        cost = 0.0
+        for flow in self._active:
+            cost += flow.used
+            flow.used = 0.0
+        self._active.clear()
+        if cpu_seconds := clocks.process_time() - self._cpu_at_period_start:
+            self._speed = min(max(cost / cpu_seconds, _MIN_SPEED), _MAX_SPEED)
 
-    def _record_waits(self, clients: list[ClientQueue]) -> None:
+    def _record_waits(self) -> None:
         """A client counts as held back if on average at least one of its requests has waited."""
-        waits = {}
-        for client in clients:
+        waits: defaultdict[ClientId, float] = defaultdict(float)
+        for client in self._waiting:
             self.waited_seconds += client.waited_seconds
             if client.waited_seconds >= PERIOD_SECONDS:
-                waits[client.identity] = client.waited_seconds
+                waits[client.identity] += client.waited_seconds
             client.waited_seconds = 0.0
+        self._waiting.clear()
         self._held_back_clients = len(waits)
         self._waits.append(dict(Counter(waits).most_common(MAX_REPORTED_CLIENTS)))
 
     def _update_limits(self) -> None:
-        limits = EXCLUSIVE if self._is_exclusive else SHARED
         clients = max(1, self._held_back_clients)
-        self.window = max(limits.window, self._round_trip) / clients
-        self.slice_seconds = limits.slice_seconds / clients
+        self.capacity = (self._round_trip + QUEUE_SECONDS) * self._speed
+        self.window = self.capacity / clients
+        self.slice_seconds = SLICE_SECONDS / clients
+
+    # Only programs written for 0.9 use these.
+
+    def set_exclusive(self, is_exclusive: bool) -> None:
+        """Does nothing: a client that is alone has the same limits as any other."""
+
+    @property
+    def demand(self) -> object:
+        """Is always empty."""
+        return import_module("vard_http.net.fairness.demand").Demand()

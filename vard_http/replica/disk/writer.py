@@ -93,4 +93,6 @@ class StorageWriter:
         if ready.entries or ready.hard_state is not None:
             storage.append(ready.entries, ready.hard_state)
             self._metrics.wal_fsync.observe(storage.commit_seconds)
-            self._metrics.log_bytes_written += data_bytes(ready.entries)
+            size = data_bytes(ready.entries)
+            self._metrics.log_bytes_written += size
+            self._metrics.last_appends.append((storage.commit_seconds, size))

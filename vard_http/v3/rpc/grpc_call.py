@@ -18,16 +18,19 @@ from vard_http.net.http2 import Connection
 from vard_http.net.http2_output import Stream
 from vard_http.net.http2_stalls import Stalls
 from vard_http.net.memory import CALL_OVERHEAD_BYTES, LARGE_CALL_BYTES, MemoryBudget
+from vard_http.pb.messages import RangeRequest, TxnRequest
 from vard_http.pb.protobuf import DecodeError, Message, TooManyFields, decode, encode
 from vard_http.statemachine.mvcc.errors import (
     CANCELED,
     DEADLINE_EXCEEDED,
     INTERNAL,
     RESOURCE_EXHAUSTED,
+    TIMED_OUT,
     TOO_MANY_REQUESTS,
     StatusError,
 )
 from vard_http.util import clocks
+from vard_http.v3.rpc._lanes import range_lane, txn_lane
 from vard_http.v3.rpc.calls import (
     NO_SUFFIXES,
     Call,
@@ -459,13 +462,9 @@ class GrpcCall(msgspec.Struct, eq=False):
                 assert type(method) is Unary
                 trace = self.trace
                 now = clocks.monotonic()
-                if trace.ticket is None and not method.is_exempt:
-                    cost = costs.REQUEST + len(message) * costs.PER_BYTE
-                    trace.ticket = self._connection.flow.request(cost, now)
-                    if trace.ticket.is_waiting:
-                        if self._admit(self._held_bytes):
-                            trace.ticket.wait(self.half_close)
-                        return
+                needs_ticket = trace.ticket is None and not method.is_exempt
+                if needs_ticket and not self._take_ticket(method, message, now):
+                    return
                 trace.started_at = now
                 self._message = None
                 try:
@@ -482,6 +481,22 @@ class GrpcCall(msgspec.Struct, eq=False):
                     self._handle_large(method, self, trace.request)
         except Exception as error:
             self._fail(error)
+
+    def _take_ticket(self, method: Unary, message: bytes, now: float) -> bool:
+        """Returns whether the call may start. If not, it waits or has been rejected."""
+        flow = self._connection.flow
+        if method.request_type is RangeRequest:
+            flow = flow.in_lane(range_lane(message))
+        elif method.request_type is TxnRequest and flow.client.is_held_back:
+            flow = flow.in_lane(txn_lane(message))
+        ticket = flow.request(costs.REQUEST + len(message) * costs.PER_BYTE, now)
+        self.trace.ticket = ticket
+        if ticket.is_waiting and self._admit(self._held_bytes):
+            ticket.wait(self.half_close, self._time_out)
+        return not ticket.is_waiting
+
+    def _time_out(self) -> None:
+        self.end(TIMED_OUT.error())
 
     def _release_ticket(self) -> None:
         if self.trace.ticket is not None:

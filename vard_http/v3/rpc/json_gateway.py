@@ -129,6 +129,10 @@ async def handle_request(
         reservation = Reservation()
         memory.reserve(reservation, expansion, None, server_bytes=expansion)
     try:
+        if timeout is not None and ticket is not None and ticket.waited_seconds:
+            timeout -= ticket.waited_seconds
+            if timeout <= 0:
+                raise TimeoutError
         if offload is None:
             method.handle(call, request)
         else:

@@ -5,11 +5,14 @@ one response. So the further a watcher is behind, the larger and cheaper its res
 
 Every other window starts at the oldest watcher, so that the others join it and share its reads. The
 rest start at the watcher that has waited longest, so that none waits for another's whole backlog.
+
+Current watchers are unsynced too for a moment, for example while their prev_kv is read. Most
+windows serve only them, so they wait for at most one window of a replay.
 """
 
 from bisect import bisect_left
-from collections.abc import Iterator
-from itertools import cycle, islice
+from collections.abc import Iterable, Iterator
+from itertools import chain, cycle, islice
 from operator import attrgetter
 from typing import Final
 
@@ -39,6 +42,11 @@ _MAX_COPIED_BYTES: Final = RESPONSES_PER_SLICE * RESPONSE_COST_BYTES
 _MATCH_COST_BYTES: Final = 256
 """Matching a row with one more group takes about as long as sending this many bytes."""
 
+_CURRENT_WINDOWS: Final = 4
+"""After this many windows in a row for current watchers, one is for all."""
+
+_MAX_CURRENT_LAG_REVISIONS: Final = 10_000
+
 _Ready = dict[WatcherGroup, list[RangeWatcher]]
 """Has the first unsynced watchers of each group whose clients are ready for events."""
 
@@ -49,7 +57,9 @@ class CatchUp:
     def __init__(self, revisions: Revisions, groups: WatcherGroups) -> None:
         self._revisions = revisions
         self._groups = groups
+        self._current_windows = 0
         self._prefers_oldest = cycle((True, False))
+        self._prefers_oldest_current = cycle((True, False))
         self._unfinished: Iterator[Pause] = iter(())
         self.pause: Pause | None = None
         """What an unfinished window waits for."""
@@ -57,21 +67,44 @@ class CatchUp:
     def run_slice(self) -> bool:
         """Returns whether it should be called again."""
         if self.pause is None:
-            ready = self._find_ready()
+            ready = self._choose_ready()
             if not ready:
                 return False
             self._unfinished = self._serve(ready)
         self.pause = next(self._unfinished, None)
         return self.pause is not None or bool(self._groups.unsynced)
 
-    def _find_ready(self) -> _Ready:
+    def _choose_ready(self) -> _Ready:
+        if self._current_windows < _CURRENT_WINDOWS and (
+            ready := self._find_ready(self._current())
+        ):
+            self._current_windows += 1
+            return ready
+        self._current_windows = 0
+        return self._find_ready((group, group.unsynced) for group in self._groups.unsynced)
+
+    def _current(self) -> Iterator[tuple[WatcherGroup, Iterable[RangeWatcher]]]:
+        """Yields the unsynced watchers that are not replaying, and unlists groups without any."""
+        oldest = self._revisions.revision - _MAX_CURRENT_LAG_REVISIONS
+        for group in list(self._groups.current):
+            watchers = (
+                each
+                for each in group.unsynced
+                if not each.is_replaying and each.next_revision > oldest
+            )
+            if first := next(watchers, None):
+                yield group, chain([first], watchers)
+            else:
+                del self._groups.current[group]
+
+    def _find_ready(self, groups: Iterable[tuple[WatcherGroup, Iterable[RangeWatcher]]]) -> _Ready:
         """Also includes compacted watchers, which are cancelled even if their client is busy."""
         compacted = self._revisions.compacted
         ready: _Ready = {}
         count = 0
-        for group in self._groups.unsynced:
+        for group, candidates in groups:
             watchers = []
-            for watcher in group.unsynced:
+            for watcher in candidates:
                 stream = watcher.stream
                 stream.is_blocked = stream.is_blocked or stream.client.busy
                 if not stream.is_blocked or watcher.next_revision < compacted:
@@ -108,7 +141,7 @@ class CatchUp:
 
     def _choose_starts(self, ready: _Ready) -> dict[WatcherGroup, int]:
         """Returns the groups of the next window, and the revision at which each joins it."""
-        if next(self._prefers_oldest):
+        if next(self._prefers_oldest_current if self._current_windows else self._prefers_oldest):
             next_revision = attrgetter("next_revision")
             return {group: min(map(next_revision, each)) for group, each in ready.items()}
         starts = {group: watchers[0].next_revision for group, watchers in ready.items()}
@@ -148,6 +181,7 @@ class _Window:
         self._groups = groups
         self._starts = starts
         self._last_revision = revisions.revision
+        self._newest_revision = revisions.revision
         self._rows: dict[WatcherGroup, list[Row]] = {group: [] for group in starts}
         self._encoder = EventEncoder(revisions)
         self._accepting: set[EventSink] = set()
@@ -223,6 +257,9 @@ class _Window:
         for revision, watchers in by_revision.items():
             missed = events[bisect_left(rows, revision, key=attrgetter("revision")) :]
             served += self._send_events(watchers, missed) if missed else watchers
+        if last == self._newest_revision:
+            for watcher in served:
+                watcher.is_replaying = False
         self._groups.advance(group, served, last, synced=last == self._revisions.revision)
         return True
 

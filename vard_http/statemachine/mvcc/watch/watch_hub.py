@@ -41,6 +41,9 @@ RESPONSES_PER_ROW: Final = 2
 
 MAX_FLUSHED_SLICES: Final = 16
 
+_RECENT_REVISIONS: Final = 64
+"""A watch that starts no further back, as after a list, is not a replay."""
+
 
 class WatchHub:
     """Tracks all synced and unsynced watchers of one member, and sends them their events."""
@@ -67,6 +70,7 @@ class WatchHub:
 
     def add(self, watcher: RangeWatcher) -> None:
         """Subscribes a watcher to all events from its next revision on."""
+        watcher.is_replaying = watcher.next_revision < self.revisions.revision - _RECENT_REVISIONS
         self._groups.add(watcher, synced=watcher.next_revision > self.revisions.revision)
 
     def remove(self, watcher: RangeWatcher) -> None:

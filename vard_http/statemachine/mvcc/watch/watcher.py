@@ -93,6 +93,7 @@ class RangeWatcher:
     __slots__ = (
         "encoded_id",
         "fragment_bytes",
+        "is_replaying",
         "next_revision",
         "number",
         "prev_kv",
@@ -115,6 +116,8 @@ class RangeWatcher:
         self.encoded_id = encode(pb.WatchResponse(watch_id=number))
         self.stream = stream
         self.next_revision = request.start_revision
+        self.is_replaying = False
+        """True from when it is far behind until it has caught up. Other watchers go first."""
         self.start_revision = start_revision
         """What the client requested. A progress response must not move it back."""
         self.prev_kv = request.prev_kv
@@ -141,7 +144,8 @@ class RangeWatcher:
     @property
     def memory_bytes(self) -> int:
         """Returns what this watcher is charged against the memory limit of all watchers."""
-        is_indexed = is_key_or_prefix(self.key, self.range_end)
+        has_all_keys = self.key == self.range_end == b"\0"  # That is the empty prefix.
+        is_indexed = has_all_keys or is_key_or_prefix(self.key, self.range_end)
         overhead = _WATCHER_BYTES if is_indexed else _RANGE_WATCHER_BYTES
         return overhead + len(self.key) + len(self.range_end)
 

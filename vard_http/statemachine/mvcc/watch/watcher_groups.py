@@ -31,6 +31,8 @@ class WatcherGroups:
         """The groups that have a synced watcher."""
         self.unsynced: dict[WatcherGroup, None] = {}
         """The groups that have an unsynced watcher. The one that has waited longest is first."""
+        self.current: dict[WatcherGroup, None] = {}
+        """Those of `unsynced` that may have a watcher which is not replaying, in the same order."""
         self.watcher_count = 0
 
     def __iter__(self) -> Iterator[WatcherGroup]:
@@ -92,11 +94,13 @@ class WatcherGroups:
             del group.unsynced[watcher]
             watcher.next_revision = revision + 1
             if synced:
+                watcher.is_replaying = False
                 group.synced[watcher] = None
                 watcher.stream.unsynced_count -= 1
             else:
                 group.unsynced[watcher] = None
         self.unsynced.pop(group, None)
+        self.current.pop(group, None)
         self._update(group)
         for stream in {each.stream: None for each in watchers if each.stream.awaits_progress}:
             stream.send_progress_if_synced()
@@ -111,6 +115,8 @@ class WatcherGroups:
             group.synced.clear()
         if group.unsynced:
             self.unsynced[group] = None
+            self.current[group] = None
         else:
+            self.current.pop(group, None)
             self.unsynced.pop(group, None)
             group.unsynced.clear()

@@ -1,9 +1,11 @@
-"""Tells whether a busy client has the cluster to itself."""
+"""The two modes of fairness in 0.9, and the protocol that chose between them."""
 
 from collections.abc import Iterable
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
+
+from vard_http.replica.peer_calls import PeerMethod
 
 LIGHT_SHARE: Final = 0.05
 """A connection is light if it uses less than this share of what the heaviest one uses."""
@@ -33,3 +35,14 @@ def combined(demands: Iterable[Demand]) -> Demand:
         min((each.lightest for each in demands if each.lightest is not None), default=None),
         max((each.heaviest for each in demands), default=0.0),
     )
+
+
+class Limits(NamedTuple):
+    window: float
+    slice_seconds: float
+
+
+SHARED: Final = Limits(window=0.004, slice_seconds=0.001)
+EXCLUSIVE: Final = Limits(window=0.08, slice_seconds=0.01)
+
+DEMAND: Final = PeerMethod(b"/vard/demand", type(None), Demand, timeout_seconds=1.0)

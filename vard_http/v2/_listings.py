@@ -1,0 +1,57 @@
+"""Renders large directories in slices, so that many delay other requests no more than one does."""
+
+import asyncio
+from collections import OrderedDict, deque
+from collections.abc import Callable, Iterator
+from typing import NamedTuple
+
+from vard_http.util import clocks, threads
+from vard_http.v2.metering import MeteredRequest
+
+
+class Rendering(NamedTuple):
+    request: MeteredRequest
+    slices: Iterator[None]
+    respond: Callable[[], None]
+
+
+class ListingQueue:
+    """Addresses take turns. Each renders one listing at a time, which bounds its memory."""
+
+    def __init__(self, slice_seconds: float) -> None:
+        self._slice_seconds = slice_seconds
+        self._waiting: OrderedDict[str, deque[Rendering]] = OrderedDict()
+
+    def start(self, rendering: Rendering) -> bool:
+        """Returns whether it has responded already, as it does for a small directory."""
+        address = rendering.request.address
+        if _advance(rendering, 0.0 if address in self._waiting else self._slice_seconds):
+            rendering.respond()
+            return True
+        if not self._waiting:
+            asyncio.get_running_loop().call_soon(self._run_slice)
+        self._waiting.setdefault(address, deque()).append(rendering)
+        return False
+
+    def _run_slice(self) -> None:
+        address, queue = self._waiting.popitem(last=False)
+        rendering = queue.popleft()
+        is_wanted = not rendering.request.is_abandoned
+        try:
+            is_complete = is_wanted and _advance(rendering, self._slice_seconds)
+            if is_wanted and not is_complete:
+                queue.appendleft(rendering)
+        finally:
+            if queue:
+                self._waiting[address] = queue
+            if self._waiting:
+                asyncio.get_running_loop().call_soon(self._run_slice)
+        if is_complete:
+            rendering.respond()  # It comes last, because it may start a pipelined request.
+        threads.yield_gil()
+
+
+def _advance(rendering: Rendering, seconds: float) -> bool:
+    """Renders at least one slice. Returns whether the listing is complete."""
+    deadline = clocks.monotonic() + seconds
+    return all(clocks.monotonic() < deadline for _ in rendering.slices)
