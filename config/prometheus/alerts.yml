@@ -245,6 +245,14 @@ groups:
           runbook: docs/troubleshooting.md#memory-or-open-files-run-out
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its open file limit."
 
+      - alert: VardClientAtShare
+        expr: vard_client_share_reached{job="vard-http"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          runbook: docs/troubleshooting.md#a-client-has-reached-its-share
+          summary: "The client at {{ $labels.address }} has reached its share of {{ $labels.budget }} on {{ $labels.instance }}."
+
       - alert: VardMixedVersions
         expr: count without (instance, version) (count without (instance) (vard_build_info{job="vard-http"})) > 1
         for: 1h

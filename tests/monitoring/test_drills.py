@@ -22,6 +22,7 @@ from tests.harness.processes import Endpoint
 from tests.harness.processes import Server as Process
 from tests.monitoring.drills import ALERTS, Drill
 from tests.monitoring.support import eventually, report, send, v2_client, v3_client
+from tests.monitoring.test_shares import WATCH, be_greedy, needs_second_address
 from tests.standby.support import drain
 from vard_http.backup.background.directory import BackupDirectory
 from vard_http.client import ClientError
@@ -371,6 +372,19 @@ def test_a_member_reports_a_slow_network_or_checkpoint(alert, histogram, cluster
         drill.rewrite = {rf'^({histogram}_bucket.*le="\+Inf".*) \S+$': r"\1 1000000"}
     drill.rewrite = {}
     drill.expect(silent=[alert])
+    drill.check_alerts()
+
+
+@needs_second_address
+def test_a_client_leaks_watches(tmp_path, monkeypatch):
+    monkeypatch.setattr("vard_http.net.fairness._shares.REPORTED_SECONDS", 0)
+    with Server(max_watch_bytes=16 << 10) as server:
+        drill = Drill([server], tmp_path)
+        with be_greedy(server, [WATCH] * 20):
+            drill.finds("clients.share")
+            drill.expect(firing=['VardClientAtShare,address="127.0.0.2",budget="v3-watches"'])
+        drill.clears("clients.share")
+        drill.expect(silent=["VardClientAtShare"])
     drill.check_alerts()
 
 

@@ -16,6 +16,7 @@ from multidict import CIMultiDict
 from vard_http.httpapi.routing import subprotocol_of
 from vard_http.httpapi.service import Service
 from vard_http.httpapi.streaming import chunks_of, is_streamed, send_timeout_seconds
+from vard_http.net.addresses import unmapped
 from vard_http.net.handler import BODY_TIMEOUT_SECONDS, LARGE_WRITE_BYTES, WRITE_SLICE_BYTES
 from vard_http.net.http1 import FIELD_OVERHEAD_BYTES
 from vard_http.net.render import frame_part
@@ -53,6 +54,7 @@ class RequestReservation:
     def __init__(self, request: web.Request) -> None:
         self._request = request
         self._memory = request.app[SERVICE].memory
+        self._address = unmapped(request.remote or "")
 
     def __enter__(self) -> Self:
         return self
@@ -62,11 +64,13 @@ class RequestReservation:
 
     def update(self, size: int, timeout: float | None = None) -> None:
         """Records progress. The connection is closed if there is none for `timeout` seconds."""
-        self._memory.reserve(self, size, timeout, restart_timeout=True, progressed=True)
+        self._memory.reserve(
+            self, size, timeout, restart_timeout=True, progressed=True, address=self._address
+        )
 
     def hold(self, size: int) -> None:
         """Records bytes that wait for this member, not for the client."""
-        self._memory.reserve(self, size, None, server_bytes=size)
+        self._memory.reserve(self, size, None, server_bytes=size, address=self._address)
 
     def abort(self) -> None:
         """Closes the connection. The budget calls this to free memory, or after the timeout."""

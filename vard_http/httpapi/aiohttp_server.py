@@ -17,6 +17,7 @@ from aiohttp.typedefs import Handler
 from vard_http.httpapi.aiohttp_io import ON_FRAME, head_size
 from vard_http.httpapi.app import HANDLER_ARGS, PEER_NAMES, Member, create_app
 from vard_http.net import BoundSocket, ConnectionLimiter, serve
+from vard_http.net.addresses import remote_host
 from vard_http.net.handler import HEAD_TIMEOUT_SECONDS
 from vard_http.net.tls import TlsContexts, peer_common_names
 from vard_http.util.logger import Logger
@@ -92,15 +93,17 @@ class _Connection(web.RequestHandler):
         self._socket: asyncio.Transport | None = None
         """This outlives `transport`, which aiohttp drops while unsent bytes may still wait."""
         self._body: StreamReader | None = None
+        self._address = ""
         self._is_handling = False
         self._unhandled_bytes = 0
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
         self._socket = self.transport
+        self._address = remote_host(transport)
         if self._client_cert_auth and transport.get_extra_info("sslcontext") is not None:
             self.peer_names = peer_common_names(transport)
-        if not self._limiter.admit(self):
+        if not self._limiter.admit(self, self._address):
             self.abort()
 
     def connection_lost(self, exc: BaseException | None) -> None:
@@ -169,4 +172,6 @@ class _Connection(web.RequestHandler):
         awaits_head = size > 0 and not (self._is_handling or self.writing_paused)
         if self.writing_paused:
             size += self._socket.get_write_buffer_size()
-        self._limiter.memory.reserve(self, size, HEAD_TIMEOUT_SECONDS if awaits_head else None)
+        self._limiter.memory.reserve(
+            self, size, HEAD_TIMEOUT_SECONDS if awaits_head else None, address=self._address
+        )

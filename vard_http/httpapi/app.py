@@ -228,7 +228,8 @@ async def check_route(request: web.Request, handler: Handler) -> web.StreamRespo
     if size <= LARGE_CALL_BYTES:
         return await handler(request)
     try:
-        if request.app[SERVICE].memory.saturated:
+        memory = request.app[SERVICE].memory
+        if memory.saturated and not memory.spares(call.address):
             return await respond(request, TOO_MANY_REQUESTS)
         with RequestReservation(request) as reservation:
             reservation.hold(size)

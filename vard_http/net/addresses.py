@@ -12,6 +12,12 @@ def remote_address(transport: asyncio.BaseTransport) -> tuple[str, int] | None:
     return ip_and_port(transport.get_extra_info("peername"))
 
 
+def remote_host(transport: asyncio.BaseTransport) -> str:
+    """Returns the IP address of the other end, which is empty on a Unix socket."""
+    remote = remote_address(transport)
+    return remote[0] if remote else ""
+
+
 def ip_and_port(address: object) -> tuple[str, int] | None:
     """Returns the IP address and port in a socket address, or None if it is a Unix socket's."""
     if not isinstance(address, tuple):

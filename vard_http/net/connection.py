@@ -107,7 +107,7 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         if self._secure and self._handler.client_cert_auth:
             self.peer_names = peer_common_names(transport)
         self._flow = self._limiter.fairness.new_flow(self.address, self.peer_names)
-        if not self._limiter.admit(self):
+        if not self._limiter.admit(self, self.address):
             self.abort()
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -231,6 +231,7 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
             restart_timeout=restart,
             server_bytes=self._request_bytes,
             progressed=progressed,
+            address=self.address,
         )
 
     def _process_buffer(self) -> None:
@@ -377,9 +378,12 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
 
     def _overload_response(self) -> Response | None:
         memory = self._limiter.memory
-        if self._flow.client.is_held_back and memory.rejects_large_request(is_held_back=True):
+        if self._flow.client.is_held_back and memory.rejects_large_request(
+            is_held_back=True, address=self.address
+        ):
             return TOO_MANY_REQUESTS
-        return self._handler.overload_response()
+        response = self._handler.overload_response()
+        return None if response is None or memory.spares(self.address) else response
 
     def _submit(self, head: Head, body: bytes | BrokenBody) -> None:
         """Serves a request if its client's time slice and window allow it, or else queues it."""

@@ -96,7 +96,8 @@ class Http1Writer(ResponseWriter):
 
     @property
     def under_memory_pressure(self) -> bool:
-        return self._limiter.memory.under_pressure
+        memory = self._limiter.memory
+        return memory.under_pressure and not memory.spares(self.address)
 
     @property
     def disconnected(self) -> bool:
@@ -192,7 +193,9 @@ class Http1Writer(ResponseWriter):
             return
         unchecked_bytes = LARGE_WRITE_BYTES if self.write_paused else MAX_UNCHECKED_CHUNK_BYTES
         is_large = len(part) > unchecked_bytes
-        if is_large and not self._limiter.memory.can_reserve(len(part), low_priority=True):
+        if is_large and not self._limiter.memory.can_reserve(
+            len(part), low_priority=True, address=self.address
+        ):
             # The remaining memory is for responses to requests, which rank above streams.
             self.abort()
             return
@@ -216,7 +219,9 @@ class Http1Writer(ResponseWriter):
         transport = self._transport
         if transport is None or transport.is_closing():
             return
-        if len(data) > LARGE_WRITE_BYTES and not self._limiter.memory.can_reserve(len(data)):
+        if len(data) > LARGE_WRITE_BYTES and not self._limiter.memory.can_reserve(
+            len(data), address=self.address
+        ):
             transport.abort()
             return
         self._has_written = True

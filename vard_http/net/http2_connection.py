@@ -318,7 +318,7 @@ class Http2Connection(UpgradedProtocol):
             # Only single streams are unread. Those are reset long before they take this much,
             # unless the client opens thousands at once.
             return unsent > self.memory.limit // 2
-        return unsent > MAX_UNSENT_BYTES or self.memory.congested
+        return unsent > MAX_UNSENT_BYTES or self.memory.delays(self.address)
 
     @property
     def is_far_behind(self) -> bool:
@@ -390,7 +390,14 @@ class Http2Connection(UpgradedProtocol):
                 self._progress_bytes = 0
             elif not blocking_bytes and http2.output.window > 0:
                 progressed = True  # Only single streams stall, and they can be reset instead.
-            self.memory.reserve(self, total, None, server_bytes=server_bytes, progressed=progressed)
+            self.memory.reserve(
+                self,
+                total,
+                None,
+                server_bytes=server_bytes,
+                progressed=progressed,
+                address=self.address,
+            )
             self.http2.narrow_window = self.memory.under_pressure
         elif self._accounted:
             self._accounted = False

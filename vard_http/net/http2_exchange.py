@@ -177,7 +177,7 @@ class Http2Exchange:
         self._received_bytes += len(data)
         self._hold(len(kept), waits_for_client=True)
         if self._held_bytes > LARGE_CALL_BYTES and self._connection.memory.rejects_large_request(
-            is_held_back=self._connection.flow.client.is_held_back
+            is_held_back=self._connection.flow.client.is_held_back, address=self.address
         ):
             self.respond(TOO_MANY_REQUESTS)
         elif self._stream.ended:
@@ -268,7 +268,8 @@ class Http2Exchange:
 
     @property
     def under_memory_pressure(self) -> bool:
-        return self._connection.memory.under_pressure
+        memory = self._connection.memory
+        return memory.under_pressure and not memory.spares(self.address)
 
     @property
     def disconnected(self) -> bool:
@@ -301,7 +302,7 @@ class Http2Exchange:
         self._release_ticket()
         body = response.body
         is_long = len(body) > WRITE_SLICE_BYTES
-        if is_long and not self._connection.memory.can_reserve(len(body)):
+        if is_long and not self._connection.memory.can_reserve(len(body), address=self.address):
             self.respond(TOO_MANY_REQUESTS)
             return
         block = response.block
@@ -343,7 +344,9 @@ class Http2Exchange:
 
     def send(self, part: bytes) -> None:
         is_large = len(part) > PAUSE_WRITING_BYTES or self.write_paused
-        if is_large and not self._connection.memory.can_reserve(len(part), low_priority=True):
+        if is_large and not self._connection.memory.can_reserve(
+            len(part), low_priority=True, address=self.address
+        ):
             # The remaining memory is for responses to requests, which rank above streams.
             self.abort()
         elif part:

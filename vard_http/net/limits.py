@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from vard_http.config import Config
+from vard_http.net.fairness._shares import Budget, SharePolicy, Shares
 from vard_http.net.fairness.scheduler import FairScheduler
 from vard_http.net.http2 import MAX_STREAMS
 from vard_http.net.memory import MIN_BUDGET_REQUESTS, Abortable, MemoryBudget
@@ -31,7 +32,8 @@ def stream_limit(config: Config) -> int:
 def memory_budget(config: Config) -> MemoryBudget:
     """Returns a budget that follows --max-client-buffer-bytes and fits the largest request."""
     limit = config.max_client_buffer_bytes or sys.maxsize
-    return MemoryBudget(max(limit, MIN_BUDGET_REQUESTS * config.max_request_bytes))
+    shares = SharePolicy(is_enabled=config.enable_fairness)
+    return MemoryBudget(max(limit, MIN_BUDGET_REQUESTS * config.max_request_bytes), shares)
 
 
 class UpgradedProtocol(asyncio.Protocol, Abortable):
@@ -60,13 +62,15 @@ class ConnectionLimiter:
         self._limit = limit
         self._evict_oldest = evict_oldest
         self.outbox = Outbox()
-        self._connections: dict[Abortable, None] = {}
+        self._connections: dict[Abortable, str] = {}
+        """Has the address of each."""
+        self._shares = Shares(Budget.CONNECTIONS, 0 if evict_oldest else limit, self.memory.shares)
         self._full = False
 
     def __iter__(self) -> Iterator[Abortable]:
         return iter(list(self._connections))
 
-    def admit(self, connection: Abortable) -> bool:
+    def admit(self, connection: Abortable, address: str = "") -> bool:
         """Registers a new connection. Returns False if it must be rejected."""
         if self._limit and len(self._connections) >= self._limit:
             if not self._full:
@@ -74,25 +78,27 @@ class ConnectionLimiter:
                 self._full = True
                 action = "closing the oldest" if self._evict_oldest else "rejecting new ones"
                 log.warning(f"too many client connections: {action}", limit=self._limit)
-            if not self._evict_oldest:
-                return False
-            oldest = next(iter(self._connections))
-            self.remove(oldest)
-            oldest.abort()
+            if self._evict_oldest:
+                oldest = next(iter(self._connections))
+                self.remove(oldest)
+                oldest.abort()
         else:
             self._full = False
-        self._connections[connection] = None
+        if not self._shares.take(address):
+            return False
+        self._connections[connection] = address
         return True
 
     def replace(self, connection: Abortable, successor: Abortable) -> None:
         """Gives the slot of `connection` to `successor`, and releases its reserved memory."""
-        self.remove(connection)
         self.memory.release(connection)
-        self._connections[successor] = None
+        if connection in self._connections:
+            self._connections[successor] = self._connections.pop(connection)
 
     def remove(self, connection: Abortable) -> None:
         """Unregisters a connection that has closed."""
-        self._connections.pop(connection, None)
+        if connection in self._connections:
+            self._shares.give_back(self._connections.pop(connection))
 
     def close(self) -> None:
         """Aborts all connections."""

@@ -9,16 +9,19 @@
 Because reads are delayed first, they never cause a write to be rejected. While anything is delayed
 or rejected, unread HTTP/2 streams are reset, and then the connections of stalled clients are
 closed. A client that keeps sending and reading is disconnected only if that has not freed enough.
+
+If one address causes the shortage, the first two rows do not apply to clients that hold little.
 """
 
 import asyncio
-from collections import OrderedDict
+from collections import Counter, OrderedDict
 from collections.abc import Callable, Iterable
 from typing import Final, Protocol
 
 import msgspec
 
 from vard_http.net.charges import Charges
+from vard_http.net.fairness._shares import Budget, SharePolicy
 from vard_http.util.logger import Logger
 
 log = Logger("wire")
@@ -38,6 +41,12 @@ CALL_OVERHEAD_BYTES: Final = 2 << 10
 """A call takes about this much memory besides its request and response."""
 
 _HEADROOM_DIVISOR: Final = 16
+
+_HEAVY_DIVISOR: Final = 8
+"""An address with more than this fraction of the budget is to blame for a shortage."""
+
+_LIGHT_DIVISOR: Final = 32
+"""An address with less than this fraction is then spared."""
 
 CHECK_INTERVAL_SECONDS: Final = 1.0
 
@@ -77,12 +86,20 @@ class _Usage(msgspec.Struct):
     """The client must have sent more of its request by this time."""
     closing: bool = False
     """True if the connection was aborted, so that its memory is about to be released."""
+    address: str = ""
+    """Is empty if no single client owns the memory."""
 
 
 class MemoryBudget:
     """Tracks the bytes that connections buffer, and keeps their sum below `limit`."""
 
-    def __init__(self, limit: int = DEFAULT_BUDGET_BYTES) -> None:
+    def __init__(
+        self, limit: int = DEFAULT_BUDGET_BYTES, shares: SharePolicy | None = None
+    ) -> None:
+        self.shares = shares or SharePolicy()
+        """The other budgets of the same clients use it too."""
+        self._by_address: Counter[str] = Counter()
+        self._heavy: dict[str, None] = {}
         self.limit = limit
         self.abandoned = Charges()
         self.unread_streams: dict[Abortable, UnreadStreams] = {}
@@ -111,10 +128,30 @@ class MemoryBudget:
         """Returns whether more than half of the budget is used."""
         return self.used_bytes > self.limit // 2
 
-    def rejects_large_request(self, *, is_held_back: bool) -> bool:
+    def rejects_large_request(self, *, is_held_back: bool, address: str = "") -> bool:
         """A client that is held back is rejected a little sooner, which leaves room for others."""
         headroom = self.limit // _HEADROOM_DIVISOR if is_held_back else 0
-        return self.used_bytes > self.limit // 2 - headroom
+        return self.used_bytes > self.limit // 2 - headroom and not self.spares(address)
+
+    def spares(self, address: str) -> bool:
+        """Returns whether a client is exempt from a shortage. Ask only during one."""
+        self._blame_heavy()
+        light_bytes = self.limit // _LIGHT_DIVISOR
+        return (
+            self.shares.is_enabled
+            and bool(self._heavy)
+            and bool(address)
+            and self._by_address[address] < light_bytes
+            and self.used_bytes < self.limit - light_bytes
+        )
+
+    def _blame_heavy(self) -> None:
+        for address in self._heavy:
+            self.shares.record(Budget.BUFFERS, address)
+
+    def delays(self, address: str) -> bool:
+        """Returns whether a client's large responses must wait."""
+        return self.congested and not self.spares(address)
 
     @property
     def congested(self) -> bool:
@@ -132,9 +169,9 @@ class MemoryBudget:
         """Undoes `when_uncongested`, so that the queue does not keep an ended call alive."""
         self._waiting.pop(wake, None)
 
-    async def uncongested(self) -> None:
+    async def uncongested(self, address: str = "") -> None:
         """Waits until the congestion has ended."""
-        while self.congested:
+        while self.delays(address):
             woken = asyncio.Event()
             self.when_uncongested(woken.set)
             try:
@@ -142,9 +179,18 @@ class MemoryBudget:
             finally:
                 self.stop_waiting(woken.set)
 
-    def can_reserve(self, size: int, *, low_priority: bool = False) -> bool:
+    def can_reserve(self, size: int, *, low_priority: bool = False, address: str = "") -> bool:
         """Returns whether `size` more bytes fit. A `low_priority` caller gets half the budget."""
-        return self.used_bytes + size <= (self.limit // 2 if low_priority else self.limit)
+        needed = self.used_bytes + size
+        if needed <= self.limit // 2:
+            return True
+        if low_priority:
+            return self.spares(address) and needed <= self.limit
+        leaves_headroom = needed <= self.limit - self.limit // _HEADROOM_DIVISOR
+        if self.shares.is_enabled and address in self._heavy and not leaves_headroom:
+            self.shares.record(Budget.BUFFERS, address)
+            return False
+        return needed <= self.limit
 
     def reserve(
         self,
@@ -155,6 +201,7 @@ class MemoryBudget:
         restart_timeout: bool = False,
         server_bytes: int = 0,
         progressed: bool = False,
+        address: str = "",
     ) -> bool:
         """Sets a connection's usage to `size` bytes. Returns False if nothing is left to track.
 
@@ -166,7 +213,7 @@ class MemoryBudget:
         if not size and timeout is None:
             self.release(connection)
             return False
-        usage = self._usage.setdefault(connection, _Usage())
+        usage = self._usage.setdefault(connection, _Usage(address=address))
         if usage.closing:
             return True
         loop = asyncio.get_running_loop()
@@ -194,6 +241,14 @@ class MemoryBudget:
     def _resize(self, usage: _Usage, size: int, backlog: int) -> None:
         self._reserved_bytes += size - usage.size
         self._backlog_bytes += backlog - usage.backlog
+        if address := usage.address:
+            held = self._by_address.pop(address, 0) + size - usage.size
+            if held:
+                self._by_address[address] = held
+            if held > self.limit // _HEAVY_DIVISOR:
+                self._heavy[address] = None
+            elif address in self._heavy:
+                del self._heavy[address]
         usage.size = size
         usage.backlog = backlog
         if self._waiting:
@@ -260,6 +315,7 @@ class MemoryBudget:
             if usage.deadline is not None and usage.deadline < now:
                 self._close(connection, usage)
         if self.congested or self.under_pressure:
+            self._blame_heavy()
             self._reset_unread_streams()
         if self._waiting or self.under_pressure:
             self._close_stalled(self.limit // 4)

@@ -13,6 +13,7 @@ from wsproto.connection import Connection, ConnectionState, ConnectionType
 from wsproto.events import CloseConnection, Event, Message, Ping, TextMessage
 from wsproto.frame_protocol import CloseReason
 
+from vard_http.net.addresses import remote_host
 from vard_http.net.connection import LINGER_SECONDS
 from vard_http.net.handler import BODY_TIMEOUT_SECONDS
 from vard_http.net.limits import ConnectionLimiter, UpgradedProtocol
@@ -34,6 +35,7 @@ class WebSocketConnection(UpgradedProtocol):
         """`head_bytes` is the memory of the upgrade request, which the handler keeps."""
         self._head_bytes = head_bytes
         self._limiter = limiter
+        self._address = ""
         self._max_message_bytes = max_message_bytes
         self._transport: asyncio.Transport | None = None
         self._frames = Connection(ConnectionType.SERVER)
@@ -66,6 +68,7 @@ class WebSocketConnection(UpgradedProtocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
         self._transport.resume_reading()
+        self._address = remote_host(transport)
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._transport = None
@@ -191,5 +194,10 @@ class WebSocketConnection(UpgradedProtocol):
         awaits_client = self._message and not self._readable.is_set()
         timeout = BODY_TIMEOUT_SECONDS if awaits_client else None
         self._limiter.memory.reserve(
-            self, size, timeout, server_bytes=self._head_bytes, progressed=progressed
+            self,
+            size,
+            timeout,
+            server_bytes=self._head_bytes,
+            progressed=progressed,
+            address=self._address,
         )

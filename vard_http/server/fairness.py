@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import msgspec
 
 from vard_http.httpapi.metrics import family
+from vard_http.net.fairness._shares import SharePolicy
 from vard_http.net.fairness.scheduler import PERIOD_SECONDS, QUEUE_SECONDS, FairScheduler
 from vard_http.replica import ServerReplica
 from vard_http.replica.peer_calls import CallFailed, PeerMethod, Unsupported
@@ -33,6 +34,7 @@ _WRITE_SECONDS_PER_BYTE: Final = 20e-9
 """For this long a disk counts as busy with an append's bytes. More work would not shorten that."""
 
 _UPDATE_SECONDS: Final = 0.02
+_REST_SECONDS: Final = 0.1
 _MAX_CALLS_PER_MEASUREMENT: Final = 3
 _JITTER_SECONDS: Final = 0.002
 
@@ -85,7 +87,9 @@ class ClusterFairness:
             self._peers[member] = min(samples)
         except CallFailed:
             self._peers.pop(member, None)
-        await asyncio.sleep(PERIOD_SECONDS)
+        if self._replica.raft.leader_id:
+            self._scheduler.set_round_trip(self._round_trip())
+        await asyncio.sleep(_REST_SECONDS)
         self._measuring.remove(member)
 
     async def _call(self, member: int) -> _Delays:
@@ -131,3 +135,8 @@ class ClusterFairness:
             waiting[(client.address,)] += requests
         yield family("vard_held_back_requests", waiting, "address")
         yield family("vard_held_back_seconds_total", self._scheduler.waited_seconds)
+
+
+def share_metrics(shares: SharePolicy) -> Iterator["Metric"]:
+    reached: dict[tuple[str, ...], float] = dict.fromkeys(shares.reached(), 1)
+    yield family("vard_client_share_reached", reached, "budget", "address")

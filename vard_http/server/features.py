@@ -14,6 +14,7 @@ from vard_http.monitoring.reports.endpoints import ReportEndpoints
 from vard_http.monitoring.reports.peers import PATH as REPORTS_PATH
 from vard_http.monitoring.reports.peers import PartCollector
 from vard_http.monitoring.reports.statistics import ApiStatistics
+from vard_http.net.fairness._shares import SharePolicy
 from vard_http.net.fairness.scheduler import FairScheduler
 from vard_http.net.tls import TlsContexts
 from vard_http.net.tls.self_test import SelfTest
@@ -30,7 +31,7 @@ from vard_http.replica.maintenance.scrub import scrub
 from vard_http.resize.messages import RESIZE
 from vard_http.resize.service import ResizeService
 from vard_http.server.backups import make_backups
-from vard_http.server.fairness import SYNC_TIME, ClusterFairness
+from vard_http.server.fairness import SYNC_TIME, ClusterFairness, share_metrics
 from vard_http.server.routes import member_routes, standby_route
 from vard_http.server.stalls import StallMonitor
 from vard_http.standby.member_settings import SETTINGS as STANDBY_SETTINGS
@@ -84,6 +85,10 @@ def fairness(replica: ServerReplica, scheduler: FairScheduler, *, enabled: bool 
         jobs=[cluster.run],
         on_stop=[scheduler.close],
     )
+
+
+def client_shares(shares: SharePolicy) -> Feature:
+    return Feature(metrics=[partial(share_metrics, shares)])
 
 
 def storage_maintenance(replica: ServerReplica, eraser: HistoryEraser) -> Feature:

@@ -380,6 +380,7 @@ class Member:
             read_flags(config),
         )
         self._install(features.v3_api(self.v3))
+        self._install(features.client_shares(self.memory.shares))
         self._install(
             features.fairness(replica, self.service.fairness, enabled=self.config.enable_fairness)
         )

@@ -173,9 +173,7 @@ class KeysService:
             callback = partial(self._respond_with_outcome, method, request, operation.brief)
             backend.propose(operation.command, callback, author)
         elif 0 < self.limits.watchers <= backend.store.watchers:
-            request.respond(
-                self.watch_error_response(StoreError(errors.RAFT_INTERNAL, _TOO_MANY_WATCHERS, 0))
-            )
+            request.respond(self.too_many_watchers())
         else:
             watch(operation)
 
@@ -241,6 +239,9 @@ class KeysService:
         """Returns the response to a rejected watch. Watches are counted only when they fail."""
         self.failed[b"GET", error.status] += 1
         return self.error_response(error)
+
+    def too_many_watchers(self) -> Response:
+        return self.watch_error_response(StoreError(errors.RAFT_INTERNAL, _TOO_MANY_WATCHERS, 0))
 
     def timeout_response(self) -> Response:
         return self.error_response(StoreError(errors.RAFT_INTERNAL, _TIMED_OUT, 0))

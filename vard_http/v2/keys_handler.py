@@ -8,6 +8,7 @@ import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final, Protocol
 
 from vard_http.net.memory import LARGE_CALL_BYTES, MemoryBudget, Reservation
@@ -93,6 +94,12 @@ def start_watch(
         return
     if watcher.hub is not None:  # Otherwise an event from the history has ended the watch.
         watcher.owner = stream
+        if service.limits.watchers:
+            if not service.watch_shares.take(credentials.address):
+                watcher.cancel()
+                writer.respond(service.too_many_watchers())
+                return
+            watcher.on_removed = partial(service.watch_shares.give_back, credentials.address)
     writer.on_disconnect = watcher.cancel
     writer.begin(service.success_headers(service.backend.store.index))
     stream.begin()

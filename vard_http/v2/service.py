@@ -3,6 +3,7 @@
 from collections.abc import Callable
 
 from vard_http.net import MemoryBudget
+from vard_http.net.fairness._shares import Budget, Shares
 from vard_http.statemachine.mvcc.auth.auth_store import AuthStore
 from vard_http.v2.administration import AuthAdministration
 from vard_http.v2.backend import Backend
@@ -28,6 +29,8 @@ class V2Service(KeysService):
         super().__init__(backend, limits, accounting)
         self.store = backend.store
         self.memory = memory
+        self.watch_shares = Shares(Budget.V2_WATCHES, limits.watchers, memory.shares)
+        self.authorizer.passwords.shares = memory.shares
         self.caller_of_token = caller_of_token
         self._get_v3_access = get_v3_access
         self.administration = AuthAdministration(

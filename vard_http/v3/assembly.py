@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 import sys
 from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
 from ssl import SSLContext
 from typing import TYPE_CHECKING, Final
 
@@ -18,6 +19,7 @@ from vard_http.config import Config
 from vard_http.config.setting import Nanoseconds
 from vard_http.httpapi.metrics import family, feature_metrics
 from vard_http.httpapi.routing import redirect
+from vard_http.net.fairness._shares import Budget
 from vard_http.net.handler import RequestHandler
 from vard_http.net.limits import ConnectionLimiter, UpgradedProtocol, limits_streams
 from vard_http.net.memory import MemoryBudget
@@ -114,12 +116,17 @@ class V3Api:
         """As in etcd, a negative quota means no limit."""
         store_limit = self._quota_bytes if self._quota_bytes > 0 else sys.maxsize
         self._backend = V3Backend(replica, config.max_request_bytes, store_limit, memory)
-        self._backend.store.revisions.readers.max_memory_bytes = config.max_read_memory_bytes
+        readers = self._backend.store.revisions.readers
+        readers.max_memory_bytes = config.max_read_memory_bytes
+        readers.has_shares = memory.shares.is_enabled
+        readers.on_share_reached = partial(memory.shares.record, Budget.READ_MEMORY)
         _record_logins(replica, tokens)
         self._lessor = Lessor(
             replica, _retention(config), writes_checkpoints=config.enable_lease_checkpoint
         )
-        self._forwarder = LeaseForwarder(replica, self._lessor, PeerClient(replica).send_queries)
+        self._forwarder = LeaseForwarder(
+            replica, self._lessor, PeerClient(replica).send_queries, memory.shares
+        )
         meter = CallMeter(accounting)
         self._methods = meter.track_streams(self._build_methods(replica, config, passwords, tokens))
         grpc_limits = _grpc_limits(config, by_certificate)
@@ -128,7 +135,9 @@ class V3Api:
 
         self.gateway_enabled = config.enable_grpc_gateway
         self._gateway_limit = (
-            GatewayLimit(config.max_concurrent_streams) if limits_streams(config) else None
+            GatewayLimit(config.max_concurrent_streams, memory.shares)
+            if limits_streams(config)
+            else None
         )
         self._gateway_paths = {
             b"%b/%b" % (prefix, path.encode()): f"/{name}".encode()
@@ -251,7 +260,7 @@ class V3Api:
         if request.method != b"POST":
             return json_errors.not_a_post(claim)
         if self._gateway_limit is not None:
-            await self._gateway_limit.admit()
+            await self._gateway_limit.admit(request.address)
         peer = request.address or "unix"
         return await json_gateway.handle_request(
             self._methods[path],
@@ -272,7 +281,7 @@ class V3Api:
         method = self._methods[path]
         assert isinstance(method, Streaming)
         if self._gateway_limit is not None:
-            await self._gateway_limit.admit()
+            await self._gateway_limit.admit(request.address)
         peer = request.address or "unix"
         await json_websocket.serve_websocket(
             method,

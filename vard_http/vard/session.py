@@ -7,6 +7,7 @@ import asyncio
 from typing import Final, cast
 
 from vard_http.net import ConnectionLimiter
+from vard_http.net.addresses import remote_host
 from vard_http.replica import ServerReplica
 from vard_http.util import system
 from vard_http.util.logger import Logger
@@ -74,7 +75,7 @@ class VardSession(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
         self._update_reservation()
-        if not self._server.limiter.admit(self):
+        if not self._server.limiter.admit(self, remote_host(transport)):
             self.abort()
 
     def connection_lost(self, exc: Exception | None) -> None:

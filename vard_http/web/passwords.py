@@ -18,6 +18,7 @@ from typing import Final, TypeVar
 
 import bcrypt
 
+from vard_http.net.fairness._shares import Budget, SharePolicy
 from vard_http.replica import await_callback
 from vard_http.statemachine.v2 import StoreError, errors
 from vard_http.statemachine.v2.auth_model import User
@@ -113,6 +114,7 @@ class PasswordChecker:
 
     def __init__(self) -> None:
         self.cost = BCRYPT_COST
+        self.shares = SharePolicy()
         self._key = secure_rng.randbytes(32)
         self._verified: dict[bytes, bytes] = {}
         self._rejected: dict[bytes, None] = {}
@@ -162,6 +164,7 @@ class PasswordChecker:
                 digest,
             )
             if not self._queue.add(_network(address), check):
+                self.shares.record(Budget.PASSWORD_CHECKS, address)
                 raise StoreError(errors.RAFT_INTERNAL, b"etcdserver: too many requests", 0)
             self._checking[digest] = [callback]
             self._start_next_check()

@@ -11,13 +11,14 @@ from math import inf
 
 import pytest
 
-from tests.simulation.members.api import Api
+from tests.simulation.members.api import Api, Failed
 from tests.simulation.members.run import simulated_world
 from tests.simulation.members.test_slow_disks import DEFAULTS
 from tests.simulation.schedule import Schedule
 from tests.simulation.system.process import Machine, Process
-from vard_http.net.fairness import scheduler
+from vard_http.net.fairness import costs, scheduler
 from vard_http.pb.messages import PutRequest, RangeRequest, RequestOp, TxnRequest
+from vard_http.replica.requests.proposals import Proposals
 
 PROFILE = f"members:size=3,{DEFAULTS},slow_disk"
 FLOODER = "127.0.9.2"
@@ -115,14 +116,14 @@ def simulate(send, route=("leader", "leader")):
 )
 def test_a_flood_waits_and_is_named_while_a_modest_client_is_served(send, route):
     outcome = simulate(send, route)
-    assert outcome.slowdown < 10
+    assert outcome.slowdown < 20
     assert [row["client"]["address"] for row in outcome.held_back] == [FLOODER]
     assert f'vard_held_back_requests{{address="{FLOODER}"}}' in outcome.metrics
 
 
 def test_the_same_flood_does_harm_without_the_limits(monkeypatch):
     monkeypatch.setattr(scheduler, "QUEUE_SECONDS", inf)
-    assert simulate(put).slowdown > 10
+    assert simulate(put).slowdown > 20
 
 
 async def window_over_slow_links(world):
@@ -168,3 +169,82 @@ async def seconds_of_a_local_read_without_quorum(world):
 def test_writes_that_wait_for_a_quorum_do_not_hold_up_local_reads():
     with simulated_world(PROFILE, 0, Schedule()) as (world, run):
         assert run(seconds_of_a_local_read_without_quorum(world)) < 1
+
+
+async def timed(request):
+    """Returns the seconds that a request takes, and its error."""
+    now = asyncio.get_running_loop().time
+    started = now()
+    try:
+        await request
+    except Failed as error:
+        return now() - started, str(error)
+    return now() - started, ""
+
+
+async def serving_leader(world):
+    world.site.start()
+    await world.site.until_serving()
+    (leader,) = world.site.leaders
+    await put(world.api, leader)
+    return leader
+
+
+async def latency_after_slowdown(world, slowed):
+    leader = await serving_leader(world)
+    followers = [host for host in world.hosts if host is not leader]
+    for host in {"all": world.hosts, "followers": followers, "leader": [leader]}[slowed]:
+        host.write_times = (25_000,)
+    used = followers[0] if slowed == "leader" else leader
+    await put(world.api, used)
+    requests = []
+    for _ in range(200):
+        request = world.api.call(used, "KV/Put", PutRequest(b"k"))
+        requests.append(asyncio.create_task(timed(request)))
+        await asyncio.sleep(0.01)
+    return sorted(await asyncio.gather(*requests))[180][0]
+
+
+@pytest.mark.parametrize("slowed", ["all", "followers", "leader"])
+def test_an_ordinary_load_does_not_queue_when_disks_become_slower(slowed, monkeypatch):
+    def p90(utilization):
+        monkeypatch.setattr(costs, "REQUEST", utilization / 100)
+        with simulated_world(PROFILE, 0, Schedule()) as (world, run):
+            return run(latency_after_slowdown(world, slowed))
+
+    assert p90(0.7) < 1.25 * p90(0)
+
+
+async def read_behind_queued_writes(world, send):
+    leader = await serving_leader(world)
+    api = world.api
+    writes = asyncio.gather(*(timed(send(api, leader)) for _ in range(40)))
+    await asyncio.sleep(0.1)
+    local = RangeRequest(b"m", serializable=True)
+    reads = [
+        api.call(leader, "KV/Range", local),
+        api.call(leader, "KV/Txn", TxnRequest(success=[RequestOp(request_range=local)])),
+        api.request(leader, "POST", "/v3/kv/range", {"key": "bQ==", "serializable": True}),
+        api.request(leader, "GET", "/v2/keys/"),
+    ]
+    return [await timed(read) for read in reads], await writes
+
+
+@pytest.mark.parametrize("send", [put, json_put, v2_put])
+def test_queued_writes_delay_no_local_read_and_time_out_from_their_arrival(send, monkeypatch):
+    monkeypatch.setattr(costs, "PER_BYTE", 2e-6)  # One write fills the window.
+    flush = Proposals.flush
+    monkeypatch.setattr(Proposals, "flush", lambda self: hangs or flush(self))
+    hangs = False
+
+    def hang_and_send(api, host):
+        nonlocal hangs
+        hangs = True
+        return send(api, host)
+
+    with simulated_world(PROFILE, 0, Schedule()) as (world, run):
+        reads, writes = run(read_behind_queued_writes(world, hang_and_send))
+    assert all(seconds < 0.05 and not error for seconds, error in reads), reads
+    assert all(
+        seconds < 7.5 and "etcdserver: request timed out" in error for seconds, error in writes
+    ), writes

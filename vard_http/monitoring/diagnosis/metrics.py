@@ -221,6 +221,8 @@ class MemberMetrics(RaftStatus):
     standby: StandbyStatus | None = None
     certificates: tuple[CertificateStatus, ...] = ()
     peer_certificate_problems: tuple[str, ...] = ()
+    reached_shares: tuple[tuple[str, str], ...] = ()
+    """Pairs of a budget and the address of a client."""
 
 
 def build_member_metrics(metrics: Exposition, raft: RaftStatus) -> MemberMetrics:
@@ -266,6 +268,10 @@ def build_member_metrics(metrics: Exposition, raft: RaftStatus) -> MemberMetrics
             labels.get("reason", "")
             for labels, is_unusable in metrics.samples("vard_peer_certificate_unusable")
             if is_unusable
+        ),
+        reached_shares=tuple(
+            (labels.get("budget", ""), labels.get("address", ""))
+            for labels, _ in metrics.samples("vard_client_share_reached")
         ),
         transfers=_transfers(metrics),
         apis=_api_metrics(metrics),

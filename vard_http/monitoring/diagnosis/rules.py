@@ -564,6 +564,13 @@ def _disk_problems(metrics: MemberMetrics, name: str) -> Iterator[Finding]:
             )
 
 
+def check_shares(observation: Observation) -> Iterator[Finding]:
+    """Names the clients that would have used up a budget of all clients."""
+    for name, metrics in observation.after.named_metrics():
+        for budget, address in metrics.reached_shares:
+            yield make_finding("clients", "share", name, budget=budget, address=address)
+
+
 def check_open_files(observation: Observation) -> Iterator[Finding]:
     """Checks that each member has file descriptors left for new connections."""
     usages = []
@@ -658,6 +665,7 @@ RULES: Final = (
     check_versions,
     # Clients
     check_requests,
+    check_shares,
     # Hosts
     check_clocks,
     check_disk,

@@ -14,6 +14,7 @@ _SECTIONS: Final = {
     "urls": "wrong-members-or-urls",
     "version": "versions-differ",
     "requests": "requests-are-slow-or-fail",
+    "clients": "a-client-has-reached-its-share",
     "clock": "clocks-differ",
     "disk": "a-slow-disk",
     "space": "out-of-space",

@@ -164,4 +164,4 @@ class FairScheduler:
     @property
     def demand(self) -> object:
         """Is always empty."""
-        return import_module("vard_http.net.fairness.demand").Demand()
+        return import_module("vard_http.legacy._demand").Demand()

@@ -31,6 +31,7 @@ class Watcher(msgspec.Struct, eq=False):
     hub: "WatcherHub | None" = None
     owner: object = None
     """The API may keep here what it knows about the client."""
+    on_removed: Callable[[], object] | None = None
 
     def cancel(self) -> None:
         """Unregisters the watcher. It does nothing if the watcher is not registered."""
@@ -79,6 +80,8 @@ class WatcherHub:
         watcher.hub = None
         watcher.deliver = watcher.on_gap = watcher.owner = None
         self.count -= 1
+        if watcher.on_removed is not None:
+            watcher.on_removed()
 
     def deliver_from_history(self, watcher: Watcher, event: Event) -> None:
         """Delivers a past event to an unregistered watcher, which receives no other."""

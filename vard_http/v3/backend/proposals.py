@@ -18,6 +18,7 @@ from typing import Final
 
 import msgspec
 
+from vard_http.net.addresses import host_of
 from vard_http.net.memory import MemoryBudget, Reservation
 from vard_http.pb import messages as pb
 from vard_http.pb.protobuf import Message, encode
@@ -101,7 +102,7 @@ class Proposer:
         limit = self._max_request_bytes
         if size * _MAX_PROTOBUF_EXPANSION > limit and len(encode(request)) > limit:
             raise errors.TOO_LARGE.error()
-        if size > LARGE_REQUEST_BYTES and self._memory.under_pressure:
+        if size > LARGE_REQUEST_BYTES and self._lacks_memory(peer):
             raise errors.TOO_MANY_REQUESTS.error()
         if size > batches.MAX_BYTES:
             self._check_replicable(size)
@@ -120,6 +121,9 @@ class Proposer:
         if size > LARGE_REQUEST_BYTES:
             batch.reservation = batch.reservation or Reservation()
             self._memory.reserve(batch.reservation, batch.size, None, server_bytes=batch.size)
+
+    def _lacks_memory(self, peer: str) -> bool:
+        return self._memory.under_pressure and not self._memory.spares(host_of(peer))
 
     def _supports_batches(self) -> bool:
         cluster = self._replica.cluster
@@ -187,7 +191,7 @@ class Proposer:
         self._check_replicable(len(command.body))
         size = len(command.body) + _operations_of(request) * _DECODED_OPERATION_BYTES
         reservation = Reservation() if size > LARGE_REQUEST_BYTES else None
-        if reservation is not None and self._memory.under_pressure:
+        if reservation is not None and self._lacks_memory(peer):
             raise errors.TOO_MANY_REQUESTS.error()
 
         def applied(outcome: commands.Outcome | ReplicaError) -> None:

@@ -22,6 +22,7 @@ from typing import Any, Final
 
 import msgspec
 
+from vard_http.net.fairness._shares import Budget, SharePolicy, Shares
 from vard_http.replica import ServerReplica, await_callback
 from vard_http.replica.callbacks import run_callback
 from vard_http.replica.peer_calls import (
@@ -72,6 +73,7 @@ class _PendingQuery(msgspec.Struct):
     query: LeaseQuery
     done: ResultCallback
     deadline: float
+    address: str
     finished: bool = False
 
 
@@ -87,12 +89,18 @@ class _Attempt(msgspec.Struct, eq=False):
 class LeaseForwarder:
     """Queues this member's lease queries until the leader responds or they time out."""
 
-    def __init__(self, replica: ServerReplica, lessor: Lessor, send_queries: SendQueries) -> None:
+    def __init__(
+        self,
+        replica: ServerReplica,
+        lessor: Lessor,
+        send_queries: SendQueries,
+        shares: SharePolicy | None = None,
+    ) -> None:
         self._replica = replica
         self._lessor = lessor
         self._send_queries = send_queries
         self._queue: deque[_PendingQuery] = deque()
-        self._pending_count = 0
+        self._shares = Shares(Budget.LEASE_QUERIES, MAX_PENDING_QUERIES, shares)
         self._attempts: dict[_Attempt, None] = {}
         """This ordered set has the attempts that wait for their results."""
         self._next_batch: asyncio.Handle | None = None
@@ -103,14 +111,13 @@ class LeaseForwarder:
         self._loop = asyncio.get_running_loop()
         replica.on_leader_change(self._leader_changed)
 
-    def submit(self, query: LeaseQuery, done: ResultCallback) -> None:
+    def submit(self, query: LeaseQuery, done: ResultCallback, address: str = "") -> None:
         """Calls `done` with the seconds (0 or less for a missing lease) or with an error."""
-        if self._pending_count >= MAX_PENDING_QUERIES:
+        if not self._shares.take(address):
             done(errors.TOO_MANY_REQUESTS.error())
             return
-        self._pending_count += 1
         deadline = self._replica.clock.monotonic() + self._replica.settings.request_timeout
-        self._queue.append(_PendingQuery(query, done, deadline))
+        self._queue.append(_PendingQuery(query, done, deadline, address))
         if self._next_batch is None:
             self._start()
 
@@ -242,7 +249,7 @@ class LeaseForwarder:
     def _finish(self, pending: _PendingQuery, outcome: int | StatusError) -> None:
         if not pending.finished:
             pending.finished = True
-            self._pending_count -= 1
+            self._shares.give_back(pending.address)
             run_callback(pending.done, outcome)
 
 

@@ -10,6 +10,7 @@ from typing import Final
 
 import msgspec
 
+from vard_http.net.addresses import host_of
 from vard_http.pb.messages import LeaseKeepAliveRequest, LeaseKeepAliveResponse
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.v3.backend.authorizer import Authorizer
@@ -48,6 +49,7 @@ class KeepAliveStream:
         self._forwarder = forwarder
         self._authorizer = authorizer
         self._call = call
+        self._address = host_of(call.peer)
         self._not_started: deque[LeaseKeepAliveRequest] = deque()
         """The transport had already read these requests when it was paused."""
         self._in_progress: deque[_Renewal] = deque()
@@ -120,7 +122,7 @@ class KeepAliveStream:
     def _submit(self, renewal: _Renewal) -> None:
         user = self._call.trace.user.encode("utf-8", "surrogateescape")
         query = LeaseQuery(renewal.lease, renew=True, user=user)
-        self._forwarder.submit(query, partial(self._finished, renewal))
+        self._forwarder.submit(query, partial(self._finished, renewal), self._address)
 
     def _finished(self, renewal: _Renewal, outcome: int | StatusError) -> None:
         renewal.outcome = outcome

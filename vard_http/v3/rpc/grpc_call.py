@@ -87,6 +87,7 @@ class CallRoute(msgspec.Struct):
 class CallConnection(Protocol):
     """Lists what a call needs from its connection. `GrpcConnection` documents these names."""
 
+    address: str
     certificate_names: tuple[bytes, ...]
     http2: Connection
     flow: Flow
@@ -173,7 +174,8 @@ class GrpcCall(msgspec.Struct, eq=False):
         if self._is_blocked():
             return False
         memory = self._connection.memory
-        if (size > LARGE_MESSAGE_BYTES or size > self._stream.window) and memory.congested:
+        is_large = size > LARGE_MESSAGE_BYTES or size > self._stream.window
+        if is_large and memory.delays(self._connection.address):
             self._waits_for_memory = True
             memory.when_uncongested(self._memory_freed)
             return False
@@ -251,7 +253,9 @@ class GrpcCall(msgspec.Struct, eq=False):
         connection = self._connection
         route = self._route
         stream = self._stream
-        if size > LARGE_MESSAGE_BYTES and not connection.memory.can_reserve(size):
+        if size > LARGE_MESSAGE_BYTES and not connection.memory.can_reserve(
+            size, address=connection.address
+        ):
             self.end(TOO_MANY_REQUESTS.error())
             return
         route.counters.sent_bytes += size
@@ -356,7 +360,9 @@ class GrpcCall(msgspec.Struct, eq=False):
             # A call whose turn has come is about to free its memory.
             has_started = self.trace.started_at > 0
             is_held_back = self._connection.flow.client.is_held_back and not has_started
-            if self._connection.memory.rejects_large_request(is_held_back=is_held_back):
+            if self._connection.memory.rejects_large_request(
+                is_held_back=is_held_back, address=self._connection.address
+            ):
                 self.end(TOO_MANY_REQUESTS.error())
         return not self.closed
 

@@ -194,7 +194,7 @@ async def _stream_and_record(
     call.trace.large_response = response
     code = errors.CANCELED
     try:
-        async with aclosing(_stream_json(response, memory)) as chunks:
+        async with aclosing(_stream_json(response, memory, call.peer)) as chunks:
             async for chunk in chunks:
                 yield chunk
                 del chunk
@@ -207,7 +207,7 @@ async def _stream_and_record(
 
 
 async def _stream_json(
-    response: LargeResponse, memory: MemoryBudget, *, as_line: bool = False
+    response: LargeResponse, memory: MemoryBudget, address: str, *, as_line: bool = False
 ) -> AsyncGenerator[bytes, None]:
     """Yields a large response in parts, reading it as memory allows. Raises StatusError.
 
@@ -218,22 +218,22 @@ async def _stream_json(
         suffix = b"}\n" if as_line else b""
         if as_line:
             yield ChunkStart(b'{"result":', await response.json_size() + len(suffix))
-        parts = _unless_congested(response.json(suffix=suffix), memory)
+        parts = _unless_congested(response.json(suffix=suffix), memory, address)
         while (part := await response.slices.next_part(parts)) is not None:
             for start in range(0, len(part), MAX_UNCHECKED_CHUNK_BYTES):
                 yield part[start : start + MAX_UNCHECKED_CHUNK_BYTES]
             del part
-            await memory.uncongested()
+            await memory.uncongested(address)
     finally:
         response.close()
 
 
 def _unless_congested(
-    parts: Iterator[bytes | Pause], memory: MemoryBudget
+    parts: Iterator[bytes | Pause], memory: MemoryBudget, address: str
 ) -> Iterator[bytes | Pause]:
     """Yields `parts`, but an empty part instead of reading on while memory is congested."""
     while True:
-        part = b"" if memory.congested else next(parts, None)
+        part = b"" if memory.delays(address) else next(parts, None)
         if part is None:
             return
         yield part
@@ -338,7 +338,7 @@ class JsonStream:
         return is_behind or self._waits_for_memory
 
     def can_send(self, size: int) -> bool:
-        if not self.busy and size > _LARGE_RESPONSE_BYTES and self._memory.congested:
+        if not self.busy and size > _LARGE_RESPONSE_BYTES and self._memory.delays(self.peer):
             self._waits_for_memory = True
             self._memory.when_uncongested(self._memory_freed)
         return not self.busy
@@ -396,11 +396,20 @@ class JsonStream:
         size = self._unread_bytes + self._request_bytes
         if self._is_accounted or size > LARGE_CALL_BYTES:
             self._is_accounted = self._memory.reserve(
-                self, size, None, server_bytes=self._request_bytes, progressed=progressed
+                self,
+                size,
+                None,
+                server_bytes=self._request_bytes,
+                progressed=progressed,
+                address=self.peer,
             )
 
     def _keep_request(self, size: int) -> None:
-        if size > LARGE_CALL_BYTES and self._memory.saturated:
+        if (
+            size > LARGE_CALL_BYTES
+            and self._memory.saturated
+            and not self._memory.spares(self.peer)
+        ):
             self.end(errors.TOO_MANY_REQUESTS.error())
         elif size > max(LARGE_CALL_BYTES, self._request_bytes):
             self._request_bytes = size
@@ -466,7 +475,7 @@ class JsonStream:
                     yield self._take_line()
                 else:
                     large = cast(LargeResponse, self._lines.popleft())
-                    parts = _stream_json(large, self._memory, as_line=True)
+                    parts = _stream_json(large, self._memory, self.peer, as_line=True)
                     async with aclosing(parts):
                         async for part in parts:
                             yield part

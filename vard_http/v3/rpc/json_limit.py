@@ -6,19 +6,21 @@ one limit, and a call beyond it waits until another has ended.
 
 import asyncio
 
+from vard_http.net.fairness._shares import Budget, SharePolicy, Slots
+
 
 class GatewayLimit:
     """Admits `limit` calls at a time, in order of arrival."""
 
-    def __init__(self, limit: int) -> None:
-        self._slots = asyncio.Semaphore(limit)
+    def __init__(self, limit: int, shares: SharePolicy | None = None) -> None:
+        self._slots = Slots(Budget.JSON_CALLS, limit, shares)
 
-    async def admit(self) -> None:
+    async def admit(self, address: str = "") -> None:
         """Waits for a slot, which the current task keeps until it ends.
 
         Each request has a task of its own, which also sends the body of a streamed response.
         """
         task = asyncio.current_task()
         assert task is not None
-        await self._slots.acquire()
-        task.add_done_callback(lambda _: self._slots.release())
+        release = await self._slots.acquire(address)
+        task.add_done_callback(lambda _: release())

@@ -35,7 +35,7 @@ class LongRead:
         slices: SliceScheduler,
         steps: Iterator[Pause | None],
     ) -> None:
-        pending.open()
+        pending.open(host_of(call.peer))
         self._call = call
         self._pending = pending
         self._slices = slices

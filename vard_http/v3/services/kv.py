@@ -5,6 +5,7 @@ Each method validates its request and passes it to `executor`.
 
 from functools import partial
 
+from vard_http.net.addresses import host_of
 from vard_http.net.fairness import costs
 from vard_http.pb import messages as pb
 from vard_http.pb.protobuf import Message, encode
@@ -158,7 +159,7 @@ class KvService(RpcService):
         return request
 
     def _execute_large_txn(self, call: Call, request: pb.TxnRequest) -> None:
-        if self._backend.store.revisions.readers.is_full:
+        if self._backend.store.revisions.readers.rejects(host_of(call.peer)):
             raise TOO_MANY_REQUESTS.error()
         if _is_read_only(request):
             self._read_txn(call, request)

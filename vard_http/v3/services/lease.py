@@ -7,6 +7,7 @@ tracks expiry (`lessor`), so those requests are forwarded to it (`lease_forwardi
 from functools import partial
 from typing import Final
 
+from vard_http.net.addresses import host_of
 from vard_http.pb import messages as pb
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.util.randomness import rng
@@ -96,7 +97,9 @@ class LeaseService(RpcService):
                 self._backend.read(partial(self._finish_time_to_live, call, request, seconds))
 
         query = LeaseQuery(request.ID, renew=False, user=b"")
-        self._authorizer.admit(call, request, partial(self._forwarder.submit, query, got_time))
+        self._authorizer.admit(
+            call, request, partial(self._forwarder.submit, query, got_time, host_of(call.peer))
+        )
 
     def _finish_time_to_live(
         self,

@@ -10,6 +10,8 @@ import re
 from collections.abc import Iterator
 from typing import Final, NoReturn
 
+from vard_http.net.addresses import host_of
+from vard_http.net.fairness._shares import Budget, Slots
 from vard_http.pb import administration as pb
 from vard_http.pb.messages import (
     AlarmAction,
@@ -83,8 +85,8 @@ class MaintenanceService(RpcService):
         self._executor = executor
         self._quota_bytes = quota_bytes
         self._claim = member.claim
-        self._snapshot_slots = asyncio.Semaphore(MAX_CONCURRENT_SCANS)
-        self._hash_slots = asyncio.Semaphore(MAX_CONCURRENT_SCANS)
+        self._snapshot_slots = Slots(Budget.SNAPSHOTS, MAX_CONCURRENT_SCANS, member.shares)
+        self._hash_slots = Slots(Budget.HASHES, MAX_CONCURRENT_SCANS, member.shares)
 
     @Rpc("Alarm", AlarmRequest, "maintenance/alarm", Allow.PER_REQUEST, on_standby=OnStandby.SERVE)
     async def alarm(self, call: Call, request: AlarmRequest) -> AlarmResponse:
@@ -186,7 +188,7 @@ class MaintenanceService(RpcService):
     @Rpc("Hash", pb.HashRequest, "maintenance/hash", Allow.ROOT_LOCALLY, on_standby=OnStandby.SERVE)
     async def hash(self, call: Call, request: pb.HashRequest) -> pb.HashResponse:
         """Hashes all buckets. etcd has this only for tests: members with equal keys may differ."""
-        async with self._hash_slots:
+        async with self._hash_slots.hold(host_of(call.peer)):
             with pinned(self._backend.store) as store:
                 header = self._backend.header()
                 database = EtcdDatabase(store, self._replica.cluster, self._replica.applied)
@@ -202,7 +204,7 @@ class MaintenanceService(RpcService):
     )
     async def hash_kv(self, call: Call, request: pb.HashKVRequest) -> pb.HashKVResponse:
         """Hashes the keys as etcd does. `compact_revision` is -1 before the first compaction."""
-        async with self._hash_slots:
+        async with self._hash_slots.hold(host_of(call.peer)):
             # The revision is chosen after this wait, during which it could have been compacted.
             recorded = await self._backend.compaction_hasher.hash_of(request.revision)
             header = self._backend.header()
@@ -246,7 +248,7 @@ class MaintenanceService(RpcService):
         Nothing is written to disk: pages are generated as fast as the client reads them. Compacted
         rows cannot be deleted meanwhile, so a client that stalls or is very slow gets an error.
         """
-        async with self._snapshot_slots:
+        async with self._snapshot_slots.hold(host_of(stream.call.peer)):
             with pinned(self._backend.store) as store:
                 database = EtcdDatabase(store, self._replica.cluster, self._replica.applied)
                 try:

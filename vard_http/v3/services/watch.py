@@ -7,9 +7,10 @@ events. It adds what needs a server: authorization, response headers and the pro
 import asyncio
 from collections.abc import Sequence
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 from vard_http.net.addresses import host_of
+from vard_http.net.fairness._shares import Budget, Shares
 from vard_http.pb.messages import WatchRequest, WatchResponse
 from vard_http.pb.protobuf import encode
 from vard_http.statemachine.mvcc.errors import COMPACTED, INTERNAL, StatusError
@@ -56,6 +57,19 @@ class _SharedEncoder:
         return encoded
 
 
+class _ClientShare(NamedTuple):
+    """A JSON client's `peer` has no port, so all its streams count as one connection."""
+
+    shares: Shares
+    peer: str
+
+    def take(self, size: int) -> bool:
+        return self.shares.take(host_of(self.peer), size, self.peer)
+
+    def give_back(self, size: int) -> None:
+        self.shares.give_back(host_of(self.peer), size, self.peer)
+
+
 class WatchService(RpcService):
     name = "etcdserverpb.Watch"
 
@@ -64,6 +78,7 @@ class WatchService(RpcService):
         self._authorizer = authorizer
         self._limits = limits
         self._encoder = _SharedEncoder()
+        self._shares = Shares(Budget.V3_WATCHES, limits.watch_bytes, member.shares)
 
     @Rpc(
         "Watch",
@@ -76,7 +91,8 @@ class WatchService(RpcService):
     )
     def watch(self, call: Call) -> "WatchCall":
         """Opens a watch stream for `call`."""
-        return WatchCall(self._backend, self._authorizer, self._limits, self._encoder, call)
+        share = _ClientShare(self._shares, call.peer)
+        return WatchCall(self._backend, self._authorizer, self._limits, self._encoder, call, share)
 
 
 class WatchCall:
@@ -91,6 +107,7 @@ class WatchCall:
         limits: ServiceLimits,
         encoder: _SharedEncoder,
         call: Call,
+        share: _ClientShare | None = None,
     ) -> None:
         self._backend = member
         self._authorizer = authorizer
@@ -102,7 +119,7 @@ class WatchCall:
         self._authorizing = 0
         """Counts the create requests that wait for the member to catch up before a rejection."""
         self._stream = WatchStream(
-            member.hub, self, limits.request_bytes + GRPC_OVERHEAD_BYTES, limits.watch_bytes
+            member.hub, self, limits.request_bytes + GRPC_OVERHEAD_BYTES, limits.watch_bytes, share
         )
         interval = limits.progress_seconds * rng.uniform(1, _MAX_PROGRESS_JITTER)
         self._progress_seconds = max(_MIN_PROGRESS_INTERVAL_SECONDS, interval)

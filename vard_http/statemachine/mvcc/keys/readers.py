@@ -4,6 +4,7 @@ Such a read runs in slices: short steps, between which the event loop runs and w
 The module also limits the total memory that these reads hold.
 """
 
+from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import ClassVar, Final, Generic, TypeVar
 from weakref import WeakSet
@@ -15,6 +16,9 @@ MAX_MEMORY_BYTES: Final = 256 << 20
 
 GUARANTEED_MEMORY_BYTES: Final = 1 << 20
 """A reader may always hold this much."""
+
+_RESERVED_DIVISOR: Final = 8
+"""However much one client holds, this fraction of the limit remains for the others."""
 
 
 T = TypeVar("T")
@@ -66,7 +70,16 @@ class Offload(Pause, Generic[T]):
 class Reader:
     """Keeps `revision` and all later revisions readable until it is closed."""
 
-    def __init__(self, revision: int, open_readers: "WeakSet[Reader]", max_bytes: int) -> None:
+    def __init__(
+        self,
+        revision: int,
+        open_readers: "WeakSet[Reader]",
+        max_bytes: int,
+        readers: "Readers | None" = None,
+    ) -> None:
+        self._readers = readers
+        self.client = ""
+        """The address for which it reads, if any."""
         self._max_bytes = max_bytes
         self.revision = revision
         self.memory_bytes = 0
@@ -90,7 +103,10 @@ class Reader:
         if self.memory_bytes <= GUARANTEED_MEMORY_BYTES:
             return
         others = sum(reader.memory_bytes for reader in self._open_readers) - self.memory_bytes
-        if others > self._max_bytes or self.memory_bytes > self._max_bytes + stored_bytes:
+        is_full = others > self._max_bytes
+        if is_full and self._readers is not None:
+            is_full = self._readers.rejects(self.client, self)
+        if is_full or self.memory_bytes > self._max_bytes + stored_bytes:
             raise TOO_MANY_REQUESTS.error()
 
     def close(self) -> None:
@@ -106,15 +122,36 @@ class Readers:
         self._open: WeakSet[Reader] = WeakSet()
         self.max_memory_bytes = MAX_MEMORY_BYTES
         """The v3 API sets this to --max-read-memory-bytes."""
+        self.has_shares = False
+        self.on_share_reached: Callable[[str], object] = lambda _client: None
 
     def open(self, revision: int) -> Reader:
         """Opens a reader at `revision`, which must still be readable."""
-        return Reader(revision, self._open, self.max_memory_bytes)
+        return Reader(revision, self._open, self.max_memory_bytes, self)
 
     @property
     def is_full(self) -> bool:
         """Returns whether a request whose response needs much memory has to be rejected."""
         return sum(reader.memory_bytes for reader in self._open) > self.max_memory_bytes
+
+    def rejects(self, client: str, asking: Reader | None = None) -> bool:
+        """Works like `is_full`, but not if one other client is the cause. `asking` is left out."""
+        held: Counter[str] = Counter()
+        for reader in self._open:
+            if reader is not asking:
+                held[reader.client] += reader.memory_bytes
+        if held.total() <= self.max_memory_bytes:
+            return False
+        ((heaviest, size),) = held.most_common(1)
+        if heaviest and size > self.max_memory_bytes // 2:
+            self.on_share_reached(heaviest)
+        reserved = self.max_memory_bytes // _RESERVED_DIVISOR
+        return not self.has_shares or client == heaviest or held.total() - size > reserved
+
+    def configure_like(self, other: "Readers") -> None:
+        self.max_memory_bytes = other.max_memory_bytes
+        self.has_shares = other.has_shares
+        self.on_share_reached = other.on_share_reached
 
     def oldest(self, default: int) -> int:
         """Returns the lowest revision of an open reader, or `default` if that is lower."""

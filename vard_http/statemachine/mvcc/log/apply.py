@@ -333,7 +333,7 @@ class V3Applier:
         store.counters = self.store.counters
         self._unfinished = None
         self.store = store
-        self.store.revisions.readers.max_memory_bytes = readers.max_memory_bytes
+        self.store.revisions.readers.configure_like(readers)
         if self._on_login is not None:
             self.store.auth.set_login_listener(self._on_login)
         self.hub.switch_store(self.store.revisions)

@@ -185,9 +185,10 @@ class PendingResponse:
 
     # These methods are called on the member that serves the client. Reads may raise StatusError.
 
-    def open(self) -> None:
+    def open(self, client: str = "") -> None:
         """Prevents the rows that the response needs from being dropped."""
         self._reader = self._revisions.readers.open(self._revision)
+        self._reader.client = client
         self._reader.memory_bytes = self._operations * OPERATION_MEMORY_BYTES
 
     def select(self) -> Iterator[Pause]:

@@ -5,7 +5,7 @@ responses. Its watchers get their events from the member's WatchHub (watch_hub.p
 """
 
 from collections.abc import Iterator
-from typing import Final
+from typing import Final, Protocol
 
 from vard_http.pb import messages as pb
 from vard_http.pb.messages import ResponseHeader, WatchResponse
@@ -22,17 +22,32 @@ _NO_WATCH_ID: Final = -1
 """etcd uses this ID in a response that does not belong to a particular watcher."""
 
 
+class WatchShare(Protocol):
+    """The part of the memory for watchers that a stream's client may use."""
+
+    def take(self, size: int) -> bool: ...
+
+    def give_back(self, size: int) -> None: ...
+
+
 class WatchStream:
     """Handles the requests of one Watch stream and sends the responses of its watchers."""
 
     def __init__(
-        self, hub: WatchHub, client: WatchClient, max_response: int, max_memory: int = 0
+        self,
+        hub: WatchHub,
+        client: WatchClient,
+        max_response: int,
+        max_memory: int = 0,
+        share: WatchShare | None = None,
     ) -> None:
         """Creates a stream. Responses above `max_response` bytes are fragmented where allowed.
 
         A watch is rejected if all watchers of the hub would take more than a nonzero `max_memory`.
+        A `share` decides in its place.
         """
         self._max_memory = max_memory
+        self._share = share
         self.client = client
         self._hub = hub
         self.max_response = max_response
@@ -92,13 +107,18 @@ class WatchStream:
         if not requested_start or revisions.compacted <= requested_start < 0:
             request.start_revision = revisions.revision + 1
         watcher = RangeWatcher(watch_id, request, self, requested_start)
-        if 0 < self._max_memory < self._hub.memory_bytes + watcher.memory_bytes:
+        if not self._admit(watcher.memory_bytes):
             self.reject("etcdserver: too many watches")
             return
         self._hub.memory_bytes += watcher.memory_bytes
         self._watchers[watch_id] = watcher
         self._send(WatchResponse(watch_id=watch_id, created=True))
         self._hub.add(watcher)
+
+    def _admit(self, size: int) -> bool:
+        if self._share is not None:
+            return self._share.take(size)
+        return not 0 < self._max_memory < self._hub.memory_bytes + size
 
     def _cancel(self, watch_id: int) -> None:
         watcher = self._watchers.pop(watch_id, None)
@@ -110,6 +130,8 @@ class WatchStream:
 
     def _forget(self, watcher: RangeWatcher) -> None:
         self._hub.memory_bytes -= watcher.memory_bytes
+        if self._share is not None:
+            self._share.give_back(watcher.memory_bytes)
         # The hub has already removed a compacted watcher.
         if watcher.next_revision != COMPACTED_REVISION:
             self._hub.remove(watcher)

@@ -1,0 +1,165 @@
+"""One client tries to use up each budget. It must be named, and another must still be served."""
+
+import itertools
+import json
+import sys
+from base64 import b64encode
+from collections.abc import Callable
+from contextlib import ExitStack, closing, suppress
+from dataclasses import dataclass, field
+from http.client import HTTPConnection
+from pathlib import Path
+from unittest import mock
+from urllib.parse import urlsplit
+
+import pytest
+
+from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.monitoring.support import eventually, send, v3_client
+from vard_http.embed import Server
+from vard_http.net.fairness import _shares
+from vard_http.net.fairness._shares import Budget, SharePolicy, Shares
+from vard_http.statemachine.mvcc.keys.readers import Pause
+
+GREEDY = "127.0.0.2"
+
+needs_second_address = pytest.mark.skipif(sys.platform != "linux", reason="needs 127.0.0.2")
+
+
+def post(path, times=1, **fields):
+    return "POST", f"/v3/{path}", json.dumps(fields) * times
+
+
+def connect(server, address):
+    port = urlsplit(server.endpoint).port
+    return closing(HTTPConnection("127.0.0.1", port, TIMEOUT_SECONDS, (address, 0)))
+
+
+def exchange(server, request):
+    """Returns the status and the first part of the body. A v2 watch has none."""
+    with connect(server, "127.0.0.1") as connection:
+        connection.request(*request)
+        with connection.getresponse() as response:
+            return response.status, b"" if request == V2_WATCH else response.read1(1000)
+
+
+def fill(server):
+    """Stores more than the kernel buffers for a client that does not read."""
+    with v3_client(server) as client:
+        for number in range(12):
+            client.put(f"k{number}", "v" * 1_000_000)
+
+
+def enable_auth(server):
+    for request in (
+        post("auth/user/add", name="root", password="secret"),
+        post("auth/user/grant", user="root", role="root"),
+        post("auth/enable"),
+    ):
+        assert exchange(server, request)[0] == 200
+
+
+@dataclass
+class Case:
+    greedy: list
+    """Each request has a connection of its own, which is never read."""
+    modest: tuple
+    settings: dict = field(default_factory=dict)
+    patches: dict = field(default_factory=dict)
+    prepare: Callable = lambda server: None
+
+
+VERSION = ("GET", "/version")
+V2_WATCH = ("GET", "/v2/keys/k?wait=true")
+WATCH = post("watch", create_request={"key": "aw=="})
+SORTED = post("kv/range", key="AA==", range_end="AA==", sort_target="VALUE", sort_order="ASCEND")
+SNAPSHOT = post("maintenance/snapshot")
+UNFINISHED = ("POST", "/v3/kv/put", " " * 900_000, {"Content-Length": "1000000"})
+
+CASES = {
+    Budget.CONNECTIONS: Case([VERSION] * 70, VERSION, {"max_connections": 64}),
+    Budget.BUFFERS: Case(
+        [UNFINISHED] * 12,
+        post("kv/put", key="aw==", value=b64encode(bytes(100_000)).decode()),
+        {"max_client_buffer_bytes": 16 << 20},
+    ),
+    Budget.READ_MEMORY: Case(
+        [SORTED] * 3, SORTED, {"max_read_memory_bytes": 2 << 20}, prepare=fill
+    ),
+    Budget.V3_WATCHES: Case([WATCH] * 40, WATCH, {"max_watch_bytes": 32 << 10}),
+    Budget.V2_WATCHES: Case([V2_WATCH] * 40, V2_WATCH, {"max_watchers": 32}),
+    Budget.LEASE_QUERIES: Case(
+        [post("lease/keepalive", times=40, ID=1)],
+        post("lease/keepalive", ID=1),
+        patches={
+            "v3.leases.lease_forwarding.MAX_PENDING_QUERIES": 32,
+            # Queries pile up only while the leader is slow.
+            "net.fairness._shares.Shares.give_back": lambda *_: None,
+        },
+    ),
+    Budget.PASSWORD_CHECKS: Case(
+        [post("auth/authenticate", name="root", password=str(number)) for number in range(30)],
+        post("auth/authenticate", name="root", password="secret"),
+        {"bcrypt_cost": 10},
+        {"web.passwords.MAX_QUEUED_CHECKS": 8},
+        enable_auth,
+    ),
+    Budget.SNAPSHOTS: Case([SNAPSHOT] * 5, SNAPSHOT, prepare=fill),
+    Budget.HASHES: Case(
+        [post("maintenance/hash")] * 5,
+        post("maintenance/hashkv"),
+        patches={
+            "v3.services.etcd_database.EtcdDatabase.checksums": lambda _: itertools.repeat(
+                Pause.SLICE
+            )
+        },
+    ),
+    Budget.JSON_CALLS: Case([WATCH] * 10, WATCH, {"max_concurrent_streams": 8}),
+}
+
+
+def be_greedy(server, requests):
+    """Returns a context manager that closes the connections."""
+    with ExitStack() as stack:
+        for request in requests:
+            connection = stack.enter_context(connect(server, GREEDY))
+            with suppress(ConnectionError):
+                connection.request(*request)
+        return stack.pop_all()
+
+
+@needs_second_address
+@pytest.mark.parametrize("budget", Budget)
+def test_no_client_can_use_up_a_budget(budget, monkeypatch):
+    case = CASES[budget]
+    for name, value in case.patches.items():
+        monkeypatch.setattr(f"vard_http.{name}", value)
+    monkeypatch.setattr(_shares, "log", mock.Mock())
+    sample = f'vard_client_share_reached{{address="{GREEDY}",budget="{budget}"}} 1'
+    with Server(**case.settings) as server:
+        case.prepare(server)
+        with be_greedy(server, case.greedy):
+            eventually(lambda: sample in send(server, "GET", "/metrics")[1].decode())
+            status, body = exchange(server, case.modest)
+    assert status == 200
+    assert b"too many" not in body
+    _shares.log.warning.assert_called_once_with(mock.ANY, budget=budget, address=GREEDY)
+
+
+@needs_second_address
+def test_without_fairness_one_client_gets_a_whole_budget():
+    case = CASES[Budget.V3_WATCHES]
+    with Server(**case.settings, enable_fairness=False) as server, be_greedy(server, case.greedy):
+        eventually(lambda: GREEDY in send(server, "GET", "/metrics")[1].decode())
+        assert b"too many watches" in exchange(server, WATCH)[1]
+
+
+def test_a_connection_leaves_room_for_others_of_its_address():
+    shares = Shares(Budget.V3_WATCHES, 1600, SharePolicy(is_enabled=True))
+    taken = [sum(shares.take(peer[0], 1, peer) for _ in range(2000)) for peer in ("a1", "a2", "b1")]
+    assert taken == [1400, 100, 88]
+
+
+def test_the_manual_lists_every_budget():
+    page = (Path(__file__).parents[2] / "docs" / "limits.md").read_text()
+    assert [budget for budget in Budget if f"| `{budget}` |" not in page] == []
