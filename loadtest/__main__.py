@@ -1,15 +1,15 @@
-"""Dispatches `python -m loadtest compare | report | sizing | locust | setup |
-bench`."""
+"""Dispatches the commands of `python -m loadtest`."""
 
 from __future__ import annotations
 
 import sys
 
-from loadtest import bench, compare, locust_reports, report, sizing
+from loadtest import bench, compare, locust_reports, ordinary, report, sizing
 
 _USAGE = """usage: python -m loadtest COMMAND [--help] ...
   compare   measure vard_http and etcd side by side
   report    regenerate a comparison's tables and chart
+  ordinary  compare ordinary loads with and without fairness
   sizing    measure one member as it grows to 8 GiB
   locust    run Locust against both HTTP servers and etcd, with HTML reports
   setup     write the keys of vard's own bench
@@ -23,6 +23,8 @@ def main() -> int:
             return compare.main(rest)
         case ["report", *rest]:
             return report.main(rest)
+        case ["ordinary", *rest]:
+            return ordinary.main(rest)
         case ["sizing", *rest]:
             return sizing.main(rest)
         case ["locust", *rest]:

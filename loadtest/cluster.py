@@ -47,7 +47,9 @@ class Member:
     def __init__(self, name: str, directory: Path, scheme: str) -> None:
         self.name = name
         self.port = free_port()
-        self.peer_url = f"{scheme}://127.0.0.1:{free_port()}"
+        self.peer_port = free_port()
+        self._listen_peer_url = f"{scheme}://127.0.0.1:{self.peer_port}"
+        self.peer_url = self._listen_peer_url
         self.data = directory / name
         self._client_url = f"{scheme}://127.0.0.1:{self.port}"
         self._log = directory / f"{name}.log"
@@ -70,7 +72,7 @@ class Member:
             f"--data-dir={self.data}",
             f"--listen-client-urls={self._client_url}",
             f"--advertise-client-urls={self._client_url}",
-            f"--listen-peer-urls={self.peer_url}",
+            f"--listen-peer-urls={self._listen_peer_url}",
             f"--initial-advertise-peer-urls={self.peer_url}",
         ]
         with self._log.open("ab") as log:
@@ -122,7 +124,9 @@ class Cluster:
         parent: Path | None = None,
         flags: Sequence[str] = (),
         certificates: Path | None = None,
+        link_to: Callable[[int], str] | None = None,
     ) -> None:
+        """`link_to` returns the URL by which the other members reach a peer port."""
         self.certificates = certificates
         self.start_seconds = 0.0
         """The time that the last start took, until all members were healthy."""
@@ -131,6 +135,9 @@ class Cluster:
         self._directory = Path(tempfile.mkdtemp(prefix="loadtest-", dir=parent)).absolute()
         scheme = "https" if certificates else "http"
         self.members = [Member(f"m{n}", self._directory, scheme) for n in range(size)]
+        if link_to is not None:
+            for member in self.members:
+                member.peer_url = link_to(member.peer_port)
         self._flags = [
             _initial_cluster(self.members),
             f"--initial-cluster-token={self._directory.name}",

@@ -21,7 +21,7 @@ class Link:
         """Limits each connection."""
         self._port = port
         self._is_closed = False
-        self._delay_seconds = delay_seconds
+        self.delay_seconds = delay_seconds
         self._thread = LoopThread("link", asyncio.SelectorEventLoop)
         self._server = self._thread.submit(
             asyncio.start_server(self._serve, "127.0.0.1", 0)
@@ -64,7 +64,7 @@ class Link:
         while data := await source.read(
             _THROTTLED_READ_BYTES if self.bytes_per_second else _READ_BYTES
         ):
-            await queue.put((time.monotonic() + self._delay_seconds, data))
+            await queue.put((time.monotonic() + self.delay_seconds, data))
         await queue.put((0.0, b""))
 
     async def _write(

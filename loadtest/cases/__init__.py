@@ -6,11 +6,24 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from loadtest.case import Group, Row, Suite
-from loadtest.cases import backup, floods, json_gateway, large, mix, nodes, standby, startup, v2, v3
+from loadtest.cases import (
+    backup,
+    floods,
+    json_gateway,
+    large,
+    mix,
+    neighbours,
+    nodes,
+    standby,
+    startup,
+    v2,
+    v3,
+)
 
 GROUPS: tuple[Group, ...] = (
     *v3.GROUPS,
     *floods.GROUPS,
+    *neighbours.GROUPS,
     *nodes.GROUPS,
     *backup.GROUPS,
     *large.GROUPS,

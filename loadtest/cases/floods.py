@@ -5,11 +5,14 @@ from collections.abc import Iterator, Sequence
 from loadtest.case import Bench, Group, Row
 from loadtest.cases.v3 import FLAGS
 from loadtest.cluster import V2_FLAGS
+from loadtest.conditions import slow_cluster
 from loadtest.results import Measurement
 from loadtest.workloads import workloads
 
 MIN_SECONDS = 8.0
 """The modest client needs this long to send enough requests for a p90."""
+
+SYNC_MS = 2.0
 
 _ROWS = (
     Row("flood-none", "A modest client's p90, alone", "ms"),
@@ -30,7 +33,9 @@ _ROWS = (
 def _run(bench: Bench, rows: Sequence[str]) -> Iterator[Measurement]:
     for row in rows:
         cell, flags = ("flood-puts", ["-flood-follower"]) if row == "flood-follower" else (row, [])
-        with bench.cluster(flags=FLAGS + V2_FLAGS if "v2" in row else FLAGS) as cluster:
+        server_flags = FLAGS + V2_FLAGS if "v2" in row else FLAGS
+        with slow_cluster(bench.server, server_flags, bench.data) as (cluster, conditions):
+            conditions.set(SYNC_MS)
             result = workloads().run(cell, cluster, max(bench.seconds, MIN_SECONDS), flags)
         measurement = bench.measurement(row, result.p90_ms)
         measurement.p99_ms = result.p99_ms

@@ -60,16 +60,20 @@ type flooder struct {
 }
 
 func newFlooder() *flooder {
-	leader := findLeader()
-	f := &flooder{endpoint: endpoints[leader]}
+	member := findLeader()
 	if *floodFollower {
-		f.endpoint = endpoints[(leader+1)%len(endpoints)]
+		member++
 	}
-	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(*floodAddress)}}
+	return connectFrom(*floodAddress, member, floodConnections)
+}
+
+func connectFrom(address string, member, connections int) *flooder {
+	f := &flooder{endpoint: endpoints[member%len(endpoints)]}
+	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(address)}}
 	fromAddress := grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
 		return dialer.DialContext(ctx, "tcp", f.endpoint)
 	})
-	for len(f.clients) < floodConnections {
+	for len(f.clients) < connections {
 		f.clients = append(f.clients, must(dial(0, fromAddress)))
 	}
 	transport := &http.Transport{DialContext: dialer.DialContext, MaxIdleConnsPerHost: 10_000}
@@ -247,14 +251,18 @@ func floodWatches() {
 	})
 }
 
+func encodeBase64(text string) string {
+	return base64.StdEncoding.EncodeToString([]byte(text))
+}
+
+func (f *flooder) putJSON(ctx context.Context, key string) error {
+	body := fmt.Sprintf(`{"key":%q,"value":%q}`, encodeBase64(key), encodeBase64(newValue(key, 256)))
+	return f.send(ctx, http.MethodPost, "/v3/kv/put", body)
+}
+
 func floodJSON() {
 	f := newFlooder()
-	encode := func(text string) string { return base64.StdEncoding.EncodeToString([]byte(text)) }
-	f.run(1000, func(ctx context.Context, _ int) error {
-		key := anyFloodKey()
-		body := fmt.Sprintf(`{"key":%q,"value":%q}`, encode(key), encode(newValue(key, 256)))
-		return f.send(ctx, http.MethodPost, "/v3/kv/put", body)
-	})
+	f.run(1000, func(ctx context.Context, _ int) error { return f.putJSON(ctx, anyFloodKey()) })
 }
 
 func (f *flooder) putV2(ctx context.Context, key string) error {

@@ -1,0 +1,94 @@
+"""Usage: slow_sync.py FILE COMMAND...
+
+Runs the command, under the same process ID, as if each fsync and fdatasync took longer by the
+milliseconds in FILE, which may change meanwhile. The disk's throughput stays the same.
+
+A seccomp filter hands these two calls to a helper process, so Go and Python get the same disk.
+LD_PRELOAD would miss Go. It needs Linux 5.8 on x86-64.
+"""
+
+import ctypes
+import fcntl
+import heapq
+import os
+import select
+import socket
+import struct
+import sys
+import time
+from contextlib import suppress
+from pathlib import Path
+
+# The numbers of system calls.
+_FSYNC = 74
+_FDATASYNC = 75
+_SECCOMP = 317
+
+# From linux/bpf_common.h, linux/prctl.h and linux/seccomp.h.
+_LOAD = 0x20
+_JUMP_IF_EQUAL = 0x15
+_RETURN = 0x06
+_NO_NEW_PRIVS = 38
+_ALLOW = 0x7FFF0000
+_NOTIFY = 0x7FC00000
+_SET_FILTER = 1
+_NEW_LISTENER = 8
+_CONTINUE = 1
+_RECEIVE = 0xC0502100
+_SEND = 0xC0182101
+_NOTIFICATION_BYTES = 80
+
+
+def _install_filter() -> int:
+    """Returns the descriptor on which the syncs of this process are announced."""
+    steps = [
+        (_LOAD, 0, 0, 0),
+        (_JUMP_IF_EQUAL, 2, 0, _FSYNC),
+        (_JUMP_IF_EQUAL, 1, 0, _FDATASYNC),
+        (_RETURN, 0, 0, _ALLOW),
+        (_RETURN, 0, 0, _NOTIFY),
+    ]
+    code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *step) for step in steps))
+    libc = ctypes.CDLL(None, use_errno=True)
+    libc.prctl(_NO_NEW_PRIVS, 1, 0, 0, 0)
+    program = struct.pack("HP", len(steps), ctypes.addressof(code))
+    listener: int = libc.syscall(_SECCOMP, _SET_FILTER, _NEW_LISTENER, program)
+    if listener < 0:
+        sys.exit(f"cannot slow down syncs: seccomp: {os.strerror(ctypes.get_errno())}")
+    return listener
+
+
+def _delay_syncs(listener: int, process: int, setting: Path) -> None:
+    waiting: list[tuple[float, int]] = []
+    pending = select.poll()
+    pending.register(listener, select.POLLIN)
+    while True:
+        timeout = max(0, waiting[0][0] - time.monotonic()) if waiting else None
+        if process in select.select([listener, process], [], [], timeout)[0]:
+            return
+        with suppress(FileNotFoundError):  # A signal interrupted the call, which will come again.
+            if any(events & select.POLLIN for _, events in pending.poll(0)):
+                notification = fcntl.ioctl(listener, _RECEIVE, bytes(_NOTIFICATION_BYTES))
+                (call,) = struct.unpack_from("Q", notification)
+                seconds = float(setting.read_text() or 0) / 1000
+                heapq.heappush(waiting, (time.monotonic() + seconds, call))
+            while waiting and waiting[0][0] <= time.monotonic():
+                _, call = heapq.heappop(waiting)
+                fcntl.ioctl(listener, _SEND, struct.pack("QqiI", call, 0, 0, _CONTINUE))
+
+
+def main(setting: str, *command: str) -> None:
+    ours, helpers = socket.socketpair()
+    process = os.pidfd_open(os.getpid())
+    if os.fork() == 0:
+        ours.close()
+        os.setsid()  # The helper's memory and time must not count as the server's.
+        for descriptor in socket.recv_fds(helpers, 1, 1)[1]:
+            _delay_syncs(descriptor, process, Path(setting))
+        os._exit(0)
+    socket.send_fds(ours, [b"."], [_install_filter()])  # A descriptor needs a byte to travel with.
+    os.execvp(command[0], command)
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
