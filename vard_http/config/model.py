@@ -95,6 +95,7 @@ class Config:
     history_bytes: int = _setting("history-bytes")
     history_retention: int = _setting("history-retention")
     history_exclude: tuple[str, ...] = _setting("history-exclude")
+    enable_fairness: bool = _setting("enable-fairness")
     enable_ui: bool = _setting("enable-ui")
     discovery_token: str = _setting("discovery-token")
     discovery_endpoints: tuple[str, ...] = _setting("discovery-endpoints")
@@ -174,7 +175,6 @@ class Config:
     compact_hash_check_time: int = _setting("compact-hash-check-time")
     corrupt_check_time: int = _setting("corrupt-check-time")
     force_new_cluster: bool = _setting("force-new-cluster")
-    enable_fairness: bool = _setting("enable-fairness")
 
     warnings: tuple[str, ...] = ()
     """Holds one-line warnings to show to the operator before the server starts."""

@@ -33,6 +33,9 @@ _SYNCS_PER_WRITE: Final = 4
 _WRITE_SECONDS_PER_BYTE: Final = 20e-9
 """For this long a disk counts as busy with an append's bytes. More work would not shorten that."""
 
+_LARGE_APPEND_BYTES: Final = 512 << 10
+"""A larger append counts in proportion, or a flood would widen its own window on a weak disk."""
+
 _UPDATE_SECONDS: Final = 0.02
 _REST_SECONDS: Final = 0.1
 _MAX_CALLS_PER_MEASUREMENT: Final = 3
@@ -122,8 +125,8 @@ class ClusterFairness:
 
     def _sync_seconds(self) -> float:
         appends = self._replica.metrics.last_appends.copy()
-        waits = sorted(seconds - size * _WRITE_SECONDS_PER_BYTE for seconds, size in appends)
-        return max(0.0, waits[len(waits) // 2]) if waits else 0.0
+        waits = sorted(_sync_part(seconds, size) for seconds, size in appends)
+        return waits[len(waits) // 2] if waits else 0.0
 
     async def handle(self, _body: bytes) -> Response:
         return Response(200, (CONTENT_JSON,), msgspec.json.encode(self._sync_seconds()))
@@ -135,6 +138,12 @@ class ClusterFairness:
             waiting[(client.address,)] += requests
         yield family("vard_held_back_requests", waiting, "address")
         yield family("vard_held_back_seconds_total", self._scheduler.waited_seconds)
+
+
+def _sync_part(seconds: float, size: int) -> float:
+    """Estimates how much of an append's duration an empty one would take too."""
+    waited = max(0.0, seconds - size * _WRITE_SECONDS_PER_BYTE)
+    return waited * _LARGE_APPEND_BYTES / max(size, _LARGE_APPEND_BYTES)
 
 
 def share_metrics(shares: SharePolicy) -> Iterator["Metric"]:

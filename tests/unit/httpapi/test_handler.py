@@ -109,6 +109,7 @@ async def test_a_backup_requires_v3_root_once_v3_has_users(
 
 
 async def test_the_attributes_that_a_service_inherited_until_0_8_remain(service: Service) -> None:
-    for name in dir(service.v2_api):
+    added_later = {"timeout_response", "too_many_watchers", "watch_shares"}
+    for name in set(dir(service.v2_api)) - added_later:
         if not name.startswith("_"):
             assert getattr(service, name) == getattr(service.v2_api, name)

@@ -25,6 +25,12 @@ from vard_http.net.responses import Response
 BODY_LIMIT = 100_000
 
 
+@pytest.fixture(autouse=True)
+def without_bursts(monkeypatch):
+    """The tests expect input to be processed at once, even if the process is paused meanwhile."""
+    monkeypatch.setattr("vard_http.net.http2_connection.BURST_SECONDS", float("inf"))
+
+
 class Handler(RequestHandler):
     """Echoes the body of /echo, and leaves the response to other requests to the test."""
 

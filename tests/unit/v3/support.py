@@ -7,6 +7,7 @@ import time
 
 from tests.unit.statemachine.mvcc.rows import MemoryRows
 from vard_http.config.claim import DEFAULT_CLAIM
+from vard_http.net.fairness._shares import SharePolicy
 from vard_http.net.hpack import Encoder
 from vard_http.net.http2 import PREFACE
 from vard_http.net.http2_frames import DATA, END_HEADERS, END_STREAM, HEADERS, frame
@@ -41,6 +42,7 @@ class FakeMember(V3Backend):
         self.applier = V3Applier(MemoryRows())
         self.applier.set_work_listener(self.catch_up)
         self._loop = asyncio.get_running_loop()
+        self.shares = SharePolicy()
         self.slices = SliceScheduler(self.read_rows, time.monotonic, self.offload)
         self._index = 0
 

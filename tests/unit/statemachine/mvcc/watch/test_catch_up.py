@@ -86,6 +86,22 @@ def test_a_recent_watcher_does_not_wait_for_the_backlog_of_others(member, monkey
     assert event_counts(other) == [1]
 
 
+@pytest.mark.parametrize(("count", "prev_kv"), [(1, True), (200, False)])
+@pytest.mark.parametrize("shares_group", [False, True])
+def test_a_current_watcher_does_not_wait_for_replays(
+    member, count, prev_kv, shares_group, monkeypatch
+):
+    monkeypatch.setattr(delivery, "MAX_BUFFERED_ROWS", 2)
+    member.put(b"a", times=500)
+    current = member.watch(b"a", count, prev_kv=prev_kv)
+    for start in range(1, 300):
+        member.watch(b"a" if shares_group else b"%d" % start, start=start, prev_kv=prev_kv)
+    member.put(b"a")
+    for _ in range(3):
+        member.hub.catch_up()
+    assert event_counts(current) == [1] * count
+
+
 def test_an_uncached_prev_kv_is_fetched_and_delays_no_other_watcher(member, monkeypatch):
     member.put(b"a")
     (first,) = member.rows.kvs([1])
