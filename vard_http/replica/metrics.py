@@ -9,7 +9,7 @@ from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from math import inf, sqrt
-from typing import Final, Self
+from typing import Final, NamedTuple, Self
 
 from vard_http.peer import Transport
 from vard_http.peer.outbound import Peer
@@ -61,6 +61,13 @@ class Histogram:
             for bound, count in zip((*histogram.bounds, inf), histogram.counts, strict=True):
                 result.counts[bisect_left(bounds, bound)] += count
         return result
+
+
+class Append(NamedTuple):
+    seconds: float
+    size: int
+    cpu_seconds: float
+    """The processor time of all threads meanwhile."""
 
 
 class BusyPeriods:
@@ -137,8 +144,8 @@ class Metrics:
         self.log_bytes_written = 0
         self.wal_fsync = Histogram(DISK_BUCKETS_SECONDS)
         """Times each durable append to the Raft log."""
-        self.last_appends: deque[tuple[float, int]] = deque(maxlen=3)
-        """The seconds and bytes of each. The storage thread adds to it, so read a copy."""
+        self.last_appends: deque[Append] = deque(maxlen=3)
+        """The storage thread adds to it, so read a copy."""
         self.backend_commit = Histogram(DISK_BUCKETS_SECONDS)
         """Times each checkpoint that copies SQLite's write-ahead log into the database."""
         self.snapshot_save = Histogram(DISK_BUCKETS_SECONDS)

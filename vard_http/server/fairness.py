@@ -15,6 +15,7 @@ from vard_http.httpapi.metrics import family
 from vard_http.net.fairness._shares import SharePolicy
 from vard_http.net.fairness.scheduler import PERIOD_SECONDS, QUEUE_SECONDS, FairScheduler
 from vard_http.replica import ServerReplica
+from vard_http.replica.metrics import Append
 from vard_http.replica.peer_calls import CallFailed, PeerMethod, Unsupported
 from vard_http.util import clocks
 from vard_http.web.request import CONTENT_JSON, Response
@@ -36,6 +37,9 @@ _WRITE_SECONDS_PER_BYTE: Final = 20e-9
 _LARGE_APPEND_BYTES: Final = 512 << 10
 """A larger append counts in proportion, or a flood would widen its own window on a weak disk."""
 
+_MAX_GIL_SECONDS: Final = 0.01
+"""An append may have waited this long for the event loop's thread, and not for the disk."""
+
 _UPDATE_SECONDS: Final = 0.02
 _REST_SECONDS: Final = 0.1
 _MAX_CALLS_PER_MEASUREMENT: Final = 3
@@ -55,6 +59,7 @@ class ClusterFairness:
         self._scheduler = scheduler
         self._peers: dict[int, _Delays] = {}
         self._measuring: set[int] = set()
+        scheduler.disk_seconds = lambda: replica.metrics.log_bytes_written * _WRITE_SECONDS_PER_BYTE
 
     async def run(self) -> None:
         """Measures only while the scheduler is busy."""
@@ -125,7 +130,7 @@ class ClusterFairness:
 
     def _sync_seconds(self) -> float:
         appends = self._replica.metrics.last_appends.copy()
-        waits = sorted(_sync_part(seconds, size) for seconds, size in appends)
+        waits = sorted(map(_sync_part, appends))
         return waits[len(waits) // 2] if waits else 0.0
 
     async def handle(self, _body: bytes) -> Response:
@@ -140,10 +145,11 @@ class ClusterFairness:
         yield family("vard_held_back_seconds_total", self._scheduler.waited_seconds)
 
 
-def _sync_part(seconds: float, size: int) -> float:
+def _sync_part(append: Append) -> float:
     """Estimates how much of an append's duration an empty one would take too."""
-    waited = max(0.0, seconds - size * _WRITE_SECONDS_PER_BYTE)
-    return waited * _LARGE_APPEND_BYTES / max(size, _LARGE_APPEND_BYTES)
+    work = max(min(append.cpu_seconds, _MAX_GIL_SECONDS), append.size * _WRITE_SECONDS_PER_BYTE)
+    waited = max(0.0, append.seconds - work)
+    return waited * _LARGE_APPEND_BYTES / max(append.size, _LARGE_APPEND_BYTES)
 
 
 def share_metrics(shares: SharePolicy) -> Iterator["Metric"]:

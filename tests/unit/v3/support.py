@@ -97,7 +97,7 @@ class FakeLessor:
     def prepare_grant(self):
         """Does nothing, because leases never expire here."""
 
-    def submit(self, query, done):
+    def submit(self, query, done, _address):
         done(0 if query.renew else TTL_NOT_FOUND)
 
     def leases(self):

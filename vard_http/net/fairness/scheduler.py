@@ -6,7 +6,7 @@ links, plus QUEUE_SECONDS. More would not raise its throughput, and would only d
 
 import asyncio
 from collections import Counter, defaultdict, deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from importlib import import_module
 from math import inf
 from typing import Final
@@ -48,10 +48,12 @@ class FairScheduler:
         self.waited_seconds = 0.0
         self.busy = asyncio.Event()
         """It is set while the capacity matters, so that the round trip has to be measured."""
+        self.disk_seconds: Callable[[], float] = lambda: 0.0
+        """Returns for how long the disk has been busy with bytes so far, without its syncs."""
         self._round_trip = 0.0
         self._speed = 1.0
-        """The estimated cost that a second of processor time has served in the last period."""
-        self._cpu_at_period_start = 0.0
+        """The estimated cost that a second of work has served in the last period."""
+        self._work_at_period_start = 0.0
         self._is_enabled = False
         self._clients: WeakValueDictionary[tuple[ClientId, Lane], ClientQueue]
         self._clients = WeakValueDictionary()
@@ -116,7 +118,7 @@ class FairScheduler:
 
     def _start_period(self) -> None:
         if self._timer is None:
-            self._cpu_at_period_start = clocks.process_time()
+            self._work_at_period_start = self._work_seconds()
             self._timer = asyncio.get_running_loop().call_later(PERIOD_SECONDS, self._end_period)
 
     def _end_period(self) -> None:
@@ -129,14 +131,17 @@ class FairScheduler:
         if any(self._waits):
             self._start_period()
 
+    def _work_seconds(self) -> float:
+        return clocks.process_time() + self.disk_seconds()
+
     def _measure_speed(self) -> None:
         cost = 0.0
         for flow in self._active:
             cost += flow.used
             flow.used = 0.0
         self._active.clear()
-        if cpu_seconds := clocks.process_time() - self._cpu_at_period_start:
-            self._speed = min(max(cost / cpu_seconds, _MIN_SPEED), _MAX_SPEED)
+        if seconds := self._work_seconds() - self._work_at_period_start:
+            self._speed = min(max(cost / seconds, _MIN_SPEED), _MAX_SPEED)
 
     def _record_waits(self) -> None:
         """A client counts as held back if on average at least one of its requests has waited."""

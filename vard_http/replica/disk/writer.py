@@ -11,7 +11,7 @@ from vard_http.raft import Ready
 from vard_http.raft.log import data_bytes
 from vard_http.replica.callbacks import run_callback
 from vard_http.replica.disk.snapshot_receiver import SnapshotReceiver
-from vard_http.replica.metrics import Metrics
+from vard_http.replica.metrics import Append, Metrics
 from vard_http.storage import Storage, StorageFull
 from vard_http.util import clocks
 
@@ -91,8 +91,10 @@ class StorageWriter:
         if ready.chunk is not None:
             self.receiver.persist(ready.chunk, ready.hard_state)
         if ready.entries or ready.hard_state is not None:
+            cpu_before = clocks.process_time()
             storage.append(ready.entries, ready.hard_state)
+            cpu_seconds = clocks.process_time() - cpu_before
             self._metrics.wal_fsync.observe(storage.commit_seconds)
             size = data_bytes(ready.entries)
             self._metrics.log_bytes_written += size
-            self._metrics.last_appends.append((storage.commit_seconds, size))
+            self._metrics.last_appends.append(Append(storage.commit_seconds, size, cpu_seconds))

@@ -79,6 +79,8 @@ def service_of(replica: ServerReplica) -> MaintenanceService:
 class Download:
     """Acts as a Snapshot call whose client does not read while `busy` is set."""
 
+    peer = "127.0.0.1:1"
+
     def __init__(self, service: MaintenanceService, *, busy: bool = False) -> None:
         self.busy = busy
         self.responses: list[admin.SnapshotResponse] = []

@@ -41,7 +41,7 @@ RESPONSES_PER_ROW: Final = 2
 
 MAX_FLUSHED_SLICES: Final = 16
 
-_RECENT_REVISIONS: Final = 64
+_RECENT_REVISIONS: Final = 16
 """A watch that starts no further back, as after a list, is not a replay."""
 
 
