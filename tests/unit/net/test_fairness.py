@@ -4,6 +4,7 @@ import asyncio
 import functools
 from collections import Counter
 from random import Random
+from unittest import mock
 
 import pytest
 
@@ -168,12 +169,12 @@ async def test_nobody_waits_below_the_capacity_however_small_its_window_is():
 
 
 @in_virtual_time
-async def test_a_faster_processor_gets_more_work(monkeypatch):
+async def test_a_slower_processor_gets_less_work():
     scheduler = new_scheduler()
     submit(scheduler.new_flow("a"), 0.3).release()
-    monkeypatch.setattr(clocks, "process_time", lambda: 0.1)
-    await asyncio.sleep(1)
-    assert scheduler.capacity == pytest.approx(3 * QUEUE_SECONDS)
+    with mock.patch.object(clocks, "process_time", return_value=0.5):
+        await asyncio.sleep(1)
+    assert scheduler.capacity == pytest.approx(0.6 * QUEUE_SECONDS)
 
 
 @in_virtual_time
