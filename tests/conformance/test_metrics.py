@@ -54,6 +54,7 @@ ONLY_OURS = {
     "vard_database_size_bytes",
     "vard_disk_free_bytes",
     "vard_event_loop_longest_stall_seconds",
+    "vard_client_share_reached",
     "vard_held_back_requests",
     "vard_held_back_seconds",
     "vard_corrupt_alarm",
