@@ -15,6 +15,8 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
+from tests.harness.thread_switches import apply_switch_interval
+
 pytest_plugins = ["tests.harness.skips"]
 
 TESTS = Path(__file__).parent
@@ -32,6 +34,7 @@ def pytest_configure():
         "untimed", deadline=None, suppress_health_check=[HealthCheck.too_slow]
     )
     settings.load_profile("untimed")
+    apply_switch_interval()
     # `make` puts etcd and promtool beside Python, and the virtual environment need not be active.
     os.environ["PATH"] += os.pathsep + str(Path(sys.executable).parent)
     # A shell starts background jobs with SIGINT ignored. Child processes would inherit that, and

@@ -27,6 +27,7 @@ from pathlib import Path
 import coverage
 
 from tests.harness.children import die_with_parent
+from tests.harness.thread_switches import apply_switch_interval
 from vard_http.ctl.commands.coordination.pidfd import pidfd_open
 
 ROOT = Path(__file__).parents[2]
@@ -156,6 +157,7 @@ def _set_up_child(environment, log_path):
     os.setsid()
     os.environ.clear()
     os.environ.update(environment)
+    apply_switch_interval()
     log = os.open(log_path, os.O_WRONLY | os.O_APPEND)
     os.dup2(log, sys.stdout.fileno())
     os.dup2(log, sys.stderr.fileno())
