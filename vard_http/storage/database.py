@@ -138,6 +138,7 @@ class Database:
         self.path = path
         self._failure: str | None = None
         self._undo: list[Callable[[], object]] = []
+        self._after_commit: list[Callable[[], object]] = []
         self._wal_pages = 0
         self._commits = 0
         """Counts the commits since the last checkpoint."""
@@ -274,6 +275,7 @@ class Database:
                 yield connection
                 connection.execute("COMMIT")
             except BaseException:
+                self._after_commit = []
                 while self._undo:
                     undo = self._undo.pop()
                     undo()
@@ -284,6 +286,8 @@ class Database:
         except sqlite3.Error as error:
             raise self._write_error(error) from error
         self._undo = []
+        while self._after_commit:
+            self._after_commit.pop()()
         self._commits += 1
         self.count_written(size)
 
@@ -311,6 +315,10 @@ class Database:
         This keeps state in memory consistent with the tables.
         """
         self._undo.append(undo)
+
+    def on_commit(self, then: Callable[[], object]) -> None:
+        """Registers `then` to run once `read` sees what the open transaction has written."""
+        self._after_commit.append(then)
 
     def write(self, sql: str, parameters: Sequence[object], size: int) -> None:
         """Commits a single statement. It saves the hot path a BEGIN and a COMMIT."""

@@ -18,6 +18,9 @@ neither written nor returned. Those that are already in the tables stay there, u
 or the retention limits remove them.
 
 If a transaction rolls back, its changes to the state in memory are undone, so it can be retried.
+
+A backup calls `spans` and `read` while the storage thread writes. A batch only moves from memory to
+`history_packed` and on to `history`, so a reader that looks in this order always finds it.
 """
 
 import sqlite3
@@ -134,6 +137,8 @@ class SqliteKeyHistory:
         """These batches are waiting to be written. The iterators encode large inputs lazily."""
         self._open_batch = Batch()
         """Holds the latest changes, which follow those in `_pending`."""
+        self._uncommitted: dict[int, bytearray] = {}
+        """The batches of the open transaction, by their last number."""
         self._has_leftover = False
         """True if the last `write` could not write all pending batches."""
         self._last_idle_check: tuple[int, int] | None = None
@@ -314,7 +319,7 @@ class SqliteKeyHistory:
             return []
         spans = []
         first = self._first
-        for span in self._spans:
+        for span in self._spans.copy():
             spans.append((first, span.last))
             first = span.last + 1
         return spans
@@ -324,23 +329,25 @@ class SqliteKeyHistory:
             return list(self._visible(reversed(self._stored(span))))
         where = "number BETWEEN ? AND ? AND api = ?"
         where += " AND CAST(key AS BLOB) >= ? AND CAST(key AS BLOB) < ? ORDER BY number DESC"
-        rows = self._select(where, (*span, api, first, end))
-        packed = reversed(self._read_packed(span))
+        packed = self._read_packed(span)[::-1]
+        rows = self._select(where, (*_before(packed, span), api, first, end))
         matching = (change for change in packed if change.api == api and first <= change.key < end)
         return list(self._visible((*matching, *rows)))
 
     def _stored(self, span: Span) -> list[Change]:
         """Returns all changes of a span in order, including the hidden ones."""
-        rows = self._select("number BETWEEN ? AND ? ORDER BY number", span)
-        return rows + self._read_packed(span)
+        packed = self._read_packed(span)
+        rows = self._select("number BETWEEN ? AND ? ORDER BY number", _before(packed, span))
+        return rows + packed
 
     def _read_packed(self, span: Span) -> list[Change]:
         """Returns the changes of a span that are still in `history_packed`, in order."""
-        if not self._packed_count:
-            return []
+        _, span_end = span
+        if (uncommitted := self._uncommitted.get(span_end)) is not None:
+            return _decode(uncommitted)
         changes: list[Change] = []
         sql = "SELECT last, changes, crc FROM history_packed WHERE last BETWEEN ? AND ?"
-        for last, data, crc in self._database.query(f"{sql} ORDER BY last", span):
+        for last, data, crc in self._database.read(f"{sql} ORDER BY last", span):
             if crc != _batch_checksum(last, data):
                 raise damaged(self._database.path, f"its history up to {last} fails its checksum")
             changes += _decode(data)
@@ -348,7 +355,7 @@ class SqliteKeyHistory:
 
     def _select(self, where: str, values: Sequence[object]) -> list[Change]:
         """Returns the matching changes of the table `history`."""
-        rows = self._database.query(f"SELECT * FROM history WHERE {where}", values)
+        rows = self._database.read(f"SELECT * FROM history WHERE {where}", values)
         changes = []
         for number, api, revision, at, by, action, key, since, before, crc, *expiry in rows:
             change = Change(
@@ -459,6 +466,9 @@ class SqliteKeyHistory:
         last = self._next + batch.count - 1
         data = batch.data
         self._insert_packed(connection, batch, last)
+        self._uncommitted[last] = data
+        self._database.on_commit(self._uncommitted.clear)
+        self._database.on_rollback(self._uncommitted.clear)
         self._restore_counters_on_rollback()
         self._next = last + 1
         self._last_write_time = clocks.monotonic()
@@ -520,6 +530,12 @@ class SqliteKeyHistory:
         _write_rows(connection, last - len(changes) + 1, changes)
         size = sum(len(change.before or b"") + _ROW_OVERHEAD_BYTES for change in changes)
         self._database.count_written(size)
+
+
+def _before(packed: Sequence[Change], span: Span) -> Span:
+    """Returns `span` without the `packed` changes at its end, which may be rows too by now."""
+    first, last = span
+    return first, last - len(packed)
 
 
 def _write_rows(connection: sqlite3.Connection, first: int, changes: Sequence[Change]) -> None:

@@ -245,6 +245,10 @@ class RaftLoop:
 
     def _on_maintenance_done(self, error: BaseException | None) -> None:
         """Resumes the loop after the storage thread has run a slice of the snapshotter's work."""
+        try:
+            self._snapshotter.finish_slice()
+        except Exception as failure:
+            error = failure
         if isinstance(error, StorageFull):
             if not self.stopped:
                 self._full_disk.recover(None, self._on_disk_recovered)

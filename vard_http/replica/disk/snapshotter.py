@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from itertools import count
 from typing import Final
 
+from vard_http.raft import SnapshotMeta
 from vard_http.raft.log import data_bytes
 from vard_http.replica.context import ReplicaContext
 from vard_http.replica.disk.quota import Quota
@@ -107,6 +108,8 @@ class Snapshotter:
         self._work: Iterator[None] | None = None
         """The snapshot or cleanup in progress. Each `next` runs one slice of it."""
         self._writer: SnapshotWriter | None = None
+        self._taken: tuple[SnapshotMeta, int] | None = None
+        """A stored snapshot that the core does not know yet, and the entries to keep before it."""
         self._cleaned_for: set[int] | None = None
         """These snapshots were in use when the others were last released; None forces a cleanup."""
         self._now = 0.0
@@ -200,6 +203,7 @@ class Snapshotter:
 
         After StorageFull, the work is postponed and later restarted.
         """
+        self.finish_slice()  # For a caller that runs all slices in one thread.
         appended = self._storage.appended_bytes - self._paced_bytes
         self._paced_bytes += appended
         # The bytes may be those of many cycles, unless work was in progress.
@@ -215,13 +219,22 @@ class Snapshotter:
             deadline = self._clock.monotonic() + self._max_pause_seconds
             for _ in range(extra_slices):
                 is_in_progress = self._work is not None and self._postponed_until is None
-                if not is_in_progress or self._clock.monotonic() >= deadline:
+                if not is_in_progress or self._taken or self._clock.monotonic() >= deadline:
                     break
                 self._checkpoint_if_due()
                 self._advance()
         except StorageFull:
             self._postpone()
             raise
+
+    def finish_slice(self) -> None:
+        """Reports a new snapshot to the core. The event loop calls this after `run_slice`.
+
+        The storage thread must not compact the log in memory, which the loop reads at any time.
+        """
+        if self._taken is not None:
+            self._raft.snapshot_taken(*self._taken)
+            self._taken = None
 
     def _checkpoint_if_due(self) -> None:
         # A snapshot in progress also fills the write-ahead log. Postponing the checkpoint until its
@@ -316,7 +329,7 @@ class Snapshotter:
         keep = self._storage.entries_within(
             self._retained_bytes, meta.index, self._catch_up_entries
         )
-        self._raft.snapshot_taken(meta, keep)
+        self._taken = (meta, keep)
         self._metrics.snapshot_save.observe(clocks.perf_counter() - started)
         log.info("snapshot taken", index=meta.index)
         yield

@@ -68,7 +68,8 @@ class PendingProposals(dict[bytes, PendingProposal]):
         return number
 
     def total_bytes(self) -> int:
-        return sum([proposal.size for proposal in self.values()])
+        """The storage thread calls this too, while the event loop adds and expires proposals."""
+        return sum([proposal.size for proposal in self.copy().values()])
 
     def pop_expired(self, before: float) -> Iterator[PendingProposal]:
         """Removes and yields the proposals that started no later than `before`."""
