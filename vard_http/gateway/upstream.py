@@ -18,6 +18,7 @@ from typing import Any, Final
 import msgspec
 
 from vard_http.client import ClientError
+from vard_http.client._error_texts import ErrorText
 from vard_http.client.v3 import messages as v3
 from vard_http.client.v3.keys import read_page
 from vard_http.client.v3.limits import PageSizer
@@ -306,7 +307,7 @@ class UpstreamWatcher:
         except v3.Refused as error:
             if error.code != v3.COMPACTED:
                 raise
-            return "compacted" in str(error)  # A future revision has the same code.
+            return ErrorText.COMPACTED.matches(error)  # A future revision has the same code.
         return False
 
     async def _rejects_anonymous_clients(self) -> bool:
@@ -318,7 +319,7 @@ class UpstreamWatcher:
         except v3.CommonNameRejected:
             return True
         except v3.Refused as error:
-            if "user name is empty" not in str(error):
+            if not ErrorText.NO_USER.matches(error):
                 raise
             return True
         return False

@@ -12,6 +12,7 @@ from http import HTTPStatus
 from typing import TypeAlias, TypeVar
 from urllib.parse import urljoin, urlsplit
 
+from vard_http.client._error_texts import REJECTED_BEFORE_PROPOSAL
 from vard_http.client.compat import renamed_keywords
 from vard_http.client.errors import ClusterUnavailable, EtcdError, OutcomeUnknown
 from vard_http.client.model import Response, error_from_response
@@ -97,14 +98,6 @@ _MAX_REDIRECTS = 5
 
 _REDIRECT_STATUSES = (301, 302, 307, 308)
 
-# With these causes of error 300, the server has rejected the request before proposing anything.
-_REJECTED_BEFORE_PROPOSAL = (
-    "etcdserver: too many requests",
-    "etcdserver: too many watchers",
-    "etcdserver: a standby accepts no writes",
-    "etcdserver: mvcc: database space exceeded",
-)
-
 
 def decide(outcome: Response | Failure, *, repeatable: bool, final: bool = False) -> Decision:
     """Returns how a call continues after `outcome`.
@@ -119,7 +112,7 @@ def decide(outcome: Response | Failure, *, repeatable: bool, final: bool = False
     if outcome.status < HTTPStatus.INTERNAL_SERVER_ERROR or final:
         return Decision.DONE
     error = error_from_response(outcome)
-    if isinstance(error, EtcdError) and error.cause in _REJECTED_BEFORE_PROPOSAL:
+    if isinstance(error, EtcdError) and error.cause in REJECTED_BEFORE_PROPOSAL:
         return Decision.DONE
     return Decision.NEXT if repeatable else Decision.UNKNOWN
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 
+from vard_http.client._error_texts import ErrorText
 from vard_http.client.errors import ClientError
 from vard_http.client.v3.keys import PAGE_KEYS
 from vard_http.client.v3.messages import KeyValue
@@ -14,20 +15,15 @@ _FIRST_PAGE_KEYS = 2
 
 _MAX_PAGE_GROWTH = 4
 
-_TOO_LARGE_MESSAGES = (
-    "too large",  # --max-request-bytes, or the limit on the body of an HTTP request
-    "larger than max",  # gRPC's limit on a request or a response
-)
-
 
 def is_too_large(error: ClientError) -> bool:
     """Returns whether a request was rejected because of its size or that of its response."""
-    return any(message in str(error).lower() for message in _TOO_LARGE_MESSAGES)
+    return ErrorText.TOO_LARGE.matches(error)
 
 
 def has_too_many_operations(error: ClientError) -> bool:
     """Returns whether a transaction was rejected because of --max-txn-ops."""
-    return "too many operations" in str(error)
+    return ErrorText.TOO_MANY_OPERATIONS.matches(error)
 
 
 class PageSizer:

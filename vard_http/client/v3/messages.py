@@ -10,6 +10,7 @@ from dataclasses import replace
 from http import HTTPStatus
 from typing import Any, NamedTuple, TypeVar
 
+from vard_http.client._error_texts import ErrorText
 from vard_http.client.errors import ApiError, ClientError, InvalidAnswer
 from vard_http.client.model import Response
 from vard_http.client.requests import Call, Request, json_request
@@ -48,7 +49,7 @@ class Refused(ClientError):
     @property
     def lease_exists(self) -> bool:
         """Returns whether a lease could not be granted because its ID is already in use."""
-        return "lease already exists" in str(self)
+        return ErrorText.LEASE_EXISTS.matches(self)
 
     @property
     def is_transient(self) -> bool:
@@ -187,12 +188,6 @@ class LineSplitter:
 
 T = TypeVar("T")
 
-_STALE_TOKEN_MESSAGES = (
-    "invalid auth token",
-    "revision of auth store is old",
-    "revision in header is old",  # etcd 3.4 sends this one with status 500
-    "user name is empty",
-)
 
 _MAX_LOGINS_PER_CALL = 3
 """A new token can be stale already, because each change of a user or role invalidates JWTs."""
@@ -252,9 +247,9 @@ class Api:
         """Returns whether logging in again may resolve the error."""
         if self._login is None:
             return False
-        if self.token == "" and "permission denied" in str(error):
+        if self.token == "" and ErrorText.PERMISSION_DENIED.matches(error):
             return True  # Auth was enabled after the login, and the certificate names another user.
-        return any(message in str(error) for message in _STALE_TOKEN_MESSAGES)
+        return ErrorText.STALE_TOKEN.matches(error) or ErrorText.NO_USER.matches(error)
 
     def log_in(self) -> Operation[None]:
         """Obtains a new token, which is empty if the cluster has authentication disabled."""

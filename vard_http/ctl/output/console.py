@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from vard_http.client import ApiError, ClientError, ClusterUnavailable, RaftInternal, v3
+from vard_http.client._error_texts import ErrorText
 from vard_http.util.invisible import INVISIBLE
 from vard_http.util.terminal import escape_controls, write
 
@@ -67,15 +68,15 @@ def is_v2_disabled(error: BaseException | None) -> bool:
 def explain(error: ClientError) -> str:
     """Returns an error's text, with advice where the server's message does not suffice."""
     reason = str(error)
-    if isinstance(error, RaftInternal) and "space exceeded" in error.cause:
+    if isinstance(error, RaftInternal) and ErrorText.NO_SPACE.matches(error.cause):
         # The server's message says neither what causes this nor what still works.
         reason += (
             ": out of space, because the disk is nearly full or --quota-backend-bytes is reached;"
             " reads and deletes still work"
         )
-    elif isinstance(error, v3.Refused) and "space exceeded" in reason:
+    elif isinstance(error, v3.Refused) and ErrorText.NO_SPACE.matches(error):
         reason += ": `vardctl alarm list` says how to make v3 accept writes again"
-    elif isinstance(error, v3.Refused) and "user name is empty" in reason:
+    elif isinstance(error, v3.Refused) and ErrorText.NO_USER.matches(error):
         reason += ": v3 has authentication enabled, so give --user NAME"
     elif is_v2_disabled(error):
         reason += ": if the members run with --enable-v2=false, use --v3"

@@ -9,6 +9,7 @@ from http import HTTPStatus
 from typing import Final
 
 from vard_http.client import ApiError, ClientError, history, v3
+from vard_http.client._error_texts import ErrorText
 from vard_http.client.v3.keys import read_page
 from vard_http.client.v3.messages import COMPACTED
 from vard_http.ctl.apis.keyspace import Moment
@@ -58,9 +59,9 @@ def past_of_subtree(client: v3.Client, root: bytes, moment: Moment) -> Past:
                 return past
             parts.append(past)
         except ClientError as error:
-            if "permission denied" in str(error):
+            if ErrorText.PERMISSION_DENIED.matches(error):
                 denied[key] = error
-            elif key != root and "--history-exclude" in str(error):
+            elif key != root and ErrorText.HISTORY_EXCLUDED.matches(error):
                 parts.append(Past({}, unknown_prefixes=(key,)))
             else:
                 raise

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from vard_http.backup.tree import Tree, TreeEntry, text_of
 from vard_http.client import ClientError, CompareFailed, KeyNotFound, NodeExists, OutcomeUnknown, v3
+from vard_http.client._error_texts import ErrorText
 from vard_http.client.history import Change
 from vard_http.client.requests import raw
 from vard_http.client.v3.keys import commit, compare_mod_revision, put_operation, read_page
@@ -180,7 +181,7 @@ class V3Keyspace(Keyspace):
         try:
             kv = self._client.get(name)
         except ClientError as error:
-            if "not supported for learner" not in str(error):
+            if not ErrorText.SENT_TO_LEARNER.matches(error):
                 raise
             # `diff` works on a standby too. A write compares the revision, so it stays safe.
             page = self._client.call(read_page(name, b"", 0, serializable=True))

@@ -6,6 +6,7 @@ from typing import Any, Final
 from vard_http.backup.execution import StepResult
 from vard_http.backup.plan import Step
 from vard_http.client import ClientError, ClusterUnavailable, v3
+from vard_http.client._error_texts import ErrorText
 from vard_http.client.v3.keys import commit, compare_mod_revision, key_range, put_operation
 from vard_http.ctl.apis.v3.dump_format import DumpedKey, DumpedLease
 
@@ -87,4 +88,4 @@ def _batches(steps: Sequence[Step]) -> Iterator[list[Step]]:
 
 def _is_fatal(error: ClientError | None) -> bool:
     """Returns whether every further write would fail in the same way."""
-    return isinstance(error, ClusterUnavailable) or "space exceeded" in str(error)
+    return isinstance(error, ClusterUnavailable) or ErrorText.NO_SPACE.matches(error)

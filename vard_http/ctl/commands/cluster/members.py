@@ -8,6 +8,7 @@ from typing import Final
 import click
 
 from vard_http.client import Member
+from vard_http.client._error_texts import ErrorText
 from vard_http.ctl.api import api_flags, pass_backend
 from vard_http.ctl.apis.membership import Membership
 from vard_http.ctl.goflags import GoGroup
@@ -20,15 +21,10 @@ _RETRY_SECONDS: Final = 0.5
 _HEALTH_WAIT_SECONDS: Final = 12.0
 """A member that has just joined or restarted counts as healthy only after five seconds."""
 
-_UNHEALTHY: Final = ("unhealthy cluster", "not enough started members", "status code 500")
-"""The last is all that v2 says in these cases."""
-
 _TEMPORARY_REJECTIONS: Final = (
-    "in sync with leader",
-    "for learner",
-    "leader changed",
-    "no leader",
-    "timed out",
+    ErrorText.LEARNER_LAGS,
+    ErrorText.SENT_TO_LEARNER,
+    ErrorText.NO_STABLE_LEADER,
 )
 
 _pass_membership = pass_backend(Membership, Membership)
@@ -112,7 +108,7 @@ def _add_once_healthy(add: Callable[[], Member]) -> Member:
         try:
             return add()
         except CommandError as error:
-            if time.monotonic() > deadline or not any(text in str(error) for text in _UNHEALTHY):
+            if time.monotonic() > deadline or not ErrorText.UNHEALTHY_CLUSTER.matches(error):
                 raise
         time.sleep(_RETRY_SECONDS)
 
@@ -133,9 +129,10 @@ def _promote(membership: Membership, member_id: str, *, wait: bool) -> None:
             membership.promote(member_id)
             break
         except CommandError as error:
-            if is_retry and "only promote a learner" in str(error) and "sync" not in str(error):
+            lags = ErrorText.LEARNER_LAGS.matches(error)
+            if is_retry and ErrorText.NOT_PROMOTABLE.matches(error) and not lags:
                 break  # An attempt that timed out has taken effect.
-            if not (wait and any(text in str(error) for text in _TEMPORARY_REJECTIONS)):
+            if not (wait and any(text.matches(error) for text in _TEMPORARY_REJECTIONS)):
                 raise
         is_retry = True
         time.sleep(_RETRY_SECONDS)
