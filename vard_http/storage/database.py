@@ -23,9 +23,10 @@ from vard_http.storage.errors import (
     StorageError,
     StorageFailed,
     StorageFull,
+    as_fatal,
     damaged,
-    explain,
     is_full,
+    translate,
 )
 from vard_http.storage.legacy import auto_vacuum
 from vard_http.storage.mark import Mark
@@ -136,7 +137,7 @@ class Database:
     def __init__(self, path: Path, migrations: "Migrations | None", *, quick: bool = False) -> None:
         """Opens the file. Raises StorageError if it is damaged, foreign, newer, or already open."""
         self.path = path
-        self._failure: str | None = None
+        self._failure: StorageFailed | None = None
         self._undo: list[Callable[[], object]] = []
         self._after_commit: list[Callable[[], object]] = []
         self._wal_pages = 0
@@ -152,7 +153,7 @@ class Database:
         try:
             self._connect()
         except sqlite3.Error as error:
-            raise StorageError(explain(error, path)) from error
+            raise translate(error, path) from error
         try:
             self._configure()
             self._check_pages(skips_bulk)
@@ -169,7 +170,7 @@ class Database:
                 self.checkpoint()
         except sqlite3.Error as error:
             self._disconnect()
-            raise StorageError(explain(error, path)) from error
+            raise translate(error, path) from error
         except (LookupError, TypeError, UnicodeError) as error:
             # sqlite3 and sqlite-utils raise these for corrupt names and definitions of tables.
             self._disconnect()
@@ -188,7 +189,7 @@ class Database:
         try:
             self._mark.close()
         except OSError as error:
-            raise self._fail(explain(error, self.path)) from error
+            raise self._fail(translate(error, self.path)) from error
 
     def _configure(self) -> None:
         for name, value, expected in _SETTINGS:
@@ -250,15 +251,14 @@ class Database:
             return self._connection.execute(sql, parameters).fetchall()
         except sqlite3.Error as error:
             # Within a transaction, a read may have to write modified pages out of the cache.
-            error_type = StorageFull if is_full(error) else StorageError
-            raise error_type(explain(error, self.path)) from error
+            raise translate(error, self.path) from error
 
     def read(self, sql: str, parameters: Sequence[object] = ()) -> list[tuple[Any, ...]]:
         """Works like `query` on what is committed. Any thread may call it, even during a write."""
         try:
             return self._readers.query(sql, parameters)
         except sqlite3.Error as error:
-            raise StorageError(explain(error, self.path)) from error
+            raise translate(error, self.path) from error
 
     @contextmanager
     def transaction(self, size: int = 0) -> Iterator[sqlite3.Connection]:
@@ -294,7 +294,7 @@ class Database:
     def _prepare_write(self) -> None:
         """Marks the main file if necessary. Raises StorageFull or StorageFailed."""
         if self._failure is not None:
-            raise StorageFailed(self._failure)
+            raise as_fatal(self._failure)
         if self._is_marked:
             return
         try:
@@ -306,7 +306,7 @@ class Database:
         try:
             self._mark.set()
         except OSError as error:
-            raise self._fail(explain(error, self.path)) from error
+            raise self._fail(translate(error, self.path)) from error
         self._is_marked = True
 
     def on_rollback(self, undo: Callable[[], object]) -> None:
@@ -350,13 +350,13 @@ class Database:
 
     def _write_error(self, error: sqlite3.Error) -> StorageError:
         """Returns the exception for a failed write. Any cause but a full disk is permanent."""
-        message = explain(error, self.path)
-        return StorageFull(message) if is_full(error) else self._fail(message)
+        cause = translate(error, self.path)
+        return cause if is_full(error) else self._fail(cause)
 
-    def _fail(self, message: str) -> StorageFailed:
+    def _fail(self, cause: StorageError) -> StorageFailed:
         """Makes all further writes fail, and returns the exception for this one."""
-        self._failure = message
-        return StorageFailed(message)
+        self._failure = as_fatal(cause)
+        return as_fatal(cause)  # The stored one must not keep a traceback's frames alive.
 
     @property
     def file_bytes(self) -> int:
@@ -402,7 +402,7 @@ class Database:
 
     def _merge_wal(self, mode: str) -> int:
         if self._failure is not None:
-            raise StorageFailed(self._failure)
+            raise as_fatal(self._failure)
         self._is_marked = False
         # A read that began before the last commit would make the merge skip pages.
         self._readers.drain()
@@ -417,7 +417,8 @@ class Database:
             busy, frames, merged = rows[0]
             if not busy and frames == merged:
                 return int(frames)
-        raise self._fail(f"{self.path}: only {merged} of {frames} pages were checkpointed")
+        message = f"{self.path}: only {merged} of {frames} pages were checkpointed"
+        raise self._fail(StorageError(message))
 
     def vacuum(self, pages: int) -> bool:
         """Removes up to `pages` free pages from the database, and returns whether more remain.
@@ -463,7 +464,8 @@ class Database:
                 fsync_directory(self.path.parent)
                 self._reconnect()
         except (OSError, sqlite3.Error, StorageError) as error:
-            raise self._fail(f"{self.path} was not replaced by its copy: {error}") from error
+            message = f"{self.path} was not replaced by its copy: {error}"
+            raise self._fail(StorageError(message)) from error
 
     def require_space_for_copy(self) -> None:
         """Raises StorageFull if the disk has no space for the copy that `rewrite` makes."""
@@ -508,5 +510,5 @@ class Database:
                 with suppress(StorageFull):
                     self._merge_wal("TRUNCATE")
         finally:
-            self._failure = f"{self.path} is closed"
+            self._failure = StorageFailed(f"{self.path} is closed")
             self._disconnect()

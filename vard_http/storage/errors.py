@@ -19,8 +19,6 @@ _DISK_ADVICE = (
     " as it is"
 )
 
-_IS_DAMAGED = " is damaged: "
-
 _PRIMARY_CODE_MASK = 0xFF
 """The low byte of an extended SQLite result code is its primary code."""
 
@@ -41,6 +39,10 @@ class StorageFailed(StorageError):
     """
 
 
+class StorageCorrupt(StorageFailed):
+    """The process stops because of damage. Unlike after StorageDamaged, no reader may go on."""
+
+
 class StorageFull(StorageError):
     """A write failed because the disk is full, and was rolled back. It may be retried.
 
@@ -58,7 +60,7 @@ def is_full(error: sqlite3.Error | OSError) -> bool:
 def damaged(path: Path, what: str) -> StorageError:
     """Returns the error for a file whose content cannot be trusted."""
     return StorageDamaged(
-        f"{path}{_IS_DAMAGED}{what}; if the other members have a quorum, remove this member from"
+        f"{path} is damaged: {what}; if the other members have a quorum, remove this member from"
         " the cluster and add it again with an empty data directory; otherwise create a new cluster"
         " with `vard-http restore`, from a backup or from the result of `vard-http salvage"
         f" --data-dir {shlex.quote(str(path.parent))} FILE`; never start a member from an old copy"
@@ -67,8 +69,13 @@ def damaged(path: Path, what: str) -> StorageError:
 
 
 def is_damage(error: BaseException) -> bool:
-    """Also recognizes damage that a running member has reported as a StorageFailed."""
-    return isinstance(error, StorageError) and _IS_DAMAGED in str(error)
+    """Returns whether the data itself is at fault, so that another start cannot help."""
+    return isinstance(error, StorageDamaged | StorageCorrupt)
+
+
+def as_fatal(error: StorageError) -> StorageFailed:
+    """Returns a new error that stops the process, and is damage if `error` is."""
+    return (StorageCorrupt if is_damage(error) else StorageFailed)(str(error))
 
 
 def _space_advice(data_dir: Path) -> str:
@@ -125,22 +132,29 @@ def _user_name(uid: int) -> str:
 
 def explain(error: sqlite3.Error | OSError, path: Path) -> str:
     """Returns a message that says what `error` means for `path`, and what an operator can do."""
+    return str(translate(error, path))
+
+
+def translate(error: sqlite3.Error | OSError, path: Path) -> StorageError:
+    """Returns the error of SQLite or the system as one of ours, with advice."""
     if is_full(error):
-        return f"{path}: {error}; {_space_advice(path.parent)}"
+        return StorageFull(f"{path}: {error}; {_space_advice(path.parent)}")
     if isinstance(error, OSError):
-        return f"{path}: {error}; {_DISK_ADVICE}"
+        return StorageError(f"{path}: {error}; {_DISK_ADVICE}")
     if isinstance(error, sqlite3.ProgrammingError):
-        return f"{path}: {error}"
+        return StorageError(f"{path}: {error}")
     code = getattr(error, "sqlite_errorcode", None)
     primary_code = None if code is None else code & _PRIMARY_CODE_MASK
     match primary_code:
         case sqlite3.SQLITE_IOERR:
             name = getattr(error, "sqlite_errorname", "SQLITE_IOERR")
-            return f"{path}: {error} ({name}); {_DISK_ADVICE}"
+            return StorageError(f"{path}: {error} ({name}); {_DISK_ADVICE}")
         case sqlite3.SQLITE_BUSY | sqlite3.SQLITE_LOCKED:
-            return f"{path}: {error}; another program has the file open, close it and start again"
+            return StorageError(
+                f"{path}: {error}; another program has the file open, close it and start again"
+            )
         case sqlite3.SQLITE_CANTOPEN | sqlite3.SQLITE_READONLY | sqlite3.SQLITE_PERM:
-            return f"{path}: {error}; {_access_advice(path.parent)}"
+            return StorageError(f"{path}: {error}; {_access_advice(path.parent)}")
         case _:
             # The statements are fixed, so any other failure is caused by the file's content.
-            return str(damaged(path, str(error)))
+            return as_fatal(damaged(path, str(error)))

@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from vard_http.replica.replica import Replica
 from vard_http.storage import Storage, StorageError, StorageFailed, StorageFull
+from vard_http.storage.errors import as_fatal
 
 REST_SECONDS: Final = 0.02
 """The scrub rests this long between slices of 1 MiB, each of which takes about 2 ms."""
@@ -35,4 +36,4 @@ def _verify_slice(storage: Storage) -> bool:
     try:
         return storage.verify_slice()
     except StorageError as error:
-        raise StorageFailed(str(error)) from error
+        raise as_fatal(error) from error

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from vard_http.storage import drafts
-from vard_http.storage.errors import StorageError, explain
+from vard_http.storage.errors import StorageError, translate
 from vard_http.storage.salvage.pages import Pages
 from vard_http.storage.salvage.records import TableScan
 from vard_http.storage.sql import connect
@@ -31,7 +31,7 @@ def rebuild(pages: Pages, path: Path) -> Gaps:
             gaps = _copy_tables(pages, connection)
             connection.execute("COMMIT")
     except sqlite3.Error as error:
-        raise StorageError(explain(error, path)) from error
+        raise translate(error, path) from error
     return gaps
 
 

@@ -47,7 +47,7 @@ def commit_at_the_next_write(patch: pytest.MonkeyPatch) -> None:
 
 def continue_after_a_failed_write(patch: pytest.MonkeyPatch) -> None:
     """A failed write is reported, but later writes are still attempted."""
-    patch.setattr(Database, "_fail", lambda _, message: StorageFailed(message))
+    patch.setattr(Database, "_fail", lambda _, cause: StorageFailed(str(cause)))
 
 
 def lose_the_last_row(patch: pytest.MonkeyPatch) -> None:
