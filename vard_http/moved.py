@@ -414,6 +414,7 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
     },
     "storage.errors": {"REPLACE_MEMBER_ADVICE": "legacy.constants:REPLACE_MEMBER_ADVICE"},
     "storage.files": {
+        "mark_length": "legacy.files:mark_length",
         "mark_merged": "legacy.files:mark_merged",
         "AT_REST": "legacy.constants:AT_REST",
         "IN_USE": "legacy.constants:IN_USE",

@@ -182,6 +182,14 @@ def replace_threads(loop):
     threading.Thread.start = lambda thread: thread.name == "stalls" or start(thread)
 
 
+def allow_own_checkpoints():
+    """The command `checkpoint` bypasses the member, which would take that for an overwrite."""
+    with suppress(ImportError):  # Early releases have no such module.
+        from vard_http.storage.mark import Mark
+
+        Mark.is_overwritten = lambda _: False
+
+
 def seed_all_generators(text):
     seed = random.Random.seed
     random.Random.seed = lambda rng, given=None: seed(rng, text if given is None else given)
@@ -194,6 +202,7 @@ def main():
     seed_all_generators(os.environ["ETCD_NAME"])
     # The server binds the clocks when it is imported, so that must come last.
     replace_threads(loop)
+    allow_own_checkpoints()
     runpy.run_module("vard_http", run_name="__main__")
 
 

@@ -40,6 +40,7 @@ FOLLOWED_BY = {
     "add it again": "test_a_member_that_is_damaged_or_restored_alone_is_replaced",
     "replace only this one": "test_a_member_that_is_damaged_or_restored_alone_is_replaced",
     "the one that differs": "test_a_member_that_is_damaged_or_restored_alone_is_replaced",
+    "may be the last copy": "test_the_only_member_rejects_writes_and_gives_a_backup",
     "vard-http salvage": "test_the_only_copy_is_salvaged",
     "vard-http import": "test_a_directory_of_etcd_is_imported",
     "correct the URL with": "test_a_wrong_peer_url_is_updated",

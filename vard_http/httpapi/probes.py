@@ -14,6 +14,7 @@ from vard_http.net.urls import parse_parameters
 from vard_http.pb.messages import AlarmType, RangeRequest
 from vard_http.raft import NOBODY
 from vard_http.replica import ReplicaError, ServerReplica
+from vard_http.replica.cycle._files_gone import FILES_GONE
 from vard_http.statemachine.mvcc.errors import NO_LEADER
 from vard_http.web.request import TEXT, Request, Response, plain_error
 
@@ -44,6 +45,8 @@ async def _linearizable_read(replica: ServerReplica) -> str | None:
 
 
 async def _data_corruption(replica: ServerReplica) -> str | None:
+    if replica.are_files_gone:
+        return FILES_GONE
     is_corrupt = replica.mvcc.alarms.has(AlarmType.CORRUPT)
     return "alarm activated: CORRUPT" if is_corrupt else None
 
@@ -107,7 +110,8 @@ async def health(service: Service, request: Request) -> Response:
     )
     service.health_counts[not reason] += 1
     body = {"health": "false" if reason else "true"}
-    if claim_of(service.backend.claimed_version).health_has_reason:
+    # An operator who is not told of deleted files would restart the member.
+    if claim_of(service.backend.claimed_version).health_has_reason or reason == FILES_GONE:
         body["reason"] = reason
     if reason:
         return plain_error(503, orjson.dumps(body))

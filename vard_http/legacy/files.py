@@ -1,4 +1,4 @@
-"""What 0.7.0 had for backups, dumps and the database file."""
+"""What earlier releases had for backups, dumps and the database file."""
 
 import os
 import threading
@@ -8,6 +8,7 @@ from pathlib import Path
 
 from vard_http.backup.archive import ArchiveReader
 from vard_http.ctl.apis.dump_format import Document, FileFormat, document_of, parse_file
+from vard_http.storage.files import read_mark_length, wal_path
 from vard_http.storage.mark import Mark
 from vard_http.util import system
 from vard_http.util.files import fsync_directory
@@ -57,3 +58,9 @@ def read_document(text: bytes, file_format: FileFormat | None = None) -> Documen
 def mark_merged(path: Path) -> None:
     """Clears the mark of 0.7 in a closed database if SQLite has merged and removed its WAL."""
     Mark(path).close()
+
+
+def mark_length(path: Path) -> int:
+    """Returns the length of the mark that ties the main file at `path` to its current WAL."""
+    with wal_path(path).open("rb") as file:
+        return read_mark_length(file.fileno())

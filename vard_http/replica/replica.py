@@ -233,6 +233,11 @@ class Replica(Generic[M]):
         await job()
 
     @property
+    def are_files_gone(self) -> bool:
+        """Returns whether the database was deleted, so that it can only be read until the stop."""
+        return self.storage.is_gone
+
+    @property
     def is_writing(self) -> bool:
         """Returns whether the storage thread has a job, during which only it may change data."""
         return self._writer.busy

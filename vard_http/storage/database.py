@@ -23,6 +23,7 @@ from vard_http.storage.errors import (
     StorageError,
     StorageFailed,
     StorageFull,
+    StorageGone,
     as_fatal,
     damaged,
     is_full,
@@ -34,10 +35,13 @@ from vard_http.storage.read_pool import ReadPool
 from vard_http.storage.sql import BUSY_TIMEOUT_MS, connect, connect_for_reading
 from vard_http.util import system
 from vard_http.util.files import fsync_directory
+from vard_http.util.logger import Logger
 from vard_http.util.randomness import rng
 
 if TYPE_CHECKING:
     from sqlite_utils import Migrations
+
+log = Logger("storage")
 
 CHECKPOINT_PAGES = range(400, 800)
 """A checkpoint is due after this many WAL pages: about 2.5 MB, or 10 ms at 250 MB per second.
@@ -137,6 +141,8 @@ class Database:
     def __init__(self, path: Path, migrations: "Migrations | None", *, quick: bool = False) -> None:
         """Opens the file. Raises StorageError if it is damaged, foreign, newer, or already open."""
         self.path = path
+        self.is_gone = False
+        """True while checkpoints raise StorageGone."""
         self._failure: StorageFailed | None = None
         self._undo: list[Callable[[], object]] = []
         self._after_commit: list[Callable[[], object]] = []
@@ -168,7 +174,9 @@ class Database:
             # On a full disk the database is still readable, and the checkpoint stays due.
             with suppress(StorageFull):
                 self.checkpoint()
+            self._readers.connect_all()
         except sqlite3.Error as error:
+            self._readers.close()
             self._disconnect()
             raise translate(error, path) from error
         except (LookupError, TypeError, UnicodeError) as error:
@@ -379,10 +387,41 @@ class Database:
             return self._wal_pages >= MAX_CHECKPOINT_PAGES
         return self._wal_pages >= self._checkpoint_pages
 
+    def inspect_files(self) -> None:
+        """Makes a checkpoint due if another program has changed the files, to deal with that."""
+        mark = self._mark
+        if mark.is_main_gone() or mark.is_wal_gone() or self._is_overwritten():
+            self._wal_pages = MAX_CHECKPOINT_PAGES
+
+    def _is_overwritten(self) -> bool:
+        return self._is_marked and self._mark.is_overwritten()
+
+    def _require_own_files(self) -> None:
+        """Raises StorageGone or StorageFailed unless the next start would find what is written."""
+        if self._failure is not None:
+            raise as_fatal(self._failure)
+        if self._is_overwritten():
+            cause = "another program has overwritten it or its WAL while the member ran"
+            raise self._fail(damaged(self.path, cause))
+        self.is_gone = self._mark.is_main_gone()
+        if self.is_gone:
+            raise StorageGone(f"{self.path} was deleted, moved or replaced while the member ran")
+
+    def _replace_lost_wal(self) -> None:
+        """Creates a new WAL, after the open one has been merged."""
+        # `rm -r` may have reached the main file meanwhile, and closing it would end the last copy.
+        self._require_own_files()
+        self._reopen()
+        log.warning(
+            "the write-ahead log was deleted or replaced; its writes were saved from the open file",
+            path=str(files.wal_path(self.path)),
+        )
+
     def checkpoint(self) -> int:
         """Merges the WAL into the main file and returns the number of frames that the WAL had.
 
-        Raises StorageFull if the main file cannot grow; the WAL then keeps its pages.
+        Raises StorageFull if the main file cannot grow; the WAL then keeps its pages. Raises
+        StorageGone if that file is no longer in the directory.
         """
         return self._checkpoint("PASSIVE")
 
@@ -393,7 +432,10 @@ class Database:
     def _checkpoint(self, mode: str) -> int:
         # The checkpoint stays due if it fails.
         self._wal_pages = MAX_CHECKPOINT_PAGES
+        self._require_own_files()
         frames = self._merge_wal(mode)
+        if self._mark.is_wal_gone():
+            self._replace_lost_wal()
         self._prepare_write()
         self._wal_pages = 1
         self._commits = 0
@@ -454,18 +496,24 @@ class Database:
             with suppress(OSError):
                 remove_draft(self.path)
             raise
+        self._reopen(draft)
+
+    def _reopen(self, replacement: Path | None = None) -> None:
+        """Opens the merged file, or `replacement` in its place, with a new WAL."""
         try:
             with self._readers.disconnected():
                 self._disconnect()
                 # The old WAL must be durably gone, or SQLite could apply it to the new file.
                 files.wal_path(self.path).unlink(missing_ok=True)
                 fsync_directory(self.path.parent)
-                os.rename(draft, self.path)
-                fsync_directory(self.path.parent)
+                if replacement is not None:
+                    os.rename(replacement, self.path)
+                    fsync_directory(self.path.parent)
                 self._reconnect()
+                self._readers.connect_all()
         except (OSError, sqlite3.Error, StorageError) as error:
-            message = f"{self.path} was not replaced by its copy: {error}"
-            raise self._fail(StorageError(message)) from error
+            step = "opened again" if replacement is None else "replaced by its copy"
+            raise self._fail(StorageError(f"{self.path} was not {step}: {error}")) from error
 
     def require_space_for_copy(self) -> None:
         """Raises StorageFull if the disk has no space for the copy that `rewrite` makes."""

@@ -50,6 +50,13 @@ class StorageFull(StorageError):
     """
 
 
+class StorageGone(StorageFull):
+    """The open database was deleted, moved or replaced, so a write would be lost at the next start.
+
+    As on a full disk, all data can still be read, and a retry succeeds once the file is back.
+    """
+
+
 def is_full(error: sqlite3.Error | OSError) -> bool:
     """Returns whether a call failed with ENOSPC. To SQLite, a failed fsync is an I/O error."""
     if isinstance(error, OSError):

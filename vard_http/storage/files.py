@@ -159,10 +159,9 @@ def is_foreign_wal(header: bytes, size: int, content: bytes, scan: WalScan | Non
     return logged_header[_CHANGE_COUNTER] < header[_CHANGE_COUNTER]
 
 
-def mark_length(path: Path) -> int:
-    """Returns the length of the mark that ties the main file at `path` to its current WAL."""
-    with wal_path(path).open("rb", buffering=0) as file:
-        return _mark_length_of(file.read(_WAL_HEADER_BYTES))
+def read_mark_length(wal_descriptor: int) -> int:
+    """Returns the length of the mark that ties a main file to this WAL."""
+    return _mark_length_of(os.pread(wal_descriptor, _WAL_HEADER_BYTES, 0))
 
 
 def _mark_length_of(wal: bytes) -> int:

@@ -18,6 +18,7 @@ import os
 from pathlib import Path
 
 from vard_http.storage import files
+from vard_http.storage._open_file import OpenFile
 from vard_http.storage.drafts import PAGE_SIZE
 from vard_http.util import system
 from vard_http.util.files import is_present
@@ -26,22 +27,40 @@ from vard_http.util.files import is_present
 class Mark:
     """Keeps the main file open, because closing any descriptor would release SQLite's locks on it.
 
-    All methods raise OSError.
+    The constructor, `set` and `close` raise OSError.
     """
 
     def __init__(self, path: Path) -> None:
         self._path = path
-        self._file = path.open("r+b", buffering=0)
+        self._main = OpenFile(path)
+        self._file = self._main.file
+        self._wal: OpenFile | None = None
 
     def set(self) -> None:
         """Durably marks the file. The mark is a hole, so it needs no free space."""
+        self._wal = self._wal or OpenFile(files.wal_path(self._path))
         size = os.fstat(self._file.fileno()).st_size
         if size % PAGE_SIZE == 0:
-            self._file.truncate(size + files.mark_length(self._path))
+            self._file.truncate(size + files.read_mark_length(self._wal.file.fileno()))
         system.fsync(self._file.fileno())
+        self._main.note_size()
+        self._wal.note_size()
+
+    def is_main_gone(self) -> bool:
+        return self._main.is_gone()
+
+    def is_wal_gone(self) -> bool:
+        return self._wal is not None and self._wal.is_gone()
+
+    def is_overwritten(self) -> bool:
+        """From `set` to the next checkpoint, the main file stays and the WAL can only grow."""
+        assert self._wal is not None
+        return self._main.growth_bytes() != 0 or self._wal.growth_bytes() < 0
 
     def close(self) -> None:
         """Must follow the close of SQLite's last connection. Calling it again does nothing."""
+        if self._wal is not None:
+            self._wal.file.close()
         if not self._file.closed:
             with self._file:
                 self._clear_old_mark()

@@ -11,9 +11,12 @@ from typing import Any
 
 from vard_http.util import threads
 
+_CONNECTIONS = 3
+"""The event loop, the reader thread and the storage thread never wait for each other."""
+
 
 class ReadPool:
-    """Holds one connection for each thread that has read at the same time as another."""
+    """Holds a fixed number of connections. Any further reader waits for one."""
 
     def __init__(self, connect: Callable[[], sqlite3.Connection]) -> None:
         self._connect = connect
@@ -25,10 +28,20 @@ class ReadPool:
         self._paused = False
         self._closed = False
 
+    def connect_all(self) -> None:
+        """Opens the files now, since their names may later be gone or lead to other files.
+
+        No statement may be in progress. Raises sqlite3.Error.
+        """
+        while len(self._idle) < _CONNECTIONS:
+            self._idle.append(self._connect())
+            # SQLite opens the WAL with the first read.
+            self._idle[-1].execute("PRAGMA schema_version").fetchall()
+
     def query(self, sql: str, parameters: Sequence[object]) -> list[tuple[Any, ...]]:
         """Returns all rows of a query. Raises sqlite3.Error."""
         with self._changed:
-            while self._paused:
+            while self._paused or len(self._running) == _CONNECTIONS:
                 self._changed.wait()
             if self._closed:
                 raise sqlite3.ProgrammingError("the database is closed")

@@ -17,7 +17,7 @@ from vard_http.raft.messages import Entry, HardState, SnapshotMeta
 from vard_http.statemachine.mvcc.keys.rows import Rows
 from vard_http.storage.database import Database, FreeSpace
 from vard_http.storage.durable import Durable, Identity, read_hard_state
-from vard_http.storage.errors import StorageError, StorageFull, damaged
+from vard_http.storage.errors import StorageError, StorageFull, as_fatal, damaged
 from vard_http.storage.key_history import SqliteKeyHistory
 from vard_http.storage.lock import DirectoryLock
 from vard_http.storage.log import LogTable
@@ -331,6 +331,19 @@ class Storage:
     def checkpoint_due(self) -> bool:
         """Returns whether enough was written since the last checkpoint to need another."""
         return self._database.checkpoint_due
+
+    def inspect_files(self) -> None:
+        """Looks for deleted or replaced files; see Database.inspect_files. Call it every second."""
+        self._database.inspect_files()
+
+    @property
+    def is_gone(self) -> bool:
+        """Returns whether only the open files still have the data. Any thread may ask."""
+        return self._database.is_gone
+
+    def give_up(self) -> StorageError:
+        """Returns the error with which a member stops if it `is_gone`, and others have the data."""
+        return as_fatal(self._damaged("it was deleted, moved or replaced while the member ran"))
 
     @property
     def file_bytes(self) -> int:

@@ -16,6 +16,7 @@ from vard_http.replica import (
     ReplicaError,
     ServerReplica,
 )
+from vard_http.replica.cycle._files_gone import FILES_GONE
 from vard_http.replica.requests.reads import ReadCallback
 from vard_http.statemachine import Cluster, Member, count_lookups
 from vard_http.statemachine.key_history import AuthoredCommand
@@ -188,6 +189,9 @@ class MemberBackend:
             if raised and alarm not in excluded:
                 return f"ALARM {alarm.name}"
         if not serializable:
+            # A liveness probe must pass, because a restart would end the last copy.
+            if replica.are_files_gone:
+                return FILES_GONE
             if replica.leader == NOBODY:
                 return "RAFT NO LEADER"
             if reason := await read_failure(replica.read_barrier):

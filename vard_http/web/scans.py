@@ -88,8 +88,10 @@ def timed(
 
 
 async def flush_history(replica: ServerReplica) -> None:
-    """Waits until all recorded key history is on disk, unless the disk is full."""
-    while not (replica.quota.disk_full or replica.request_history_flush()):
+    """Waits until all recorded key history is on disk, unless nothing can be written."""
+    while not (
+        replica.quota.disk_full or replica.are_files_gone or replica.request_history_flush()
+    ):
         replica.schedule()
         if not replica.is_storage_busy:
             # The write may have been postponed for lack of disk space.

@@ -14,6 +14,9 @@ behaves as follows:
 
 Reads can use the storage between two retries. The entries of the failed write stay in the core's
 log, so a client that received an error may see its write take effect later, as after a timeout.
+
+A member whose database was deleted (StorageGone) waits in the same way, because its open files may
+be the last copy. It stops only once the others have proved that they work without it.
 """
 
 import math
@@ -24,6 +27,7 @@ from typing import Final
 from vard_http.raft import ReadState, Ready, suspension
 from vard_http.replica.cluster.admission import Admission
 from vard_http.replica.context import ReplicaContext
+from vard_http.replica.cycle._files_gone import RESCUE_ADVICE, FilesGone
 from vard_http.replica.cycle.ready_handler import ReplicaReadyHandler
 from vard_http.replica.disk.disk import Disk
 from vard_http.replica.errors import DiskFull
@@ -35,6 +39,9 @@ from vard_http.util.logger import Logger
 log = Logger("node")
 
 RETRY_SECONDS: Final = 0.5
+
+_NOTICE_SECONDS: Final = 3.0
+"""Members whose files are deleted at the same time have all noticed it after this long."""
 
 RecoveredCallback = Callable[[Ready | None, float, BaseException | None], None]
 """A RecoveredCallback receives the retried Ready, the seconds for which the disk was full, and
@@ -56,6 +63,9 @@ class FullDiskHandler:
         self.since: float | None = None
         """The monotonic() time at which the disk was found full, or None if it is not."""
         self.next_attempt = 0.0
+        self._gone_since: float | None = None
+        # A leader without a quorum steps down within two election timeouts.
+        self._proof_seconds = _NOTICE_SECONDS + 2 * context.settings.election_timeout
         self._clock = context.clock
         self._raft = context.raft
         self._storage = disk.storage
@@ -89,10 +99,18 @@ class FullDiskHandler:
         if handler.unapplied:
             self._wake()  # A long command has more slices.
         self._admission.changes.clear()
-        self._requests.fail_proposals(math.inf, lambda _: DiskFull())
+        self._requests.fail_proposals(math.inf, self._rejection)
         self._serve_reads(now)
         if now >= self.next_attempt:
             self._retry_write()
+
+    def on_leader_contact(self, now: float) -> None:
+        """Raises StorageError if the files are gone, and a quorum of others still has the data."""
+        if self._gone_since is not None and now - self._gone_since > self._proof_seconds:
+            raise self._storage.give_up()
+
+    def _rejection(self, _started: float) -> DiskFull:
+        return FilesGone() if self._storage.is_gone else DiskFull()
 
     def stop(self) -> None:
         """Stops retrying. The result of a retry that is in progress is ignored."""
@@ -102,7 +120,7 @@ class FullDiskHandler:
         """Serves the waiting linearizable reads on the only voter, and fails them elsewhere."""
         reads = self._reads
         if not self._raft.is_leader:
-            self._requests.fail_reads(math.inf, lambda _: DiskFull())
+            self._requests.fail_reads(math.inf, self._rejection)
             return
         # A member that still leads here is the only voter. Nothing can be committed without it,
         # so its commit index is current and needs no confirmation by a quorum.
@@ -132,23 +150,38 @@ class FullDiskHandler:
         if error is None and self.since is not None:
             seconds = self._clock.monotonic() - self.since
             self._quota.disk_full = False
-            log.info("disk space is available again: resuming", seconds=round(seconds, 1))
+            if self._gone_since is None:
+                log.info("disk space is available again: resuming", seconds=round(seconds, 1))
+            else:
+                log.info("the data files are back: resuming", seconds=round(seconds, 1))
         ready = self._ready
         self._ready = None
         self.active = False
         self.since = None
+        self._gone_since = None
         self._on_recovered(ready, seconds, error)
 
     def _wait_for_space(self, error: StorageFull) -> None:
         """Sets the time of the next retry. After the first failure it also suspends the member."""
         now = self._clock.monotonic()
         self.next_attempt = now + RETRY_SECONDS
+        self._record_cause(error, now)
         if self.since is None:
             self.since = now
-            self._quota.disk_full = True
-            log.error("the disk is full: suspending writes until space is freed", cause=str(error))
             self._suspend()
         self._wake()
+
+    def _record_cause(self, error: StorageFull, now: float) -> None:
+        """Logs each cause once. It can change, as when somebody deletes files to free space."""
+        if self._storage.is_gone:
+            if self._gone_since is None:
+                self._gone_since = now
+                self._quota.disk_full = False
+                log.error(f"suspending writes: {error}; {RESCUE_ADVICE}")
+        elif not self._quota.disk_full:
+            self._gone_since = None
+            self._quota.disk_full = True
+            log.error("the disk is full: suspending writes until space is freed", cause=str(error))
 
     def _suspend(self) -> None:
         """Withdraws the member from the cluster, or prepares the only voter to serve reads."""

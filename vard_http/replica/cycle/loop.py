@@ -22,7 +22,14 @@ raises inside a cycle, because `admission` rejects it first.
 
 from typing import Final
 
-from vard_http.raft import AnyMessage, AppendEntries, AppendEntriesReply, Propose, Ready
+from vard_http.raft import (
+    AnyMessage,
+    AppendEntries,
+    AppendEntriesReply,
+    InstallSnapshot,
+    Propose,
+    Ready,
+)
 from vard_http.replica.cluster.components import Membership
 from vard_http.replica.context import ReplicaContext
 from vard_http.replica.cycle.full_disk import FullDiskHandler
@@ -259,6 +266,8 @@ class RaftLoop:
     # Failures.
 
     def _run_full_disk_cycle(self, now: float) -> None:
+        if any(type(message) in (AppendEntries, InstallSnapshot) for _, message in self._inbox):
+            self._full_disk.on_leader_contact(now)
         self._inbox.clear()
         self._snapshotter.fail_jobs(StorageFull("the disk of this member is full"))
         self._full_disk.run_cycle(now)

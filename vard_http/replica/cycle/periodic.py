@@ -28,6 +28,7 @@ class PeriodicWork:
         """Measures round trips and free disk space, and lets storage maintenance become due."""
         self.next_housekeeping = now + HOUSEKEEPING_INTERVAL_SECONDS
         self._context.metrics.record_round_trips(self._context.transport.peers)
+        self._disk.storage.inspect_files()
         self._disk.quota.refresh()
         self._disk.receiver.tick(self._context.raft, now)
         self._disk.snapshotter.tick(now)
