@@ -25,7 +25,7 @@ from vard_http.backup.new_cluster import (
 )
 from vard_http.backup.online import import_online
 from vard_http.backup.options import ConnectionOptions
-from vard_http.backup.places.address import locate, require_no_hidden_place
+from vard_http.backup.places.address import is_url, locate, require_no_hidden_place
 from vard_http.backup.places.encryption import Identities, Recipients
 from vard_http.backup.places.place import Place, StoredFile
 from vard_http.backup.places.saving import file_address, save_backup
@@ -94,7 +94,7 @@ def run_command(command: click.Command, arguments: Sequence[str]) -> int:
     "--data-dir",
     type=options.parse_path,
     metavar="DIR",
-    help="Read the directory of a stopped member instead.",
+    help="Read the directory of a stopped member instead, without changing it.",
 )
 @click.option(
     "--reset-root",
@@ -128,7 +128,8 @@ def backup(
     if endpoint and data_dir:
         raise click.UsageError("--endpoint is not allowed with --data-dir")
     recipients = Recipients(recipient_keys)
-    save = partial(save_backup, file_address(file, recipients), recipients)
+    address = file_address(file, recipients)
+    save = partial(save_backup, address, recipients)
     password = ""
     if reset_root:
         if data_dir is None:
@@ -139,7 +140,9 @@ def backup(
         if sys.stdin.isatty() and getpass.getpass("Repeat the new password: ") != password:
             raise TransferError("the passwords differ")
     if data_dir is not None:
-        content = read_member(data_dir, password.encode())
+        # The location of an encrypted backup must not see plaintext, even for a moment.
+        scratch = None if is_url(address) or recipients.suffix else Path(address).parent
+        content = read_member(data_dir, password.encode(), scratch=scratch)
         parts = archive.write_archive(content.header, content.chunks())
         saved = save(parts)
     else:

@@ -18,7 +18,7 @@ from vard_http.backup.errors import TransferError
 from vard_http.backup.etcd import read_data_directory
 from vard_http.backup.status import progress_bar
 from vard_http.backup.stopped_member import read_member
-from vard_http.backup.target_directory import staged_directory
+from vard_http.backup.target_directory import scratch_parent, staged_directory
 from vard_http.config import Config, ConfigError, check_bootstrap, load
 from vard_http.config.identity import cluster_id, format_id, member_id
 from vard_http.raft import Configuration, HardState, SnapshotMeta
@@ -169,7 +169,10 @@ def copy_directory(source: Path, wal_dir: Path | None, target: Path) -> Sequence
     """
     try:
         is_etcd = (source / "member").is_dir() or wal_dir is not None
-        content = read_data_directory(source, wal_dir, target) if is_etcd else read_member(source)
+        if is_etcd:
+            content = read_data_directory(source, wal_dir, target)
+        else:
+            content = read_member(source, scratch=scratch_parent(target))
         plan = plan_cluster("default", "", f"backup-{secure_rng.randbytes(8).hex()}", content)
         make_data_directory(target, plan, content)
     except (StorageError, StoreSnapshotError, CommandError) as error:

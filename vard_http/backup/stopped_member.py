@@ -1,6 +1,5 @@
 """Reads the data directory of a stopped vard_http member, for an offline backup."""
 
-from contextlib import closing
 from pathlib import Path
 from typing import Final
 
@@ -14,20 +13,24 @@ from vard_http.statemachine.mvcc.log.apply import V3Applier
 from vard_http.statemachine.v2.auth_json import encode_user
 from vard_http.statemachine.v2.auth_model import ROOT, User
 from vard_http.statemachine.v2.auth_store import USERS_PATH
-from vard_http.storage import open_storage
+from vard_http.storage._reading import open_copy
 
 _BCRYPT_MAX_PASSWORD_BYTES: Final = 72
 _BCRYPT_COST: Final = 10
 
 
-def read_member(data_dir: Path, root_password: bytes = b"") -> Content:
+def read_member(
+    data_dir: Path, root_password: bytes = b"", *, scratch: Path | None = None
+) -> Content:
     """Returns a stopped member's state after its whole log. `root_password` resets root's password.
+
+    The directory stays unchanged. A temporary copy is made in `scratch`, by default in $TMPDIR.
 
     Entries at the end of the log are applied even if they are not known to be committed, because
     any of them may have been acknowledged. Raises StorageError and TransferError, and
     StoreSnapshotError or CommandError for data that vard_http did not write.
     """
-    with closing(open_storage(data_dir, None)) as storage:
+    with open_copy(data_dir, scratch) as storage:
         recovered = storage.recover()
         v3 = V3Applier(storage.revisions, storage.history)
         machine = ServerMachine((v3, HistoryApplier(storage.history)))

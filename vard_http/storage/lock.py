@@ -24,10 +24,10 @@ class DirectoryLock:
         try:
             fcntl.flock(self._fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            holder = os.pread(self._fd, _MAX_PID_BYTES, 0).decode("ascii", "replace").strip()
+            holder = _holder(self._fd)
             os.close(self._fd)
             raise StorageError(
-                f"data directory {data_dir} is in use by process {holder or '(unknown)'}; "
+                f"data directory {data_dir} is in use by process {holder}; "
                 "stop it first, or give this member a data directory of its own"
             ) from None
         # The process ID is only for the message above, so a full disk must not prevent the start.
@@ -50,5 +50,12 @@ def locked_for_reading(data_dir: Path) -> Iterator[None]:
         try:
             fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
         except BlockingIOError:
-            raise StorageError(f"data directory {data_dir} is in use; stop its member") from None
+            raise StorageError(
+                f"data directory {data_dir} is in use by process {_holder(file.fileno())}; stop its"
+                " member"
+            ) from None
         yield
+
+
+def _holder(descriptor: int) -> str:
+    return os.pread(descriptor, _MAX_PID_BYTES, 0).decode("ascii", "replace").strip() or "(unknown)"

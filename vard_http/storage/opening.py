@@ -50,7 +50,7 @@ def open_storage(
     newer schema. Tests pass `migrations` to act as another version. With `quick`, the bulk of a
     large file is not checked, so the caller has to run `Storage.verify_slice` later.
     """
-    _reject_etcd_directory(data_dir)
+    reject_etcd_directory(data_dir)
     try:
         if identity is None:
             require_database(data_dir)
@@ -67,7 +67,7 @@ def open_storage(
         raise unusable(data_dir, error) from error
 
 
-def _reject_etcd_directory(data_dir: Path) -> None:
+def reject_etcd_directory(data_dir: Path) -> None:
     for subdirectory in ("snap", "wal"):
         if not (data_dir / "member" / subdirectory).exists():
             continue
