@@ -33,6 +33,7 @@ from vard_http.statemachine.v2 import (
     StoreSnapshotError,
     encode_store_snapshot,
 )
+from vard_http.storage.opening import is_in_data_directory
 from vard_http.util.files import atomic_write
 from vard_http.util.sizes import MAX_MESSAGE_BYTES
 
@@ -313,7 +314,7 @@ def save_verified(path: Path, parts: Iterable[bytes], progress: Progress) -> Hea
 
     Only the file's owner may read it. Raises TransferError if `parts` are not a complete backup.
     """
-    with atomic_write(path) as file:
+    with atomic_write(path, inherits_owner=is_in_data_directory(path)) as file:
         for part in parts:
             file.write(part)
             progress(file.tell())

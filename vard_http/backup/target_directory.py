@@ -15,7 +15,7 @@ from typing import Final
 from vard_http.backup.errors import TransferError
 from vard_http.storage.files import wal_path
 from vard_http.storage.opening import DATABASE
-from vard_http.util.files import fsync_directory
+from vard_http.util.files import create_directory, fsync_directory
 from vard_http.util.formatting import summarize_paths
 
 _LOST_AND_FOUND: Final = "lost+found"
@@ -59,7 +59,7 @@ def staged_directory(data_dir: Path) -> Iterator[Path]:
     if existed:
         staging = Path(tempfile.mkdtemp(_SCRATCH_SUFFIX, _SCRATCH_PREFIX, data_dir))
     else:
-        data_dir.parent.mkdir(parents=True, exist_ok=True)
+        create_directory(data_dir.parent, 0o777)
         staging = Path(tempfile.mkdtemp(_SCRATCH_SUFFIX, f".{data_dir.name}.", data_dir.parent))
     try:
         yield staging

@@ -194,7 +194,7 @@ def _check_machine() -> None:
 
 def _write(path: Path, content: bytes, mode: int, group: int) -> None:
     """Sets the permissions before the file appears, because a running member reads it at once."""
-    with atomic_write(path) as file:
+    with atomic_write(path, inherits_owner=False) as file:
         file.write(content)
         os.fchown(file.fileno(), 0, group)
         os.fchmod(file.fileno(), mode)

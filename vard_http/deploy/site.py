@@ -254,7 +254,7 @@ def changing_site(path: Path, days: int) -> Iterator[Site]:
 
 
 def _write(path: Path, content: bytes) -> None:
-    with atomic_write(path) as file:
+    with atomic_write(path, inherits_owner=False) as file:
         file.write(content)
         if path.exists():  # A member that runs in this folder may be another user.
             status = path.stat()

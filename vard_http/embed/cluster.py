@@ -22,7 +22,7 @@ from vard_http.embed.server import Server
 from vard_http.embed.settings import Settings
 from vard_http.embed.threads import LoopThread, call_in_thread
 from vard_http.replica import ServerReplica
-from vard_http.util.files import atomic_write
+from vard_http.util.files import atomic_write, create_directory
 
 ELECTION_WAIT_SECONDS: Final = 60.0
 """Waiting for a leader fails after this long."""
@@ -340,7 +340,7 @@ def _listen_on_peer_ports(directory: Path, size: int, resources: ExitStack) -> l
         raise ValueError(f"{directory} holds a cluster of {len(ports)} members, not of {size}")
     listeners = [resources.enter_context(socket.create_server((LOOPBACK, port))) for port in ports]
     if is_new:
-        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        create_directory(directory)
         with atomic_write(path) as file:
             file.write(msgspec.json.encode([each.getsockname()[1] for each in listeners]))
     return listeners

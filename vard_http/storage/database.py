@@ -34,7 +34,7 @@ from vard_http.storage.mark import Mark
 from vard_http.storage.read_pool import ReadPool
 from vard_http.storage.sql import BUSY_TIMEOUT_MS, connect, connect_for_reading
 from vard_http.util import system
-from vard_http.util.files import fsync_directory
+from vard_http.util.files import create_file, fsync_directory
 from vard_http.util.logger import Logger
 from vard_http.util.randomness import rng
 
@@ -533,7 +533,7 @@ class Database:
             remove_draft(self.path)
             # A copy that cannot fit would fill the disk for other programs before it fails.
             self.require_space_for_copy()
-            draft.touch(mode=0o600)
+            create_file(draft)
             # A plain VACUUM would build its copy in a temporary directory, or in memory.
             self._connection.execute("VACUUM INTO ?", (draft.absolute().as_uri(),))
             with closing(connect(draft)) as copy:

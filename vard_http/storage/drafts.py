@@ -11,7 +11,7 @@ from vard_http.storage import files, schema_script
 from vard_http.storage.errors import StorageFailed, explain
 from vard_http.storage.sql import connect
 from vard_http.util import system
-from vard_http.util.files import fsync_directory
+from vard_http.util.files import create_file, fsync_directory
 
 if TYPE_CHECKING:
     from sqlite_utils import Migrations
@@ -41,7 +41,7 @@ def create(
     """
     draft = draft_path(path)
     remove_draft(path)
-    draft.touch(mode=0o600)
+    create_file(draft)  # SQLite gives the WAL the same owner.
     try:
         with closing(connect(draft)) as connection:
             # An incomplete draft is discarded, so it needs no journal file and only a final sync.

@@ -26,7 +26,7 @@ from typing import NamedTuple
 
 from vard_http.storage.errors import StorageError, damaged
 from vard_http.util import system
-from vard_http.util.files import is_present
+from vard_http.util.files import create_file, is_present
 from vard_http.util.randomness import secure_rng
 
 APPLICATION_ID = 0x76617264
@@ -199,7 +199,7 @@ def write_wal(path: Path, pages: Mapping[int, bytes], page_count: int) -> None:
     header = struct.pack(">4I", _WAL_MAGIC, _WAL_VERSION, page_size, 0) + salts
     order = _byte_order(header)
     running = _checksum(header, (0, 0), order)
-    path.touch(mode=0o600)
+    create_file(path)
     with path.open("wb") as file:
         file.write(header + struct.pack(">II", *running))
         for position, number in enumerate(sorted(pages), start=1):

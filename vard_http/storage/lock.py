@@ -7,7 +7,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from vard_http.storage.errors import StorageError
-from vard_http.util.files import is_present
+from vard_http.util.files import is_present, open_or_create
 
 _MAX_PID_BYTES = 32
 
@@ -20,7 +20,7 @@ class DirectoryLock:
 
     def __init__(self, data_dir: Path) -> None:
         """Takes the lock. Raises StorageError if it is held, even by this process."""
-        self._fd = os.open(data_dir / "LOCK", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        self._fd = open_or_create(data_dir / "LOCK", os.O_RDWR)
         try:
             fcntl.flock(self._fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:

@@ -1,5 +1,6 @@
 """Opens or creates a data directory, and checks that it belongs to this member."""
 
+import os
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -13,7 +14,7 @@ from vard_http.storage.errors import StorageError, damaged, unusable
 from vard_http.storage.lock import DirectoryLock
 from vard_http.storage.notes import NOTES
 from vard_http.storage.storage import Storage
-from vard_http.util.files import fsync_directory, is_present
+from vard_http.util.files import create_directory, is_present
 
 if TYPE_CHECKING:
     from sqlite_utils import Migrations
@@ -28,6 +29,10 @@ def exists(data_dir: Path) -> bool:
         return is_present(data_dir / DATABASE)
     except OSError as error:
         raise unusable(data_dir, error) from error
+
+
+def is_in_data_directory(path: Path) -> bool:
+    return any(os.path.exists(parent / DATABASE) for parent in path.resolve().parents)
 
 
 def require_database(data_dir: Path) -> None:
@@ -54,9 +59,7 @@ def open_storage(
     try:
         if identity is None:
             require_database(data_dir)
-        if not data_dir.is_dir():
-            data_dir.mkdir(mode=0o700, parents=True)
-            fsync_directory(data_dir.parent)
+        create_directory(data_dir)
         lock = DirectoryLock(data_dir)
         try:
             return _open_locked(data_dir / DATABASE, lock, identity, migrations, quick)

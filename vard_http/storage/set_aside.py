@@ -12,7 +12,7 @@ from vard_http.storage.errors import SET_ASIDE, unusable
 from vard_http.storage.lock import DirectoryLock
 from vard_http.storage.notes import NOTES
 from vard_http.storage.opening import DATABASE
-from vard_http.util.files import fsync_directory, is_present
+from vard_http.util.files import create_directory, fsync_directory, is_present
 
 DIRECTORY: Final = SET_ASIDE
 _UNFINISHED: Final = "set-aside.partial"
@@ -57,8 +57,8 @@ def move_database(data_dir: Path) -> Path | None:
 
 
 def _move_own_files(source: Path, target: Path) -> None:
-    target.mkdir(mode=0o700, exist_ok=True)
-    fsync_directory(target.parent)
+    create_directory(target)
+    fsync_directory(target.parent)  # An interrupted call may have created it without this.
     for name in _OWN_FILES:
         if is_present(source / name):
             (source / name).rename(target / name)

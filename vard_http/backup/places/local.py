@@ -10,7 +10,7 @@ from typing import BinaryIO, Final
 
 from vard_http.backup.places.place import StoredFile
 from vard_http.util import system
-from vard_http.util.files import fsync_directory
+from vard_http.util.files import create_directory, fsync_directory, inherit_owner
 
 SYNC_INTERVAL_BYTES: Final = 16 << 20
 """A backup is synced in steps of this size. One large sync would delay those of the Raft log."""
@@ -38,6 +38,7 @@ class Draft:
         self._is_unnamed = descriptor is not None
         if descriptor is None:
             descriptor = os.open(self._partial_path, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600)
+        inherit_owner(descriptor, path.parent)
         self._file = os.fdopen(descriptor, "w+b")
 
     def write(self, data: bytes) -> None:
@@ -100,7 +101,7 @@ class LocalDirectory:
         return (self._path / name).open("rb")
 
     def create(self, name: str) -> Draft:
-        self._path.mkdir(mode=0o700, parents=True, exist_ok=True)
+        create_directory(self._path)
         return Draft(self._path / name, self._require_space)
 
     def delete(self, names: Iterable[str]) -> None:

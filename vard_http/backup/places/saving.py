@@ -22,6 +22,7 @@ from vard_http.backup.places.times import format_stamp
 from vard_http.backup.places.transfer import Destination
 from vard_http.backup.status import progress_bar
 from vard_http.config.identity import format_id
+from vard_http.storage.opening import is_in_data_directory
 from vard_http.util import clocks
 from vard_http.util.files import atomic_write
 
@@ -94,7 +95,7 @@ def save_backup(address: str, recipients: Recipients, parts: Iterable[bytes]) ->
             return Saved(address, reader.header, size)
         path = Path(address)
         if recipients.suffix:
-            with atomic_write(path) as file:
+            with atomic_write(path, inherits_owner=is_in_data_directory(path)) as file:
                 recipients.encrypt(verified(), file.write)
         else:
             save_verified(path, verified(), lambda size: None)
@@ -107,7 +108,7 @@ def save_etcd_snapshot(address: str, recipients: Recipients, parts: Iterable[byt
     if is_url(address):
         place, name = split_address(address)
         return Destination(place, recipients).store(name, verified)
-    with atomic_write(Path(address)) as file:
+    with atomic_write(Path(address), inherits_owner=False) as file:
         if recipients.suffix:
             recipients.encrypt(verified, file.write)
         else:

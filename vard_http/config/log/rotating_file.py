@@ -13,12 +13,13 @@ import stat
 import threading
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from pathlib import Path
 from typing import BinaryIO, Final
 
 from vard_http.config.log.rotation import LogRotation
 from vard_http.util import clocks, threads
-from vard_http.util.files import atomic_write
+from vard_http.util.files import atomic_write, create_directory, open_or_create
 
 _TIME_FORMAT: Final = "%Y-%m-%dT%H-%M-%S.%f"
 _TIME_PATTERN: Final = r"\d{4}-\d\d-\d\dT\d\d-\d\d-\d\d\.\d{3}"
@@ -44,7 +45,7 @@ class RotatingFile:
         self._clock = clock
         self._lock = threading.RLock()
         self._cleaner = threads.ThreadPoolExecutor(1, "log-rotation")
-        path.parent.mkdir(parents=True, exist_ok=True)
+        create_directory(path.parent, 0o777)
         self._file = self._open(_NEW_FILE_MODE)
         self._cleaner.submit(self._clean_up)
 
@@ -69,7 +70,7 @@ class RotatingFile:
         self._cleaner.shutdown()
 
     def _open(self, mode: int) -> BinaryIO:
-        return open(self._path, "ab", 0, opener=lambda path, flags: os.open(path, flags, mode))
+        return open(self._path, "ab", 0, opener=partial(open_or_create, mode=mode))
 
     def _now(self) -> datetime:
         """Returns the time as the names of backups have it: local or UTC, without a zone."""

@@ -19,6 +19,7 @@ from vard_http.config import Config
 from vard_http.config.claim import claim_of
 from vard_http.config.log.rotating_file import RotatingFile
 from vard_http.util import clocks
+from vard_http.util.files import open_or_create
 from vard_http.util.logger import Sink, current_sink, log_to_stdlib, printable
 
 
@@ -135,7 +136,8 @@ def _open_output(output: str, config: Config) -> TextIO | RotatingFile:
         return sys.stdout if output == "stdout" else sys.stderr
     if config.enable_log_rotation:
         return RotatingFile(Path(output), config.log_rotation_config_json)
-    return open(output, "a", encoding="utf-8", errors="backslashreplace")
+    opener = partial(open_or_create, mode=0o666)
+    return open(output, "a", encoding="utf-8", errors="backslashreplace", opener=opener)
 
 
 class _LevelFilter:

@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from vard_http.util import clocks
-from vard_http.util.files import atomic_write, fsync_directory
+from vard_http.util.files import atomic_write, create_directory
 from vard_http.util.logger import Logger
 
 log = Logger("tls")
@@ -33,7 +33,7 @@ def self_signed(directory: Path, hosts: Iterable[str], years: int = 1) -> tuple[
     key_file = directory / "key.pem"
     if cert_file.exists() and key_file.exists():
         return cert_file, key_file
-    _make_directory(directory)
+    create_directory(directory, parents_mode=0o700)
     key = ec.generate_private_key(ec.SECP256R1())
     certificate = _certificate(key, hosts, YEAR * min(years, MAX_YEARS))
     with atomic_write(key_file) as file:
@@ -89,12 +89,3 @@ def _general_name(host: str) -> x509.GeneralName:
     with contextlib.suppress(ValueError):
         return x509.IPAddress(ipaddress.ip_address(host))
     return x509.DNSName(host)
-
-
-def _make_directory(directory: Path) -> None:
-    """Creates a directory and its parents for this user only, and syncs them to disk."""
-    if directory.is_dir():
-        return
-    _make_directory(directory.parent)
-    directory.mkdir(mode=0o700, exist_ok=True)
-    fsync_directory(directory.parent)

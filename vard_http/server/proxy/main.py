@@ -21,6 +21,7 @@ from vard_http.server.process import notify, run_watchdog, stop_signal, unless_s
 from vard_http.server.proxy import PROXY_DIRECTORY
 from vard_http.server.proxy.endpoints import Upstreams, read_peer_urls
 from vard_http.server.proxy.forwarding import ProxyHandler
+from vard_http.util.files import create_directory
 from vard_http.util.logger import Logger
 
 log = Logger("proxy")
@@ -39,7 +40,7 @@ async def run_proxy(config: Config) -> signal.Signals:
     upstream_tls = client_tls if has_client_certificates else peer_tls
     listening = bind(config.listen_client_urls, reuse_port=config.socket_reuse_port)
     path = Path(config.data_dir, PROXY_DIRECTORY, "cluster")
-    path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    create_directory(path.parent)
     peer_urls = await _initial_peer_urls(config, path)
     async with AsyncExitStack() as stack:
         for tls in (client_tls, peer_tls):

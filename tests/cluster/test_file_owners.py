@@ -1,0 +1,73 @@
+"""After a start or a command as root, the service's user still owns all of its directory."""
+
+import os
+
+import pytest
+
+from tests.cluster.client import wait_until, write
+from tests.cluster.repairs import force, wait_for_log
+from tests.cluster.transfers import run
+from tests.ctl.in_process import run as vardctl
+from tests.harness.processes import Server
+from vard_http.storage import set_aside
+from vard_http.storage.lock import DirectoryLock
+
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+
+SERVICE = (2379, 2380)
+
+
+def owner(path):
+    return path.stat().st_uid, path.stat().st_gid
+
+
+def foreign_files(directory):
+    return [path for path in directory.rglob("*") if owner(path) != SERVICE]
+
+
+@pytest.mark.parametrize(
+    "flags",
+    [
+        ["--log-outputs=stderr,{home}/log"],
+        ["--log-outputs=stderr,{home}/logs/log", "--enable-log-rotation", "--backup-continuous"],
+    ],
+)
+def test_all_that_root_creates_belongs_to_the_owner_of_the_directory(flags, tmp_path):
+    os.chown(tmp_path, *SERVICE)
+    data = tmp_path / "members" / "data"
+    with Server("vard") as server:
+        server.extra_flags = [
+            *(flag.format(home=tmp_path) for flag in flags),
+            "--logger=zap",
+            f"--data-dir={data}",
+            f"--backup-dir={data}/backups/daily",
+            f"--listen-client-urls={server.endpoint.client_url},https://127.0.0.1:0",
+            "--auto-tls",
+            "--auto-rejoin",
+        ]
+        server.start()
+        write(server, "key", "1")
+        wait_until(lambda: any(data.glob("backups/daily/[!.]*")), "a backup")
+        assert vardctl(server, "history", "purge", "--yes").status == 0
+        wait_for_log(server, "purged history is erased")
+        force(server)
+        server.kill()
+    run("backup", "--data-dir", data, data / "manual.backup")
+    run("restore", data / "manual.backup", "--data-dir", tmp_path / "restored" / "data")
+    set_aside.move_database(data)
+    created = {path.name for path in tmp_path.rglob("*")}
+    assert created >= {"LOCK", "vard.db-wal", "vard.db-notes", "key.pem", "history-erased", "log"}
+    assert foreign_files(tmp_path) == []
+
+    # Elsewhere, the owner of a directory is not thereby entitled to the secrets in a backup.
+    run("backup", "--data-dir", data / "set-aside", tmp_path / "private.backup")
+    assert foreign_files(tmp_path) == [tmp_path / "private.backup"]
+
+
+@pytest.mark.parametrize("link", [os.link, os.symlink])
+def test_an_existing_file_is_not_given_away(link, tmp_path):
+    os.chown(tmp_path, *SERVICE)
+    (tmp_path / "of-root").touch()
+    link(tmp_path / "of-root", tmp_path / "LOCK")
+    DirectoryLock(tmp_path).release()
+    assert owner(tmp_path / "of-root") == (0, 0)
