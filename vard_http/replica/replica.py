@@ -178,6 +178,16 @@ class Replica(Generic[M]):
         """Unlike `cluster`, this includes new voters until they have caught up."""
         return self.raft.configuration.learners
 
+    @property
+    def log_end(self) -> tuple[int, int]:
+        """Returns the index and the term of the last entry, committed or not."""
+        raft_log = self.raft.state.log
+        return raft_log.last_index, raft_log.last_term
+
+    def term_at(self, index: int) -> int | None:
+        """Returns None if the entry is compacted or missing."""
+        return self.raft.state.log.term_at(index)
+
     def entries_after(self, index: int) -> list[Entry]:
         """Returns the rest of the log, committed or not. `index` must not be below `applied`."""
         raft_log = self.raft.state.log

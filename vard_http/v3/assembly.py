@@ -326,11 +326,17 @@ class V3Api:
 
 
 def _record_logins(replica: ServerReplica, tokens: SimpleTokens | JwtTokens) -> None:
-    """Adds the token of each login to `tokens` when its log entry is applied."""
+    """Adds the token of each login to `tokens` when its log entry is applied.
+
+    As in etcd, that includes the logins that this member has missed while it was down. Those that
+    it only replays ended with the previous process, in which they may have expired.
+    """
+    stored_index, stored_term = replica.log_end
 
     def on_login(user: str, token: str) -> None:
-        # Logins that are replayed during startup ended with the previous process.
-        if replica.published.done():
+        index = replica.applied + 1
+        # A later leader may have replaced the end of the stored log.
+        if index > stored_index or (replica.term_at(index) or 0) > stored_term:
             tokens.add(replica.mvcc.auth, user, token)
 
     replica.v3.set_login_listener(on_login)
