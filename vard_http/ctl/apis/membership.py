@@ -4,13 +4,15 @@ Both APIs show the same members. So unless the user has chosen one, a request th
 is repeated through v3.
 """
 
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
+from contextlib import suppress
 from http import HTTPStatus
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 
-from vard_http.client import ClientError, Member, cluster
+from vard_http.client import Client, ClientError, Member, cluster
 from vard_http.client.requests import Call
 from vard_http.client.v3 import maintenance
+from vard_http.client.v3.messages import rpc_call
 from vard_http.ctl.output.console import CommandError, ExitCode, explain, is_v2_disabled
 from vard_http.ctl.session import V2, V3, Session
 
@@ -41,6 +43,29 @@ class Membership:
             return cluster.leader().returning(lambda leader: leader.id)
 
         return self._call(v2_call, maintenance.leader_id, error_prefix="Failed to get leader:  ")
+
+    def voters(self) -> list[Member]:
+        """Only v3 tells learners apart. If it does not say, all members count."""
+
+        def read_learners(response: Mapping[str, Any]) -> set[int]:
+            return {int(each["ID"]) for each in response["members"] if each.get("isLearner")}
+
+        members = self.members()
+        learners: set[int] = set()
+        if len(members) > 1:
+            with suppress(ClientError):
+                call = rpc_call("cluster/member/list", {}).returning(read_learners)
+                learners = self._session.v3.call(call)
+        return [member for member in members if int(member.id, 16) not in learners]
+
+    def responds(self, member: Member) -> bool:
+        """Sends no password, because the user has not chosen the advertised URLs."""
+        with self._session.new_client(_anonymous_client) as client:
+            for url in member.client_urls:
+                with suppress(ClientError, ValueError):
+                    client.call(cluster.version(url))
+                    return True
+        return False
 
     def add(self, peer_urls: Sequence[str]) -> Member:
         return self._call(
@@ -93,3 +118,8 @@ class Membership:
             raise CommandError(ExitCode.BAD_ARGUMENTS, error_prefix + explain(error)) from error
         except ValueError as error:  # a malformed ID
             raise CommandError(ExitCode.BAD_ARGUMENTS, str(error)) from error
+
+
+def _anonymous_client(endpoints: Sequence[str], **options: Any) -> Client:
+    options.update(username=None, password=None)
+    return Client(endpoints, **options)

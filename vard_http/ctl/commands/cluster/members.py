@@ -1,5 +1,7 @@
 """Implements etcdctl's `member` commands, which show and change the membership."""
 
+import shlex
+import sys
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -12,8 +14,8 @@ from vard_http.client._error_texts import ErrorText
 from vard_http.ctl.api import api_flags, pass_backend
 from vard_http.ctl.apis.membership import Membership
 from vard_http.ctl.goflags import GoGroup
-from vard_http.ctl.options import exact_arguments, no_arguments, positional
-from vard_http.ctl.output.console import CommandError, ExitCode, echo, echo_error
+from vard_http.ctl.options import exact_arguments, no_arguments, positional, yes_option
+from vard_http.ctl.output.console import CommandError, ExitCode, confirm, echo, echo_error
 from vard_http.gocompat.govalues import quote
 
 _RETRY_SECONDS: Final = 0.5
@@ -75,13 +77,26 @@ def list_members(membership: Membership) -> None:
     is_flag=True,
     help="Add it as a learner, wait until it has caught up, and give it its vote.",
 )
+@yes_option
 @positional("NAME PEER_URL", _parse_name_and_url)
 @_pass_membership
 def add_member(
-    membership: Membership, arguments: Sequence[str], learner: bool, promote: bool
+    membership: Membership, arguments: Sequence[str], learner: bool, promote: bool, yes: bool
 ) -> None:
-    """Add a member and print the settings to start it with."""
+    """Add a member and print the settings to start it with.
+
+    If the cluster would have no quorum until the new member runs, it warns, and asks on a terminal.
+    """
     name, urls = arguments
+    if not (learner or promote) and _would_cost_quorum(membership):
+        echo_error(
+            f"Warning: with this voter, the cluster has no quorum until {name} runs at {urls}."
+            " If that URL is wrong, not even `member remove` works. A learner is safe:\n"
+            f"\tvardctl member add --learner --promote {shlex.join(arguments)}"
+        )
+        # Scripts cannot answer, and one that captures the output may hide the question.
+        if not yes and all(stream.isatty() for stream in (sys.stdin, sys.stdout, sys.stderr)):
+            confirm("add it as a voter anyway")
     add = membership.add_learner if learner or promote else membership.add
     added = _add_once_healthy(partial(add, [url.strip() for url in urls.split(",")]))
     echo(f"Added member named {name} with ID {added.id} to cluster")
@@ -99,6 +114,20 @@ def add_member(
             f"\tvardctl member promote --wait {added.id}"
         )
         _promote(membership, added.id, wait=True)
+
+
+def _would_cost_quorum(membership: Membership) -> bool:
+    """Returns whether the running voters are a quorum now, but not with one voter more.
+
+    If even fewer respond, either their client URLs cannot be reached from here, or nothing can be
+    added anyway.
+    """
+    try:
+        voters = membership.voters()
+    except CommandError:
+        return False  # The addition reports the cause.
+    running = 1 if len(voters) == 1 else sum(map(membership.responds, voters))
+    return len(voters) < 2 * running <= len(voters) + 1
 
 
 def _add_once_healthy(add: Callable[[], Member]) -> Member:
