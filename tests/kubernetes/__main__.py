@@ -21,6 +21,7 @@ from tests.kubernetes import (
     stateful_set,
     takeover,
     undelete,
+    upgrade,
 )
 from tests.kubernetes.control_plane import ControlPlane
 from tests.kubernetes.loopback import isolate
@@ -34,6 +35,7 @@ SCENARIOS = (
     "statefulset",
     "helm",
     "faults",
+    "upgrade",
     "restore",
     "undelete",
     "undelete-on-etcd",
@@ -57,7 +59,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument(
         "--keep-logs", action="store_true", help="keep the logs even if the run passes"
     )
-    group = parser.add_argument_group("faults")
+    group = parser.add_argument_group("faults", "--objects also applies to the upgrade")
     group.add_argument("--objects", type=int, default=5000, help="default: %(default)s")
     group.add_argument("--secrets-mb", type=int, default=280, help="default: %(default)s")
     group.add_argument("--pause", type=float, default=10, help="seconds; default: %(default)s")
@@ -99,6 +101,8 @@ def run_scenario(
         case "faults":
             with contextlib.closing(ControlPlane(arguments.store, programs, directory)) as plane:
                 faults.Scenario(plane, arguments).run()
+        case "upgrade":
+            upgrade.run(programs, directory, arguments)
         case "restore":
             restore.run(programs, directory)
         case "undelete":

@@ -11,7 +11,7 @@ import threading
 import time
 from collections.abc import Iterator
 from http import HTTPStatus
-from typing import Any
+from typing import Any, NamedTuple
 from urllib.parse import quote
 
 from tests.kubernetes.apiserver import ApiServer
@@ -93,6 +93,19 @@ def _digest(item: Object) -> str:
     return hashlib.sha256(json.dumps(item.get("data")).encode()).hexdigest()
 
 
+class Change(NamedTuple):
+    """A write as a watch reports it. A deletion has the digest of the last data."""
+
+    event_type: str
+    kind: str
+    name: str
+    digest: str
+
+
+def change_of(event_type: str, item: Object) -> Change:
+    return Change(event_type, item["kind"], item["metadata"]["name"], _digest(item))
+
+
 class Ledger:
     """Retries each write until it is acknowledged, so it knows what must be stored."""
 
@@ -102,11 +115,13 @@ class Ledger:
         """Maps each object's kind and name to the digest of its data."""
         self.acknowledged: list[float] = []
         """Holds the time at which each write was acknowledged."""
+        self.changes: list[Change] = []
 
     def create(self, item: Object) -> bool:
         """Creates an object, and returns whether the first attempt succeeded."""
         on_first_attempt = self._write("POST", PATHS[item["kind"]], item, HTTPStatus.CONFLICT)
         self._expected[item["kind"], item["metadata"]["name"]] = _digest(item)
+        self.changes.append(change_of("ADDED", item))
         return on_first_attempt
 
     def update(self, item: Object) -> None:
@@ -114,6 +129,7 @@ class Ledger:
         name = item["metadata"]["name"]
         self._write("PUT", f"{PATHS[kind]}/{name}", item, None)
         self._expected[kind, name] = _digest(item)
+        self.changes.append(change_of("MODIFIED", item))
 
     def renew(self, item: Object) -> None:
         """Updates a Lease. Unlike other kinds, it requires the current resource version."""
@@ -125,7 +141,8 @@ class Ledger:
 
     def delete(self, kind: str, name: str) -> None:
         self._write("DELETE", f"{PATHS[kind]}/{name}", None, HTTPStatus.NOT_FOUND)
-        del self._expected[kind, name]
+        digest = self._expected.pop((kind, name))
+        self.changes.append(Change("DELETED", kind, name, digest))
 
     def _write(self, method: str, path: str, body: Object | None, already_done: int | None) -> bool:
         """Retries a write until it is acknowledged, and returns whether one attempt was enough.
