@@ -34,6 +34,7 @@ from tests.standby.support import (
     url_of,
 )
 from vard_http.ctl.commands.cluster import standby as commands
+from vard_http.ctl.commands.cluster import standby as standby_command
 from vard_http.dial.grpc import CallFailed, Code
 from vard_http.embed import Cluster, Server
 from vard_http.standby import fence, reconciler, source, supervision
@@ -116,6 +117,25 @@ def test_an_abort_from_another_terminal_ends_a_takeover_before_its_fence(etcd, s
     with Server(standby_of=url_of(etcd)) as standby:
         await_status(standby, healthy=True)
         assert "aborted" in fails(standby, *TAKEOVER, kill_command(etcd))
+        put(etcd, "k", "v")
+
+
+@pytest.mark.parametrize("after", ["check", "progress", "prepare"])
+def test_an_abort_between_two_requests_ends_the_takeover(etcd, after, monkeypatch):
+    ask = standby_command._ask
+    pending = {after}
+
+    def ask_and_abort(session, query):
+        status = ask(session, query)
+        if query.action in pending:
+            pending.clear()
+            assert ask(session, Query("abort")).state == "following"
+        return status
+
+    monkeypatch.setattr(standby_command, "_ask", ask_and_abort)
+    with Server(standby_of=url_of(etcd)) as standby:
+        await_status(standby, healthy=True)
+        assert "aborted meanwhile" in fails(standby, *TAKEOVER, kill_command(etcd))
         put(etcd, "k", "v")
 
 

@@ -13,7 +13,7 @@ from vard_http.dial.grpc import CallFailed
 from vard_http.pb import messages as pb
 from vard_http.standby.errors import Postponed, Refused
 from vard_http.standby.local import LocalCopy
-from vard_http.standby.messages import ACCOUNTS_CHANGED
+from vard_http.standby.messages import ACCOUNTS_CHANGED, AbortReason
 from vard_http.standby.phases import FENCED
 from vard_http.standby.reconciler import Reconciler
 from vard_http.standby.source import ALL_KEYS, CONCURRENT_CALLS, SourceConnection, is_unreachable
@@ -42,7 +42,7 @@ async def abort(local: LocalCopy, reason: str) -> None:
 
 
 def with_changed_accounts(reason: str) -> str:
-    return reason if ACCOUNTS_CHANGED in reason else f"{reason}; {ACCOUNTS_CHANGED}"
+    return reason if AbortReason(reason).has_changed_accounts else f"{reason}; {ACCOUNTS_CHANGED}"
 
 
 class Fence:
@@ -84,7 +84,7 @@ class Fence:
         async with local.fence_lock:
             await self._connection.set_fence(pb.AlarmAction.DEACTIVATE, self._id)
         reason = local.state.abort_reason
-        if ACCOUNTS_CHANGED in reason or await self._may_have_changed_accounts():
+        if AbortReason(reason).has_changed_accounts or await self._may_have_changed_accounts():
             reason = with_changed_accounts(reason)
             with contextlib.suppress(CallFailed):
                 changes = await self._reconciler.describe_account_changes()
@@ -95,11 +95,12 @@ class Fence:
     async def remove_if_late(self) -> None:
         """A request to raise the fence may arrive after the abort of its takeover."""
         state = self._local.state
-        fence = self._id
         if state.attempt and state.phase is Phase.FOLLOWING:
-            errors = (await self._connection.status()).errors
-            if any(str(fence) in error for error in errors):
-                await self._connection.set_fence(pb.AlarmAction.DEACTIVATE, fence)
+            for error in (await self._connection.status()).errors:
+                for attempt in range(1, state.attempt + 1):
+                    fence = fence_id(self._local.replica.cluster_id, attempt)
+                    if str(fence) in error:
+                        await self._connection.set_fence(pb.AlarmAction.DEACTIVATE, fence)
 
     async def _drain(self) -> None:
         local = self._local

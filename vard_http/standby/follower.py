@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import ssl
 from typing import Final
 
 from vard_http.dial.grpc import CallFailed, Code
@@ -197,7 +198,8 @@ class Follower:
 
 
 def _longest_pause(error: Exception) -> float:
-    if isinstance(error, CallFailed) and isinstance(error.__cause__, OSError):
+    cause = error.__cause__ if isinstance(error, CallFailed) else None
+    if isinstance(cause, OSError) and not isinstance(cause, ssl.SSLError):
         return RETRY_SECONDS  # No connection was made, so the attempt cost the source nothing.
     if isinstance(error, CallFailed | Interrupted | ReplicaError):
         return MAX_LOGIN_RETRY_SECONDS

@@ -180,6 +180,12 @@ class LocalCopy:
             )
             await self._set_state(new)
 
+    async def skip_attempt(self) -> None:
+        """Tells a takeover that has not reached its fence yet that it is aborted."""
+        async with self._state_lock:
+            if self.store.standby and self.state.phase is Phase.FOLLOWING:
+                await self._set_state(replace(self.state, attempt=self.state.attempt + 1))
+
     async def _set_state(self, new: StandbyState) -> None:
         if new != self.state:
             await self.propose(commands.SetState(replace(new, serial=new.serial + 1)))

@@ -34,12 +34,20 @@ STANDBY_ACTIONS: Final = ("abort", "resume", "pause", "verify", "hash")
 ABORTED_BY_OPERATOR: Final = "the operator aborted it"
 
 ACCOUNTS_CHANGED: Final = "users or roles were changed under the fence, and stay so in the source"
-"""Stored abort reasons are recognized by this text, so it must not change."""
+"""This is a format: `AbortReason` finds it in what any release has stored."""
 
 NOT_UPGRADED: Final = "a member of the standby runs an older version: upgrade it, or remove it"
 
 SHUTTING_DOWN: Final = "the source is shutting down"
 """A takeover that waits for this will finish by itself."""
+
+
+class AbortReason(str):
+    """Why a takeover was aborted. The replicated state has only this text, and no flags."""
+
+    @property
+    def has_changed_accounts(self) -> bool:
+        return ACCOUNTS_CHANGED in self
 
 
 class Query(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -91,3 +99,5 @@ class Status(msgspec.Struct, kw_only=True):
     warnings: list[str] = []
     pause_seconds: float | None = None
     """These two follow a "check". The pause is an estimate, without the time for the stop."""
+    attempt: int | None = None
+    """Rises with each fence, and with each abort before one. Members before 0.10 omit it."""

@@ -8,7 +8,7 @@ from vard_http.pb.messages import AlarmType
 from vard_http.standby.errors import Refused
 from vard_http.standby.headroom import MAX_QUOTA_USAGE
 from vard_http.standby.local import LocalCopy
-from vard_http.standby.messages import ACCOUNTS_CHANGED, NOT_UPGRADED
+from vard_http.standby.messages import NOT_UPGRADED, AbortReason
 from vard_http.standby.probing import Probe, refuses_peers
 from vard_http.standby.source import Source, SourceConnection
 from vard_http.standby.tasks import all_of
@@ -26,7 +26,8 @@ def check_upgraded(local: LocalCopy) -> None:
 
 def check_accounts(local: LocalCopy) -> None:
     """What anybody could change under the last fence has been copied since."""
-    if ACCOUNTS_CHANGED in (reason := local.state.abort_reason):
+    reason = AbortReason(local.state.abort_reason)
+    if reason.has_changed_accounts:
         raise Refused(
             f"the last takeover was aborted: {reason}; check the source's users, roles and"
             " passwords, undo what you did not change, and then give --accept-accounts"

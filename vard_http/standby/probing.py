@@ -74,9 +74,12 @@ async def _probe(source: Source, url: str) -> Probe:
 
 def _is_rejection(error: Exception) -> bool:
     """A server that rejects this client, or that this client rejects, may serve others."""
-    causes = (error, error.__cause__)
-    is_untrusted = any(isinstance(each, ssl.SSLCertVerificationError) for each in causes)
-    return is_untrusted or "alert" in str(error).lower()
+    cause: BaseException | None = error
+    while cause is not None and not isinstance(cause, ssl.SSLError):
+        cause = cause.__cause__
+    # `reason` is OpenSSL's constant, such as TLSV1_ALERT_UNKNOWN_CA.
+    is_alert = "_ALERT_" in (getattr(cause, "reason", None) or "")
+    return is_alert or isinstance(cause, ssl.SSLCertVerificationError)
 
 
 async def serves(source: Source, url: str, cluster_id: int) -> bool:

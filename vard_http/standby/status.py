@@ -64,6 +64,7 @@ def status_of(replica: ServerReplica, progress: Progress | None) -> Status:
         verified_revision=state.verified_revision,
         verified_seconds_ago=round(age, 3) if state.verified_at_ns else None,
         different_keys=[*map(printable_path, state.different_keys)],
+        attempt=state.attempt,
         abort_reason=state.abort_reason,
         advice=_advice(state, progress) if problem else "",
         verified_covers=covers if state.verified_revision else "",

@@ -6,11 +6,12 @@ from typing import Final
 
 from vard_http.dial.grpc import CallFailed
 from vard_http.pb.messages import AlarmAction
+from vard_http.standby._liveness import WITHOUT_QUORUM, Liveness, survey
 from vard_http.standby.errors import Diverged
 from vard_http.standby.fence import Fence, abort, fence_id, with_changed_accounts
 from vard_http.standby.local import TRANSIENT_ERRORS, LocalCopy
 from vard_http.standby.phases import FENCED, is_overdue
-from vard_http.standby.probing import probe_all, serves
+from vard_http.standby.probing import serves
 from vard_http.standby.reconciler import Reconciler
 from vard_http.standby.source import Source, is_denial
 from vard_http.standby.tasks import all_of, now
@@ -51,10 +52,7 @@ async def can_abort(local: LocalCopy, source: Source) -> bool:
     """Once a drained source has lost its quorum, an abort would leave no cluster that serves."""
     if local.state.phase is not Phase.DRAINED:
         return True
-    for url in source.urls_in(local.state):
-        if await serves(source, url, local.state.source_id):
-            return True
-    return False
+    return (await survey(local, source)).liveness is Liveness.SERVING
 
 
 async def remove_fences(local: LocalCopy, source: Source) -> None:
@@ -91,9 +89,8 @@ async def detect_stopped_source(local: LocalCopy, source: Source) -> None:
     while True:
         await local.until(lambda: local.state.phase is Phase.ABORTING)
         with contextlib.suppress(*TRANSIENT_ERRORS):
-            urls = local.state.stop_urls or local.state.fence_urls
-            probes = await probe_all(source.anonymous(), urls)
-            local.progress.is_source_stopped = 2 * sum(each.refuses for each in probes) > len(urls)
+            verdict = await survey(local, source, known_urls_only=True)
+            local.progress.is_source_stopped = verdict.liveness in WITHOUT_QUORUM
         await asyncio.sleep(POLL_SECONDS)
 
 

@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 import math
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final, TypeVar
 
@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from vard_http.backup.bump import MAX_REVISION
 from vard_http.dial.grpc import CallFailed
 from vard_http.standby import preconditions
+from vard_http.standby._liveness import NOT_RESPONDING, WITHOUT_QUORUM, Liveness, survey
 from vard_http.standby.errors import Diverged, Interrupted, Postponed, Refused, Replaced
 from vard_http.standby.fence import Fence, abort
 from vard_http.standby.follower import describe, stop_following
@@ -19,20 +20,18 @@ from vard_http.standby.local import TRANSIENT_ERRORS, LocalCopy
 from vard_http.standby.member_settings import MemberSettings
 from vard_http.standby.messages import (
     ABORTED_BY_OPERATOR,
-    ACCOUNTS_CHANGED,
-    SHUTTING_DOWN,
     STANDBY_ACTIONS,
+    AbortReason,
     Query,
     Status,
 )
 from vard_http.standby.phases import FENCED
 from vard_http.standby.planning import Assessment, assess
-from vard_http.standby.probing import Port, peer_urls_of, probe_all, probe_port, responds_to_peers
 from vard_http.standby.reconciler import Reconciler
 from vard_http.standby.source import Source, SourceConnection
 from vard_http.standby.status import status_of
 from vard_http.standby.supervision import can_abort
-from vard_http.standby.tasks import all_of, first_of, now
+from vard_http.standby.tasks import first_of, now
 from vard_http.standby.verification import is_cheap_to_hash, verify, verify_keys
 from vard_http.statemachine.mvcc.standby import commands
 from vard_http.statemachine.mvcc.standby.state import Phase
@@ -67,7 +66,6 @@ class Takeover:
         self._quota_bytes = quota_bytes
         self._own = own
         self._assessment: Assessment | None = None
-        self._aborts = 0
         self._prepared_at = -math.inf
         self._closed_since: float | None = None
 
@@ -87,7 +85,7 @@ class Takeover:
             seconds += SHUTDOWN_SECONDS
             reason = "the standby cannot reach the source's peer ports"
             warnings = [*warnings, f"the pause is {SHUTDOWN_SECONDS:g} s longer because {reason}"]
-        if ACCOUNTS_CHANGED in status.abort_reason:
+        if AbortReason(status.abort_reason).has_changed_accounts:
             warnings = [*warnings, f"the last takeover was aborted: {status.abort_reason}"]
         return replace(status, warnings=warnings, pause_seconds=round(seconds, 3))
 
@@ -148,13 +146,13 @@ class Takeover:
         preconditions.check_upgraded(local)
         if not query.accept_accounts:
             preconditions.check_accounts(local)
-        before = (local.state.attempt, self._aborts)
+        attempt = local.state.attempt
         self._assessment = assessment = await self._while_following(partial(self._assess, query))
         if local.progress.hash_problem:
             raise Refused(local.progress.hash_problem)
         preconditions.check_standby(local, self._quota_bytes)
         if query.action == "fence":
-            if before != (local.state.attempt, self._aborts):
+            if attempt != local.state.attempt:
                 raise Refused("the takeover was aborted before it had fenced the source")
             self._closed_since = None
             plan = assessment.plan
@@ -194,8 +192,11 @@ class Takeover:
         An abort refuses it, or else `vardctl` would go on to fence and stop the source.
         """
         local = self._local
-        aborts = self._aborts
+        attempt = local.state.attempt
         results = []
+
+        def is_aborted() -> bool:
+            return attempt != local.state.attempt and local.state.phase not in FENCED
 
         def is_halted() -> bool:
             return bool(local.state.stop_reason) or local.state.is_paused or local.is_in_takeover
@@ -211,8 +212,8 @@ class Takeover:
         has_settled = local.until(lambda: is_halted() or not local.progress.problem)
         await first_of(has_settled, asyncio.sleep(_CONNECT_SECONDS))
         preconditions.check_following(local)
-        await first_of(run(), local.until(lambda: is_interrupted() or aborts != self._aborts))
-        if aborts != self._aborts:
+        await first_of(run(), local.until(lambda: is_interrupted() or is_aborted()))
+        if is_aborted():
             raise Refused(ABORTED_BY_OPERATOR)
         if not results:
             raise Interrupted("following was interrupted during the checks")
@@ -227,7 +228,6 @@ class Takeover:
     async def _recheck_fence(self, *, is_isolated: bool) -> None:
         """The fence may have been removed while the standby was down."""
         self._closed_since = None
-        stop_urls = self._local.state.stop_urls
         for url in self._source.urls_in(self._local.state):
             with contextlib.suppress(CallFailed):
                 async with self._source.connect(url) as connection:
@@ -237,8 +237,8 @@ class Takeover:
                     return
         if not is_isolated:
             # A stop that has already cost the source its quorum may be completed.
-            probes = await probe_all(self._source.anonymous(), stop_urls)
-            if 2 * sum(probe.refuses for probe in probes) < len(probes):
+            verdict = await survey(self._local, self._source, known_urls_only=True)
+            if verdict.liveness not in WITHOUT_QUORUM:
                 raise Interrupted(
                     "the source may still serve, and its fence cannot be checked; if it is certain"
                     " that it stopped with the fence in place, give --source-isolated"
@@ -262,52 +262,22 @@ class Takeover:
 
     async def _find_running(self) -> str:
         """Returns a sentence about a member of the source that responds, if there is one."""
-        state = self._local.state
-        advertised = (url for member in state.source_members for url in member.client_urls)
-        if serving := await self._find_serving([*self._source.urls, *advertised]):
-            return serving
-        urls = peer_urls_of(self._source, state.source_members, self._local.peer_urls)
-        found = await all_of(responds_to_peers(self._source, url) for url in urls)
-        return f"the source still runs at {urls[found.index(True)]}" if any(found) else ""
-
-    async def _find_serving(self, urls: Iterable[str]) -> str:
-        state = self._local.state
-        for probe in await probe_all(self._source, urls):
-            # A load balancer may lead here by now. An advertised "localhost" may be anything.
-            is_named = probe.url in self._source.urls or probe.cluster_id in (0, state.source_id)
-            if probe.responds and is_named and probe.cluster_id != self._local.replica.cluster_id:
-                return f"the source still serves at {probe.url}"
-        return ""
+        liveness, reason = await survey(self._local, self._source)
+        return "" if liveness in NOT_RESPONDING else reason
 
     async def _find_unstopped(self) -> str:
         """Is stricter than `_find_running`: it needs evidence that every process has ended."""
-        state = self._local.state
-        if not state.stop_urls:
+        if not self._local.state.stop_urls:
             raise Refused("this takeover was started with --source-isolated, and needs it again")
-        for probe in await probe_all(self._source.anonymous(), state.stop_urls):
-            if not probe.refuses:
-                self._closed_since = None
-                if probe.responds:
-                    return f"the source still serves at {probe.url}"
-                return (
-                    f"{probe.url} may still serve other clients ({probe.error}); if it is certain"
-                    " that it does not, give --source-isolated"
-                )
-        others = (url for url in state.live_urls or self._source.urls if url not in state.stop_urls)
-        if serving := await self._find_serving(others):
+        liveness, reason = await survey(self._local, self._source, known_urls_only=True)
+        if liveness is not Liveness.STOPPING:
             self._closed_since = None
-            return serving
+            return reason
         self._closed_since = self._closed_since or now()
-        urls = peer_urls_of(self._source, state.source_members, self._local.peer_urls)
-        ports = await all_of(map(probe_port, urls))
-        if Port.OPEN in ports:
-            return f"the source still runs at {urls[ports.index(Port.OPEN)]}"
-        has_ended = state.sees_peer_ports and Port.SILENT not in ports
-        has_waited = self._closed_since and now() - self._closed_since >= SHUTDOWN_SECONDS
-        return "" if has_ended or has_waited else SHUTTING_DOWN
+        return "" if now() - self._closed_since >= SHUTDOWN_SECONDS else reason
 
     async def _abort(self) -> None:
-        self._aborts += 1
+        await self._local.skip_attempt()
         if not await can_abort(self._local, self._source):
             raise Refused(
                 "the source is stopped or cannot be reached: finish with `vardctl standby"

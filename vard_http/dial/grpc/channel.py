@@ -184,7 +184,9 @@ class Channel:
         except OSError as error:
             raise CallFailed(Code.UNAVAILABLE, describe_error(error), sent=False) from error
         if not channel.is_open:
-            raise CallFailed(Code.UNAVAILABLE, channel._connection.close_reason, sent=False)
+            failure = CallFailed(Code.UNAVAILABLE, channel._connection.close_reason, sent=False)
+            # In TLS 1.3, the rejection of a client's certificate arrives after the handshake.
+            raise failure from channel._connection.lost_by
         return channel
 
     @property

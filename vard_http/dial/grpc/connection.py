@@ -40,6 +40,7 @@ class Connection(asyncio.Protocol):
     def __init__(self, settings: ChannelSettings) -> None:
         self.handshake_ended = asyncio.Event()
         self.close_reason = ""  # Once it is set, no new stream is opened.
+        self.lost_by: Exception | None = None
         self._settings = settings
         self._http2 = _Http2(H2Configuration(header_encoding="latin-1"))
         self._loop = asyncio.get_running_loop()
@@ -115,6 +116,7 @@ class Connection(asyncio.Protocol):
         self._flush()
 
     def connection_lost(self, error: Exception | None) -> None:
+        self.lost_by = error
         self.close(describe_error(error) if error else "the server closed the connection")
 
     def pause_writing(self) -> None:

@@ -32,13 +32,13 @@ from vard_http.ctl.output.console import (
 from vard_http.ctl.session import Session, pass_session
 from vard_http.standby.messages import (
     ABORTED_BY_OPERATOR,
-    ACCOUNTS_CHANGED,
     DEFAULT_BUMP,
     DEFAULT_WAIT_SECONDS,
     MAX_WAIT_SECONDS,
     NOT_UPGRADED,
     PATH,
     SHUTTING_DOWN,
+    AbortReason,
     Query,
     Status,
 )
@@ -189,7 +189,7 @@ def takeover(
         command = None if stop_source is None else stack.enter_context(StopCommand(stop_source))
         stack.enter_context(_signals_as_interrupt())
         try:
-            status = _take_over(session, query, command, wait)
+            status = _take_over(session, query, command, wait, status)
         except KeyboardInterrupt:
             status = _give_up(session, query, command, "interrupted")
         except (_GiveUp, OSError) as error:
@@ -234,16 +234,19 @@ def _signals_as_interrupt() -> Iterator[None]:
 
 
 def _take_over(
-    session: Session, query: Query, command: StopCommand | None, wait: float | None
+    session: Session, query: Query, command: StopCommand | None, wait: float | None, checked: Status
 ) -> Status:
     """Returns the status of the promoted cluster. Raises _GiveUp."""
+    status = _ask(session, Query("progress"))
+    _require_same_attempt(checked, status)
     # A leader of version 0.8 can continue a takeover, but does not know "prepare".
-    if _ask(session, Query("progress")).state not in _IN_TAKEOVER:
+    if status.state not in _IN_TAKEOVER:
         echo("preparing, which takes minutes with much data or many leases")
-        _ask(session, Query("prepare"))
+        _require_same_attempt(checked, _ask(session, Query("prepare")))
     _ask(session, replace(query, action="fence"))
     status = _wait_until_drained(session, wait or DEFAULT_WAIT_SECONDS)
     if status.state == "drained":
+        _require_same_attempt(checked, status)
         deadline = time.monotonic() + _seconds_for_stop(status, wait)
         echo(f"the source is fenced, and drained at revision {status.revision}")
         if command is None:
@@ -256,6 +259,17 @@ def _take_over(
     if status.state != "promoted":
         raise _GiveUp("the takeover cannot continue")
     return status
+
+
+def _require_same_attempt(checked: Status, current: Status) -> None:
+    """Raises _GiveUp after an abort that has arrived between two of this run's requests."""
+    attempts = {
+        each.attempt if each.state in _IN_TAKEOVER else each.attempt + 1
+        for each in (checked, current)
+        if each.attempt is not None
+    }
+    if len(attempts) > 1:
+        raise _GiveUp("the takeover was aborted meanwhile")
 
 
 def _seconds_for_stop(status: Status, wait: float | None) -> float:
@@ -395,7 +409,7 @@ def promote(session: Session, yes: bool, force: bool, bump_revision: int) -> Non
         f"The revision is raised by {bump_revision} and marked compacted, so watchers read again.\n"
         "Holders of locks at the old site may still be running. Keep the source from starting."
     )
-    if ACCOUNTS_CHANGED in status.abort_reason:
+    if AbortReason(status.abort_reason).has_changed_accounts:
         echo_error(f"warning: check the accounts after the promotion: {status.abort_reason}")
     if not force:
         raise command_error(ExitCode.BAD_ARGUMENTS, "nothing was changed: add --force to promote")
