@@ -29,6 +29,7 @@ from vard_http.client import ClientError
 from vard_http.embed import Cluster, Server
 from vard_http.monitoring.diagnosis import rules
 from vard_http.monitoring.reports import statistics
+from vard_http.pb._fences import hand_back_fence
 from vard_http.storage.log import LogTable
 from vard_http.v3.integrity import hash_check
 
@@ -220,11 +221,18 @@ def test_an_added_member_never_starts(cluster, tmp_path):
         drill.finds("health.ok")
 
 
-@pytest.mark.parametrize("finding", ["data.corrupt", "data.no-majority", "data.removed-member"])
+@pytest.mark.parametrize(
+    "finding", ["data.corrupt", "data.no-majority", "data.removed-member", "data.hand-back"]
+)
 def test_a_corrupt_alarm_is_raised(finding, server, tmp_path):
     """tests/cluster/test_corruption.py covers the detection, and the rebuilding of a member."""
     own_id = int(json.loads(send(server, "GET", "/ui/status")[1])["id"], 16)
-    member = {"data.corrupt": own_id, "data.no-majority": 0, "data.removed-member": 7}[finding]
+    member = {
+        "data.corrupt": own_id,
+        "data.no-majority": 0,
+        "data.removed-member": 7,
+        "data.hand-back": hand_back_fence(1),
+    }[finding]
     alarm = {"action": "ACTIVATE", "alarm": "CORRUPT", "memberID": str(member)}
     assert send(server, "POST", "/v3/maintenance/alarm", json.dumps(alarm))[0] == 200
     drill = Drill([server], tmp_path)

@@ -56,6 +56,8 @@ FOLLOWED_BY = {
     "the original source is back": "test_another_history_is_never_followed",
     "tries again at once": "test_a_snapshot_ends_before_it_fills_the_quota",
     "`vardctl standby takeover`": "test_the_deadline_spares_a_takeover_whose_source_has_stopped",
+    "etcd may serve by now": "test_a_repetition_finishes_or_undoes_a_killed_run",
+    "if its journal is": "test_without_its_journal_a_fence_is_left_to_the_operator",
     "only if it is lost": "test_a_source_that_dies_after_the_abort_is_replaced_as_advised",
 }
 """Maps a phrase of the advice to the test that follows it."""

@@ -109,6 +109,11 @@ class Session:
             password = self.options.password or prompt_password("Password", name)
         return (name, password) if name else None
 
+    @property
+    def tls(self) -> Tls | None:
+        """Raises CommandError."""
+        return _tls_settings(self.options)
+
     @cached_property
     def client(self) -> Client:
         """Returns the v2 client. Raises CommandError."""
@@ -181,7 +186,7 @@ class Session:
     def new_client(self, client_class: Callable[..., T]) -> T:
         """Builds a client with this run's endpoints, credentials and TLS. Raises CommandError."""
         endpoints = self.endpoints
-        tls = _tls_settings(self.options)
+        tls = self.tls
         username, password = self.credentials or (None, None)
         # Every endpoint may have to be tried within the total timeout.
         timeout = min(self.options.timeout or math.inf, self.options.total_timeout / len(endpoints))

@@ -76,7 +76,7 @@ class Governor:
             await asyncio.sleep(min(seconds, POLL_SECONDS))
 
     async def take_snapshot(
-        self, connection: SourceConnection, receive: Callable[[], Coroutine[None, None, None]]
+        self, connection: SourceConnection, receive: Callable[[], Coroutine[None, None, object]]
     ) -> None:
         """Runs `receive`, which uses `connection`, while that does no harm. Raises Postponed."""
         progress = self._progress
@@ -101,7 +101,7 @@ class Governor:
                 progress.next_snapshot_at = now() + max(self._backoff_seconds, rest)
 
     async def _supervise(
-        self, connection: SourceConnection, receive: Callable[[], Coroutine[None, None, None]]
+        self, connection: SourceConnection, receive: Callable[[], Coroutine[None, None, object]]
     ) -> None:
         try:
             async with _second_connection(connection) as monitor:

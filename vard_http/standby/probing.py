@@ -56,11 +56,7 @@ async def _probe(source: Source, url: str) -> Probe:
             is_connected = True
             status = await connection.status()
     except CallFailed as error:
-        # A load balancer without a target says "unavailable" in its own words.
-        is_from_member = error.code != Code.UNAVAILABLE or "etcdserver" in str(error)
-        responds = (is_connected and is_from_member) or _is_rejection(error)
-        refuses = isinstance(error.__cause__, ConnectionRefusedError | FileNotFoundError)
-        return Probe(url, responds=responds, refuses=refuses, error=str(error))
+        return failed_probe(url, error, is_connected=is_connected)
     header = header_of(status)
     return Probe(
         url,
@@ -70,6 +66,14 @@ async def _probe(source: Source, url: str) -> Probe:
         is_leader=status.leader == header.member_id,
         is_learner=status.isLearner,
     )
+
+
+def failed_probe(url: str, error: CallFailed, *, is_connected: bool) -> Probe:
+    # A load balancer without a target says "unavailable" in its own words.
+    is_from_member = error.code != Code.UNAVAILABLE or "etcdserver" in str(error)
+    responds = (is_connected and is_from_member) or _is_rejection(error)
+    refuses = isinstance(error.__cause__, ConnectionRefusedError | FileNotFoundError)
+    return Probe(url, responds=responds, refuses=refuses, error=str(error))
 
 
 def _is_rejection(error: Exception) -> bool:

@@ -94,19 +94,15 @@ class Reconciler:
         auth = self._local.store.auth
         if status := await connection.auth_status():
             return (status.enabled, status.authRevision) == (auth.enabled, auth.revision)
-        revision = await self._exported_auth_revision()
+        revision = await self._connection.exported_auth_revision()
         # Enabling auth is the one change that leaves the revision alone. It needs the root user.
         if not auth.enabled and ROOT in auth.users and await connection.accepts_logins():
             return False
         return revision == auth.revision if revision else None
 
-    async def _exported_auth_revision(self) -> int | None:
-        await self._connection.header()
-        return await self._connection.metric("etcd_debugging_auth_revision")
-
     async def _auth_revision(self) -> int | None:
         status = await self._connection.auth_status()
-        return status.authRevision if status else await self._exported_auth_revision()
+        return status.authRevision if status else await self._connection.exported_auth_revision()
 
     async def snapshot_has_same_accounts(self) -> bool:
         auth = self._local.store.auth

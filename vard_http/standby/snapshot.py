@@ -2,7 +2,7 @@
 
 import asyncio
 import hashlib
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager
 from functools import partial
 from typing import BinaryIO, Final
@@ -11,7 +11,6 @@ from vard_http.backup.etcd.bbolt import DatabaseReader
 from vard_http.pb import administration as admin
 from vard_http.pb.messages import KeyValue
 from vard_http.pb.protobuf import decode
-from vard_http.replica import ServerReplica
 from vard_http.standby.errors import Interrupted
 from vard_http.standby.local import LocalCopy, change_of, in_entries
 from vard_http.standby.scratch import append_to, discard, temporary_file
@@ -74,14 +73,17 @@ async def download(local: LocalCopy, member: SourceConnection) -> AsyncIterator[
     try:
         async with member.source.connect(member.url) as connection:
             await local.observe(connection)
-            receive = partial(_receive, local.replica, connection, file)
+            receive = partial(receive_database, connection, partial(append_to, file, local.replica))
             await local.governor.take_snapshot(connection, receive)
         yield await asyncio.to_thread(Snapshot, file)
     finally:
         await asyncio.to_thread(discard, file)
 
 
-async def _receive(replica: ServerReplica, connection: SourceConnection, file: BinaryIO) -> None:
+async def receive_database(
+    connection: SourceConnection, write: Callable[[bytearray], object]
+) -> bytes:
+    """Calls `write` in a thread, and returns the SHA-256 that ends a snapshot."""
     digest = hashlib.sha256()
     buffer = bytearray()
 
@@ -89,7 +91,7 @@ async def _receive(replica: ServerReplica, connection: SourceConnection, file: B
         data = buffer[:-_DIGEST_BYTES]
         del buffer[:-_DIGEST_BYTES]
         digest.update(data)
-        append_to(file, replica, data)
+        write(data)
 
     timeout = await connection.scan_seconds()
     async with connection.stream("Maintenance/Snapshot", admin.SnapshotResponse, timeout) as call:
@@ -101,3 +103,4 @@ async def _receive(replica: ServerReplica, connection: SourceConnection, file: B
     await asyncio.to_thread(write_all_but_digest)
     if buffer != digest.digest():
         raise Interrupted("the source's snapshot fails its checksum")
+    return digest.digest()

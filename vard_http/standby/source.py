@@ -306,6 +306,10 @@ class SourceConnection:
                 raise
             return None
 
+    async def exported_auth_revision(self) -> int | None:
+        await self.header()  # The metric shows the member's own state.
+        return await self.metric("etcd_debugging_auth_revision")
+
     async def _may_have_3_4(self) -> bool:
         with suppress(OSError):
             _, body = await self.source.get(self.url, "/version")

@@ -30,6 +30,7 @@ from vard_http.monitoring.diagnosis.snapshot import (
     PollFailure,
     Sample,
 )
+from vard_http.pb._fences import is_hand_back_fence
 from vard_http.util.formatting import (
     format_age,
     format_rate,
@@ -332,6 +333,8 @@ def check_data(observation: Observation) -> Iterator[Finding]:
             name = snapshot.name(id)
             urls = _peer_urls(snapshot, id)
             yield make_finding("data", "corrupt", name, id=id, name=name, urls=urls)
+        elif is_hand_back_fence(int(id, 16)):
+            yield make_finding("data", "hand-back")
         else:
             yield make_finding("data", "removed-member", id=id)
     if leader and not alarmed_ids:

@@ -21,6 +21,8 @@ import msgspec
 from vard_http.net.addresses import host_of
 from vard_http.net.memory import MemoryBudget, Reservation
 from vard_http.pb import messages as pb
+from vard_http.pb._fences import is_hand_back_fence
+from vard_http.pb.administration import Session
 from vard_http.pb.protobuf import Message, encode
 from vard_http.replica import ReplicaError, ServerReplica
 from vard_http.replica.callbacks import OutcomeCallback, run_callback
@@ -46,6 +48,8 @@ _MAX_PROTOBUF_EXPANSION: Final = 2
 
 _DECODED_OPERATION_BYTES: Final = 128
 """The objects of one operation of a Txn take about this much memory."""
+
+_ACCOUNT_CHANGES: Final = commands.AUTH_AND_ALARM_REQUESTS - {pb.AlarmRequest, Session}
 
 ResponseCallback = Callable[[commands.Outcome], None]
 
@@ -187,6 +191,8 @@ class Proposer:
         self, request: Message, peer: str, done: ResponseCallback, user: str
     ) -> None:
         """Works like `propose`, with an entry for this request alone."""
+        if self._would_miss_hand_back(request):
+            raise errors.CORRUPT.error()
         command = self._command_of(request, peer, user)
         self._check_replicable(len(command.body))
         size = len(command.body) + _operations_of(request) * _DECODED_OPERATION_BYTES
@@ -199,6 +205,9 @@ class Proposer:
                 self._memory.release(reservation)
             if isinstance(outcome, ReplicaError):
                 outcome = status_of_failed_write(self._replica, outcome)
+            elif self._would_miss_hand_back(request):
+                # The fence has overtaken it, so it may or may not be in the snapshot.
+                outcome = errors.TIMED_OUT.error()
             done(outcome)
 
         try:
@@ -207,6 +216,12 @@ class Proposer:
             raise not_capable(self._replica) from None
         if reservation is not None:
             self._memory.reserve(reservation, size, None, server_bytes=size)
+
+    def _would_miss_hand_back(self, request: Message) -> bool:
+        """Changes of accounts pass every alarm when they are applied, and that is a format."""
+        if type(request) not in _ACCOUNT_CHANGES:
+            return False
+        return any(map(is_hand_back_fence, self._replica.mvcc.alarms.members(pb.AlarmType.CORRUPT)))
 
     def _command_of(self, request: Message, peer: str, user: str) -> ApplierCommand:
         """Chooses the kind of command for a single request. Raises StatusError."""

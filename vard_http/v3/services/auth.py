@@ -36,6 +36,12 @@ from vard_http.web.passwords import NO_HASH, PasswordChecker, as_v3_user
 
 _BCRYPT_PREFIX: Final = "$2"
 
+_TOKEN_INDEX: Final = 1
+"""etcd waits for the log index in a token before it rejects it, and a restore resets its log.
+
+With the real index, which no member here reads, clients would hang after a move to etcd.
+"""
+
 _END_OF_KEYSPACE: Final = b"\0"
 """This `range_end` means that a range has no end."""
 
@@ -207,7 +213,7 @@ class AuthService(RpcService):
             raise TOO_MANY_REQUESTS.error() from None
         if not is_correct:
             raise AUTH_FAILED.error()
-        token = self._authorizer.tokens.make((request.name, store.auth.revision), store.applied)
+        token = self._authorizer.tokens.make((request.name, store.auth.revision), _TOKEN_INDEX)
         session = pb.Session(name=request.name, token=token, hashedPassword=stored_hash)
         return await call_locally(call, self._executor.propose, session)
 

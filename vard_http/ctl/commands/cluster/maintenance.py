@@ -19,6 +19,7 @@ from vard_http.ctl.output.console import (
     spinner,
 )
 from vard_http.ctl.session import Session, pass_session
+from vard_http.pb._fences import is_hand_back_fence
 from vard_http.util.formatting import format_size
 
 _ALARM_ADVICE: Final = {
@@ -44,7 +45,13 @@ def list_alarms(session: Session) -> None:
     """List the active alarms, and say how to clear them."""
     alarms = session.v3.alarms()
     _print_alarms(session, alarms, "raised by")
-    if not session.wants_json():
+    if session.wants_json():
+        return
+    if any(is_hand_back_fence(each.member) for each in alarms):
+        echo_error(
+            "This is a fence, and etcd may serve by now. Repeat `vardctl standby hand-back`."
+        )
+    else:
         for kind in sorted({each.kind for each in alarms} & _ALARM_ADVICE.keys()):
             echo_error(_ALARM_ADVICE[kind])
 

@@ -1,12 +1,14 @@
 """`vardctl standby`. The cluster holds the state of a takeover, so any run can continue it."""
 
 import contextlib
+import dataclasses
 import math
 import signal
 import threading
 import time
 from collections.abc import Iterator
 from http import HTTPStatus
+from pathlib import Path
 from typing import Final
 
 import click
@@ -69,7 +71,7 @@ _IN_TAKEOVER: Final = ("fencing", "drained")
 @click.group(cls=GoGroup, invoke_without_command=True)
 @click.pass_context
 def standby(ctx: click.Context) -> None:
-    """Monitor a standby, and make it take the place of its source.
+    """Monitor a standby, make it take the place of its source, or go back to etcd.
 
     The endpoints are those of the standby. With auth enabled, only root may use these commands.
     """
@@ -417,6 +419,57 @@ def promote(session: Session, yes: bool, force: bool, bump_revision: int) -> Non
         confirm("promote the standby")
     status = _ask(session, Query("force", bump_revision=bump_revision))
     echo(f"promoted at revision {status.revision}")
+
+
+@standby.command("hand-back")
+@click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
+@yes_option
+@click.option("--dry-run", is_flag=True, help="Only check, and time a snapshot without the fence.")
+@click.option(
+    "--switch",
+    default="",
+    metavar="COMMAND",
+    help="Shell command that restores FILE for each member of etcd, stops all members of this"
+    " cluster, and starts etcd in the background.",
+)
+@click.option(
+    "--to",
+    default="",
+    metavar="URLS",
+    help="Where etcd will serve, comma-separated. [default: this cluster's client URLs]",
+)
+@click.option(
+    "--wait",
+    type=click.FloatRange(min=0, min_open=True),
+    metavar="SECONDS",
+    help="Give up if etcd has not replaced the cluster this long after the snapshot."
+    " [default: 60, plus 1 for each 5 MiB]",
+)
+@pass_session
+def hand_back(
+    session: Session, file: Path, yes: bool, dry_run: bool, switch: str, to: str, wait: float | None
+) -> None:
+    """Move any cluster to etcd: fence it, save FILE, run --switch, compare, and release etcd.
+
+    No v3 write is lost. After a failure or a crash, run it again with the same FILE: it undoes the
+    move if the old cluster serves, and finishes it if only etcd does.
+    """
+    from vard_http.ctl.commands.cluster import _hand_back  # The gRPC client is slow to import.
+
+    etcd = Session(
+        dataclasses.replace(session.options, endpoints=to, discovery_srv="", username="")
+    )
+    with contextlib.closing(etcd):
+        etcd_urls = etcd.v3.endpoints if to.strip(", ") else ()
+    arguments = _hand_back.Arguments(
+        file=file,
+        switch=switch,
+        etcd_urls=etcd_urls,
+        wait_seconds=wait,
+        is_confirmed=yes,
+        is_dry_run=dry_run,
+    )
+    _hand_back.hand_back(session, arguments)
 
 
 @standby.command("verify")

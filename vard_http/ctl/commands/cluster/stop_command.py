@@ -1,4 +1,4 @@
-"""Runs --stop-source so that none of its processes outlives a takeover that has failed.
+"""Runs --stop-source or --switch so that none of its processes outlives a move that has failed.
 
 They would stop a source that serves again. So a supervisor process runs the command, and ends all
 its descendants when the socket to vardctl closes, which even SIGKILL does. They stay in vardctl's
@@ -66,7 +66,7 @@ class StopCommand:
 
     def _receive(self) -> int:
         if not (message := self._socket.recv(1)):
-            raise ChildProcessError("the supervisor of --stop-source has ended")
+            raise ChildProcessError("the supervisor of the command has ended")
         return message[0]
 
 

@@ -1,0 +1,256 @@
+"""`vardctl standby hand-back`, from a cluster that never was a standby to a real etcd."""
+
+import os
+import shlex
+import signal
+import subprocess
+import sys
+from contextlib import closing, suppress
+from urllib.error import HTTPError
+from urllib.request import Request, urlopen
+
+import pytest
+
+from tests.harness.processes import Server, start_server
+from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.v3 import post_v3
+from tests.standby.support import (
+    SOURCE_FLAGS,
+    client,
+    content,
+    enable_auth,
+    fails,
+    kill_command,
+    succeeds,
+    url_of,
+    vardctl,
+)
+from vard_http.client import ClientError
+from vard_http.standby._hand_back.journal import Journal
+from vard_http.standby.source import SourceConnection
+
+pytestmark = pytest.mark.etcd
+
+ROOT = {"username": "root", "password": "secret"}
+
+
+class Killed(BaseException):
+    """Like SIGKILL, it gives vardctl no chance to recover."""
+
+
+class Site:
+    """Has the old cluster, and the shell commands that replace it by etcd."""
+
+    def __init__(self, old, directory, *, same_address):
+        self.old = old
+        self.etcd = Server("etcd", old.endpoint if same_address else None, extra_flags=SOURCE_FLAGS)
+        self.file = directory / "back.db"
+        self._pid_file = directory / "pid"
+        self._to = () if same_address else ("--to", url_of(self.etcd))
+        peer = self.etcd.endpoint.peer_url
+        self.restore = (
+            f"$(command -v etcdutl || echo etcdctl) snapshot restore {self.file}"
+            f" --data-dir {self.etcd.directory}/data"
+            f" --initial-cluster default={peer} --initial-advertise-peer-urls {peer}"
+        )
+        self.stop = kill_command(old)
+        self.start = f"{shlex.join(self.etcd.command())} 2>/dev/null & echo $! > {self._pid_file}"
+        self.switch = (self.stop, self.restore, self.start)
+
+    def command(self, *steps):
+        switch = "\n".join([f"set -e; PATH={shlex.quote(os.environ['PATH'])}", *steps])
+        return ("standby", "hand-back", str(self.file), "--yes", *self._to, "--switch", switch)
+
+    def stop_etcd(self):
+        with suppress(FileNotFoundError, ProcessLookupError):
+            os.kill(int(self._pid_file.read_text()), signal.SIGKILL)
+        self._pid_file.unlink(missing_ok=True)
+
+    def close(self):
+        self.stop_etcd()
+        self.etcd.close()
+
+
+@pytest.fixture(autouse=True)
+def bystanders():
+    """etcd is not in service here."""
+
+
+@pytest.fixture
+def site(tmp_path, request):
+    same_address = getattr(request, "param", False)
+    with (
+        start_server("vard", SOURCE_FLAGS) as old,
+        closing(Site(old, tmp_path, same_address=same_address)) as site,
+    ):
+        assert accepts_writes(old)
+        yield site
+
+
+def accepts_writes(server):
+    with suppress(RuntimeError):  # It has ended, or was never started.
+        return "error" not in post_v3(server, "kv/put", key="aw==")
+    return False
+
+
+def when_serving(server, command):
+    etcdctl = f"etcdctl --endpoints {url_of(server)}"
+    return f"until {etcdctl} get k; do sleep 0.1; done; {etcdctl} {command}"
+
+
+@pytest.mark.parametrize("site", [False, True], ids=["elsewhere", "same IDs"], indirect=True)
+def test_etcd_gets_everything_and_clients_log_in_again(site):
+    post_v3(site.old, "lease/grant", ID=7, TTL=600)
+    with client(site.old) as anonymous:
+        for number in range(50):
+            anonymous.put(f"k{number % 5}", "v", lease=7)
+        anonymous.delete("k0")
+    succeeds(site.old, "compact", "--yes")
+    enable_auth(site.old)
+    token = post_v3(site.old, "auth/authenticate", name="root", password="secret")["token"]
+    before = content(site.old)
+    assert "handed back" in succeeds(site.old, *site.command(*site.switch))
+    assert content(site.etcd) == before
+    request = Request(
+        f"{url_of(site.etcd)}/v3/kv/range", b'{"key": "aw=="}', {"Authorization": token}
+    )
+    with pytest.raises(HTTPError, match="Unauthorized") as rejection:
+        urlopen(request, timeout=TIMEOUT_SECONDS)
+    rejection.value.close()
+    with client(site.etcd, **ROOT) as root, client(site.etcd) as anonymous:
+        root.put("k", "after")
+        with pytest.raises(ClientError):
+            anonymous.put("k", "anonymous")
+    assert "already" in succeeds(site.old, *site.command("false"))
+    assert site.file.stat().st_mode & 0o777 == 0o600
+
+
+def test_the_dry_run_changes_nothing(site):
+    succeeds(site.old, "set", "/k", "v")
+    result = vardctl(site.old, *site.command(*site.switch), "--dry-run")
+    assert (result.status, "has v2 keys" in result.err) == (0, True)
+    assert all(words in result.out for words in ("will pause", "v2", "key history", "tokens"))
+    assert accepts_writes(site.old)
+    assert not list(site.file.parent.iterdir())
+
+
+@pytest.mark.parametrize("effects", range(1, 6))
+def test_a_repetition_finishes_or_undoes_a_killed_run(site, effects, monkeypatch):
+    """It is killed after each record of the journal, and each change of an alarm."""
+    remaining = list(range(effects))
+    write, set_fence = Journal.write, SourceConnection.set_fence
+
+    def count(_):
+        remaining.pop()
+        if not remaining:
+            raise Killed
+
+    async def set_fence_and_count(*arguments):
+        count(await set_fence(*arguments))
+
+    with monkeypatch.context() as patch, pytest.raises(Killed):  # noqa: PT012
+        patch.setattr(Journal, "write", lambda *arguments: count(write(*arguments)))
+        patch.setattr(SourceConnection, "set_fence", set_fence_and_count)
+        vardctl(site.old, *site.command(*site.switch))
+    has_switched = not site.old.alive
+    if has_switched:
+        site.old.start()
+        assert "Repeat `vardctl standby hand-back`" in vardctl(site.old, "check").out
+        assert "still runs" in fails(site.old, *site.command(), "--wait=0.1")
+        assert not accepts_writes(site.old)
+        site.old.kill()
+    result = vardctl(site.old, *site.command("false"))
+    assert (result.status == 0) == has_switched == (effects > 3), result
+    assert (accepts_writes(site.etcd), accepts_writes(site.old)) == (has_switched, not has_switched)
+
+
+@pytest.mark.parametrize("ending", ["finish", "undo"])
+def test_with_both_sides_down_the_one_that_is_started_wins(site, ending):
+    assert "unfinished" in fails(site.old, *site.command(site.stop, "false"), "--wait=1")
+    if ending == "finish":
+        subprocess.run(f"{site.restore}; {site.start}", shell=True, check=True)
+    else:
+        site.old.start()
+    assert (vardctl(site.old, *site.command()).status == 0) == (ending == "finish")
+    assert accepts_writes(site.etcd if ending == "finish" else site.old)
+
+
+def test_etcd_stays_fenced_while_the_old_cluster_runs(site):
+    error = fails(site.old, *site.command(site.restore, site.start), "--wait=3")
+    assert "undone" in error
+    assert (accepts_writes(site.old), accepts_writes(site.etcd)) == (True, False)
+
+
+def test_an_etcd_without_the_snapshot_keeps_the_old_cluster_fenced(site):
+    interrupt(site, signal.SIGKILL)
+    site.etcd.start()
+    assert "accepts writes, so" in fails(site.old, *site.command(), "--wait=0.1")
+    assert not accepts_writes(site.old)
+    site.etcd.kill()
+    assert "undone" in fails(site.old, *site.command())
+
+
+def test_a_fence_that_is_removed_by_hand_ends_the_switch(site):
+    disarm = when_serving(site.old, "alarm disarm")
+    error = fails(site.old, *site.command(disarm, "sleep 600", *site.switch))
+    assert "fence was removed" in error
+    assert accepts_writes(site.old)
+
+
+def test_accounts_cannot_change_under_the_fence(site):
+    interrupt(site, signal.SIGKILL)
+    assert "corrupt" in post_v3(site.old, "auth/role/add", name="lost")["error"]
+    assert "undone" in fails(site.old, *site.command())
+    assert "error" not in post_v3(site.old, "auth/role/add", name="lost")
+
+
+def test_an_account_that_is_added_to_the_fenced_etcd_keeps_it_fenced(site):
+    add_role = when_serving(site.etcd, "role add intruder")
+    assert "users or roles were changed" in fails(site.old, *site.command(*site.switch, add_role))
+    assert not accepts_writes(site.etcd)
+
+
+def test_another_hash_keeps_etcd_fenced(site):
+    with client(site.old) as writer:
+        writer.put("k", "original")
+    damage = f"sed -i s/original/damaged!/ {site.etcd.directory}/data/member/snap/db"
+    command = site.command(site.stop, site.restore, damage, site.start)
+    assert "has the hash" in fails(site.old, *command)
+    assert not accepts_writes(site.etcd)
+
+
+def interrupt(site, number):
+    """Sends a signal to a real vardctl while its --switch runs."""
+    program = [sys.executable, "-m", "vard_http.ctl", "--endpoints", url_of(site.old)]
+    command = [*program, *site.command("echo switching", "sleep 600")]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+        assert "switching\n" in process.stdout
+        assert "another vardctl" in fails(site.old, *site.command())
+        process.send_signal(number)
+        process.stdout.read()  # This ends only once `sleep` has been ended too.
+
+
+def test_a_signal_undoes_it(site):
+    interrupt(site, signal.SIGTERM)
+    assert accepts_writes(site.old)
+    assert not list(site.file.parent.iterdir())
+
+
+def test_without_its_journal_a_fence_is_left_to_the_operator(site):
+    interrupt(site, signal.SIGKILL)
+    Journal(site.file).discard()
+    assert "`vardctl alarm disarm`" in fails(site.old, *site.command())
+    assert not accepts_writes(site.old)
+    succeeds(site.old, "alarm", "disarm")
+    assert accepts_writes(site.old)
+
+
+def test_mistakes_are_found_before_the_fence(site):
+    assert "--switch" in fails(site.old, "standby", "hand-back", str(site.file))
+    site.file.write_text("precious")
+    assert "exists" in fails(site.old, *site.command())
+    site.etcd.start()
+    assert "another cluster runs" in fails(site.old, *site.command())
+    assert "not vard_http" in fails(site.etcd, *site.command())
+    assert accepts_writes(site.old)
+    assert site.file.read_text() == "precious"

@@ -1,0 +1,1 @@
+"""Moves a cluster to etcd. It runs in `vardctl`; docs/internals/standby.md explains the steps."""

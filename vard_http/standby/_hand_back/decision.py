@@ -1,0 +1,116 @@
+"""Decides which side's fence may be removed, as a pure function of the journal and the members."""
+
+from collections.abc import Sequence
+from enum import Enum, auto
+from typing import NamedTuple
+
+from vard_http.pb.messages import AlarmType
+from vard_http.standby._hand_back.journal import Record, Step
+from vard_http.standby._liveness import NOT_RESPONDING, Evidence, Liveness, judge
+from vard_http.statemachine.mvcc.standby.state import SourceMember
+
+
+class Side(Enum):
+    OLD = auto()
+    ETCD = auto()
+    UNKNOWN = auto()
+    """Something responds that may be either."""
+    NOBODY = auto()
+
+
+class Endpoint(NamedTuple):
+    """What was found at one URL. The fields after `error` are known only with a quorum."""
+
+    url: str
+    side: Side
+    error: str = ""
+    cluster_id: int = 0
+    member_id: int = 0
+    alarms: frozenset[tuple[int, int]] = frozenset()
+    members: Sequence[SourceMember] = ()
+
+    @property
+    def accepts_writes(self) -> bool:
+        return not self.error and all(kind != AlarmType.CORRUPT for kind, _ in self.alarms)
+
+
+class Undo(NamedTuple):
+    url: str
+
+
+class Release(NamedTuple):
+    """etcd's fence may be removed if all these members have the snapshot's data."""
+
+    members: Sequence[Endpoint]
+
+
+class Released(NamedTuple):
+    url: str
+
+
+class Wait(NamedTuple):
+    reason: str
+
+
+def decide(
+    record: Record, endpoints: Sequence[Endpoint], *, prefers_undo: bool
+) -> Undo | Release | Released | Wait:
+    """Without `prefers_undo`, an old cluster that serves is expected to stop."""
+    old = [each for each in endpoints if each.side in (Side.OLD, Side.UNKNOWN)]
+    serving = [each for each in old if each.side is Side.OLD and not each.error]
+    etcd = [each for each in endpoints if each.side is Side.ETCD and not each.error]
+    evidence = Evidence(responding_urls=[each.url for each in old], has_quorum=bool(serving))
+    liveness = judge(evidence).liveness
+    for each in etcd:
+        if each.accepts_writes and each.cluster_id != record.etcd_id:
+            return Wait(
+                f"{each.url} accepts writes, so it was not restored from the snapshot, or was"
+                " disarmed by hand: stop it, which loses what it has accepted"
+            )
+    must_undo = record.step in (Step.SAVING, Step.UNDOING)
+    may_undo = must_undo or (prefers_undo and record.step is Step.SWITCHING)
+    if may_undo and liveness is Liveness.SERVING:
+        return Undo(serving[0].url)
+    if must_undo:
+        return Wait(f"the old cluster does not serve ({_errors(endpoints, record.old_urls)})")
+    if liveness not in NOT_RESPONDING:
+        if old[0].side is Side.UNKNOWN:
+            return Wait(f"{old[0].url} may be the old cluster: {old[0].error}")
+        # Reads and keepalives pass the fence, so a lock could have a holder on each side.
+        return Wait(f"the old cluster still runs at {old[0].url}: stop all its members")
+    if not etcd:
+        errors = _errors(endpoints, record.etcd_urls)
+        return Wait(f"etcd does not serve ({errors}); if it is elsewhere, give --to")
+    return _decide_for_etcd(record, etcd)
+
+
+def _decide_for_etcd(record: Record, etcd: Sequence[Endpoint]) -> Release | Released | Wait:
+    first = etcd[0]
+    fence = (AlarmType.CORRUPT, record.fence)
+    for each in etcd:
+        if each.cluster_id != first.cluster_id:
+            return Wait(
+                f"{first.url} and {each.url} are different clusters: restore all members with the"
+                " same --initial-cluster and --initial-cluster-token"
+            )
+    if all(each.accepts_writes for each in etcd):
+        return Released(first.url)
+    for each in etcd:
+        if fence not in each.alarms:
+            return Wait(f"{each.url} was not restored from this snapshot: check its --data-dir")
+        if each.alarms != {fence}:
+            return Wait(f"{each.url} has raised another alarm: check its --quota-backend-bytes")
+    reached = {each.member_id: each for each in etcd}
+    for member in first.members:
+        if member.id not in reached:
+            return Wait(
+                f"etcd's member {member.name or f'{member.id:x}'} cannot be compared: start it, or"
+                " add its own URL to --to"
+            )
+    return Release(list(reached.values()))
+
+
+def _errors(endpoints: Sequence[Endpoint], urls: Sequence[str]) -> str:
+    return "; ".join(
+        f"{each.url}: {each.error or 'another cluster'}" for each in endpoints if each.url in urls
+    )

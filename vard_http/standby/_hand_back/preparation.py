@@ -1,0 +1,138 @@
+"""What precedes the fence. It changes nothing, and raises Refused, CALL_ERRORS and OSError."""
+
+import os
+import shutil
+import tempfile
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from vard_http.pb import administration as admin
+from vard_http.pb._fences import NONCE_BITS, hand_back_fence, is_hand_back_fence
+from vard_http.standby._hand_back.decision import Endpoint, Side
+from vard_http.standby._hand_back.journal import Record
+from vard_http.standby._hand_back.members import Members, read_auth, save_with_fingerprint
+from vard_http.standby.errors import Refused
+from vard_http.standby.source import Source, SourceConnection
+from vard_http.standby.tasks import now
+from vard_http.util.formatting import format_size
+from vard_http.util.randomness import secure_rng
+
+_ETCD_BYTES_PER_SECOND: Final = 50 << 20
+"""etcd restores, indexes and hashes a snapshot at about this rate."""
+
+_ETCD_ELECTION_SECONDS: Final = 2.0
+
+
+class Preparation(NamedTuple):
+    record: Record
+    warnings: list[str]
+
+
+class Estimate(NamedTuple):
+    snapshot_bytes: int
+    snapshot_seconds: float
+
+    @property
+    def pause_seconds(self) -> float:
+        etcd_seconds = _ETCD_ELECTION_SECONDS + self.snapshot_bytes / _ETCD_BYTES_PER_SECOND
+        return self.snapshot_seconds + etcd_seconds
+
+
+async def prepare(source: Source, etcd_urls: Sequence[str], snapshot: Path) -> Preparation:
+    found = await Members(source).survey()
+    first = _find_cluster(found)
+    _check_alarms(first)
+    members = Members(source, first.cluster_id)
+    # Those that serve come first, and of those the members' own URLs: the fence fails /health.
+    advertised = {url for member in first.members for url in member.client_urls}
+    found.sort(key=lambda each: (bool(each.error), each.url not in advertised))
+    old_urls = tuple(each.url for each in found if each.side is Side.OLD or each.url in source.urls)
+    for each in found + await Members(replace(source, urls=etcd_urls), first.cluster_id).survey():
+        is_other = each.side is Side.ETCD or each.cluster_id not in (0, first.cluster_id)
+        if is_other and each.url in (*source.urls, *etcd_urls):
+            raise Refused(f"another cluster runs at {each.url}: stop it first")
+    async with members.connect(old_urls[0], Side.OLD) as connection:
+        # Like the snapshot, this needs the root role.
+        await connection.call(
+            "Auth/UserList", admin.AuthUserListRequest(), admin.AuthUserListResponse
+        )
+        _check_file(snapshot, (await connection.status()).dbSizeInUse)
+        warnings = await _find_warnings(connection, snapshot.parent)
+    warnings += [
+        f"{each.url} does not respond ({each.error}), so its stop cannot be seen"
+        for each in found
+        if each.side is Side.NOBODY and each.url in advertised
+    ]
+    record = Record(
+        fence=hand_back_fence(secure_rng.getrandbits(NONCE_BITS)),
+        old_id=first.cluster_id,
+        old_urls=old_urls,
+        etcd_urls=tuple(etcd_urls) or old_urls,
+    )
+    return Preparation(record, warnings)
+
+
+def _find_cluster(found: Sequence[Endpoint]) -> Endpoint:
+    for each in found:
+        if each.side is Side.OLD and not each.error:
+            return each
+    reasons = (
+        f"{each.url}: {'it is not vard_http' if each.side is Side.ETCD else each.error}"
+        for each in found
+    )
+    raise Refused(
+        "--endpoints must name a cluster of vard_http that serves, which a standby does only after"
+        f" its promotion ({'; '.join(reasons)})"
+    )
+
+
+def _check_alarms(member: Endpoint) -> None:
+    if any(is_hand_back_fence(member_id) for _, member_id in member.alarms):
+        raise Refused(
+            "another hand-back has fenced the cluster: repeat it with its FILE; if its journal is"
+            " lost and etcd has accepted no write, stop etcd and run `vardctl alarm disarm`"
+        )
+    if member.alarms:
+        raise Refused(
+            "the cluster has an alarm, which etcd would get too: see `vardctl alarm list`"
+        )
+
+
+def _check_file(snapshot: Path, size: int) -> None:
+    if snapshot.exists() or snapshot.is_symlink():
+        raise Refused(f"{snapshot} exists: delete it, or give another FILE")
+    if shutil.disk_usage(snapshot.parent).free < size:
+        raise Refused(f"{snapshot} needs at least {format_size(size)} of free space")
+
+
+async def _find_warnings(connection: SourceConnection, scratch: Path) -> list[str]:
+    warnings = []
+    if await connection.source.has_v2_keys(connection.url):
+        warnings.append("the cluster has v2 keys: save them first with `vardctl dump`")
+    if (await read_auth(connection, scratch)).is_enabled:
+        warnings.append(
+            "while they are fenced, etcd 3.4 and 3.5 let anybody change users and roles without a"
+            " login, which stops the hand-back: keep untrusted clients away"
+        )
+    return warnings
+
+
+async def estimate(source: Source, record: Record, scratch: Path) -> Estimate:
+    """Times the work that the fence would wait for, while the cluster accepts writes."""
+    started = now()
+    with tempfile.TemporaryFile(dir=scratch) as file:
+        async with Members(source).connect(record.old_urls[0], Side.OLD) as connection:
+            await save_with_fingerprint(connection, file, scratch)
+        return Estimate(os.fstat(file.fileno()).st_size, now() - started)
+
+
+async def require_no_vard(source: Source, snapshot: Path) -> None:
+    """The journal of an earlier hand-back must not pass for the success of another."""
+    for each in await Members(source).survey():
+        if each.side is Side.OLD and each.accepts_writes:
+            raise Refused(
+                f"{snapshot} is of a finished hand-back, but vard_http accepts writes at"
+                f" {each.url}: to move that cluster, give another FILE"
+            )
