@@ -197,6 +197,21 @@ groups:
           runbook: docs/troubleshooting.md#backups-fail
           summary: "The scheduled backups of {{ $labels.instance }} fail."
 
+      - alert: VardBackupLimited
+        expr: vard_backup_limited_to{job="vard-http"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          runbook: docs/troubleshooting.md#backups-fail
+          summary: "The disk of {{ $labels.instance }} has room for only {{ $value }} of its backups."
+
+      - alert: VardBackupForeign
+        expr: vard_backup_foreign_files{job="vard-http"} > 0
+        labels: {severity: critical}
+        annotations:
+          runbook: docs/troubleshooting.md#backups-fail
+          summary: "A clone of {{ $labels.instance }} has written backups under its name."
+
       - alert: VardStandbyStopped
         expr: vard_standby_state{job="vard-http", state="stopped"} == 1
         labels: {severity: critical}

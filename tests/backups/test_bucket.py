@@ -7,6 +7,7 @@ import re
 import shutil
 import subprocess
 import threading
+from datetime import UTC, datetime
 from fnmatch import fnmatch
 from pathlib import Path
 from unittest import mock
@@ -23,6 +24,7 @@ from tests.backups.support import (
     keys,
     metric,
     new_key,
+    put,
     rejection,
     restored,
     ship,
@@ -330,3 +332,36 @@ def test_credentials_appear_nowhere(rejecting_store):
 def test_a_missing_extra_is_named(rejecting_store, monkeypatch):
     monkeypatch.setattr("importlib.util.find_spec", lambda name: None)
     assert "vard-http[s3]" in run("inspect", URL, status=1)
+
+
+@pytest.mark.parametrize("storage_class", ["STANDARD_IA", "GLACIER"])
+@pytest.mark.parametrize("is_continuous", [False, True])
+def test_backups_expire_in_any_storage_class(
+    s3, member, storage_class, is_continuous, tmp_path, monkeypatch
+):
+    send = BaseClient._make_api_call
+
+    def move_all_but_the_newest(client, operation, request):
+        response = send(client, operation, request)
+        fulls = [each for each in response.get("Contents", ()) if ".backup" in each["Key"]]
+        for each in fulls[:-1]:
+            each.update(StorageClass=storage_class, LastModified=datetime.now(UTC))
+        return response
+
+    def names():
+        put(server, "k")
+        return [file.name for file in open_place(place).files() if ".backup" in file.name]
+
+    monkeypatch.setattr(BaseClient, "_make_api_call", move_all_but_the_newest)
+    place = f"{URL}/{storage_class}-{is_continuous}"
+    with member(
+        backup_dir=place,
+        backup_continuous=is_continuous,
+        backup_interval="300ms",
+        backup_keep=3,
+        backup_recipient=new_key(tmp_path / "key"),
+    ) as server:
+        wait_until(names)
+        oldest = names()[0]
+        wait_until(lambda: oldest not in names())
+        assert len(names()) >= 3

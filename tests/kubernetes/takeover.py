@@ -1,4 +1,4 @@
-"""Replaces etcd under a running apiserver and goes back, as docs/standby.md says for kubeadm."""
+"""Replaces etcd under a running apiserver and goes back, as the manual says for kubeadm."""
 
 import contextlib
 import itertools
@@ -16,7 +16,7 @@ from tests.kubernetes.kubeadm import OLD_ETCD_TAG, Cluster, find_program, runnin
 from tests.kubernetes.pods import MANIFESTS, Pod, start_all
 from tests.kubernetes.process import Failure, run, step, wait
 from tests.kubernetes.programs import Programs
-from tests.kubernetes.workload import LABEL, PATHS, Ledger, config_map
+from tests.kubernetes.workload import LABEL, PATHS, Ledger
 from tests.packaging.deployment import as_machine, command_blocks
 
 WRITES_TO_AWAIT = 60
@@ -30,8 +30,7 @@ def run_takeover(programs: Programs, directory: Path) -> None:
             for _ in cluster.nodes:
                 cluster.add_member(OLD_ETCD_TAG, find_program("etcd"))
             apiserver = cluster.create_apiserver()
-            serving = stack.enter_context(contextlib.ExitStack())
-            serving.enter_context(running(apiserver))
+            stack.enter_context(running(apiserver))
         ledger = Ledger(apiserver)
         events: list[dict] = []
         _, listed = apiserver.request("GET", PATHS["ConfigMap"])
@@ -66,6 +65,10 @@ def run_takeover(programs: Programs, directory: Path) -> None:
             kill = "kill -9 " + " ".join(str(pod.pid) for pod in cluster.pods)
             _vardctl(cluster, standbys, "takeover", "--yes", "--stop-source", kill)
             await_writes()
+        second = len(ledger.acknowledged)
+        with step("hand back to etcd under writes"):
+            _hand_back(cluster, standbys, directory, pool)
+            await_writes()
             stop.set()
             writer.result()
         with step("verify objects, events and caches"):
@@ -75,18 +78,16 @@ def run_takeover(programs: Programs, directory: Path) -> None:
                 raise Failure(f"{len(ledger.acknowledged)} writes made {len(events)} events")
             if rebuilt := caches - _cache_initializations(apiserver):
                 raise Failure(f"caches were rebuilt: {sorted(rebuilt)}")
-        times = ledger.acknowledged[first:]
-        with step("go back to etcd, write and verify"):
-            serving.close()
-            _go_back(cluster, standbys, directory / "back.db")
-            with running(apiserver):
-                ledger.create(config_map("back"))
-                ledger.verify()
-    gap = max(later - earlier for earlier, later in itertools.pairwise(times))
+    there = _longest_gap(ledger.acknowledged[first:second])
+    back = _longest_gap(ledger.acknowledged[second - 1 :])
     print(
         f"Passed: {objects} objects and {len(events)} events intact, none of {len(caches)} caches"
-        f" rebuilt, writes at most {gap:.1f} s apart."
+        f" rebuilt. Writes paused for {there:.1f} s, and for {back:.1f} s on the way back."
     )
+
+
+def _longest_gap(times: list[float]) -> float:
+    return max(later - earlier for earlier, later in itertools.pairwise(times))
 
 
 def _create_standbys(cluster: Cluster) -> list[Pod]:
@@ -99,21 +100,33 @@ def _create_standbys(cluster: Cluster) -> list[Pod]:
     return pods
 
 
-def _go_back(cluster: Cluster, standbys: list[Pod], snapshot: Path) -> None:
-    etcdctl = find_program("etcdctl")
-    run([etcdctl, *_client_flags(cluster, standbys[:1]), "snapshot", "save", snapshot], {})
-    for pod in standbys:
-        pod.terminate()
-    _, restore = command_blocks("standby.md", "The way back")
-    restore = restore.replace("back.db", str(snapshot)).replace("\\\n", "")
+def _hand_back(
+    cluster: Cluster, standbys: list[Pod], directory: Path, pool: ThreadPoolExecutor
+) -> None:
+    """This thread is the kubelet, which replaces the pods after --switch has moved their files."""
+    snapshot = directory / "back.db"
+    moved = directory / "manifests-moved"
+    _, restore, _ = command_blocks("hand-back.md", "The move")
+    restore = restore.replace("etcdctl", find_program("etcdctl")).replace("back.db", str(snapshot))
+    script = ["set -e"]
     for number, pod in enumerate(cluster.pods, 1):
-        data = Path(pod.flag("data-dir"))
-        data.rename(f"{data}.before")
-        _, *arguments = pod.relocate(as_machine(restore, number)).split()
-        run([etcdctl, *arguments, "--data-dir", data], {})
+        data = pod.flag("data-dir")
+        own = pod.relocate(as_machine(restore, number)).replace("/var/lib/etcd/back", data)
+        script += [f"mv {data} {data}.before", own]
+    arguments = (
+        "hand-back",
+        str(snapshot),
+        "--yes",
+        "--switch",
+        "\n".join([*script, f"touch {moved}"]),
+    )
+    vardctl = pool.submit(_vardctl, cluster, standbys, *arguments)
+    wait(moved.exists, "--switch", lambda: vardctl.result() if vardctl.done() else None)
+    list(pool.map(Pod.terminate, standbys))
     for pod in cluster.pods:
         pod.kill()  # This collects the process that the takeover has stopped.
         pod.start()
+    vardctl.result()
 
 
 def _client_flags(cluster: Cluster, pods: list[Pod]) -> list[object]:

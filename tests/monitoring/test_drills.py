@@ -16,6 +16,7 @@ from unittest import mock
 import pytest
 import trustme
 
+from tests.backups.support import keys, rejection
 from tests.ctl.in_process import run_with_environment
 from tests.harness.corruption import lose_deletions
 from tests.harness.processes import Endpoint
@@ -289,6 +290,62 @@ def test_backups_fail(tmp_path, monkeypatch):
         with mock.patch.object(BackupDirectory, "write", side_effect=OSError(errno.ENOSPC, "full")):
             drill.finds("backup.failing")
         drill.finds("backup.ok")
+    drill.check_alerts()
+
+
+@pytest.mark.parametrize("is_continuous", [False, True])
+def test_backups_share_a_small_disk(is_continuous, tmp_path):
+    place = tmp_path / "backups"
+    small = shutil.disk_usage(tmp_path)._replace(free=100 << 20)
+    settings = {"backup_interval": "1s", "backup_continuous": is_continuous}
+    with Server(data_dir=tmp_path / "data", backup_dir=place, **settings) as server:
+        drill = Drill([server], tmp_path)
+        eventually(lambda: write(server, "v3") and len(list(place.glob("*.backup"))) > 1)
+        oldest = min(place.glob("*.backup"))
+        with mock.patch.object(shutil, "disk_usage", return_value=small):
+            drill.finds("backup.limited")
+            drill.expect(firing=["VardBackupLimited"])
+        drill.clears("backup.limited")
+        drill.expect(silent=["VardBackupLimited"])
+    assert not oldest.exists()
+    assert keys(place) == "/k"
+    drill.check_alerts()
+
+
+def test_a_clone_writes_to_the_same_backup_directory(tmp_path, caplog):
+    place = tmp_path / "backups"
+    with Server(data_dir=tmp_path / "data", backup_dir=place, backup_keep=1) as server:
+        drill = Drill([server], tmp_path)
+        drill.finds("backup.ok")
+        assert write(server, "v3", "real")
+        server.stop()
+        shutil.copytree(tmp_path / "data", tmp_path / "clone")
+        with Server(data_dir=tmp_path / "clone", backup_dir=place, backup_interval="1s") as clone:
+            eventually(lambda: len(list(place.iterdir())) > 1)
+            clone.stop()
+            before = set(place.iterdir())
+            server.start()
+            drill.finds("backup.foreign")
+            drill.expect(firing=["VardBackupForeign"])
+            eventually(lambda: set(place.iterdir()) > before)
+            clone.start()
+            for _ in range(20):
+                assert write(clone, "v3", "clone")
+            count = len(list(place.iterdir()))
+            eventually(lambda: len(list(place.iterdir())) > count + 1)
+        assert "two copies of one member" in rejection(place)
+
+        server.stop()
+        caplog.clear()
+        server.start()
+        drill.finds("backup.foreign")
+        for path in re.findall(r"did not write .* path=(\S+)", caplog.text):
+            Path(path).unlink()
+        server.stop()
+        server.start()
+        drill.finds("backup.ok")
+        drill.expect(silent=["VardBackupForeign"])
+    assert keys(place) == "real"
     drill.check_alerts()
 
 

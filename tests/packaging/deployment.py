@@ -104,6 +104,9 @@ class Deployment(ExitStack):
                 command, env={"PATH": self._environment["PATH"]}, stderr=log
             )
 
+    def pid(self, machine: int) -> int:
+        return self._members[machine].pid
+
     def stop(self, machine: int) -> None:
         """Stops a machine's member if it is running."""
         if member := self._members.pop(machine, None):

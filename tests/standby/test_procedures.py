@@ -1,7 +1,8 @@
-"""Types the procedures of docs/standby.md, with three members on each side, TLS and auth."""
+"""Types the procedures of standby.md and hand-back.md, with three members a side, TLS and auth."""
 
 import re
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import yaml
@@ -16,6 +17,11 @@ pytestmark = pytest.mark.etcd
 
 MOVE = "Move from etcd without an outage"
 ETCDCTL = "ETCDCTL_ENDPOINTS=https://10.0.0.1:2379 etcdctl"
+SSH_FOR_HAND_BACK = """case $2 in
+    *restore*) sh $1.sh ;;
+    *disable*) kill $(cat $1.pid) ;;
+    *enable*) touch enabled ;;
+esac"""
 
 
 def settings_in(page, heading):
@@ -63,12 +69,26 @@ def test_moving_from_etcd_and_back(shell, bystanders):
     bystanders["etcd"].close()
     assert "before" in shell.type(f"{ETCDCTL} put k after --prev-kv")
     assert "user name is empty" in shell.type(f"unset ETCDCTL_USER; ! {ETCDCTL} get k 2>&1")
-    save, restore = command_blocks("standby.md", "The way back")
-    shell.type(save)
+    dry_run, restore, hand_back = command_blocks("hand-back.md", "The move")
+    assert "will pause" in shell.type(dry_run)
     for machine in MACHINES:
-        shell.stop(machine)
-        shell.type(as_machine(restore, machine), machine)
-    start_etcd(shell, "etcd")
+        script = as_machine(restore.replace("/var/lib/etcd/back", "node1.etcd"), machine)
+        (shell.directory / f"10.0.0.{machine}.sh").write_text(shell.localize(script, machine))
+        (shell.directory / f"10.0.0.{machine}.pid").write_text(str(shell.pid(machine)))
+    (shell.directory / "bin" / "ssh").write_text(SSH_FOR_HAND_BACK)
+    shell.type("ln -s /bin/true bin/scp")
+
+    def is_switched():
+        assert handing_back.done() or (shell.directory / "enabled").exists()
+
+    with ThreadPoolExecutor() as pool:
+        handing_back = pool.submit(shell.type, hand_back)
+        eventually(is_switched)
+        for machine in MACHINES:
+            shell.stop(machine)
+        start_etcd(shell, "etcd")
+        assert "handed back" in handing_back.result()
+    shell.type(f"{ETCDCTL} put other value")
     assert shell.type(f"{ETCDCTL} get k; {ETCDCTL} get k --rev 2") == "k\nafter\nk\nbefore\n"
 
 

@@ -70,6 +70,8 @@ class Header(msgspec.Struct, frozen=True, omit_defaults=True):
     timeline: int = 0
     estimated_bytes: int = 0
     history_tag: int = 0
+    previous_ns: int = 0
+    """A scheduled backup's member has begun no other since this time, which exposes a clone's."""
 
 
 def write_archive(header: Header, chunks: Iterable[bytes]) -> Generator[bytes, None, None]:

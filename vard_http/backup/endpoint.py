@@ -37,7 +37,9 @@ async def backup(service: Service, _: Request) -> Response:
     return Response(200, (content_type, service.v2_api.cluster_id), parts=parts, cors=False)
 
 
-async def backup_parts(replica: ServerReplica) -> Generator[bytes, None, None]:
+async def backup_parts(
+    replica: ServerReplica, previous_ns: int = 0
+) -> Generator[bytes, None, None]:
     """Returns the parts of a backup file of the current state. Each step needs the storage idle."""
     await flush_history(replica)
     machine = replica.machine
@@ -53,6 +55,7 @@ async def backup_parts(replica: ServerReplica) -> Generator[bytes, None, None]:
         timeline=machine.backup.progress.timeline,
         estimated_bytes=machine.snapshot_bytes,
         history_tag=history_tag(replica),
+        previous_ns=previous_ns,
     )
     chunks = unless_replaced(replica, chain(machine.freeze(), machine.freeze_persistent()))
     deadline = replica.clock.monotonic() + download_timeout_seconds(replica, machine.snapshot_bytes)

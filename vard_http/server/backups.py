@@ -11,9 +11,12 @@ import asyncio
 import contextlib
 from collections.abc import Callable, Iterator
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from vard_http.backup import TransferError
+from vard_http.backup.background._own_files import OwnFiles
+from vard_http.backup.background._room import Room
 from vard_http.backup.background.directory import BackupDirectory, BackupFile
 from vard_http.backup.background.preconditions import (
     history_tag,
@@ -83,15 +86,24 @@ class ScheduledBackups:
         self._replica = replica
         destination = _destination(replica, config)
         self._place = destination.place
+        self._own = OwnFiles(Path(config.data_dir))
         self._directory = BackupDirectory(
-            destination, config.name, replica.me, replica.clock.monotonic
+            destination, config.name, replica.me, replica.clock.monotonic, self._own
         )
         self._interval_ns = config.backup_interval
         self._interval_seconds = config.backup_interval / NANOSECONDS_PER_SECOND
         self._keep = config.backup_keep
         self._newest: BackupFile | None = None
-        self._is_rotation_due = False
+        self._rotated_for: BackupFile | None = None
+        self._foreign: set[BackupFile] = set()
         self._status = BackupStatus(config.backup_dir, config.backup_interval, continuous=False)
+        self._room = Room(
+            replica,
+            self._place,
+            self._status,
+            self._keep,
+            lambda size: self._directory.free(size, self._now()),
+        )
 
     async def run(self) -> None:
         """Writes backups until cancelled."""
@@ -99,6 +111,12 @@ class ScheduledBackups:
         with contextlib.suppress(OSError):
             await self._find_newest()
         await self._replica.history_guard.settled.wait()
+        self._directory.history_tag = history_tag(self._replica)
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._room.run())
+            await self._back_up_forever()
+
+    async def _back_up_forever(self) -> None:
         retry_seconds = FIRST_RETRY_SECONDS
         while True:
             started = self._replica.clock.monotonic()
@@ -118,14 +136,14 @@ class ScheduledBackups:
         try:
             await self._find_newest()
             if not self._seconds_until_due():
+                # On a full disk, a lower --backup-keep must take effect before the next backup.
+                with contextlib.suppress(OSError):
+                    await self._rotate()
+                await self._room.make()
                 self._newest = newest = await self._write()
                 log.info("backup written", path=self._place.path(newest.name), bytes=newest.size)
-                self._is_rotation_due = True
-            if self._newest is not None and self._is_rotation_due:
-                await threads.in_thread(
-                    self._directory.rotate, self._newest, self._keep, self._interval_ns
-                )
-                self._is_rotation_due = False
+            await self._rotate()
+            await self._room.make()
         except Exception as error:
             self._status.record_failure("backup", error)
         else:
@@ -145,6 +163,20 @@ class ScheduledBackups:
         except OSError:
             self._newest = None
             raise
+        foreign = set(self._directory.foreign)
+        for file in sorted(foreign - self._foreign):
+            log.error(
+                "this member did not write a backup under its name",
+                path=self._place.path(file.name),
+            )
+        self._foreign = foreign
+        self._status.foreign_files = len(foreign)
+
+    async def _rotate(self) -> None:
+        newest = self._newest
+        if newest is not None and newest != self._rotated_for and not self._foreign:
+            await threads.in_thread(self._directory.rotate, newest, self._keep, self._interval_ns)
+            self._rotated_for = newest
 
     def _now(self) -> int:
         return self._replica.clock.time_ns()
@@ -152,12 +184,15 @@ class ScheduledBackups:
     def _seconds_until_due(self) -> float:
         if self._newest is None:
             return 0.0
+        if self._foreign and self._newest.time_ns < min(self._foreign).time_ns <= self._now():
+            return 0.0  # Only a later backup shows a restore, and the clone, that there are two.
         age_seconds = (self._now() - self._newest.time_ns) / NANOSECONDS_PER_SECOND
         return max(0.0, self._interval_seconds - age_seconds)
 
     async def _write(self) -> BackupFile:
         """Writes, verifies and publishes a backup with every write acknowledged so far."""
         await require_current_data(self._replica)
-        with contextlib.closing(await backup_parts(self._replica)) as parts:
+        previous_ns = self._own.latest_before(self._now())
+        with contextlib.closing(await backup_parts(self._replica, previous_ns)) as parts:
             store = partial(self._directory.write, self._now())
             return await stream_to_thread(self._replica, parts, store)

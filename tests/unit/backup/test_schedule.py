@@ -7,6 +7,7 @@ import os
 import shutil
 import time
 from itertools import accumulate
+from unittest import mock
 
 import pytest
 from hypothesis import given, strategies
@@ -14,7 +15,9 @@ from hypothesis import given, strategies
 from tests.unit.httpapi.support import running_replica
 from vard_http.backup.archive import read_backup
 from vard_http.backup.background.directory import BackupDirectory
+from vard_http.backup.background.preconditions import history_tag
 from vard_http.backup.background.retention import count_expired
+from vard_http.backup.endpoint import backup_parts
 from vard_http.backup.places import local
 from vard_http.backup.places.encryption import Recipients
 from vard_http.backup.places.transfer import Destination
@@ -42,12 +45,13 @@ async def replica():
 
 
 @pytest.fixture
-def start(replica, tmp_path):
+def start(replica, tmp_path, tmp_path_factory):
     """Returns a function that creates the schedule as a member does when it starts."""
+    data_dir = tmp_path_factory.mktemp("data")
 
-    def start(name="n1"):
-        flags = [f"--name={name}", f"--backup-dir={tmp_path}", "--backup-keep=2"]
-        return ScheduledBackups(replica, load(flags, {}))
+    def start(name="n1", keep=2):
+        flags = [f"--name={name}", f"--backup-dir={tmp_path}", f"--backup-keep={keep}"]
+        return ScheduledBackups(replica, load([*flags, f"--data-dir={data_dir}"], {}))
 
     return start
 
@@ -205,3 +209,38 @@ def test_milliseconds_in_place_of_minutes_end_no_earlier_backup():
     burst = [earlier[-1] + number * 30 * millisecond for number in range(1, 100)]
     assert count_expired(earlier + burst, 3, 30 * millisecond) == 0
     assert count_expired(burst, 3, 30 * millisecond) == 96
+
+
+async def test_a_lower_keep_takes_effect_on_a_full_disk(start, replica, tmp_path, monkeypatch):
+    for hours in range(5):
+        await back_up_at(hours, start(keep=5), replica)
+    newest = files(tmp_path)[-2:]
+    monkeypatch.setattr(local.Draft, "_sync", mock.Mock(side_effect=OSError(errno.ENOSPC, "full")))
+    await back_up_at(5, start(), replica)
+    assert files(tmp_path) == newest
+
+
+async def test_backups_give_way_except_for_the_newest_good_one(
+    start, replica, tmp_path, monkeypatch
+):
+    for hours in range(5):
+        await back_up_at(hours, start(keep=9), replica)
+    *_, good, damaged = files(tmp_path)
+    damaged.write_bytes(b"damaged")
+    full = shutil.disk_usage(tmp_path)._replace(free=0)
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: full)
+    backups = start(keep=9)
+    await back_up_at(5, backups, replica)
+    assert (files(tmp_path), metric(backups, "limited_to").value) == ([good], 1)
+
+
+async def test_the_files_of_a_rollback_are_the_members_own(start, replica, tmp_path):
+    await start().back_up_if_due()
+    old = BackupDirectory(
+        Destination(local.LocalDirectory(tmp_path), Recipients()), "n1", replica.me
+    )
+    old.history_tag = history_tag(replica)
+    old.write(time.time_ns(), await backup_parts(replica))
+    backups = start()
+    await backups.back_up_if_due()
+    assert (len(files(tmp_path)), metric(backups, "foreign_files").value) == (2, 0)

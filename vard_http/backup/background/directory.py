@@ -13,8 +13,11 @@ from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
 
 from vard_http.backup.archive import SUFFIX, ArchiveReader
+from vard_http.backup.background._own_files import OwnFiles
+from vard_http.backup.background._room import Freed
 from vard_http.backup.background.retention import count_expired
 from vard_http.backup.background.verifier import Verdict, Verifier
+from vard_http.backup.errors import TransferError
 from vard_http.backup.places import encryption
 from vard_http.backup.places.place import StoredFile
 from vard_http.backup.places.times import STAMP_PATTERN, format_stamp, parse_stamp, truncate_time
@@ -47,6 +50,7 @@ class BackupDirectory:
         name: str,
         member_id: int,
         monotonic: Callable[[], float] = lambda: clocks.monotonic(),
+        own: OwnFiles | None = None,
     ) -> None:
         self._destination = destination
         self._place = destination.place
@@ -55,6 +59,10 @@ class BackupDirectory:
         self._verifier = Verifier(self._place, monotonic)
         self.history_tag = 0
         """A wiped or forced member has its old name and ID, but must leave the old files alone."""
+        self.foreign: list[BackupFile] = []
+        """The last listing had these files of a clone. They neither count nor are deleted."""
+        self._own = own
+        self._has_listed = False
 
     def newest(self, now_ns: int) -> BackupFile | None:
         """Returns the newest intact backup, which is read to find that out. Raises OSError.
@@ -72,6 +80,8 @@ class BackupDirectory:
         tag = f"-h{self.history_tag:x}" if self.history_tag else ""
         suffix = SUFFIX + self._destination.recipients.suffix
         name = f"{self.prefix}{format_stamp(time_ns)}{tag}{suffix}"
+        if self._own:
+            self._own.add([truncate_time(time_ns)])
         size = self._destination.store(name, parts)
         self._verifier.record_written(name, size)
         return BackupFile(truncate_time(time_ns), name, size)
@@ -80,10 +90,10 @@ class BackupDirectory:
         """Deletes the damaged and the expired backups, and never `newest`. Raises OSError.
 
         Those with a time after `newest` count as the oldest, because they were written before the
-        clock was set back.
+        clock was set back. Beside a clone nothing is deleted: this member may be the clone.
         """
         files = self._files()
-        if newest not in files:
+        if newest not in files or self.foreign:
             return
         verdicts = {file: self._check(stored, thorough=False) for file, stored in files.items()}
         damaged = [file for file in files if verdicts[file] is Verdict.DAMAGED]
@@ -91,6 +101,23 @@ class BackupDirectory:
         others.sort(key=lambda file: file.time_ns <= newest.time_ns)
         expired = others[: count_expired([file.time_ns for file in others], keep, interval_ns)]
         self._place.delete(file.name for file in damaged + expired if file != newest)
+        if self._own:
+            self._own.forget_old([file.time_ns for file in files])
+
+    def free(self, size: int, now_ns: int) -> Freed:
+        """Deletes the oldest backups until `size` bytes are freed. Raises OSError.
+
+        It keeps the newest intact one, and the last by name, which differs after a clock's jump.
+        """
+        files = list(self._files())
+        newest = self.newest(now_ns) if size > 0 else None
+        names = []
+        for file in files[:-1]:
+            if size > 0 and newest is not None and file != newest:
+                names.append(file.name)
+                size -= file.size
+        self._place.delete(names)
+        return Freed(len(names), len(files) - len(names))
 
     def _files(self) -> dict[BackupFile, StoredFile]:
         """Returns this member's backups, in the order of their times."""
@@ -102,7 +129,29 @@ class BackupDirectory:
                 with contextlib.suppress(ValueError):
                     files[BackupFile(parse_stamp(match[1]), stored.name, stored.size)] = stored
         self._verifier.retain(file.name for file in files)
+        self.foreign = foreign = self._find_foreign(self._own, list(files)) if self._own else []
+        for file in foreign:
+            del files[file]
         return files
+
+    def _find_foreign(self, own: OwnFiles, files: list[BackupFile]) -> list[BackupFile]:
+        def unknown() -> list[BackupFile]:
+            times_ns = own.foreign_among(file.time_ns for file in files)
+            return [file for file in files if file.time_ns in times_ns]
+
+        if files and not self._has_listed:
+            # Releases before 0.10 record nothing, and may have run again during a rollback.
+            earlier = filter(self._is_of_old_release, unknown()) if own.times_ns else files
+            own.add([file.time_ns for file in earlier])
+            self._has_listed = True
+        return unknown()
+
+    def _is_of_old_release(self, file: BackupFile) -> bool:
+        if file.name.endswith(encryption.SUFFIX):
+            return False
+        with contextlib.suppress(TransferError, OSError), self._place.open(file.name) as opened:
+            return not ArchiveReader(opened, file.name).header.previous_ns
+        return False
 
     def _check(self, file: StoredFile, *, thorough: bool) -> Verdict:
         def read(source: Source) -> None:

@@ -26,6 +26,9 @@ class BackupStatus:
     def __init__(self, address: str, interval_ns: int, *, continuous: bool) -> None:
         self.reasons: dict[str, str] = {}
         """Maps each activity whose last attempt failed to the cause."""
+        self.limited_to = 0
+        """The number of backups, if the disk allows fewer than --backup-keep."""
+        self.foreign_files = 0
         self._address = address
         self._interval_seconds = interval_ns / NANOSECONDS_PER_SECOND
         self._is_continuous = continuous
@@ -61,6 +64,8 @@ class BackupStatus:
         yield family("vard_backup_last_success_timestamp_seconds", full_time)
         yield family("vard_backup_size_bytes", full_bytes)
         yield family("vard_backup_interval_seconds", self._interval_seconds)
+        yield family("vard_backup_limited_to", self.limited_to)
+        yield family("vard_backup_foreign_files", self.foreign_files)
         yield family("vard_backup_failures_total", self._failures)
         yield family("vard_backup_failing", {(reason,): int(bool(reason))}, "reason")
 

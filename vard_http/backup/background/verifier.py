@@ -6,7 +6,7 @@ from enum import Enum, auto
 from typing import Final, NamedTuple
 
 from vard_http.backup.errors import KeyNeeded, TransferError
-from vard_http.backup.places.encryption import Identities
+from vard_http.backup.places.encryption import SUFFIX, Identities
 from vard_http.backup.places.place import Archived, Place, StoredFile
 from vard_http.backup.places.transfer import Source
 from vard_http.util.logger import Logger
@@ -15,6 +15,9 @@ log = Logger("backup")
 
 REREAD_SECONDS: Final = 24 * 3600.0
 """A disk can damage a file without changing its size or time."""
+
+_MAX_UNLISTED_UPLOADS: Final = 2000
+"""A segment that a full backup has overtaken is never listed, so only this many are kept."""
 
 Read = Callable[[Source], object]
 """Reads one file as a restore would. Raises TransferError and OSError."""
@@ -42,6 +45,7 @@ class Verifier:
         self._place = place
         self._monotonic = monotonic
         self._known: dict[str, _Known] = {}
+        self._uploaded_sizes: dict[str, int] = {}
 
     def record_written(self, name: str, size: int) -> None:
         """Notes how the place lists a file that it has just verified. Raises OSError."""
@@ -50,17 +54,29 @@ class Verifier:
             raise NotListed(errno.EIO, "the place does not list the file as it was written")
         self._known[name] = _Known(file, Verdict.INTACT, self._monotonic())
 
+    def record_uploaded(self, name: str, size: int) -> None:
+        """Leaves the work of `record_written` to the next listing: a bucket charges for each."""
+        self._uploaded_sizes[name] = size
+
     def retain(self, names: Iterable[str]) -> None:
         """Forgets all other files."""
         for name in set(self._known).difference(names):
             self._known.pop(name, None)
+        for name in list(self._uploaded_sizes)[:-_MAX_UNLISTED_UPLOADS]:
+            self._uploaded_sizes.pop(name, None)
 
     def check(self, file: StoredFile, read: Read, *, thorough: bool) -> Verdict:
         """Unless `thorough`, it reads only a file that is empty or has changed. Raises OSError."""
-        known = self._known.get(file.name) or _Known(file, Verdict.INTACT, None)
+        if file.is_archived:
+            return Verdict.DOUBTFUL
         now = self._monotonic()
+        if (size := self._uploaded_sizes.pop(file.name, None)) is not None:
+            self._known[file.name] = _Known(file._replace(size=size), Verdict.INTACT, now)
+        known = self._known.get(file.name) or _Known(file, Verdict.INTACT, None)
         is_due = known.read_at is None or now - known.read_at >= REREAD_SECONDS
-        if file != known.file or (is_due and (thorough or not file.size)):
+        # A member has no key, so the download of an encrypted file would show nothing.
+        is_worth_reading = not file.size or (thorough and not file.name.endswith(SUFFIX))
+        if not file.has_content_of(known.file) or (is_due and is_worth_reading):
             known = _Known(file, self._read(file, read, known), now)
         self._known[file.name] = known
         return known.verdict
@@ -69,7 +85,7 @@ class Verifier:
         try:
             read(Source(self._place, Identities()))
         except KeyNeeded:
-            if file == known.file:
+            if file.has_content_of(known.file):
                 return known.verdict
             log.warning("ignoring an encrypted backup that has changed", name=file.name)
             return Verdict.DOUBTFUL

@@ -11,6 +11,7 @@ from vard_http.backup.background.verifier import Verdict, Verifier
 from vard_http.backup.continuous.pieces import FULL, SEGMENT, Piece, plan_route
 from vard_http.backup.continuous.reading import verify_piece
 from vard_http.backup.continuous.timeline import TimelineFiles
+from vard_http.backup.places.address import is_url
 from vard_http.backup.places.place import Place, StoredFile
 from vard_http.replica import ServerReplica
 from vard_http.statemachine.backup_progress import BackupProgress
@@ -21,6 +22,9 @@ ACTIVITY: Final = "checking the backup"
 _SECONDS_PER_PIECE: Final = 0.05
 """Spaces out long listings, so that they take well under 1% of the member's time."""
 
+_BUCKET_FOLLOWER_INTERVALS: Final = 10
+"""A bucket charges for listings. Followers learn from the log when the leader misses a file."""
+
 
 class AuditResult(NamedTuple):
     progress: BackupProgress
@@ -29,6 +33,8 @@ class AuditResult(NamedTuple):
     route: list[Piece]
     """The pieces from which a restore would build the newest state."""
     finished_at: float
+    intervals: int = 1
+    """The next audit is due after this many."""
 
     @property
     def is_complete(self) -> bool:
@@ -47,7 +53,9 @@ class AuditResult(NamedTuple):
         return self.progress.full_time_ns in (0, *(piece.time_ns for piece in earlier))
 
     def next_due(self, interval_seconds: float) -> float:
-        return self.finished_at + max(interval_seconds, len(self.listed) * _SECONDS_PER_PIECE)
+        return self.finished_at + max(
+            self.intervals * interval_seconds, len(self.listed) * _SECONDS_PER_PIECE
+        )
 
 
 class Audit:
@@ -55,6 +63,7 @@ class Audit:
         self.result: AuditResult | None = None
         """Is None unless the last audit could read the place."""
         self.verifier = Verifier(place, replica.clock.monotonic)
+        self.is_bucket = is_url(place.path())
         self._clock = replica.clock
         self._place = place
 
@@ -71,12 +80,19 @@ class Audit:
             self.result = None
             raise
         self.result = AuditResult(progress, listed, route, self._clock.monotonic())
+        if self.is_bucket and not thorough and self.result.is_complete:
+            self.result = self.result._replace(intervals=_BUCKET_FOLLOWER_INTERVALS)
         return self.result
 
     def is_intact(self, piece: Piece, file: StoredFile, *, thorough: bool = False) -> bool:
         """Blocks. Raises OSError."""
         read = partial(verify_piece, piece=piece)
         return self.verifier.check(file, read, thorough=thorough) is Verdict.INTACT
+
+    def is_damaged(self, piece: Piece, file: StoredFile) -> bool:
+        """Blocks. Raises OSError. A file that cannot be checked is neither this nor intact."""
+        read = partial(verify_piece, piece=piece)
+        return self.verifier.check(file, read, thorough=False) is Verdict.DAMAGED
 
     def _find_route(
         self, progress: BackupProgress, thorough: bool

@@ -151,3 +151,4 @@ class ContinuousBackup:
             ).run()
         finally:
             self._status.forget_all_but(ACTIVITY)
+            self._status.limited_to = 0

@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from vard_http.backup.background._room import Freed, Room
 from vard_http.backup.background.preconditions import history_tag, require_current_data
 from vard_http.backup.background.status import BackupStatus
 from vard_http.backup.background.threads import store_in_thread, stream_to_thread
@@ -63,7 +64,7 @@ def is_own(replica: ServerReplica, progress: BackupProgress) -> bool:
 
 
 class Shipper:
-    """Runs four loops, so that no full backup, deletion or audit delays the segments."""
+    """Runs several loops, so that no full backup, deletion or audit delays the segments."""
 
     def __init__(
         self,
@@ -104,7 +105,11 @@ class Shipper:
         while not await self._attempt("continuous backup", self._resume):
             self._audit.result = None
             await asyncio.sleep(SHIP_INTERVAL_SECONDS)
+        room = Room(
+            self._replica, self._destination.place, self._status, self._schedule.keep, self._free
+        )
         async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(room.run())
             tasks.create_task(self._ship_forever())
             tasks.create_task(self._repeat("backup", self._back_up_if_due))
             tasks.create_task(self._audit_forever())
@@ -272,16 +277,19 @@ class Shipper:
             )
             await store_in_thread(
                 write_segment(header, self._backlog.records_after(before.index)),
-                partial(self._store, piece.name),
+                partial(self._store, piece),
             )
             if self._is_current(piece):
                 self._progress = replace(self._progress, index=now.index, checksum=now.checksum)
                 self._record_restorable(now)
         await self._replicate()
 
-    def _store(self, name: str, parts: Iterable[bytes]) -> int:
-        size = self._destination.store(name, parts)
-        self._audit.verifier.record_written(name, size)
+    def _store(self, piece: Piece, parts: Iterable[bytes]) -> int:
+        size = self._destination.store(piece.name, parts)
+        if piece.kind == SEGMENT and self._audit.is_bucket:
+            self._audit.verifier.record_uploaded(piece.name, size)
+        else:
+            self._audit.verifier.record_written(piece.name, size)
         return size
 
     def _record_restorable(self, moment: Moment) -> None:
@@ -324,7 +332,7 @@ class Shipper:
         with closing(await backup_parts(self._replica)) as parts:
             moment = self._observe()
             piece = self._piece(FULL, moment)
-            store = partial(self._store, piece.name)
+            store = partial(self._store, piece)
             try:
                 size = await stream_to_thread(self._replica, self._charge_retry(parts), store)
             except NotListed:
@@ -364,5 +372,10 @@ class Shipper:
         full = self._full
         if full is not None and full != self._pruned_for:
             interval_ns, keep = self._schedule
-            await threads.in_thread(self._files.prune, keep, interval_ns, self._audit.is_intact)
+            await threads.in_thread(
+                self._files.prune, keep, interval_ns, self._audit.is_intact, self._audit.is_damaged
+            )
             self._pruned_for = full
+
+    def _free(self, size: int) -> Freed:
+        return self._files.free(size, partial(self._audit.is_intact, thorough=True))

@@ -1,8 +1,9 @@
 """Lists the pieces of one timeline, and deletes no other file. Every method blocks."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import takewhile
 
+from vard_http.backup.background._room import Freed
 from vard_http.backup.background.retention import count_expired
 from vard_http.backup.continuous.pieces import (
     FULL,
@@ -33,15 +34,38 @@ class TimelineFiles:
         keep: int,
         interval_ns: int = 0,
         is_intact: Callable[[Piece, StoredFile], bool] = lambda piece, file: True,
+        is_damaged: Callable[[Piece, StoredFile], bool] = lambda piece, file: False,
     ) -> None:
-        """Deletes the expired full backups, and the segments that lead beyond no other."""
+        """Deletes the expired full backups, and the segments that lead beyond no other.
+
+        Those that cannot be checked, as in an archive, expire like the intact ones.
+        """
         fulls = dict(self.stored(FULL))
         intact = [piece for piece, file in fulls.items() if is_intact(piece, file)]
         if not intact:
             return
-        oldest = intact[count_expired([piece.time_ns for piece in intact], keep, interval_ns)]
-        if oldest is intact[0] and len(intact) < keep:
-            return  # Older files that do not count may be intact all the same.
+        counted = [piece for piece, file in fulls.items() if not is_damaged(piece, file)]
+        if len(counted) >= keep:
+            expired = count_expired([piece.time_ns for piece in counted], keep, interval_ns)
+            self._delete_before(counted[min(expired, counted.index(intact[-1]))], fulls)
+
+    def free(self, size: int, is_intact: Callable[[Piece, StoredFile], bool]) -> Freed:
+        """Deletes the oldest files until `size` bytes are freed, up to the newest intact backup."""
+        stored = dict(self.stored(FULL))
+        fulls = list(stored)
+        if size <= 0 or len(fulls) < 2:
+            return Freed(0, len(fulls))
+        newest = next((each for each in reversed(fulls) if is_intact(each, stored[each])), fulls[0])
+        pieces = [*fulls, *self._list(SEGMENT)]
+        for oldest in fulls:
+            older_bytes = sum(piece.size for piece in pieces if piece.index < oldest.index)
+            if older_bytes >= size or oldest == newest:
+                break
+        self._delete_before(oldest, fulls)
+        deleted = fulls.index(oldest)
+        return Freed(deleted, len(fulls) - deleted)
+
+    def _delete_before(self, oldest: Piece, fulls: Iterable[Piece]) -> None:
         # In this order, an interruption leaves no full backup that lacks its segments.
         self._place.delete(piece.name for piece in takewhile(lambda each: each != oldest, fulls))
         unneeded = takewhile(lambda piece: piece.index <= oldest.index, self._list(SEGMENT))

@@ -9,7 +9,14 @@ class StoredFile(NamedTuple):
     size: int
     modified_ns: int
     version: str = ""
-    """Changes with the content or the storage class, where `modified_ns` may not."""
+    """Changes with the content, where `modified_ns` may not. Only objects have one."""
+    is_archived: bool = False
+
+    def has_content_of(self, other: "StoredFile") -> bool:
+        """A new storage class can renew an object's time."""
+        if self.version:
+            return (self.size, self.version) == (other.size, other.version)
+        return self == other
 
 
 class Archived(OSError):

@@ -32,6 +32,8 @@ _DOWNLOAD_ATTEMPTS: Final = 3
 _SERVERS_THAT_LIST_ALL: Final = ("AmazonS3", "SeaweedFS")
 """These list `NAME/` beside an object `NAME`. MinIO does not, and a proxy can conceal its name."""
 
+_ARCHIVE_CLASSES: Final = ("GLACIER", "DEEP_ARCHIVE")
+
 _ERROR_NUMBERS: Final = {
     "404": errno.ENOENT,
     "NoSuchKey": errno.ENOENT,
@@ -137,8 +139,13 @@ class Bucket:
             ):
                 for item in page.get("Contents", ()):
                     if name := item["Key"].removeprefix(self._prefix):
-                        version = f"{item.get('ETag')} {item.get('StorageClass')}"
-                        yield StoredFile(name, item["Size"], _modified_ns(item), version)
+                        yield StoredFile(
+                            name,
+                            item["Size"],
+                            _modified_ns(item),
+                            item.get("ETag", ""),
+                            item.get("StorageClass") in _ARCHIVE_CLASSES,
+                        )
 
     def stat(self, name: str) -> StoredFile | None:
         # A response to HEAD would not say why it failed, and some stores answer it for a prefix.

@@ -34,6 +34,7 @@ class Single(NamedTuple):
     timeline: int = 0
     is_timed: bool = True
     """If not, `time_ns` is only when the file was written, as from a member that had stopped."""
+    previous_ns: int = 0
 
     @property
     def history(self) -> str:
@@ -184,6 +185,7 @@ def read_single(source: Source, file: StoredFile) -> Single:
         header.raft_term,
         header.history_tag,
         header.timeline,
+        previous_ns=header.previous_ns,
         # Before 0.8, headers had no revision and no time, but scheduled files had it as a name.
         is_timed=bool(
             header.time_ns or (not header.revision and re.search(STAMP_PATTERN, file.name))

@@ -1,5 +1,6 @@
 """Finds backups with the same IDs that cannot be states of one log."""
 
+import re
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
@@ -7,8 +8,15 @@ from typing import Final
 from vard_http.backup.continuous.pieces import Piece
 from vard_http.backup.continuous.reading import verify_piece
 from vard_http.backup.errors import DamagedFile, TransferError
+from vard_http.backup.places.times import STAMP_PATTERN
 from vard_http.backup.places.transfer import Source
-from vard_http.backup.recovery.catalog import Single, Timeline, describe_end, describe_single
+from vard_http.backup.recovery.catalog import (
+    Single,
+    Timeline,
+    describe_end,
+    describe_single,
+    file_time,
+)
 from vard_http.util import clocks
 from vard_http.util.units import NANOSECONDS_PER_SECOND
 
@@ -36,6 +44,26 @@ def require_one_log(source: Source, singles: Sequence[Single]) -> None:
             )
         if is_forked:
             raise _forked(describe_single(source, other), describe_single(source, newest))
+
+
+def require_no_clone(source: Source, singles: Sequence[Single]) -> None:
+    """Raises TransferError if a member has not known of an earlier backup under its own name.
+
+    The states of a busy clone may look like a continuation of the original's.
+    """
+    latest: dict[str, Single] = {}
+    for single in sorted(singles, key=lambda each: each.file.name):
+        member, *after_time = re.split(STAMP_PATTERN, single.file.name)
+        if not (single.previous_ns and after_time):
+            continue
+        earlier = latest.get(member)
+        if earlier and single.previous_ns < file_time(earlier.file) < file_time(single.file):
+            raise TransferError(
+                "unless a clock has jumped, two copies of one member have written backups here:"
+                f" {describe_single(source, earlier)} and {describe_single(source, single)}; give"
+                " the file that you want. Each copy's log names its own"
+            )
+        latest[member] = single
 
 
 def require_same_log(source: Source, singles: Sequence[Single], timeline: Timeline) -> None:

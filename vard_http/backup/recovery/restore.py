@@ -25,7 +25,7 @@ from vard_http.backup.recovery.catalog import (
     read_catalog,
 )
 from vard_http.backup.recovery.forks import MAX_CLOCK_SKEW_NANOSECONDS as MAX_CLOCK_SKEW_NANOSECONDS
-from vard_http.backup.recovery.forks import require_one_log, require_same_log
+from vard_http.backup.recovery.forks import require_no_clone, require_one_log, require_same_log
 from vard_http.backup.recovery.rebuild import Rebuild
 from vard_http.backup.recovery.spool import Spool
 from vard_http.backup.recovery.target import Target, describe_state
@@ -120,6 +120,8 @@ def _read_state(
         raise _no_single_matches(source, catalog.singles, target)
     if matches:
         require_one_log(source, matches)
+        if timeline is None and target.time_ns is None:
+            require_no_clone(source, catalog.singles)
         if timeline is not None and target == Target():
             require_same_log(source, matches, timeline)
     if timeline is not None and not (matches and _is_preferred(matches[-1], timeline, target)):

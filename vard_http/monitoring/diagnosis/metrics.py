@@ -131,6 +131,8 @@ class BackupStatus:
     interval_seconds: float
     failure: str = ""
     is_continuous: bool = False
+    limited_to: int = 0
+    foreign_files: int = 0
 
 
 @dataclass(frozen=True)
@@ -311,7 +313,14 @@ def _backup_status(metrics: Exposition) -> BackupStatus | None:
         return None
     failure = metrics.label("vard_backup_failing", "reason")
     is_continuous = bool(metrics.value("vard_backup_continuous"))
-    return BackupStatus(age if math.isfinite(age) else None, interval, failure, is_continuous)
+    return BackupStatus(
+        age if math.isfinite(age) else None,
+        interval,
+        failure,
+        is_continuous,
+        limited_to=int(metrics.value("vard_backup_limited_to") or 0),
+        foreign_files=int(metrics.value("vard_backup_foreign_files") or 0),
+    )
 
 
 def _standby_status(metrics: Exposition) -> StandbyStatus | None:

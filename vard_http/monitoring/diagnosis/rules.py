@@ -616,6 +616,10 @@ def check_backups(observation: Observation) -> Iterator[Finding]:
     for name, metrics in observation.after.named_metrics():
         if metrics.backup is not None:
             yield _backup_finding(metrics.backup, name)
+            if metrics.backup.limited_to:
+                yield make_finding("backup", "limited", name, count=metrics.backup.limited_to)
+            if metrics.backup.foreign_files:
+                yield make_finding("backup", "foreign", name, count=metrics.backup.foreign_files)
 
 
 def _backup_finding(status: BackupStatus, name: str) -> Finding:

@@ -1,0 +1,77 @@
+"""Makes backups that share the data's disk give way to the store."""
+
+import asyncio
+import shutil
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from vard_http.backup.background.status import BackupStatus
+from vard_http.backup.places.local import LocalDirectory
+from vard_http.backup.places.place import Place
+from vard_http.replica import ServerReplica
+from vard_http.replica.disk.quota import RESERVE_BYTES
+from vard_http.util import threads
+from vard_http.util.logger import Logger
+
+log = Logger("backup")
+
+CHECK_INTERVAL_SECONDS: Final = 1.0
+"""Clients cannot use up the room in this time."""
+
+_ROOM_FACTOR: Final = 4
+"""The store gets this multiple of the space that writes need. `vardctl check` warns below it."""
+
+
+class Freed(NamedTuple):
+    deleted: int
+    kept: int
+
+
+class Room:
+    def __init__(
+        self,
+        replica: ServerReplica,
+        place: Place,
+        status: BackupStatus,
+        keep: int,
+        free: Callable[[int], Freed],
+    ) -> None:
+        """`free` blocks, and deletes old backups with that many bytes, but never the newest."""
+        self._replica = replica
+        self._place = place
+        self._status = status
+        self._keep = keep
+        self._free = free
+        self._lock = asyncio.Lock()
+
+    async def run(self) -> None:
+        while isinstance(self._place, LocalDirectory):
+            await asyncio.sleep(CHECK_INTERVAL_SECONDS)
+            await self.make()
+
+    async def make(self) -> None:
+        """Deletes backups until the store has its room."""
+        # The backup itself reports a directory that fails.
+        with suppress(OSError):
+            async with self._lock:
+                self._status.limited_to = await self._make()
+
+    async def _make(self) -> int:
+        """Returns how many backups are kept if the disk limits that, and otherwise 0."""
+        size = self._replica.machine.snapshot_bytes
+        free_bytes = shutil.disk_usage(self._replica.settings.data_dir).free
+        missing = _ROOM_FACTOR * (RESERVE_BYTES + size) - free_bytes
+        if missing + size <= 0 or not await threads.in_thread(self._shares_disk):
+            return 0
+        deleted, kept = await threads.in_thread(self._free, missing)
+        if deleted:
+            log.warning("deleted backups early, to leave the store room", count=deleted, kept=kept)
+        return kept if kept < self._keep else 0
+
+    def _shares_disk(self) -> bool:
+        if not isinstance(self._place, LocalDirectory):
+            return False
+        data_dir = Path(self._replica.settings.data_dir)
+        return Path(self._place.path()).stat().st_dev == data_dir.stat().st_dev
