@@ -53,6 +53,7 @@ nav:
       - Backup and restore: backups.md
       - Upgrade and rollback: upgrade.md
       - A standby: standby.md
+      - Going back to etcd: hand-back.md
       - Migration: migration.md
       - Kubernetes: kubernetes.md
       - The Helm chart: helm.md
