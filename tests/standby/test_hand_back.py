@@ -2,6 +2,7 @@
 
 import os
 import shlex
+import shutil
 import signal
 import subprocess
 import sys
@@ -11,7 +12,7 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-from tests.harness.processes import Server, start_server
+from tests.harness.processes import Endpoint, Server, start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.v3 import post_v3
 from tests.standby.support import (
@@ -217,6 +218,31 @@ def test_another_hash_keeps_etcd_fenced(site):
     command = site.command(site.stop, site.restore, damage, site.start)
     assert "has the hash" in fails(site.old, *command)
     assert not accepts_writes(site.etcd)
+
+
+def test_members_that_were_restored_apart_stay_fenced(site):
+    def restore_and_start(member, cluster):
+        data = member.directory / "data"
+        shutil.rmtree(data, ignore_errors=True)
+        peers = ",".join(f"{each.endpoint.name}={each.endpoint.peer_url}" for each in cluster)
+        own = f"--name {member.endpoint.name} --initial-advertise-peer-urls {member.endpoint.peer_url}"
+        restore = f"{site.restore} --data-dir {data} --initial-cluster {peers} {own}"
+        subprocess.run(restore, shell=True, check=True)
+        member.spawn()
+
+    fails(site.old, *site.command(site.stop), "--wait=1")
+    with Server("etcd", Endpoint("second"), extra_flags=SOURCE_FLAGS) as second:
+        members = [site.etcd, second]
+        command = (*site.command(), "--to", ",".join(map(url_of, members)))
+        for member in members:
+            restore_and_start(member, [member])
+            subprocess.run(when_serving(member, "alarm list"), shell=True, check=True)
+        assert "different clusters" in fails(site.old, *command, "--wait=0.1")
+        for member in members:
+            member.kill()
+            restore_and_start(member, members)
+        succeeds(site.old, *command)
+        assert accepts_writes(second)
 
 
 def interrupt(site, number):

@@ -57,6 +57,7 @@ FOLLOWED_BY = {
     "tries again at once": "test_a_snapshot_ends_before_it_fills_the_quota",
     "`vardctl standby takeover`": "test_the_deadline_spares_a_takeover_whose_source_has_stopped",
     "etcd may serve by now": "test_a_repetition_finishes_or_undoes_a_killed_run",
+    "are different clusters": "test_members_that_were_restored_apart_stay_fenced",
     "if its journal is": "test_without_its_journal_a_fence_is_left_to_the_operator",
     "only if it is lost": "test_a_source_that_dies_after_the_abort_is_replaced_as_advised",
 }

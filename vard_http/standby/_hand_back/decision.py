@@ -81,6 +81,10 @@ def decide(
     if not etcd:
         errors = _errors(endpoints, record.etcd_urls)
         return Wait(f"etcd does not serve ({errors}); if it is elsewhere, give --to")
+    for each in endpoints:
+        # It may turn out to be another cluster, or to accept writes.
+        if each.side is Side.ETCD and each.error and not any(one.accepts_writes for one in etcd):
+            return Wait(f"{each.url} does not serve yet: {each.error}")
     return _decide_for_etcd(record, etcd)
 
 

@@ -85,7 +85,7 @@ class Journal:
             raise Refused(f"{self.path} is not the journal of a hand-back: {error}") from None
 
     def write(self, record: Record) -> None:
-        with atomic_write(self.path) as file:
+        with atomic_write(self.path, inherits_owner=False) as file:
             file.write(msgspec.json.encode(record))
 
     def discard(self) -> None:
