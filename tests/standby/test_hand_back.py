@@ -225,7 +225,8 @@ def test_members_that_were_restored_apart_stay_fenced(site):
         data = member.directory / "data"
         shutil.rmtree(data, ignore_errors=True)
         peers = ",".join(f"{each.endpoint.name}={each.endpoint.peer_url}" for each in cluster)
-        own = f"--name {member.endpoint.name} --initial-advertise-peer-urls {member.endpoint.peer_url}"
+        endpoint = member.endpoint
+        own = f"--name {endpoint.name} --initial-advertise-peer-urls {endpoint.peer_url}"
         restore = f"{site.restore} --data-dir {data} --initial-cluster {peers} {own}"
         subprocess.run(restore, shell=True, check=True)
         member.spawn()
