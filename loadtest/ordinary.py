@@ -1,7 +1,7 @@
 """Checks that fairness does not slow down ordinary loads, which it generates from seeds.
 
 Each load runs in turn on a cluster with fairness and on one without. The exit status is 1 if a
-request fails with fairness, or if its p90 exceeds the allowed ratio by more than the noise.
+request fails only with fairness, or if the p90 exceeds the allowed ratio by more than the noise.
 """
 
 import argparse
@@ -30,8 +30,8 @@ _UTILIZATIONS = (0.3, 0.5, 0.7, 0.7)
 _CAPACITY_SECONDS = 2.0
 
 _HEADER = """\
-| seed | API | addresses | sync, ms | round trip, ms | requests/s | p90 with, ms | without | ratio |
-| ---: | --- | ---: | --- | --- | --- | ---: | ---: | ---: |"""
+| seed | API | addresses | sync ms | RTT ms | requests/s | errors | p90 ms with | without | ratio |
+| ---: | --- | ---: | --- | --- | --- | --- | ---: | ---: | ---: |"""
 
 
 @dataclass(frozen=True)
@@ -101,7 +101,11 @@ def _compare(seed: int, rounds: int, seconds: float) -> bool:
     fair_ms = [result.p90_ms for result in fair]
     plain_ms = [result.p90_ms for result in plain]
     noise_ms = max(plain_ms) - min(plain_ms)
-    problems = [result.first_error for result in fair if result.first_error]
+    problems = []
+    fair_errors = sum(result.errors for result in fair)
+    plain_errors = sum(result.errors for result in plain)
+    if (fair_errors and not plain_errors) or any(result.incorrect for result in fair):
+        problems += [result.first_error for result in fair if result.first_error]
     if median(fair_ms) > MAX_RATIO * median(plain_ms) + noise_ms:
         problems.append("too slow")
     cells = (
@@ -111,6 +115,7 @@ def _compare(seed: int, rounds: int, seconds: float) -> bool:
         " to ".join(map(str, load.sync_ms)),
         " to ".join(map(str, load.round_trip_ms)),
         f"{rate:,} ({load.utilization:.0%})",
+        f"{fair_errors} / {plain_errors}",
         _spread(fair_ms),
         _spread(plain_ms),
         ", ".join([f"{median(fair_ms) / median(plain_ms):.2f}", *problems]),

@@ -144,7 +144,7 @@ class Metrics:
         self.log_bytes_written = 0
         self.wal_fsync = Histogram(DISK_BUCKETS_SECONDS)
         """Times each durable append to the Raft log."""
-        self.last_appends: deque[Append] = deque(maxlen=3)
+        self.last_appends: deque[Append] = deque(maxlen=16)
         """The storage thread adds to it, so read a copy."""
         self.backend_commit = Histogram(DISK_BUCKETS_SECONDS)
         """Times each checkpoint that copies SQLite's write-ahead log into the database."""

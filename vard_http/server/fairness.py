@@ -41,8 +41,9 @@ _MAX_GIL_SECONDS: Final = 0.01
 """An append may have waited this long for the event loop's thread, and not for the disk."""
 
 _UPDATE_SECONDS: Final = 0.02
-_REST_SECONDS: Final = 0.1
-_MAX_CALLS_PER_MEASUREMENT: Final = 3
+_FIRST_REST_SECONDS: Final = 0.1
+_MAX_REST_SECONDS: Final = 0.4
+_SAMPLED_SECONDS: Final = 0.05
 _JITTER_SECONDS: Final = 0.002
 
 
@@ -59,6 +60,7 @@ class ClusterFairness:
         self._scheduler = scheduler
         self._peers: dict[int, _Delays] = {}
         self._measuring: set[int] = set()
+        self._busy_at = 0.0
         scheduler.disk_seconds = lambda: replica.metrics.log_bytes_written * _WRITE_SECONDS_PER_BYTE
 
     async def run(self) -> None:
@@ -69,10 +71,11 @@ class ClusterFairness:
             while True:
                 await scheduler.busy.wait()
                 scheduler.busy.clear()
+                self._busy_at = clocks.monotonic()
                 for member in replica.cluster.members:
                     if member != replica.me and member not in self._measuring:
                         self._measuring.add(member)
-                        tasks.create_task(self._measure_and_rest(member))
+                        tasks.create_task(self._measure_while_busy(member))
                 await self._wait_for_leader()
                 scheduler.set_round_trip(self._round_trip())
                 await asyncio.sleep(_UPDATE_SECONDS)
@@ -83,12 +86,24 @@ class ClusterFairness:
             await asyncio.sleep(PERIOD_SECONDS)
             self._scheduler.set_round_trip(inf)
 
-    async def _measure_and_rest(self, member: int) -> None:
+    async def _measure_while_busy(self, member: int) -> None:
+        """Asks often at first, because a new queue may mean that a delay has just changed."""
+        rest = _FIRST_REST_SECONDS
+        while True:
+            await self._measure(member)
+            await asyncio.sleep(rest)
+            if clocks.monotonic() - self._busy_at > _FIRST_REST_SECONDS:
+                break
+            rest = min(2 * rest, _MAX_REST_SECONDS)
+        self._measuring.remove(member)
+
+    async def _measure(self, member: int) -> None:
         """Believes that a link has become slower only if several calls in a row say so."""
         known = self._peers.get(member, _Delays())
-        samples = []
+        samples: list[_Delays] = []
+        started = clocks.monotonic()
         try:
-            for _ in range(_MAX_CALLS_PER_MEASUREMENT):
+            while not _are_enough(len(samples), clocks.monotonic() - started):
                 samples.append(await self._call(member))
                 if samples[-1].link <= known.link + _JITTER_SECONDS:
                     break
@@ -97,8 +112,6 @@ class ClusterFairness:
             self._peers.pop(member, None)
         if self._replica.raft.leader_id:
             self._scheduler.set_round_trip(self._round_trip())
-        await asyncio.sleep(_REST_SECONDS)
-        self._measuring.remove(member)
 
     async def _call(self, member: int) -> _Delays:
         started = clocks.monotonic()
@@ -129,9 +142,15 @@ class ClusterFairness:
         return min(leader.link + quorum.link + _SYNCS_PER_WRITE * sync, MAX_ROUND_TRIP_SECONDS)
 
     def _sync_seconds(self) -> float:
-        appends = self._replica.metrics.last_appends.copy()
-        waits = sorted(map(_sync_part, appends))
-        return waits[len(waits) // 2] if waits else 0.0
+        """Goes by the fastest of the latest appends."""
+        syncs = []
+        seconds = 0.0
+        for append in reversed(self._replica.metrics.last_appends.copy()):
+            syncs.append(_sync_part(append))
+            seconds += append.seconds
+            if _are_enough(len(syncs), seconds):
+                break
+        return min(syncs, default=0.0)
 
     async def handle(self, _body: bytes) -> Response:
         return Response(200, (CONTENT_JSON,), msgspec.json.encode(self._sync_seconds()))
@@ -143,6 +162,11 @@ class ClusterFairness:
             waiting[(client.address,)] += requests
         yield family("vard_held_back_requests", waiting, "address")
         yield family("vard_held_back_seconds_total", self._scheduler.waited_seconds)
+
+
+def _are_enough(samples: int, seconds: float) -> bool:
+    """A busy machine delays most short samples. Two long ones suffice, and show a change soon."""
+    return samples >= 2 and seconds >= _SAMPLED_SECONDS
 
 
 def _sync_part(append: Append) -> float:

@@ -77,7 +77,9 @@ class V3Backend:
         self.when_free = replica.when_free
         self.has_space = self._quota.has_space
         self.confirm_space = self._quota.confirm_space
-        self.catch_up = WatcherSyncer(self.applier, self.slices, replica.when_free).wake
+        self.catch_up = WatcherSyncer(
+            self.applier, self.slices, replica.when_free, lambda: replica.is_storage_busy
+        ).wake
 
         self.applier.set_work_listener(self._wake_background_work)
         self._tick()

@@ -3,7 +3,7 @@
 A slice reads a window of consecutive revisions, and sends each watcher all its events among them in
 one response. So the further a watcher is behind, the larger and cheaper its responses are.
 
-Every other window starts at the oldest watcher, so that the others join it and share its reads. The
+Most windows start at the oldest watcher, so that the others join it and share its reads. The
 rest start at the watcher that has waited longest, so that none waits for another's whole backlog.
 
 Current watchers are unsynced too for a moment, for example while their prev_kv is read. Most
@@ -58,7 +58,7 @@ class CatchUp:
         self._revisions = revisions
         self._groups = groups
         self._current_windows = 0
-        self._prefers_oldest = cycle((True, False))
+        self._prefers_oldest = cycle((True, False, True, True))
         self._prefers_oldest_current = cycle((True, False))
         self._unfinished: Iterator[Pause] = iter(())
         self.pause: Pause | None = None
