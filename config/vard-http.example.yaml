@@ -85,6 +85,7 @@ snapshot-count: 100000
 # standby-user: root
 # standby-password: secret
 # standby-source-quota-bytes: 0
+# standby-throttle: true
 # takeover-client-urls: http://127.0.0.1:4001
 
 # The member writes a backup to this directory at this interval, and keeps this many.

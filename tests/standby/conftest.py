@@ -13,6 +13,7 @@ def small_and_quick(monkeypatch):
     monkeypatch.setattr(reconciler, "POLL_SECONDS", 0.2)
     monkeypatch.setattr(verification, "MIN_INTERVAL_SECONDS", 0.2)
     monkeypatch.setattr(verification, "HASHED_BYTES_PER_SECOND", 1 << 30)
+    monkeypatch.setattr(verification, "COMPARISON_INTERVAL_SECONDS", 0)
     monkeypatch.setattr(follower, "MAX_LOGIN_RETRY_SECONDS", 0.5)
     monkeypatch.setattr(governor, "STALL_SECONDS", 4.0)  # A busy machine stalls etcd too.
     monkeypatch.setattr("vard_http.ctl.commands.cluster.standby._LATE_STOP_SECONDS", 0.5)

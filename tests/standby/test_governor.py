@@ -113,6 +113,12 @@ def test_an_unknown_quota_is_taken_to_be_close(remote, monkeypatch):
             await_status(standby, state="following")
 
 
+def test_the_operator_can_override_the_governor(etcd, monkeypatch):
+    monkeypatch.setattr(headroom.Headroom, "allows", lambda *_: False)
+    with Server(standby_of=url_of(etcd), standby_throttle=False) as standby:
+        await_equal(etcd, standby)
+
+
 def test_a_defragmentation_does_not_wait_for_a_snapshot(remote, monkeypatch):
     etcd, link = remote
     monkeypatch.setattr(governor, "STALL_SECONDS", 1.0)

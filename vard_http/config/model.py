@@ -117,6 +117,7 @@ class Config:
     standby_user: str = _setting("standby-user")
     standby_password: str = _setting("standby-password")
     standby_source_quota_bytes: int = _setting("standby-source-quota-bytes")
+    standby_throttle: bool = _setting("standby-throttle")
     takeover_client_urls: tuple[str, ...] = _setting("takeover-client-urls")
     backup_dir: str = _setting("backup-dir")
     backup_interval: int = _setting("backup-interval")

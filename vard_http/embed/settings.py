@@ -92,6 +92,7 @@ class Settings(TypedDict, total=False):
     standby_user: str
     standby_password: str
     standby_source_quota_bytes: int
+    standby_throttle: bool
     takeover_client_urls: str | Sequence[str]
     backup_dir: str | PathLike[str]
     backup_interval: str | timedelta

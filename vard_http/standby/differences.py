@@ -51,7 +51,7 @@ async def learn_settings(
     sizes = {each.max_request_bytes + 1 for each in members}
     counts = {each.max_txn_ops + 1 for each in members}
     return SourceSettings(
-        version=_numbers((await connection.status()).version),
+        version=version_numbers((await connection.status()).version),
         has_auth=local.store.auth.enabled,
         uses_jwt=connection.has_jwt,
         serves_v2=await _serves_v2(connection),
@@ -108,7 +108,7 @@ def _differences(source: SourceSettings, own: MemberSettings) -> Iterator[str]:
     if source.max_txn_ops > own.max_txn_ops:
         limit = own.max_txn_ops
         yield f"the source accepts Txns of more than {limit} operations: raise --max-txn-ops"
-    if source.version > _numbers(own.version):
+    if source.version > version_numbers(own.version):
         version = ".".join(map(str, source.version))
         yield f"the reported version will fall to {own.version}: set --claim-version={version}"
     quota = source.quota_bytes
@@ -124,7 +124,7 @@ def _differences(source: SourceSettings, own: MemberSettings) -> Iterator[str]:
         yield "the source's JWTs will be rejected: give the same --auth-token"
 
 
-def _numbers(version: str) -> tuple[int, ...]:
+def version_numbers(version: str) -> tuple[int, ...]:
     return tuple(map(int, re.findall(r"[0-9]+", version)[:3]))
 
 

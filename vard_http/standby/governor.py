@@ -41,7 +41,11 @@ _MAX_DIALS: Final = 12
 class Governor:
     """Nothing waits while `is_urgent`: a fenced source is helped most by a quick takeover."""
 
-    def __init__(self, progress: Progress, is_urgent: Callable[[], bool]) -> None:
+    def __init__(
+        self, progress: Progress, is_urgent: Callable[[], bool], *, is_enabled: bool = True
+    ) -> None:
+        """Unless `is_enabled`, it only spaces out snapshots."""
+        self._is_enabled = is_enabled
         self._progress = progress
         self._is_urgent = is_urgent
         self._snapshot_lock = asyncio.Lock()
@@ -65,7 +69,7 @@ class Governor:
         started = now()
         yield
         worked = max(0.0, now() - started - connection.round_trip_seconds)
-        rest = min(REST_FACTOR * worked, _MAX_STEP_REST_SECONDS)
+        rest = min(REST_FACTOR * worked, _MAX_STEP_REST_SECONDS) if self._is_enabled else 0.0
         self._next_step_at = 0.0 if self._is_urgent() else max(now(), self._next_step_at) + rest
 
     async def until_snapshot_is_due(self) -> None:
@@ -88,7 +92,7 @@ class Governor:
                 max(MIN_BACKOFF_SECONDS, 2 * self._backoff_seconds), MAX_BACKOFF_SECONDS
             )
             try:
-                await self._supervise(connection, receive)
+                await (self._supervise(connection, receive) if self._is_enabled else receive())
             except Postponed as error:
                 progress.postponed = Postponed(str(error), error.remedy)  # without the traceback
                 log.warning("a snapshot is postponed", cause=str(error), remedy=error.remedy)

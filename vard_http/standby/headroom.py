@@ -14,7 +14,7 @@ REACTION_SECONDS: Final = 5.0
 """A member that has become silent may grow for this long before the snapshot is cancelled."""
 
 _DEFAULT_QUOTA_BYTES: Final = 2 << 30
-_MIN_ASSUMED_QUOTA_BYTES: Final = 16 << 20
+_MIN_ASSUMED_QUOTA_BYTES: Final = 256 << 20
 _ASSUMED_FILE_USAGE: Final = 0.9
 _ASSUMED_PAGE_USAGE: Final = 0.8
 
@@ -25,7 +25,7 @@ class Size(NamedTuple):
 
 
 def assumed_quota(size: Size) -> int:
-    """A member that does not tell its quota is taken to be nearly full."""
+    """A member that does not tell its quota is taken to be nearly full, unless it is small."""
     assumed = max(
         _MIN_ASSUMED_QUOTA_BYTES,
         int(size.file_bytes / _ASSUMED_FILE_USAGE),

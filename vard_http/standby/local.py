@@ -71,10 +71,12 @@ class _Fields(TypedDict, total=False):
 class LocalCopy:
     """Proposals raise ReplicaError, ValueError, OSError and Interrupted."""
 
-    def __init__(self, replica: ServerReplica) -> None:
+    def __init__(self, replica: ServerReplica, *, is_throttled: bool = True) -> None:
         self.replica = replica
         self.progress = Progress(replica.clock.time_ns, self.state.verified_at_ns)
-        self.governor = Governor(self.progress, lambda: self.is_in_takeover)
+        self.governor = Governor(
+            self.progress, lambda: self.is_in_takeover, is_enabled=is_throttled
+        )
         # The session and an operator's action work side by side. With these, an older reading
         # cannot overwrite a newer one, and the removal of a fence cannot overtake its raising.
         self.leases_lock = asyncio.Lock()

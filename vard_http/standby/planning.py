@@ -97,7 +97,7 @@ async def _check_members(
     await all_of(preconditions.check_agreement(connection, url) for url in trusted)
     if not query.discard_v2:
         urls = [each.url for each in routes.probes if each.url not in others]
-        await preconditions.check_v2(source, urls)
+        await preconditions.check_v2(source, urls, (await connection.status()).version)
 
 
 async def _test_removal(local: LocalCopy, source: Source, urls: Sequence[str]) -> tuple[str, ...]:

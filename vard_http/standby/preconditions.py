@@ -1,10 +1,13 @@
 """What must hold before the source is fenced. Each check raises Refused, and changes nothing."""
 
 from collections.abc import Sequence
+from contextlib import suppress
+from http import HTTPStatus
 from typing import Final
 
 from vard_http.dial.grpc import CallFailed
 from vard_http.pb.messages import AlarmType
+from vard_http.standby.differences import version_numbers
 from vard_http.standby.errors import Refused
 from vard_http.standby.headroom import MAX_QUOTA_USAGE
 from vard_http.standby.local import LocalCopy
@@ -93,15 +96,25 @@ async def check_agreement(followed: SourceConnection, url: str) -> None:
         )
 
 
-async def check_v2(source: Source, urls: Sequence[str]) -> None:
+async def check_v2(source: Source, urls: Sequence[str], version: str = "") -> None:
+    """etcd 3.6 has no v2. vard_http may claim that version, but has no port for gRPC alone."""
     found = await all_of(source.has_v2_keys(url) for url in urls)
     if any(found):
         raise Refused(
             "the source has v2 keys, which a standby does not follow: delete them, or give"
             " --discard-v2 to lose them"
         )
-    if False not in found:
+    has_no_v2 = version_numbers(version) >= (3, 6) and not await _serves_http(source, urls)
+    if False not in found and not has_no_v2:
         raise Refused("the source's v2 keys cannot be listed: give --discard-v2 if it has none")
+
+
+async def _serves_http(source: Source, urls: Sequence[str]) -> bool:
+    for url in urls:
+        with suppress(OSError):
+            status, _ = await source.get(url, "/version")
+            return status == HTTPStatus.OK
+    return False
 
 
 async def sees_peer_ports(members: Sequence[SourceMember], probes: Sequence[Probe]) -> bool:

@@ -18,7 +18,7 @@ from vard_http.standby.backlog import record_sizes
 from vard_http.standby.errors import Postponed
 from vard_http.standby.local import LocalCopy
 from vard_http.standby.snapshot import download
-from vard_http.standby.source import CONCURRENT_CALLS, SourceConnection
+from vard_http.standby.source import CONCURRENT_CALLS, SourceConnection, header_of
 from vard_http.standby.tasks import first_of, now
 from vard_http.statemachine.mvcc.auth.auth_store import ROOT
 from vard_http.statemachine.mvcc.standby import commands
@@ -151,11 +151,20 @@ class Reconciler:
                 return is_complete
         return False
 
+    async def _log_position(self) -> int:
+        """Moves when accounts may have changed.
+
+        Asking etcd 3.4 downloads all of its /metrics, so its entries that wrote keys do not count.
+        """
+        status = await self._connection.status()
+        written = header_of(status).revision if status.version.startswith("3.4.") else 0
+        return status.raftIndex - written
+
     async def _poll_accounts(self) -> None:
         # etcd passes AuthStatus through its log, so an idle source is rarely asked.
         local = self._local
         started = now()
-        index = (await self._connection.status()).raftIndex
+        index = await self._log_position()
         is_recent = started - self._accounts_checked_at < _IDLE_ACCOUNTS_SECONDS
         if (index == self._quiet_index and is_recent) or local.is_in_takeover:
             return
@@ -164,7 +173,7 @@ class Reconciler:
             is_same = started - self._accounts_copied_at < _BLIND_ACCOUNTS_SECONDS
         if is_same:
             # Only the entry of the check itself is known to have changed nothing.
-            self._quiet_index = min(index + 1, (await self._connection.status()).raftIndex)
+            self._quiet_index = min(index + 1, await self._log_position())
             self._accounts_checked_at = started
             local.progress.lacks_passwords = False
         elif not local.is_in_takeover:

@@ -113,7 +113,7 @@ class StandbyService:
         from vard_http.standby.local import LocalCopy
         from vard_http.standby.takeover import Takeover
 
-        local = LocalCopy(self._replica)
+        local = LocalCopy(self._replica, is_throttled=self._config.standby_throttle)
         self._progress = local.progress
         self._perform = Takeover(local, source, self._quota_bytes, self._settings).answer
         try:

@@ -31,6 +31,9 @@ HASHED_BYTES_PER_SECOND: Final = 512 << 10
 IDLE_INTERVAL_SECONDS: Final = 600.0
 """Data that has not changed is compared again after this much longer."""
 
+COMPARISON_INTERVAL_SECONDS: Final = 24 * 3600.0
+"""A comparison of keys downloads the whole store, whereas a hash takes a few bytes."""
+
 MAX_HASHED_BYTES: Final = 16 << 20
 """etcd hashes this much in under a tenth of a second."""
 
@@ -50,11 +53,18 @@ async def verify_regularly(local: LocalCopy, connection: SourceConnection) -> No
         if state.phase is Phase.FOLLOWING and age >= interval + is_idle * IDLE_INTERVAL_SECONDS:
             if await is_cheap_to_hash(local, connection):
                 await verify(local, connection, rest_factor=_REST_FACTOR)
-            else:
+            elif age >= COMPARISON_INTERVAL_SECONDS or _has_compacted_mismatch(local):
                 await verify_keys(local, connection, valid_seconds=interval)
             await asyncio.sleep(interval)
         else:
             await asyncio.sleep(MIN_INTERVAL_SECONDS / 10)
+
+
+def _has_compacted_mismatch(local: LocalCopy) -> bool:
+    progress = local.progress
+    return (
+        bool(progress.hash_problem) and local.revisions.compacted >= progress.hash_problem_revision
+    )
 
 
 async def is_cheap_to_hash(local: LocalCopy, connection: SourceConnection) -> bool:
@@ -133,7 +143,7 @@ async def verify_keys(
             has_compared_keys_only=local.is_upgraded,
         )
         progress.compared_at = now()
-        if local.revisions.compacted >= progress.hash_problem_revision:
+        if _has_compacted_mismatch(local):
             progress.hash_problem = ""
 
 

@@ -43,6 +43,7 @@ def _choose_settings(patch, choices):
     if choices.counts_as_large:
         patch.setattr(verification, "MAX_HASHED_BYTES", 0)
         patch.setattr(verification, "_PAGE_KEYS", 5)
+        patch.setattr(verification, "COMPARISON_INTERVAL_SECONDS", 0)
         patch.setattr(local, "ENTRY_BYTES", 3000)
         patch.setattr(shipper, "SEGMENT_BYTES", 2000)
         patch.setattr(shipper, "AUDIT_INTERVAL_SECONDS", 3)

@@ -23,5 +23,6 @@ def test_a_source_without_a_quota_may_grow():
 
 
 def test_an_unknown_quota_is_close_and_at_most_the_default():
-    assert assumed_quota(Size(100 * MB, 100 * MB)) == 125 * MB
+    assert assumed_quota(Size(400 * MB, 400 * MB)) == 500 * MB
+    assert Headroom(Size(38 * MB, 38 * MB), None).allows(0, Size(100 * MB, 100 * MB))
     assert assumed_quota(Size(2000 * MB, 2000 * MB)) == 2 << 30
