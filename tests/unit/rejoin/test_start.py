@@ -202,6 +202,13 @@ def test_a_member_without_data_gives_up_no_last_copy_and_names_a_possible_remedy
                 assert reports[outcome.peers[0]].has_directory, others
 
 
+@pytest.mark.parametrize("other", ["leader", "follower"])
+def test_a_disk_from_before_the_cluster_grew_does_not_stop_the_majority(other):
+    alone = msgspec.structs.replace(report_of("b", "diverged", 3), members=members(2)[1:])
+    reports = {"b": alone, "c": report_of("c", other, 3)}
+    assert decide_start(data(reports, (3, 10)), FLAGS[0], reports) == Resume()
+
+
 def test_forcing_happens_once_and_only_without_a_quorum():
     for (others, reports), was_flag_set in product(clusters(sorted(SILENT | INTACT | LOST)), BOTH):
         local = DataToForce(**stored(others), was_flag_set=was_flag_set, has_waited=True)

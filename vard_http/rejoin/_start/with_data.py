@@ -106,7 +106,13 @@ def _check_divergence(
     if local.log.has_conflict:
         return Exit(Cause.DIVERGED, tuple(leaders), is_final=bool(leaders))
     if diverged := diverged_peers(local, peers):
-        do_they_serve = not leaders.keys().isdisjoint(diverged)
+        # A disk from before the cluster grew can lead by itself, beside a healthy majority.
+        own_leaders = [
+            url
+            for url, report in leaders.items()
+            if any(member.id == local.member_id for member in report.members)
+        ]
+        do_they_serve = any(url in diverged for url in own_leaders)
         if do_they_serve or not _has_quorum_without(local, diverged):
             return Exit(Cause.DIVERGED, tuple(diverged), is_final=do_they_serve)
         agreeing = {report.member_id for url, report in related.items() if url not in diverged}
