@@ -2,7 +2,8 @@
 
 from contextlib import ExitStack
 
-from tests.backups.support import inspect, state_in, wait_until_shipped
+from tests.backups.support import inspect, state_in
+from tests.cluster.client import wait_until
 from tests.cluster.secure_upgrade import OldCluster, Workload, running
 from tests.cluster.transfers import run
 
@@ -33,6 +34,8 @@ def test_an_upgrade_and_its_rollback_lose_nothing(tmp_path):
                     workload.compare_and_compact()
 
             cluster.back_up(tmp_path / "old.backup")
+            wait_until(lambda: any(location.glob("*.backup")), "the first full backup")
+            first = workload.client.put("/step", "old")
             switch_all(cluster.upgrade)
             upgraded = workload.client.put("/step", "upgraded")
             run("backup", f"--endpoint={servers[0].endpoint.client_url}", "--user=root:pw", single)
@@ -42,10 +45,14 @@ def test_an_upgrade_and_its_rollback_lose_nothing(tmp_path):
         cluster.assert_no_traceback()
 
         last = workload.client.put("/step", "rolled back")
-        for server in servers:
-            wait_until_shipped(server.endpoint.client_url)
-        (report,) = inspect(location)["backups"]
-        assert len(report["restorable"]) == 1, "the continuous backup has a gap"
+
+        def has_no_gap():
+            """The newest full backup can be a range of its own until its segment is uploaded."""
+            (report,) = inspect(location)["backups"]
+            oldest = report["restorable"][0]
+            return oldest["from_revision"] <= first and last <= oldest["to_revision"]
+
+        wait_until(has_no_gap, "one range of the backup covers both switches")
         for name, backup, revision in [
             ("single", [single], upgraded),
             ("upgraded", [location, f"--to-revision={upgraded}"], upgraded),
