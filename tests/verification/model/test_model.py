@@ -119,7 +119,7 @@ def test_a_copy_shares_nothing_that_changes() -> None:
 @pytest.mark.parametrize(
     ("kind", "seen"),
     [
-        (State, 22 + len(canonical.CLOCK | canonical.CONSTANT | canonical.TRANSIENT) + 1),
+        (State, 23 + len(canonical.CLOCK | canonical.CONSTANT | canonical.TRANSIENT) + 1),
         (Log, 5 + 1),
         (Progress, 17 + 1),
     ],
