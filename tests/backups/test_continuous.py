@@ -99,13 +99,19 @@ def test_deleted_files_are_replaced_by_a_full_backup(pattern, member, place, mon
     assert keys(place) == "ab"
 
 
+def start_empty(server):
+    """Does not wait beside its backups, like a member of 0.9."""
+    shutil.rmtree(server.data_dir)
+    with mock.patch("vard_http.server.member.backup_search", return_value=None):
+        server.start()
+
+
 def test_a_cluster_that_starts_empty_leaves_the_old_backups_alone(member, place, tmp_path):
     with member(backup_interval="100ms", backup_keep=2) as server:
         ship(server, "ab")
         server.stop()
         old_files = set(place.iterdir())
-        shutil.rmtree(tmp_path / "data")
-        server.start()
+        start_empty(server)
         for revision, key in enumerate("wxyz", 2):
             ship(server, key)
             wait_until(lambda r=revision: set(place.glob(f"*-full-*-r{r}-*")) - old_files)
@@ -172,9 +178,8 @@ def test_a_single_backup_of_a_wiped_cluster_is_not_the_newest_state(member, plac
     with member() as server:
         ship(server, "ab")
         server.stop()
-        shutil.rmtree(tmp_path / "data")
         with mock.patch.object(shipper.Shipper, "run"):
-            server.start()
+            start_empty(server)
             run("backup", "--endpoint", server.endpoint, place)
             server.stop()
     error = run("restore", place, "--data-dir", tmp_path / "new", status=1)
