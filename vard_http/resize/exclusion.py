@@ -36,6 +36,7 @@ class Exclusion:
     def __init__(self, data_dir: Path) -> None:
         self._path = data_dir / FILE_NAME
         self._record = _Record()
+        self._writing = asyncio.Lock()
         with contextlib.suppress(OSError, UnicodeDecodeError, msgspec.DecodeError):
             self._record = msgspec.json.decode(self._path.read_bytes(), type=_Record)
 
@@ -46,11 +47,12 @@ class Exclusion:
 
     async def replace(self, urls: frozenset[str], time_ns: int) -> None:
         self._record = _Record(urls, time_ns)
-        await asyncio.to_thread(self._store)
+        async with self._writing:  # Otherwise an earlier record could be stored last.
+            await asyncio.to_thread(self._store, self._record)
 
-    def _store(self) -> None:
+    def _store(self, record: _Record) -> None:
         try:
             with atomic_write(self._path) as file:
-                file.write(msgspec.json.encode(self._record))
+                file.write(msgspec.json.encode(record))
         except OSError as error:  # A full disk must not block the upgrade that would repair it.
             log.error("cannot write", path=str(self._path), cause=str(error))
