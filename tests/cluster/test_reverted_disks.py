@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from tests.cluster.client import wait_converged
+from tests.cluster.client import wait_converged, wait_until
 from tests.cluster.clusters import leader_first, stable_cluster
 from tests.cluster.repairs import (
     REJOIN,
@@ -19,6 +19,7 @@ from tests.cluster.repairs import (
 )
 from tests.cluster.transfers import run
 from tests.harness import v3
+from tests.harness.processes import Server
 from tests.releases import VERSIONS, unpack
 
 
@@ -28,6 +29,17 @@ def take_image(server):
     server.resume()
 
 
+def revert(servers):
+    for server in servers:
+        wipe(server)
+        (server.directory / "image").rename(server.directory / "data")
+
+
+def transfer_leadership(cluster, server):
+    target = str(int(server.endpoint.member_id, 16))
+    v3.post_v3(cluster.leader(), "maintenance/transfer-leadership", targetID=target)
+
+
 def diverge(cluster, elections=0, source=None):
     """Two members run, and have the key "new". The third is down, and alone has the key "old"."""
     *earlier, later = cluster.servers
@@ -35,15 +47,11 @@ def diverge(cluster, elections=0, source=None):
     for server in earlier:
         take_image(server)
     for _ in range(elections):
-        leader, follower, _ = leader_first(cluster)
-        target = str(int(follower.endpoint.member_id, 16))
-        v3.post_v3(leader, "maintenance/transfer-leadership", targetID=target)
+        transfer_leadership(cluster, leader_first(cluster)[1])
     for _ in range(20):
         v3.put(later, "old", "x" * 75_000)
     take_image(later)
-    for server in cluster.servers:
-        wipe(server)
-        (server.directory / "image").rename(server.directory / "data")
+    revert(cluster.servers)
     for server in earlier:
         server.source = source
         server.spawn()
@@ -88,6 +96,32 @@ def test_a_later_image_never_serves_beside_two_earlier_ones(
                 later.start()
         assert_healthy(cluster.alive())
         assert [key for key in ("old", "new") if v3.get(later, key)] == [wanted]
+
+
+@pytest.mark.parametrize("leaders", [(1,), (1, 0, 2)], ids=["equal terms", "it led a later term"])
+def test_a_member_that_was_suspended_meanwhile_exits_and_the_others_go_on(leaders):
+    with stable_cluster() as cluster:
+        wait_converged(cluster.servers)
+        *earlier, later = servers = leader_first(cluster)
+        for server in earlier:
+            take_image(server)
+        for index in leaders:
+            transfer_leadership(cluster, servers[index])
+        for _ in range(20):
+            v3.put(later, "old", "value")
+        later.pause()
+        revert(earlier)
+        for step in (Server.spawn, Server.wait_ready):
+            for server in earlier:
+                step(server)
+        for number in range(60):
+            v3.put(earlier[0], f"new{number}", "value")
+        later.resume()
+        wait_until(lambda: not later.alive, "the exit")
+        assert "committed different entries" in later.log()
+        for server in earlier:
+            v3.put(server, "key", "still writable")
+            assert v3.get(server, "new0")
 
 
 def test_two_diverged_members_wait_until_one_is_forced():

@@ -9,10 +9,12 @@ from typing import Final
 from msgspec.structs import replace
 
 from vard_http.peer import Handshake
+from vard_http.peer.handshake import NEW_STREAM
 from vard_http.raft import Raft
 from vard_http.rejoin._messages import describe_loss, exit_error, explain
 from vard_http.rejoin._reading import indexes_to_compare, last_committed, read_data
 from vard_http.rejoin._start import decide_start
+from vard_http.rejoin._start.divergence import diverged_peers
 from vard_http.rejoin._start.facts import Data, Flags
 from vard_http.rejoin._start.outcomes import Cause, Exit, Outdated, Proof, Resume, Wait
 from vard_http.rejoin.report import BOOTSTRAP_TERM, Query, Reports, responses
@@ -64,8 +66,11 @@ class LossDetector:
         self._has_published = replica.published.done
         self._data_dir = Path(replica.settings.data_dir)
         self._warnings = set[str]()
-        self._seen = set[asyncio.Transport]()
-        self._paused = asyncio.Queue[tuple[Sequence[str], asyncio.Transport]]()
+        self._seen = dict[asyncio.Transport, Sequence[str]]()
+        self._compared = set[Sequence[str]]()
+        self._diverged = set[str]()
+        """Nothing is read from these URLs, even if the process there has since exited."""
+        self._paused = asyncio.Queue[tuple[Sequence[str], list[asyncio.Transport]]]()
 
     def check_verdict(self) -> None:
         """Decides by the directory alone, and records this start.
@@ -113,19 +118,27 @@ class LossDetector:
             await self._wait_for_permission(peers, FIRST_TIMEOUT_SECONDS)
 
     def accept_peer(self, handshake: Handshake, connection: asyncio.Transport) -> None:
-        """Works like the replica's method, but a starting member first asks what the peer knows.
+        """Works like the replica's method, but first asks what the peer knows.
 
         The peer may have been down at the start. Otherwise it would get this member's vote at once,
-        even if it lacks entries that this member has acknowledged and lost.
+        even if it lacks entries that this member has acknowledged and lost. Or the others' disks
+        were set back while this member was cut off. So one that serves asks each new process once.
         """
         self._replica.accept_peer(handshake, connection)
-        if self._has_published() or handshake.is_offer or connection in self._seen:
+        if connection in self._seen or handshake.is_offer:
             return
-        self._seen = {connection, *(each for each in self._seen if not each.is_closing())}
+        self._seen = {each: urls for each, urls in self._seen.items() if not each.is_closing()}
+        urls = self._seen[connection] = handshake.urls
+        if self._has_published() and urls in self._compared and handshake.stream != NEW_STREAM:
+            return
         # Anyone can send a handshake, so only URLs from the log or the flags are called.
-        if handshake.urls in (*self._replica.known_peer_urls(), *self._initial_peers):
-            connection.pause_reading()
-            self._paused.put_nowait((handshake.urls, connection))
+        if urls in (*self._replica.known_peer_urls(), *self._initial_peers):
+            # A peer opens its control connection first, but sends nothing until it has both.
+            self._compared.discard(urls)
+            connections = [each for each in self._seen if self._seen[each] == urls]
+            for each in connections:
+                each.pause_reading()
+            self._paused.put_nowait((urls, connections))
 
     async def run(self) -> None:
         """Stops the replica if a check fails."""
@@ -135,17 +148,26 @@ class LossDetector:
                 checks.create_task(self._check_removal())
                 checks.create_task(self._check_periodically())
                 while True:
-                    urls, connection = await self._paused.get()
-                    checks.create_task(self._check_and_resume(urls, connection))
+                    urls, connections = await self._paused.get()
+                    checks.create_task(self._check_and_resume(urls, connections))
         except ExceptionGroup as errors:
             self._replica.halt()
             if not self._replica.finished.done():
                 self._replica.finished.set_exception(errors.exceptions[0])
 
-    async def _check_and_resume(self, urls: Sequence[str], connection: asyncio.Transport) -> None:
-        await self._wait_for_permission([urls], PEER_TIMEOUT_SECONDS)
-        if not connection.is_closing():
-            connection.resume_reading()
+    async def _check_and_resume(
+        self, urls: Sequence[str], connections: Iterable[asyncio.Transport]
+    ) -> None:
+        if not await self._check([urls], PEER_TIMEOUT_SECONDS):
+            # If this member has to exit, the peer should find out why before that.
+            await asyncio.sleep(STARTING_INTERVAL_SECONDS)
+            await self._check(self._replica.known_peer_urls(), PEER_TIMEOUT_SECONDS)
+        for connection in connections:
+            if urls[0] in self._diverged:
+                connection.abort()
+            elif not connection.is_closing():
+                self._compared.add(urls)
+                connection.resume_reading()
 
     async def _check_periodically(self) -> None:
         """Repeats the check whenever the log stands still.
@@ -187,6 +209,8 @@ class LossDetector:
         """Returns whether the member may take part now. Raises StartError if it never may."""
         flags = self._flags
         local = read_data(self._replica, self._notes, reports, committed)
+        peers = responses(reports)
+        self._diverged = self._diverged - peers.keys() | diverged_peers(local, peers).keys()
         match outcome := decide_start(local, flags, reports):
             case Resume(warnings):
                 for warning in warnings:

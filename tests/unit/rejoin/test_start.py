@@ -146,10 +146,11 @@ def test_a_healthy_member_is_never_discarded_and_starts_beside_its_own_cluster(f
     for (others, reports), first_run, serves in product(clusters(), (0, FIRST_RUN), BOTH):
         local = data(others, (3, 10), first_run, has_started_raft=serves, is_serving=serves)
         outcome = decide_start(local, flags, reports)
-        assert isinstance(outcome, Resume | Exit), others
+        assert isinstance(outcome, Resume | Wait | Exit), others
+        assert not isinstance(outcome, Wait) or (serves and "diverged" in others), others
         if set(others) <= SILENT | INTACT | LOST:
             assert outcome == Resume(), others
-        if {"forced", "diverged"} & set(others):
+        if "forced" in others or ("diverged" in others and not serves):
             assert isinstance(outcome, Exit), others
         assert "member remove" not in advice(outcome, local, flags, reports) or "diverged" in others
 
@@ -207,6 +208,12 @@ def test_a_disk_from_before_the_cluster_grew_does_not_stop_the_majority(other):
     alone = msgspec.structs.replace(report_of("b", "diverged", 3), members=members(2)[1:])
     reports = {"b": alone, "c": report_of("c", other, 3)}
     assert decide_start(data(reports, (3, 10)), FLAGS[0], reports) == Resume()
+
+
+def test_a_member_that_serves_yields_only_if_diverged_peers_leave_it_no_quorum():
+    for others, reports in clusters(sorted({*SILENT, "follower", "leader", "diverged"})):
+        outcome = decide_start(data(others, (3, 10), is_serving=True), FLAGS[0], reports)
+        assert isinstance(outcome, Exit) == (2 * count(others, {"diverged"}) > len(others)), others
 
 
 def test_forcing_happens_once_and_only_without_a_quorum():

@@ -11,7 +11,17 @@ from vard_http.rejoin._start.facts import Data, LogFacts
 from vard_http.rejoin.report import EntryDigest, Report, are_quorum
 
 
+def comparable_peers(local: Data, peers: Mapping[str, Report]) -> dict[str, Report]:
+    """Until both have its ID, the logs may be of two histories, which differ for good reason."""
+    return {
+        url: report
+        for url, report in peers.items()
+        if local.claim.history and report.claim.history and local.is_related(report)
+    }
+
+
 def diverged_peers(local: Data, peers: Mapping[str, Report]) -> dict[str, Report]:
+    peers = comparable_peers(local, peers)
     diverged = {
         url: report
         for url, report in peers.items()
@@ -33,7 +43,9 @@ def lacks_committed_entry(local: Data, report: Report) -> bool:
 
 def _contradicts(log: LogFacts, theirs: EntryDigest, committed_by_term: int) -> bool:
     last_term, last_index = log.last_entry
-    _, commit_index = log.committed
+    commit_term, commit_index = log.committed
+    if (theirs.index - commit_index) * (theirs.term - commit_term) < 0:
+        return True  # Terms never decrease along a log. This also covers compacted entries.
     if theirs.index > last_index:
         return last_term > committed_by_term  # Leader Completeness
     ours = log.digests.get(theirs.index)

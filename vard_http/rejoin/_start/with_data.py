@@ -2,7 +2,11 @@
 
 from collections.abc import Collection, Iterator, Mapping
 
-from vard_http.rejoin._start.divergence import diverged_peers, lacks_committed_entry
+from vard_http.rejoin._start.divergence import (
+    comparable_peers,
+    diverged_peers,
+    lacks_committed_entry,
+)
 from vard_http.rejoin._start.facts import Data, Flags
 from vard_http.rejoin._start.outcomes import (
     Cause,
@@ -99,9 +103,9 @@ def _check_divergence(
     local: Data, related: Mapping[str, Report], asked: Collection[str]
 ) -> Exit | Wait | None:
     """Each side has writes that the other lacks. The one that serves goes on."""
-    history = local.claim.history
-    # Until both have its ID, the logs may be of two histories, which differ for good reason.
-    peers = {url: each for url, each in related.items() if history and each.claim.history}
+    peers = comparable_peers(local, related)
+    others = (member for member in local.members if member.id != local.member_id)
+    has_asked_all = all(any(url in asked for url in member.peer_urls) for member in others)
     leaders = {url: report for url, report in peers.items() if report.is_leader}
     if local.log.has_conflict:
         return Exit(Cause.DIVERGED, tuple(leaders), is_final=bool(leaders))
@@ -113,13 +117,12 @@ def _check_divergence(
             if any(member.id == local.member_id for member in report.members)
         ]
         do_they_serve = any(url in diverged for url in own_leaders)
-        if do_they_serve or not _has_quorum_without(local, diverged):
+        # If both serve, one was cut off and may still believe that it leads. The majority decides.
+        if (do_they_serve and not local.is_serving) or not _has_quorum_without(local, diverged):
             return Exit(Cause.DIVERGED, tuple(diverged), is_final=do_they_serve)
         agreeing = {report.member_id for url, report in related.items() if url not in diverged}
         if not are_quorum(local.members, {local.member_id, *agreeing}):
-            return Wait(Cause.DIVERGED, tuple(diverged))
-    others = (member for member in local.members if member.id != local.member_id)
-    has_asked_all = all(any(url in asked for url in member.peer_urls) for member in others)
+            return Wait(Cause.DIVERGED if has_asked_all else Cause.UNDECIDED, tuple(diverged))
     if not has_asked_all and any(lacks_committed_entry(local, each) for each in leaders.values()):
         return Wait(Cause.UNDECIDED)  # That leader may only have been deposed.
     return None
