@@ -12,6 +12,7 @@ from urllib.request import Request, urlopen
 
 import pytest
 
+from tests.cluster.transfers import run
 from tests.harness.processes import Endpoint, Server, start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.v3 import post_v3
@@ -281,3 +282,13 @@ def test_mistakes_are_found_before_the_fence(site):
     assert "not vard_http" in fails(site.etcd, *site.command())
     assert accepts_writes(site.old)
     assert site.file.read_text() == "precious"
+
+
+def test_a_backup_from_under_the_fence_restores_without_it(site, tmp_path):
+    interrupt(site, signal.SIGKILL)
+    run("backup", "--endpoint", url_of(site.old), tmp_path / "fenced.backup")
+    for file in (tmp_path / "fenced.backup", site.file):
+        with Server("vard") as restored:
+            assert "alarm" not in run("restore", file, "--data-dir", restored.directory / "data")
+            restored.start()
+            assert accepts_writes(restored)

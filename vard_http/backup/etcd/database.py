@@ -8,6 +8,7 @@ from typing import Final
 from vard_http.backup.errors import TransferError
 from vard_http.backup.etcd.bbolt import DatabaseReader
 from vard_http.pb import administration as pb
+from vard_http.pb._fences import is_hand_back_fence
 from vard_http.pb.messages import AlarmMember, AlarmType, KeyValue
 from vard_http.pb.protobuf import DecodeError, decode, encode
 from vard_http.statemachine.mvcc.keys.etcd_rows import read_revision_key
@@ -143,7 +144,8 @@ def _row(number: int, pair: tuple[bytes, bytes]) -> Row:
 def alarm_notes(store: MvccStore) -> list[str]:
     """Returns a note if the store has alarms, because the new cluster then rejects writes."""
     known = {kind.value: kind.name for kind in AlarmType}
-    names = sorted({known.get(kind, str(kind)) for kind, _ in store.alarms.raised})
+    kept = {kind for kind, member in store.alarms.raised if not is_hand_back_fence(member)}
+    names = sorted(known.get(kind, str(kind)) for kind in kept)
     if not names:
         return []
     return [

@@ -8,10 +8,11 @@
 Each alarm is persisted in the store's metadata, under the name `alarm/TYPE/MEMBER`.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
 from vard_http.pb import messages
+from vard_http.pb._fences import is_hand_back_fence
 from vard_http.pb.messages import AlarmAction, AlarmMember, AlarmResponse, AlarmType
 from vard_http.statemachine.mvcc.errors import TOO_MANY_REQUESTS
 
@@ -75,6 +76,15 @@ class AlarmStore:
         return AlarmResponse(
             alarms=[AlarmMember(memberID=member, alarm=kind) for kind, member in alarms]
         )
+
+
+def without_hand_back_fence(metadata: Mapping[str, bytes]) -> dict[str, bytes]:
+    """A fence is of one cluster. No hand-back would remove it from a restored one."""
+    return {
+        name: value
+        for name, value in metadata.items()
+        if not (name.startswith(_ALARM_PREFIX) and is_hand_back_fence(int(name.split("/")[-1])))
+    }
 
 
 def _metadata_name(kind: int, member: int) -> str:

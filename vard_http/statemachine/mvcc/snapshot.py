@@ -12,6 +12,7 @@ from typing import Final
 
 import msgspec
 
+from vard_http.statemachine.mvcc.alarms import without_hand_back_fence
 from vard_http.statemachine.mvcc.builder import StoreBuilder
 from vard_http.statemachine.mvcc.keys.rows import Row, Rows
 from vard_http.statemachine.mvcc.store import (
@@ -114,9 +115,9 @@ def with_revision(first_chunk: bytes, revision: int) -> bytes:
 
 
 def as_ordinary(first_chunk: bytes) -> bytes:
-    """Returns the first chunk of a v3 section whose store is not a standby's."""
+    """Returns the first chunk of a v3 section whose store is neither a standby's nor fenced."""
     header = _decode_header(first_chunk)
-    header.metadata = without_standby(header.metadata)
+    header.metadata = without_hand_back_fence(without_standby(header.metadata))
     return _encode(header)
 
 
