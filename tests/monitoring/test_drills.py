@@ -240,7 +240,8 @@ def test_a_corrupt_alarm_is_raised(finding, server, tmp_path):
     drill.finds(finding)
     drill.expect(firing=["VardCorrupt"])
 
-    drill.vardctl("alarm", "disarm")
+    confirmation = ["--yes"] if finding == "data.hand-back" else []
+    drill.vardctl("alarm", "disarm", *confirmation)
     drill.clears(finding)
     with drill.phase(silent=["VardCorrupt"]):
         assert write(server, "v3")

@@ -268,8 +268,9 @@ def test_without_its_journal_a_fence_is_left_to_the_operator(site):
     interrupt(site, signal.SIGKILL)
     Journal(site.file).discard()
     assert "`vardctl alarm disarm`" in fails(site.old, *site.command())
+    assert "both sides may accept writes" in fails(site.old, "alarm", "disarm")
     assert not accepts_writes(site.old)
-    succeeds(site.old, "alarm", "disarm")
+    succeeds(site.old, "alarm", "disarm", "--yes")
     assert accepts_writes(site.old)
 
 

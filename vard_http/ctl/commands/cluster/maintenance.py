@@ -27,6 +27,9 @@ _ALARM_ADVICE: Final = {
     " `vardctl compact` and `vardctl alarm disarm`.",
     "CORRUPT": "The members' data differ. Run `vardctl check` before you disarm this alarm.",
 }
+_FENCE_ADVICE: Final = (
+    "This is a fence, and etcd may serve by now. Repeat `vardctl standby hand-back`."
+)
 
 
 @click.group(cls=GoGroup, invoke_without_command=True)
@@ -48,20 +51,25 @@ def list_alarms(session: Session) -> None:
     if session.wants_json():
         return
     if any(is_hand_back_fence(each.member) for each in alarms):
-        echo_error(
-            "This is a fence, and etcd may serve by now. Repeat `vardctl standby hand-back`."
-        )
+        echo_error(_FENCE_ADVICE)
     else:
         for kind in sorted({each.kind for each in alarms} & _ALARM_ADVICE.keys()):
             echo_error(_ALARM_ADVICE[kind])
 
 
 @alarm.command("disarm")
+@yes_option
 @v3_only
 @pass_session
-def disarm(session: Session) -> None:
-    """Clear all alarms. An alarm is raised again if its cause persists."""
+def disarm(session: Session, yes: bool = False) -> None:
+    """Clear all alarms. An alarm is raised again if its cause persists.
+
+    It asks for confirmation only before it removes the fence of a hand-back.
+    """
     alarms = session.v3.alarms()
+    if not yes and any(is_hand_back_fence(each.member) for each in alarms):
+        echo_error(_FENCE_ADVICE)
+        confirm("remove the fence, after which both sides may accept writes")
     for each in alarms:
         session.v3.disarm(each)
     _print_alarms(session, alarms, "disarmed for")
