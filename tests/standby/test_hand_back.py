@@ -13,7 +13,7 @@ from urllib.request import Request, urlopen
 import pytest
 
 from tests.cluster.transfers import run
-from tests.harness.processes import Endpoint, Server, start_server
+from tests.harness.processes import Endpoint, Server, etcd_release, start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.v3 import post_v3
 from tests.standby.support import (
@@ -21,6 +21,7 @@ from tests.standby.support import (
     client,
     content,
     enable_auth,
+    etcdctl,
     fails,
     kill_command,
     succeeds,
@@ -96,8 +97,8 @@ def accepts_writes(server):
 
 
 def when_serving(server, command):
-    etcdctl = f"etcdctl --endpoints {url_of(server)}"
-    return f"until {etcdctl} get k; do sleep 0.1; done; {etcdctl} {command}"
+    program = f"etcdctl --endpoints {url_of(server)}"
+    return f"until {program} get k; do sleep 0.1; done; {program} {command}"
 
 
 @pytest.mark.parametrize("site", [False, True], ids=["elsewhere", "same IDs"], indirect=True)
@@ -293,3 +294,17 @@ def test_a_backup_from_under_the_fence_restores_without_it(site, tmp_path):
             assert "alarm" not in run("restore", file, "--data-dir", restored.directory / "data")
             restored.start()
             assert accepts_writes(restored)
+
+
+def test_a_rejected_write_stays_rejected_when_etcd_restarts(site):
+    put = when_serving(site.etcd, "put rejected v || true")
+    fails(site.old, *site.command(site.stop), "--wait=1")
+    subprocess.run(site.restore, shell=True, check=True)
+    site.etcd.spawn()
+    subprocess.run(put, shell=True, check=True)
+    result = vardctl(site.old, *site.command())
+    assert (result.status, "put any key" in result.err) == (0, etcd_release() == (3, 4))
+    assert accepts_writes(site.etcd)
+    site.etcd.terminate()
+    site.etcd.spawn()
+    assert not etcdctl(site.etcd, "get", "rejected")

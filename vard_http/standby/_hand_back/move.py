@@ -166,8 +166,15 @@ class Move:
                 raise Refused(f"{url} has the {name} {value}, but the old cluster had {expected}")
 
     async def _finish(self, etcd: SourceConnection) -> None:
-        if (await etcd.header()).revision < self.saved.revision:
+        revision = (await etcd.header()).revision
+        if revision < self.saved.revision:
             raise Refused(f"{etcd.url} has lost the snapshot's data: stop it")
         if await read_auth(etcd, self._scratch) != self.saved.auth:
             self._report("warning: check etcd's users and roles, which have changed meanwhile")
+        if revision == self.saved.revision and (await etcd.status()).version.startswith("3.4."):
+            # It stores its log position only with a write, and would replay without the alarm.
+            self._report(
+                "warning: put any key before a member of etcd 3.4 restarts, or that member will"
+                " apply the writes that the fence has rejected"
+            )
         self._write(replace(self.record, step=Step.DONE))
