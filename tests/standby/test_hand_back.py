@@ -308,3 +308,19 @@ def test_a_rejected_write_stays_rejected_when_etcd_restarts(site):
     site.etcd.terminate()
     site.etcd.spawn()
     assert not etcdctl(site.etcd, "get", "rejected")
+
+
+def test_an_isolated_cluster_keeps_running_behind_its_fence(site):
+    succeeds(site.old, *site.command(site.restore, site.start), "--source-isolated")
+    assert site.old.alive
+    assert (accepts_writes(site.old), accepts_writes(site.etcd)) == (False, True)
+
+
+@pytest.mark.parametrize("later_writes", [0, 1])
+def test_the_hashes_agree_after_a_compaction_at_a_deletion(site, later_writes):
+    """Releases of etcd differ in whether they keep that deletion."""
+    deleted = post_v3(site.old, "kv/deleterange", key="aw==")
+    post_v3(site.old, "kv/compaction", revision=deleted["header"]["revision"])
+    for _ in range(later_writes):
+        assert accepts_writes(site.old)
+    assert "handed back" in succeeds(site.old, *site.command(*site.switch))

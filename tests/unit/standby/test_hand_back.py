@@ -17,10 +17,18 @@ ENDPOINTS = [Endpoint("url", side, "no quorum") for side in Side] + [
 
 def test_a_fence_is_removed_only_if_the_other_side_cannot_accept_writes():
     outcomes = set()
-    for step, found in product(Step, product(ENDPOINTS, repeat=3)):
+    for step, is_isolated, found in product(Step, (False, True), product(ENDPOINTS, repeat=3)):
         etcd_id = 2 if step in (Step.RELEASING, Step.DONE) else 0
-        record = Record(step=step, fence=7, old_id=1, old_urls=(), etcd_urls=(), etcd_id=etcd_id)
-        decision = decide(record, found, prefers_undo=True)
+        record = Record(
+            step=step,
+            fence=7,
+            old_id=1,
+            old_urls=(),
+            etcd_urls=(),
+            etcd_id=etcd_id,
+            is_isolated=is_isolated,
+        )
+        decision = decide(record, found, prefers_undo=not is_isolated)
         outcomes.add(type(decision))
         etcd = [each for each in found if each.side is Side.ETCD and not each.error]
         if isinstance(decision, Undo):
@@ -28,7 +36,8 @@ def test_a_fence_is_removed_only_if_the_other_side_cannot_accept_writes():
             assert all(each.alarms for each in etcd)
         elif isinstance(decision, Release):
             assert step not in (Step.SAVING, Step.UNDOING)
-            assert {each.side for each in found} <= {Side.ETCD, Side.NOBODY}
+            old = [each for each in found if each.side not in (Side.ETCD, Side.NOBODY)]
+            assert all(is_isolated and each.alarms >= FENCE for each in old)
             assert {each.member_id for each in decision.members} == {1, 2}
             assert {(each.cluster_id, each.alarms) for each in etcd} == {
                 (etcd[0].cluster_id, FENCE)

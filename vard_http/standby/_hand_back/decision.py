@@ -73,11 +73,14 @@ def decide(
         return Undo(serving[0].url)
     if must_undo:
         return Wait(f"the old cluster does not serve ({_errors(endpoints, record.old_urls)})")
-    if liveness not in NOT_RESPONDING:
+    if liveness not in NOT_RESPONDING and not _may_keep_running(record, old):
         if old[0].side is Side.UNKNOWN:
             return Wait(f"{old[0].url} may be the old cluster: {old[0].error}")
         # Reads and keepalives pass the fence, so a lock could have a holder on each side.
-        return Wait(f"the old cluster still runs at {old[0].url}: stop all its members")
+        return Wait(
+            f"the old cluster still runs at {old[0].url}: stop all its members, or see"
+            " --source-isolated"
+        )
     if not etcd:
         errors = _errors(endpoints, record.etcd_urls)
         return Wait(f"etcd does not serve ({errors}); if it is elsewhere, give --to")
@@ -86,6 +89,11 @@ def decide(
         if each.side is Side.ETCD and each.error and not any(one.accepts_writes for one in etcd):
             return Wait(f"{each.url} does not serve yet: {each.error}")
     return _decide_for_etcd(record, etcd)
+
+
+def _may_keep_running(record: Record, old: Sequence[Endpoint]) -> bool:
+    fence = (AlarmType.CORRUPT, record.fence)
+    return record.is_isolated and all(fence in each.alarms for each in old)
 
 
 def _decide_for_etcd(record: Record, etcd: Sequence[Endpoint]) -> Release | Released | Wait:

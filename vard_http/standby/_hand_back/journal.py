@@ -46,6 +46,8 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     old_id: int
     old_urls: tuple[str, ...]
     etcd_urls: tuple[str, ...]
+    is_isolated: bool = False
+    """The operator's word that clients leave the old cluster, which then need not stop."""
     etcd_id: int = 0
     """Is known from RELEASING on."""
     saved: Fingerprint | None = None

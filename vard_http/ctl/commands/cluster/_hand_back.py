@@ -50,6 +50,7 @@ class Arguments:
     switch: str
     etcd_urls: Sequence[str]
     wait_seconds: float | None
+    is_isolated: bool
     is_confirmed: bool
     is_dry_run: bool
 
@@ -74,12 +75,16 @@ def hand_back(session: Session, arguments: Arguments) -> None:
 def _begin(source: Source, journal: Journal, arguments: Arguments) -> None:
     if not (arguments.switch.strip() or arguments.is_dry_run):
         raise command_error(ExitCode.BAD_ARGUMENTS, "give --switch COMMAND, or --dry-run")
+    if arguments.is_isolated and not arguments.etcd_urls:
+        raise command_error(ExitCode.BAD_ARGUMENTS, "--source-isolated needs --to URLS")
     record, warnings = asyncio.run(prepare(source, arguments.etcd_urls, arguments.file))
+    record = replace(record, is_isolated=arguments.is_isolated)
     for warning in warnings:
         echo_error(f"warning: {warning}")
     echo("etcd gets: v3's keys with their uncompacted revisions, leases, users and roles")
     echo("stays behind: v2's keys and users, the key history, and tokens (clients log in again)")
-    echo(f"--switch must stop this cluster, and start etcd at {' or '.join(record.etcd_urls)}")
+    duty = "move all clients" if record.is_isolated else "stop this cluster"
+    echo(f"--switch must {duty}, and start etcd at {' or '.join(record.etcd_urls)}")
     if arguments.is_dry_run:
         found = asyncio.run(estimate(source, record, arguments.file.parent))
         size = format_size(found.snapshot_bytes)
@@ -104,7 +109,11 @@ def _resume(source: Source, journal: Journal, record: Record, arguments: Argumen
     echo(f"a hand-back is in progress, at the step '{record.step}'")
     if arguments.is_dry_run:
         return
-    record = replace(record, etcd_urls=tuple(arguments.etcd_urls) or record.etcd_urls)
+    record = replace(
+        record,
+        etcd_urls=tuple(arguments.etcd_urls) or record.etcd_urls,
+        is_isolated=arguments.is_isolated or record.is_isolated,
+    )
     move = Move(source, journal, record, _tell)
     asyncio.run(_recover(move, arguments.wait_seconds or DEFAULT_WAIT_SECONDS))
     _report_outcome(move)
@@ -167,10 +176,11 @@ def _report_outcome(move: Move) -> None:
     if move.record.step is not Step.DONE:
         raise Refused(
             "the hand-back is undone, and the old cluster accepts writes. Start any of its members"
-            " that --switch has stopped. Stop any etcd that it has started, and delete its data."
+            " that --switch has stopped, and move back any clients. Stop any etcd that it has"
+            " started, and delete its data."
         )
     echo(f"handed back at revision {move.saved.revision}: etcd has equal data, and accepts writes")
-    echo("the old cluster stays fenced; do not start it again")
+    echo("the old cluster stays fenced, and has outdated data: keep clients away from it")
 
 
 def _tell(text: str) -> None:

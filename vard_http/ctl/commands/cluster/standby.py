@@ -439,6 +439,12 @@ def promote(session: Session, yes: bool, force: bool, bump_revision: int) -> Non
     help="Where etcd will serve, comma-separated. [default: this cluster's client URLs]",
 )
 @click.option(
+    "--source-isolated",
+    is_flag=True,
+    help="Leave this cluster running and fenced, because --switch moves all clients to --to. One"
+    " that stays would read old data, and believe that it still holds its locks.",
+)
+@click.option(
     "--wait",
     type=click.FloatRange(min=0, min_open=True),
     metavar="SECONDS",
@@ -447,7 +453,14 @@ def promote(session: Session, yes: bool, force: bool, bump_revision: int) -> Non
 )
 @pass_session
 def hand_back(
-    session: Session, file: Path, yes: bool, dry_run: bool, switch: str, to: str, wait: float | None
+    session: Session,
+    file: Path,
+    yes: bool,
+    dry_run: bool,
+    switch: str,
+    to: str,
+    source_isolated: bool,
+    wait: float | None,
 ) -> None:
     """Move any cluster to etcd: fence it, save FILE, run --switch, compare, and release etcd.
 
@@ -466,6 +479,7 @@ def hand_back(
         switch=switch,
         etcd_urls=etcd_urls,
         wait_seconds=wait,
+        is_isolated=source_isolated,
         is_confirmed=yes,
         is_dry_run=dry_run,
     )
