@@ -14,6 +14,7 @@ from hypothesis import given, strategies
 
 from tests.unit.httpapi.support import running_replica
 from vard_http.backup.archive import read_backup
+from vard_http.backup.background import _room
 from vard_http.backup.background.directory import BackupDirectory
 from vard_http.backup.background.preconditions import history_tag
 from vard_http.backup.background.retention import count_expired
@@ -227,6 +228,7 @@ async def test_backups_give_way_except_for_the_newest_good_one(
         await back_up_at(hours, start(keep=9), replica)
     *_, good, damaged = files(tmp_path)
     damaged.write_bytes(b"damaged")
+    monkeypatch.setattr(_room, "NEGLIGIBLE_BYTES", 0)
     full = shutil.disk_usage(tmp_path)._replace(free=0)
     monkeypatch.setattr(shutil, "disk_usage", lambda _: full)
     backups = start(keep=9)
@@ -244,3 +246,12 @@ async def test_the_files_of_a_rollback_are_the_members_own(start, replica, tmp_p
     backups = start()
     await backups.back_up_if_due()
     assert (len(files(tmp_path)), metric(backups, "foreign_files").value) == (2, 0)
+
+
+async def test_small_backups_outlast_a_disk_that_others_fill(start, replica, tmp_path, monkeypatch):
+    tight = shutil.disk_usage(tmp_path)._replace(free=100 << 20)
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: tight)
+    backups = start(keep=9)
+    for hours in range(5):
+        await back_up_at(hours, backups, replica)
+    assert (len(files(tmp_path)), metric(backups, "limited_to").value) == (5, 0)

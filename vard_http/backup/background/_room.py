@@ -20,13 +20,25 @@ log = Logger("backup")
 CHECK_INTERVAL_SECONDS: Final = 1.0
 """Clients cannot use up the room in this time."""
 
+_REST_FACTOR: Final = 50
+"""On a disk that stays tight, each check lists the files, of which a day can leave 40,000."""
+_MAX_REST_SECONDS: Final = 30.0
+
 _ROOM_FACTOR: Final = 4
 """The store gets this multiple of the space that writes need. `vardctl check` warns below it."""
+
+NEGLIGIBLE_BYTES: Final = RESERVE_BYTES // 4
+"""Deleting the last backups of this total size would cost their history, and gain nothing."""
+
+
+def bytes_to_delete(missing_bytes: int, stored_bytes: int) -> int:
+    return min(missing_bytes, stored_bytes - NEGLIGIBLE_BYTES)
 
 
 class Freed(NamedTuple):
     deleted: int
     kept: int
+    kept_bytes: int
 
 
 class Room:
@@ -47,9 +59,13 @@ class Room:
         self._lock = asyncio.Lock()
 
     async def run(self) -> None:
+        busy_seconds = 0.0
         while isinstance(self._place, LocalDirectory):
-            await asyncio.sleep(CHECK_INTERVAL_SECONDS)
+            rest_seconds = min(_REST_FACTOR * busy_seconds, _MAX_REST_SECONDS)
+            await asyncio.sleep(max(CHECK_INTERVAL_SECONDS, rest_seconds))
+            started = self._replica.clock.monotonic()
             await self.make()
+            busy_seconds = self._replica.clock.monotonic() - started
 
     async def make(self) -> None:
         """Deletes backups until the store has its room."""
@@ -65,10 +81,12 @@ class Room:
         missing = _ROOM_FACTOR * (RESERVE_BYTES + size) - free_bytes
         if missing + size <= 0 or not await threads.in_thread(self._shares_disk):
             return 0
-        deleted, kept = await threads.in_thread(self._free, missing)
+        deleted, kept, kept_bytes = await threads.in_thread(self._free, missing)
         if deleted:
             log.warning("deleted backups early, to leave the store room", count=deleted, kept=kept)
-        return kept if kept < self._keep else 0
+        # A deletion stops below the negligible size, by up to one backup.
+        is_limited = kept < self._keep and 2 * kept_bytes > NEGLIGIBLE_BYTES
+        return kept if is_limited else 0
 
     def _shares_disk(self) -> bool:
         if not isinstance(self._place, LocalDirectory):

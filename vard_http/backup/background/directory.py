@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from vard_http.backup.archive import SUFFIX, ArchiveReader
 from vard_http.backup.background._own_files import OwnFiles
-from vard_http.backup.background._room import Freed
+from vard_http.backup.background._room import Freed, bytes_to_delete
 from vard_http.backup.background.retention import count_expired
 from vard_http.backup.background.verifier import Verdict, Verifier
 from vard_http.backup.errors import TransferError
@@ -110,6 +110,7 @@ class BackupDirectory:
         It keeps the newest intact one, and the last by name, which differs after a clock's jump.
         """
         files = list(self._files())
+        size = bytes_to_delete(size, sum(file.size for file in files))
         newest = self.newest(now_ns) if size > 0 else None
         names = []
         for file in files[:-1]:
@@ -117,7 +118,8 @@ class BackupDirectory:
                 names.append(file.name)
                 size -= file.size
         self._place.delete(names)
-        return Freed(len(names), len(files) - len(names))
+        kept = [file.size for file in files if file.name not in names]
+        return Freed(len(names), len(kept), sum(kept))
 
     def _files(self) -> dict[BackupFile, StoredFile]:
         """Returns this member's backups, in the order of their times."""

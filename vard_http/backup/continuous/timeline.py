@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Iterator
 from itertools import takewhile
 
-from vard_http.backup.background._room import Freed
+from vard_http.backup.background._room import Freed, bytes_to_delete
 from vard_http.backup.background.retention import count_expired
 from vard_http.backup.continuous.pieces import (
     FULL,
@@ -53,17 +53,19 @@ class TimelineFiles:
         """Deletes the oldest files until `size` bytes are freed, up to the newest intact backup."""
         stored = dict(self.stored(FULL))
         fulls = list(stored)
-        if size <= 0 or len(fulls) < 2:
-            return Freed(0, len(fulls))
-        newest = next((each for each in reversed(fulls) if is_intact(each, stored[each])), fulls[0])
         pieces = [*fulls, *self._list(SEGMENT)]
+        stored_bytes = sum(piece.size for piece in pieces)
+        size = bytes_to_delete(size, stored_bytes)
+        if size <= 0 or len(fulls) < 2:
+            return Freed(0, len(fulls), stored_bytes)
+        newest = next((each for each in reversed(fulls) if is_intact(each, stored[each])), fulls[0])
         for oldest in fulls:
             older_bytes = sum(piece.size for piece in pieces if piece.index < oldest.index)
             if older_bytes >= size or oldest == newest:
                 break
         self._delete_before(oldest, fulls)
         deleted = fulls.index(oldest)
-        return Freed(deleted, len(fulls) - deleted)
+        return Freed(deleted, len(fulls) - deleted, stored_bytes - older_bytes)
 
     def _delete_before(self, oldest: Piece, fulls: Iterable[Piece]) -> None:
         # In this order, an interruption leaves no full backup that lacks its segments.
