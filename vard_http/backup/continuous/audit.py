@@ -22,6 +22,7 @@ ACTIVITY: Final = "checking the backup"
 _SECONDS_PER_PIECE: Final = 0.05
 """Spaces out long listings, so that they take well under 1% of the member's time."""
 
+_BUCKET_LEADER_INTERVALS: Final = 2
 _BUCKET_FOLLOWER_INTERVALS: Final = 10
 """A bucket charges for listings. Followers learn from the log when the leader misses a file."""
 
@@ -80,8 +81,9 @@ class Audit:
             self.result = None
             raise
         self.result = AuditResult(progress, listed, route, self._clock.monotonic())
-        if self.is_bucket and not thorough and self.result.is_complete:
-            self.result = self.result._replace(intervals=_BUCKET_FOLLOWER_INTERVALS)
+        if self.is_bucket and self.result.is_complete:
+            intervals = _BUCKET_LEADER_INTERVALS if thorough else _BUCKET_FOLLOWER_INTERVALS
+            self.result = self.result._replace(intervals=intervals)
         return self.result
 
     def is_intact(self, piece: Piece, file: StoredFile, *, thorough: bool = False) -> bool:
