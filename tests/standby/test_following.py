@@ -7,6 +7,7 @@ import pytest
 from tests.backups.support import keys, rejection, restored, wait_until, wait_until_shipped
 from tests.cluster.transfers import run
 from tests.ctl.in_process import run_with_environment
+from tests.harness.processes import etcd_release
 from tests.harness.v3 import post_v3, put, to_base64
 from tests.monitoring.support import send
 from tests.standby.support import (
@@ -25,7 +26,7 @@ from vard_http.backup.continuous.backlog import Backlog
 from vard_http.backup.places.times import format_time
 from vard_http.embed import Cluster, Server
 from vard_http.replica import StartError
-from vard_http.standby import seeding, session, source, spool, verification
+from vard_http.standby import reconciler, seeding, session, source, spool, verification
 
 pytestmark = pytest.mark.etcd
 
@@ -215,3 +216,28 @@ def test_leases_expire_only_after_a_forced_promotion(etcd):
         assert content(standby)["hash"][1] == bumped
         with reader.watch("k", revision=bumped + 1) as events:
             assert next(events).deleted
+
+
+def test_writes_of_keys_neither_cause_nor_hide_a_poll_of_accounts(etcd, bystanders, monkeypatch):
+    """Each such poll downloads all metrics of etcd 3.4."""
+
+    def spy(name):
+        original = getattr(reconciler.Reconciler, name)
+        return mock.patch.object(reconciler.Reconciler, name, autospec=True, side_effect=original)
+
+    bystanders[etcd].close()  # Its requests enter the log without writing a key.
+    monkeypatch.setattr(reconciler, "_IDLE_ACCOUNTS_SECONDS", 3600)
+    with (
+        spy("_poll_accounts") as polls,
+        spy("has_same_accounts") as comparisons,
+        Server(standby_of=url_of(etcd)) as standby,
+    ):
+        await_status(standby, healthy=True)
+        polls.reset_mock()
+        comparisons.reset_mock()
+        wait_until(lambda: put(etcd, "k", "v") and polls.call_count >= 20)
+        # A write that is committed but not yet applied can cause one.
+        assert comparisons.call_count < polls.call_count - 2 or etcd_release() > (3, 4)
+        post_v3(etcd, "auth/role/add", name="added")
+        put(etcd, "k", "v")
+        await_equal(etcd, standby)

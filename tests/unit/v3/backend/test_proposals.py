@@ -8,11 +8,14 @@ from tests.unit.statemachine.mvcc.outcomes import finished
 from tests.unit.v3.services.support import drop_batch_support
 from vard_http.net.memory import MemoryBudget
 from vard_http.pb import messages as pb
+from vard_http.pb._fences import hand_back_fence
+from vard_http.pb.administration import AuthRoleAddRequest
 from vard_http.pb.protobuf import encode
 from vard_http.replica import ReplicaError
 from vard_http.statemachine import REQUEST_NUMBER_BYTES, appliers
 from vard_http.statemachine.mvcc.errors import (
     LEASE_NOT_FOUND,
+    TIMED_OUT,
     TOO_LARGE,
     TOO_MANY_OPERATIONS,
     TOO_MANY_REQUESTS,
@@ -194,3 +197,10 @@ async def test_the_clusters_own_txn_has_the_size_limit_of_requests(writer):
 
     with pytest.raises(StatusError, match=TOO_LARGE.text):
         writer.propose(pb.TxnRequest(success=[pb.RequestOp(request_put=put)]), peer="")
+
+
+async def test_an_account_change_that_a_fence_overtakes_is_not_acknowledged(writer):
+    fence = pb.AlarmRequest(pb.AlarmAction.ACTIVATE, hand_back_fence(1), pb.AlarmType.CORRUPT)
+    writer.propose(fence, AuthRoleAddRequest(name="late"))
+    _, outcome = await writer.outcomes()
+    assert str(outcome) == str(TIMED_OUT.error())
