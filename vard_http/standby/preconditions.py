@@ -12,7 +12,7 @@ from vard_http.standby.errors import Refused
 from vard_http.standby.headroom import MAX_QUOTA_USAGE
 from vard_http.standby.local import LocalCopy
 from vard_http.standby.messages import NOT_UPGRADED, AbortReason
-from vard_http.standby.probing import Probe, refuses_peers
+from vard_http.standby.probing import Probe
 from vard_http.standby.source import Source, SourceConnection
 from vard_http.standby.tasks import all_of
 from vard_http.statemachine.mvcc.standby.state import SourceMember
@@ -115,15 +115,6 @@ async def _serves_http(source: Source, urls: Sequence[str]) -> bool:
             status, _ = await source.get(url, "/version")
             return status == HTTPStatus.OK
     return False
-
-
-async def sees_peer_ports(members: Sequence[SourceMember], probes: Sequence[Probe]) -> bool:
-    """Stays for earlier callers. A takeover uses the stricter `Routes.sees_peer_ports`."""
-    reached = {probe.member_id for probe in probes}
-    refusals = await all_of(
-        all_of(map(refuses_peers, member.peer_urls)) for member in members if member.id in reached
-    )
-    return not any(map(all, refusals))
 
 
 def find_stop_urls(members: Sequence[SourceMember], probes: Sequence[Probe]) -> tuple[str, ...]:

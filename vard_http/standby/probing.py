@@ -124,7 +124,3 @@ async def probe_port(url: str) -> Port:
     with contextlib.closing(transport):
         await asyncio.sleep(_FORWARDER_SECONDS)
         return Port.SILENT if transport.is_closing() else Port.OPEN
-
-
-async def refuses_peers(url: str) -> bool:
-    return await probe_port(url) is Port.REFUSES
