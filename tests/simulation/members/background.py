@@ -4,6 +4,9 @@
 
 Three members hold 1 MB, which counts as too large to hash. Their leader restarts halfway. Raft's
 timers are slower than by default, which saves time, and changes nothing that is counted.
+
+A whole day takes hours to simulate. With fewer --hours, all hourly and daily work still happens as
+often as in a day, and only the polls and the writes between are fewer.
 """
 
 import argparse
@@ -22,7 +25,7 @@ from tests.simulation.members.api import Failed
 from tests.simulation.members.run import simulated_world
 from tests.simulation.schedule import Schedule
 from tests.simulation.system import tcp
-from vard_http.backup.background.verifier import Verifier
+from vard_http.backup.background import verifier
 from vard_http.backup.continuous import audit
 from vard_http.backup.places.local import Draft, LocalDirectory
 from vard_http.pb.messages import PutRequest
@@ -31,6 +34,9 @@ from vard_http.standby.source import SourceConnection
 
 BUDGET = tomllib.loads(Path(__file__).with_name("background.toml").read_text())
 LOADS = ("idle", "busy")
+
+_KEPT_BACKUPS = 12
+"""With the default of 24, none would expire in a day."""
 
 _KEYS = 1000
 _VALUE_BYTES = 1000
@@ -74,9 +80,18 @@ def _install_meters(patch, world, costs):
     meter(Draft, "write", "uploaded_bytes", lambda _, data: len(data))
     meter(LocalDirectory, "open", "gets")
     meter(LocalDirectory, "files", "lists", pages)
-    meter(Verifier, "record_written", "lists")
+    meter(verifier.Verifier, "record_written", "lists")
     meter(tcp.Connection, "write", "link_bytes", between_sites)
     meter(SourceConnection, "call", "calls")
+
+
+def _shorten_day(patch, hours):
+    for module, name in (
+        (verification, "COMPARISON_INTERVAL_SECONDS"),
+        (verification, "IDLE_INTERVAL_SECONDS"),
+        (verifier, "REREAD_SECONDS"),
+    ):
+        patch.setattr(module, name, getattr(module, name) * hours / 24)
 
 
 async def _put(world, number):
@@ -121,9 +136,12 @@ def measure(feature, load, hours):
         world.end_monitoring()
         patch.setattr(verification, "MAX_HASHED_BYTES", 0)
         patch.setattr(audit, "is_url", lambda _: True)
+        _shorten_day(patch, hours)
         _install_meters(patch, world, costs)
         backups = {
             "backup-dir": world.bucket.directory,
+            "backup-interval": f"{3600 * hours / 24:.3f}s",
+            "backup-keep": _KEPT_BACKUPS,
             "backup-continuous": feature == "continuous",
             "backup-recipient": pyrage.x25519.Identity.generate().to_public(),
         }
@@ -138,7 +156,7 @@ def excess(feature, load, hours, costs):
 
     def allowed(name):
         limit = BUDGET[feature][load].get(name, {})
-        return limit.get("once", 0) + hours * limit.get("hourly", 0)
+        return limit.get("daily", 0) + hours * limit.get("hourly", 0)
 
     return {name: cost for name, cost in costs.items() if cost > allowed(name)}
 
