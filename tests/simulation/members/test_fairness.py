@@ -17,7 +17,13 @@ from tests.simulation.members.test_slow_disks import DEFAULTS
 from tests.simulation.schedule import Schedule
 from tests.simulation.system.process import Machine, Process
 from vard_http.net.fairness import costs, scheduler
-from vard_http.pb.messages import PutRequest, RangeRequest, RequestOp, TxnRequest
+from vard_http.pb.messages import (
+    LeaseLeasesRequest,
+    PutRequest,
+    RangeRequest,
+    RequestOp,
+    TxnRequest,
+)
 from vard_http.replica.requests.proposals import Proposals
 
 PROFILE = f"members:size=3,{DEFAULTS},slow_disk"
@@ -221,17 +227,21 @@ async def read_behind_queued_writes(world, send):
     writes = asyncio.gather(*(timed(send(api, leader)) for _ in range(40)))
     await asyncio.sleep(0.1)
     local = RangeRequest(b"m", serializable=True)
+    quorum = RangeRequest(b"m")
     reads = [
         api.call(leader, "KV/Range", local),
         api.call(leader, "KV/Txn", TxnRequest(success=[RequestOp(request_range=local)])),
         api.request(leader, "POST", "/v3/kv/range", {"key": "bQ==", "serializable": True}),
         api.request(leader, "GET", "/v2/keys/"),
+        api.call(leader, "KV/Range", quorum),
+        api.call(leader, "KV/Txn", TxnRequest(success=[RequestOp(request_range=quorum)])),
+        api.call(leader, "Lease/LeaseLeases", LeaseLeasesRequest()),
     ]
     return [await timed(read) for read in reads], await writes
 
 
 @pytest.mark.parametrize("send", [put, json_put, v2_put])
-def test_queued_writes_delay_no_local_read_and_time_out_from_their_arrival(send, monkeypatch):
+def test_queued_writes_delay_no_read_and_time_out_from_their_arrival(send, monkeypatch):
     monkeypatch.setattr(costs, "PER_BYTE", 2e-6)  # One write fills the window.
     flush = Proposals.flush
     monkeypatch.setattr(Proposals, "flush", lambda self: hangs or flush(self))

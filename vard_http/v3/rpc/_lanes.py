@@ -3,11 +3,13 @@
 from typing import Final
 
 from vard_http.net.fairness._lanes import LOCAL_READ, QUORUM_READ, WRITE, Lane
-from vard_http.pb.messages import TxnRequest
-from vard_http.pb.protobuf import DecodeError, decode
+from vard_http.pb.protobuf import DecodeError, read_varint
 
 _SERIALIZABLE: Final = b"\x38\x01"
 """Field 7 of a RangeRequest, with the value true."""
+
+_FIRST_FIELD: Final = 0x0A
+"""The tag of a Compare in a TxnRequest, and of a RangeRequest in a RequestOp."""
 
 _MAX_TXN_FIELDS: Final = 1000
 
@@ -17,12 +19,20 @@ def range_lane(message: bytes) -> Lane:
 
 
 def txn_lane(message: bytes) -> Lane:
-    """Recognizes serializable reads. Values may contain any bytes, so that takes decoding."""
-    if _SERIALIZABLE not in message:
-        return WRITE
+    """Walks the fields up to the first write. Each has a tag of one byte, a length and a body."""
+    lane: Lane = LOCAL_READ
+    end = 0
     try:
-        txn = decode(TxnRequest, message, _MAX_TXN_FIELDS)
-    except DecodeError:
+        for _ in range(_MAX_TXN_FIELDS):
+            if end == len(message):
+                break
+            is_operation = message[end] != _FIRST_FIELD
+            size, start = read_varint(message, end + 1)
+            end = start + size
+            if is_operation and message[start] != _FIRST_FIELD:
+                return WRITE
+            if is_operation and lane == LOCAL_READ:
+                lane = range_lane(message[start:end])
+    except (DecodeError, IndexError):
         return WRITE
-    ranges = (operation.request_range for operation in (*txn.success, *txn.failure))
-    return LOCAL_READ if all(each is not None and each.serializable for each in ranges) else WRITE
+    return lane

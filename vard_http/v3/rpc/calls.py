@@ -17,6 +17,7 @@ from typing import Any, Final, NamedTuple, Protocol
 import msgspec
 
 from vard_http.net.charges import Charge
+from vard_http.net.fairness._lanes import WRITE, Lane
 from vard_http.net.fairness.queues import Ticket
 from vard_http.pb.protobuf import Message
 from vard_http.statemachine.mvcc.errors import INTERNAL, StatusError
@@ -175,6 +176,8 @@ class Unary(NamedTuple):
     on_learner: OnLearner = OnLearner.REJECT
     is_exempt: bool = False
     """If so, a call takes no place in its client's window (`net.fairness`)."""
+    lane: Lane = WRITE
+    """That of a Range or a Txn depends on the request instead."""
 
 
 class Streaming(NamedTuple):

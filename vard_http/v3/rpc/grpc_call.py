@@ -12,6 +12,7 @@ from typing import Final, Protocol
 import msgspec
 
 from vard_http.net.fairness import costs
+from vard_http.net.fairness._lanes import WRITE
 from vard_http.net.fairness.queues import Flow
 from vard_http.net.hpack import Field
 from vard_http.net.http2 import Connection
@@ -493,8 +494,10 @@ class GrpcCall(msgspec.Struct, eq=False):
         flow = self._connection.flow
         if method.request_type is RangeRequest:
             flow = flow.in_lane(range_lane(message))
-        elif method.request_type is TxnRequest and flow.client.is_held_back:
+        elif method.request_type is TxnRequest:
             flow = flow.in_lane(txn_lane(message))
+        elif method.lane != WRITE:
+            flow = flow.in_lane(method.lane)
         ticket = flow.request(costs.REQUEST + len(message) * costs.PER_BYTE, now)
         self.trace.ticket = ticket
         if ticket.is_waiting and self._admit(self._held_bytes):

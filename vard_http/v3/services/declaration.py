@@ -11,6 +11,7 @@ from functools import partial
 from inspect import iscoroutinefunction
 from typing import Any, ClassVar, Final, TypeVar
 
+from vard_http.net.fairness._lanes import path_lane
 from vard_http.pb.protobuf import Message
 from vard_http.statemachine.mvcc.auth.permissions import AnyUser, RootUser
 from vard_http.v3.backend.authorizer import Authorizer
@@ -140,7 +141,8 @@ class RpcService:
         if iscoroutinefunction(handler):
             handler = task_handler(partial(self._guard, rpc, handler) if is_guarded else handler)
         offload = self._offload if rpc.may_be_large else None
-        return Unary(rpc.request_type, handler, offload, rpc.on_learner, rpc.is_urgent)
+        lane = path_lane(f"/{rpc.json or ''}".encode())
+        return Unary(rpc.request_type, handler, offload, rpc.on_learner, rpc.is_urgent, lane)
 
     async def _guard(
         self,
