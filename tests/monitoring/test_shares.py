@@ -1,5 +1,6 @@
 """One client tries to use up each budget. It must be named, and another must still be served."""
 
+import asyncio
 import itertools
 import json
 import sys
@@ -74,6 +75,7 @@ V2_WATCH = ("GET", "/v2/keys/k?wait=true")
 WATCH = post("watch", create_request={"key": "aw=="})
 SORTED = post("kv/range", key="AA==", range_end="AA==", sort_target="VALUE", sort_order="ASCEND")
 SNAPSHOT = post("maintenance/snapshot")
+HISTORY = ("POST", "/vard/history", json.dumps({"key": "aw==", "api": 3}))
 UNFINISHED = ("POST", "/v3/kv/put", " " * 900_000, {"Content-Length": "1000000"})
 
 CASES = {
@@ -115,6 +117,11 @@ CASES = {
         },
     ),
     Budget.JSON_CALLS: Case([WATCH] * 10, WATCH, {"max_concurrent_streams": 8}),
+    Budget.SCANS: Case(
+        [HISTORY] * 30,
+        HISTORY,
+        patches={"httpapi.key_history.flush_history": lambda _: asyncio.sleep(0.2)},
+    ),
 }
 
 

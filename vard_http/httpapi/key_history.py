@@ -65,7 +65,7 @@ async def history(service: Service, request: Request) -> Response:
         rejection = await _check_v3_read(service, request, query)
     if rejection is not None:
         return rejection
-    async with service.history_lock:
+    async with service.history_lock.hold(request.address):
         await flush_history(service.replica)
         try:
             result = await _run_query(service, query)

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from vard_http.net import Cors, DateClock, MemoryBudget
+from vard_http.net.fairness._shares import ScanLock
 from vard_http.net.fairness.scheduler import FairScheduler
 from vard_http.net.handler import TIMED_OUT
 from vard_http.net.urls import without_port
@@ -67,8 +67,8 @@ class Service:
         """Counts the healthy (True) and unhealthy (False) responses of /health."""
         self.metric_sources: list[Callable[[], Iterable[Metric]]] = []
         """Lists further sources for /metrics, such as the v3 API."""
-        self.search_lock = asyncio.Lock()
-        self.history_lock = asyncio.Lock()
+        self.search_lock = ScanLock(self.memory.shares)
+        self.history_lock = ScanLock(self.memory.shares)
         """Only one search of the v2 keys and one query of the key history run at a time."""
         self.cors = Cors(cors)
         self.clock = DateClock()

@@ -114,7 +114,7 @@ async def search(service: Service, request: Request) -> Response:
     deadline = clocks.monotonic() + SEARCH_TIMEOUT_SECONDS
     matches: list[_PathAndNode] = []
     more = False
-    async with service.search_lock:
+    async with service.search_lock.hold(request.address):
         for visited, (path, node) in enumerate(_walk(service, key, access)):
             if visited % NODES_PER_SLICE == NODES_PER_SLICE - 1:
                 await asyncio.sleep(0)

@@ -25,7 +25,7 @@ class ListingQueue:
     def start(self, rendering: Rendering) -> bool:
         """Returns whether it has responded already, as it does for a small directory."""
         address = rendering.request.address
-        if _advance(rendering, 0.0 if address in self._waiting else self._slice_seconds):
+        if _advance(rendering, self._slice_seconds):
             rendering.respond()
             return True
         if not self._waiting:

@@ -11,9 +11,11 @@ import pytest
 from tests.simulation.system.process import Machine, Process, System
 from tests.simulation.system.seams import simulated_system
 from vard_http.net.fairness import costs, queues
+from vard_http.net.fairness._shares import ScanLock, SharePolicy
 from vard_http.net.fairness.scheduler import QUEUE_SECONDS, SLICE_SECONDS, FairScheduler
 from vard_http.replica.slices import SliceScheduler
 from vard_http.util import clocks
+from vard_http.v2._listings import ListingQueue, Rendering
 
 
 def in_virtual_time(test):
@@ -194,3 +196,29 @@ async def test_the_timeout_runs_from_the_arrival_whether_a_request_has_started_o
     await asyncio.sleep(30)
     assert 0 < len(started) < len(failed) == 20
     assert max(started) < min(failed) < max(failed) < 7.1
+
+
+@pytest.mark.parametrize(("is_enabled", "expected"), [(True, "ababaa"), (False, "aaaabb")])
+@in_virtual_time
+async def test_clients_take_turns_for_scans_and_a_few_name_nobody(is_enabled, expected):
+    policy = SharePolicy(is_enabled=is_enabled)
+    lock = ScanLock(policy)
+    order = []
+
+    async def scan(address):
+        async with lock.hold(address):
+            order.append(address)
+            await asyncio.sleep(1)
+
+    await asyncio.gather(*map(scan, "aaaabb"))
+    assert "".join(order) == expected
+    assert policy.reached() == []
+
+
+@in_virtual_time
+async def test_a_short_listing_does_not_wait_for_a_long_one_of_its_address():
+    listings = ListingQueue(slice_seconds=5)
+    request = mock.Mock(address="a")
+    with mock.patch.object(clocks, "monotonic", side_effect=range(1000)):
+        assert not listings.start(Rendering(request, iter(range(100)), mock.Mock()))
+        assert listings.start(Rendering(request, iter(range(3)), mock.Mock()))

@@ -17,6 +17,7 @@ from vard_http.monitoring.reports.search import Search, describe_keys
 from vard_http.monitoring.reports.traffic import merge_held_back, merge_traffic
 from vard_http.monitoring.reports.usage import UsageScan
 from vard_http.monitoring.reports.watchers import most_notable
+from vard_http.net.fairness._shares import ScanLock
 from vard_http.pb.kubernetes import StoredObject
 from vard_http.raft import NOBODY
 from vard_http.replica import ReplicaError, await_callback
@@ -52,7 +53,7 @@ class ReportEndpoints:
         self._replica = service.replica
         self._collector = collector
         self._quota_bytes = quota_bytes
-        self._scanning = asyncio.Lock()
+        self._scanning = ScanLock(service.memory.shares)
 
     def handlers(self) -> dict[str, Handler]:
         """Returns the handler of each report by its name."""
@@ -97,7 +98,9 @@ class ReportEndpoints:
         self, request: Request, query: reports.WatchersQuery
     ) -> reports.WatchersReport:
         scope = await scope_of(self._service, request)
-        members, parts = await self._collector.collect("watchers", scope, query.limit)
+        members, parts = await self._collector.collect(
+            "watchers", scope, query.limit, address=request.address
+        )
         lists = [part.watchers for part in parts]
         return reports.WatchersReport(
             members,
@@ -118,7 +121,7 @@ class ReportEndpoints:
         applier = self._replica.v3
         usage = UsageScan(query)
         async with readable_ranges(self._service, request, query.prefix) as (ranges, partial):
-            async with self._scanning:
+            async with self._scanning.hold(request.address):
                 pause_at = clocks.monotonic() + USAGE_SLICE_SECONDS
                 for _ in usage.run(lambda: applier.store.revisions, ranges):
                     if clocks.monotonic() >= pause_at:
@@ -142,7 +145,7 @@ class ReportEndpoints:
     async def _search(self, request: Request, query: reports.SearchQuery) -> reports.SearchReport:
         await self._catch_up()
         readable = readable_ranges(self._service, request, query.prefix)
-        async with readable as (ranges, partial), self._scanning:
+        async with readable as (ranges, partial), self._scanning.hold(request.address):
             search = Search(self._replica.mvcc.revisions, query)
             deadline = clocks.monotonic() + SEARCH_PAGE_SECONDS
             async for _ in scan(self._replica, search.run(ranges)):

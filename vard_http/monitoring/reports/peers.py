@@ -22,6 +22,7 @@ from vard_http.httpapi.service import Service
 from vard_http.monitoring.reports.messages import MAX_ROWS, Contributor
 from vard_http.monitoring.reports.traffic import MemberTraffic, local_held_back, local_traffic
 from vard_http.monitoring.reports.watchers import WatcherList, list_watchers
+from vard_http.net.fairness._shares import ScanLock
 from vard_http.raft import NOBODY
 from vard_http.replica.peer_calls import CONFIRM_PATH as CONFIRM_PATH
 from vard_http.replica.peer_calls import (
@@ -79,13 +80,13 @@ class PartCollector:
     ) -> None:
         """`make_context` is unused, and stays for earlier callers."""
         self._service = service
-        self._listing_watchers = asyncio.Lock()
+        self._listing_watchers = ScanLock(service.memory.shares)
 
     async def aclose(self) -> None:
         """Stays for earlier callers. The replica closes the connections."""
 
     async def collect(
-        self, topic: Topic, scope: Scope, limit: int, seconds: float = 0.0
+        self, topic: Topic, scope: Scope, limit: int, seconds: float = 0.0, address: str = ""
     ) -> tuple[list[Contributor], list[Part]]:
         """Returns all members by name, and the parts of those that have responded."""
         replica = self._service.replica
@@ -104,17 +105,17 @@ class PartCollector:
             )
             for id, _ in members
         ]
-        results = await asyncio.gather(*map(self._fetch, queries))
+        results = await asyncio.gather(*(self._fetch(query, address) for query in queries))
         contributors = [
             Contributor(format_id(id), member.name, result if isinstance(result, str) else None)
             for (id, member), result in zip(members, results, strict=True)
         ]
         return contributors, [result for result in results if isinstance(result, Part)]
 
-    async def _fetch(self, query: PartQuery) -> Part | str:
+    async def _fetch(self, query: PartQuery, address: str) -> Part | str:
         """Returns a member's part, or the reason why there is none."""
         if query.member == self._service.replica.me:
-            return await self._local_part(query)
+            return await self._local_part(query, address)
         try:
             return await self._service.replica.calls.call(query.member, PARTS, query)
         except Unsupported:
@@ -140,7 +141,8 @@ class PartCollector:
         """Stays for earlier callers. `PeerHandler` serves CONFIRM_PATH."""
         return await confirm(self._service.replica, body)
 
-    async def _local_part(self, query: PartQuery) -> Part:
+    async def _local_part(self, query: PartQuery, address: str = "peers") -> Part:
+        """The queries of other members count as those of one client."""
         scope: Scope = {"v2": query.v2, "v3": query.v3}
         accounting = self._service.accounting
         if query.topic == "traffic":
@@ -151,5 +153,5 @@ class PartCollector:
             requests = accounting.slow.requests
             visible = [slow for slow in requests if scope[slow.api].includes(slow.client)]
             return Part(slow=visible[-query.limit :])
-        async with self._listing_watchers:
+        async with self._listing_watchers.hold(address):
             return Part(watchers=await list_watchers(self._service, scope, query.limit))

@@ -32,6 +32,9 @@ _BLAME_DIVISOR: Final = 8
 
 _MIN_SHARED_SLOTS: Final = 4
 
+_ORDINARY_SCANS: Final = 8
+"""A client is not named for this many at once, which a page of the web UI may ask for."""
+
 
 class Budget(StrEnum):
     """The values are labels of a metric."""
@@ -46,6 +49,7 @@ class Budget(StrEnum):
     SNAPSHOTS = "snapshots"
     HASHES = "hashes"
     JSON_CALLS = "json-calls"
+    SCANS = "scans"
 
 
 class _Refusal(NamedTuple):
@@ -171,3 +175,26 @@ class Slots:
             yield
         finally:
             release()
+
+
+class ScanLock(asyncio.Lock):
+    """A lock for which nobody waits behind more than one request of each other address."""
+
+    def __init__(self, policy: SharePolicy) -> None:
+        super().__init__()
+        self._policy = policy
+        self._requests: Counter[str] = Counter()
+        self._by_address: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+
+    @asynccontextmanager
+    async def hold(self, address: str) -> AsyncIterator[None]:
+        owner = address if self._policy.is_enabled else ""
+        own = self._by_address.setdefault(owner, asyncio.Lock())
+        self._requests[address] += 1
+        try:
+            if self._requests[address] > _ORDINARY_SCANS:
+                self._policy.record(Budget.SCANS, address)
+            async with own, self:
+                yield
+        finally:
+            _subtract(self._requests, address, 1)
