@@ -78,7 +78,10 @@ class V3Backend:
         self.has_space = self._quota.has_space
         self.confirm_space = self._quota.confirm_space
         self.catch_up = WatcherSyncer(
-            self.applier, self.slices, replica.when_free, lambda: replica.is_storage_busy
+            self.applier,
+            self.slices,
+            replica.when_free,
+            lambda: replica.log_end[0] > replica.applied,
         ).wake
 
         self.applier.set_work_listener(self._wake_background_work)

@@ -13,8 +13,8 @@ from vard_http.statemachine.mvcc.keys.revisions import WriteInProgress
 from vard_http.statemachine.mvcc.log.apply import V3Applier
 from vard_http.util import clocks
 
-_REST_SECONDS: Final = 0.002
-"""Follows a longer slice while this member writes.
+_MAX_REST_SECONDS: Final = 0.01
+"""While a write is in progress, a replay rests for as long as its slice took, up to this.
 
 A write takes many turns of the event loop and of the GIL, and each would wait for a whole slice.
 """
@@ -36,12 +36,18 @@ class WatcherSyncer:
         self._applier = applier
         self._slices = slices
         self._scheduled = False
+        self._resting_at: int | None = None
+        """The revision at which a rest began. A later one ends it: current watchers may wait."""
 
     def wake(self) -> None:
-        """Schedules the next slice, unless one is scheduled already."""
-        if not self._scheduled:
+        """Schedules the next slice, unless one is scheduled already or a replay rests."""
+        if not self._scheduled and self._resting_at != self._applier.hub.revisions.revision:
             self._scheduled = True
             self._slices.schedule(self._run_slice, self._applier.hub.pause)
+
+    def _end_rest(self) -> None:
+        self._resting_at = None
+        self.wake()
 
     def _run_slice(self) -> None:
         self._scheduled = False
@@ -52,7 +58,9 @@ class WatcherSyncer:
             self._scheduled = True
             self._when_free(lambda _: self._slices.schedule(self._run_slice))
             return
-        if has_more and clocks.monotonic() - started > _REST_SECONDS and self._is_writing():
-            asyncio.get_running_loop().call_later(_REST_SECONDS, self.wake)
+        if has_more and self._applier.hub.has_replayed and self._is_writing():
+            rest = min(clocks.monotonic() - started, _MAX_REST_SECONDS)
+            self._resting_at = self._applier.hub.revisions.revision
+            asyncio.get_running_loop().call_later(rest, self._end_rest)
         elif has_more:
             self.wake()

@@ -61,6 +61,8 @@ class CatchUp:
         self._prefers_oldest = cycle((True, False, True, True))
         self._prefers_oldest_current = cycle((True, False))
         self._unfinished: Iterator[Pause] = iter(())
+        self.is_replay = False
+        """True if no current watcher was ready when the latest window began."""
         self.pause: Pause | None = None
         """What an unfinished window waits for."""
 
@@ -70,6 +72,7 @@ class CatchUp:
             ready = self._choose_ready()
             if not ready:
                 return False
+            self.is_replay = all(each.is_replaying for each in chain(*ready.values()))
             self._unfinished = self._serve(ready)
         self.pause = next(self._unfinished, None)
         return self.pause is not None or bool(self._groups.unsynced)

@@ -189,3 +189,8 @@ class WatchHub:
     def pause(self) -> Pause:
         """Returns what the next call of `catch_up` should wait for."""
         return self._catch_up.pause or Pause.SLICE
+
+    @property
+    def has_replayed(self) -> bool:
+        """Returns whether the last call of `catch_up` served only watchers that replay history."""
+        return self._catch_up.is_replay

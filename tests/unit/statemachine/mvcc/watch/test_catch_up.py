@@ -102,6 +102,18 @@ def test_a_current_watcher_does_not_wait_for_replays(
     assert event_counts(current) == [1] * count
 
 
+def test_only_a_slice_without_current_watchers_counts_as_a_replay(member):
+    member.put(b"a", times=50)
+    member.watch(b"a", 200)
+    member.watch(b"b", start=1)
+    member.put(b"a")
+    replayed = []
+    for _ in range(3):
+        member.hub.catch_up()
+        replayed.append(member.hub.has_replayed)
+    assert replayed == [False, False, True]
+
+
 def test_an_uncached_prev_kv_is_fetched_and_delays_no_other_watcher(member, monkeypatch):
     member.put(b"a")
     (first,) = member.rows.kvs([1])
