@@ -7,7 +7,7 @@ request fails only with fairness, or if the p90 exceeds the allowed ratio by mor
 import argparse
 import threading
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from random import Random
 from statistics import median
 from typing import Self
@@ -43,6 +43,7 @@ class Load:
     sync_ms: Sequence[int]
     round_trip_ms: Sequence[int]
     utilization: float
+    has_modest_client: bool = False
 
     @classmethod
     def generate(cls, seed: int) -> Self:
@@ -79,12 +80,14 @@ class Load:
 
     def _send(self, cluster: Cluster, rate: int, seconds: float) -> CellResult:
         flags = [f"-api={self.api}", f"-addresses={self.addresses}", f"-rate={rate}"]
+        if self.has_modest_client:
+            flags.append("-modest")
         return workloads().run("ordinary", cluster, seconds, flags)
 
 
-def _compare(seed: int, rounds: int, seconds: float) -> bool:
+def _compare(seed: int, rounds: int, seconds: float, *, modest: bool) -> bool:
     """Prints the row of one load, and returns whether it has passed."""
-    load = Load.generate(seed)
+    load = replace(Load.generate(seed), has_modest_client=modest)
     flags = FLAGS + V2_FLAGS
     fair: list[CellResult] = []
     plain: list[CellResult] = []
@@ -133,8 +136,14 @@ def main(arguments: Sequence[str]) -> int:
     parser.add_argument("seeds", nargs="*", type=int, default=range(12), help="default: 0 to 11")
     parser.add_argument("--rounds", default=3, type=positive_int, help="default: %(default)s")
     parser.add_argument("--seconds", default=5.0, type=positive_float, help="default: %(default)s")
+    parser.add_argument(
+        "--modest", action="store_true", help="add a client beside which the queue is short"
+    )
     options = parser.parse_args(arguments)
     raise_file_limit()
     print(_HEADER)
-    passed = [_compare(seed, options.rounds, options.seconds) for seed in options.seeds]
+    passed = [
+        _compare(seed, options.rounds, options.seconds, modest=options.modest)
+        for seed in options.seeds
+    ]
     return 0 if all(passed) else 1

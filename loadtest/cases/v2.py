@@ -84,6 +84,7 @@ GROUPS = (
         Load("v2-put-1", "PUT, 1 connection", "put.lua", VALUE_BYTES, 1),
         Load("v2-put-64", "PUT, 64 connections", "put.lua", VALUE_BYTES, 64),
         Load("v2-put-256", "PUT, 256 connections", "put.lua", VALUE_BYTES, 256),
+        Load("v2-put-2000", "PUT, 2,000 connections", "put.lua", VALUE_BYTES, 2000),
         Load(
             "v2-put-follower",
             "PUT through a follower, 64 connections",

@@ -76,7 +76,8 @@ func connectFrom(address string, member, connections int) *flooder {
 	for len(f.clients) < connections {
 		f.clients = append(f.clients, must(dial(0, fromAddress)))
 	}
-	transport := &http.Transport{DialContext: dialer.DialContext, MaxIdleConnsPerHost: 10_000}
+	// Without a limit, a stall makes a fixed rate dial for each request, which prolongs the stall.
+	transport := &http.Transport{DialContext: dialer.DialContext, MaxConnsPerHost: 2000, MaxIdleConnsPerHost: 2000}
 	f.web = &http.Client{Transport: transport}
 	return f
 }

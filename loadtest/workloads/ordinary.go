@@ -20,6 +20,7 @@ var (
 	api       = flag.String("api", "grpc", "grpc, json or v2")
 	addresses = flag.Int("addresses", 1, "the number of client addresses")
 	rate      = flag.Int("rate", 0, "requests a second; 0 measures the capacity")
+	addModest = flag.Bool("modest", false, "add a client that sends five writes a second")
 )
 
 func init() {
@@ -75,6 +76,11 @@ func ordinaryLoad() {
 	load := fixedRate(*rate, request)
 	if *rate == 0 {
 		load = closedLoop(1000, request)
+	}
+	if *addModest {
+		modest := connectFrom("127.0.0.4", leader, 1)
+		write := func(ctx context.Context, _ int) error { return modest.write(ctx, "/modest") }
+		load = together(load, unmeasured(5, write))
 	}
 	measureUsage(together(load, monitoring()))
 }
