@@ -34,6 +34,7 @@ from typing import Any, Final, cast
 from vard_http.net.addresses import remote_address
 from vard_http.net.body import BodyReader, BrokenBody
 from vard_http.net.charges import Charge
+from vard_http.net.fairness._lanes import WRITE
 from vard_http.net.fairness.queues import Flow
 from vard_http.net.handler import (
     BODY_TIMEOUT_SECONDS,
@@ -395,7 +396,8 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         data = body if type(body) is bytes else b""
         if cost := self._handler.cost(self._route, data):
             lane = self._handler.lane(head, self._route, data)
-            self.ticket = ticket = flow.in_lane(lane).request(cost, started)
+            queue = flow if lane == WRITE else flow.in_lane(lane)
+            self.ticket = ticket = queue.request(cost, started)
             if ticket.is_waiting:
                 serve = self._handler.serve
                 start = partial(self._resume, serve, head, self._route, body, self)

@@ -29,6 +29,8 @@ def path_lane(path: bytes) -> Lane:
 
 
 def http_lane(method: bytes, path: bytes, query: bytes, body: bytes | bytearray) -> Lane:
+    if path == b"/v3/kv/put":  # Fast path.
+        return WRITE
     if method in (b"GET", b"HEAD"):
         return QUORUM_READ if b"quorum=true" in query else LOCAL_READ
     if path.endswith((b"/kv/range", b"/kv/txn")) and not _JSON_WRITE.search(body):

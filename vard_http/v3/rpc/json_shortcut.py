@@ -4,7 +4,7 @@ The responses and metrics are those of `json_gateway.handle_request`, which serv
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
@@ -42,6 +42,11 @@ class JsonShortcut:
     claim: Claim
     is_allowed: Callable[[Request], bool]
 
+    def __post_init__(self) -> None:
+        self._headers: Mapping[bytes, bytes] = {}
+        self._metadata: Mapping[bytes, bytes] = {}
+        """That of `_headers`, which all requests with the same cached head share."""
+
     def start(self, request: Request, respond: Respond) -> Callable[[], object] | None:
         """Implements `route_table.Shortcut`."""
         body = request.body
@@ -56,7 +61,10 @@ class JsonShortcut:
         if parsed is None:
             return None
         message, _ = parsed
-        call = LocalCall(metadata_of(request.headers), request.address or "unix")
+        if request.headers is not self._headers:
+            self._headers = request.headers
+            self._metadata = metadata_of(request.headers)
+        call = LocalCall(self._metadata, request.address or "unix")
         self.counters.record_start(call.metadata)
         trace = call.trace
         trace.started_at = trace.received_at
