@@ -13,7 +13,7 @@ import msgspec
 
 from vard_http.httpapi.metrics import family
 from vard_http.net.fairness._shares import SharePolicy
-from vard_http.net.fairness.scheduler import PERIOD_SECONDS, QUEUE_SECONDS, FairScheduler
+from vard_http.net.fairness.scheduler import PERIOD_SECONDS, FairScheduler
 from vard_http.replica import ServerReplica
 from vard_http.replica.metrics import Append
 from vard_http.replica.peer_calls import CallFailed, PeerMethod, Unsupported
@@ -23,7 +23,16 @@ from vard_http.web.request import CONTENT_JSON, Response
 if TYPE_CHECKING:
     from prometheus_client import Metric
 
-SYNC_TIME: Final = PeerMethod(b"/vard/sync-time", type(None), float, timeout_seconds=1.0)
+
+class _Load(msgspec.Struct):
+    """Members exchange it, so it is a format."""
+
+    sync_seconds: float
+    lightest: float | None = None
+    """See `RecentUsage`."""
+
+
+SYNC_TIME: Final = PeerMethod(b"/vard/sync-time", type(None), _Load, timeout_seconds=1.0)
 
 MAX_ROUND_TRIP_SECONDS: Final = 0.5
 """A window of more work could cause an election."""
@@ -39,6 +48,9 @@ _LARGE_APPEND_BYTES: Final = 512 << 10
 
 _MAX_GIL_SECONDS: Final = 0.01
 """An append may have waited this long for the event loop's thread, and not for the disk."""
+
+_MAX_OWN_WORK_SECONDS: Final = 0.016
+"""A reply may have waited this long for the event loop, and not for the link."""
 
 _UPDATE_SECONDS: Final = 0.02
 _FIRST_REST_SECONDS: Final = 0.1
@@ -59,6 +71,7 @@ class ClusterFairness:
         self._replica = replica
         self._scheduler = scheduler
         self._peers: dict[int, _Delays] = {}
+        self._lightest: dict[int, float] = {}
         self._measuring: set[int] = set()
         self._busy_at = 0.0
         scheduler.disk_seconds = lambda: replica.metrics.log_bytes_written * _WRITE_SECONDS_PER_BYTE
@@ -77,7 +90,7 @@ class ClusterFairness:
                         self._measuring.add(member)
                         tasks.create_task(self._measure_while_busy(member))
                 await self._wait_for_leader()
-                scheduler.set_round_trip(self._round_trip())
+                self._update_scheduler()
                 await asyncio.sleep(_UPDATE_SECONDS)
 
     async def _wait_for_leader(self) -> None:
@@ -110,19 +123,26 @@ class ClusterFairness:
             self._peers[member] = min(samples)
         except CallFailed:
             self._peers.pop(member, None)
+            self._lightest.pop(member, None)
         if self._replica.raft.leader_id:
-            self._scheduler.set_round_trip(self._round_trip())
+            self._update_scheduler()
+
+    def _update_scheduler(self) -> None:
+        lightest = (self._lightest.get(member, inf) for member in self._replica.cluster.members)
+        self._scheduler.lightest_elsewhere = min(lightest, default=inf)
+        self._scheduler.set_round_trip(self._round_trip())
 
     async def _call(self, member: int) -> _Delays:
         started = clocks.monotonic()
         cpu_before = clocks.process_time()
         try:
-            sync = await self._replica.calls.call(member, SYNC_TIME, None)
+            load = await self._replica.calls.call(member, SYNC_TIME, None)
         except Unsupported:
-            sync = self._sync_seconds()
+            load = _Load(self._sync_seconds())
+        self._lightest[member] = load.lightest or inf
         # The reply has also waited for this member's own work.
-        own_work = min(clocks.process_time() - cpu_before, QUEUE_SECONDS)
-        return _Delays(max(0.0, clocks.monotonic() - started - own_work), sync)
+        own_work = min(clocks.process_time() - cpu_before, _MAX_OWN_WORK_SECONDS)
+        return _Delays(max(0.0, clocks.monotonic() - started - own_work), load.sync_seconds)
 
     def _round_trip(self) -> float:
         """Adds the ways to the leader and to a quorum, and syncs of the slowest disk on them."""
@@ -153,7 +173,8 @@ class ClusterFairness:
         return min(syncs, default=0.0)
 
     async def handle(self, _body: bytes) -> Response:
-        return Response(200, (CONTENT_JSON,), msgspec.json.encode(self._sync_seconds()))
+        load = _Load(self._sync_seconds(), self._scheduler.usage.lightest)
+        return Response(200, (CONTENT_JSON,), msgspec.json.encode(load))
 
     def metrics(self) -> Iterator["Metric"]:
         """Names no users, because /metrics needs no credentials."""

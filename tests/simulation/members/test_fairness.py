@@ -122,14 +122,14 @@ def simulate(send, route=("leader", "leader")):
 )
 def test_a_flood_waits_and_is_named_while_a_modest_client_is_served(send, route):
     outcome = simulate(send, route)
-    assert outcome.slowdown < 20
+    assert outcome.slowdown < 10
     assert [row["client"]["address"] for row in outcome.held_back] == [FLOODER]
     assert f'vard_held_back_requests{{address="{FLOODER}"}}' in outcome.metrics
 
 
 def test_the_same_flood_does_harm_without_the_limits(monkeypatch):
     monkeypatch.setattr(scheduler, "QUEUE_SECONDS", inf)
-    assert simulate(put).slowdown > 20
+    assert simulate(put).slowdown > 10
 
 
 async def window_over_slow_links(world):
@@ -148,9 +148,10 @@ def small_txn(api, host):
     return api.call(host, "KV/Txn", TxnRequest(success=writes))
 
 
-def test_the_window_covers_the_round_trip_of_a_slow_link():
+def test_the_window_covers_the_round_trip_of_a_slow_link(monkeypatch):
+    monkeypatch.setattr(scheduler, "_MIN_BULK_COST", inf)
     with simulated_world(PROFILE, 0, Schedule()) as (world, run):
-        assert 0.1 <= run(window_over_slow_links(world)) < 0.15
+        assert 0.1 <= run(window_over_slow_links(world)) < 0.13
 
 
 async def seconds_of_a_local_read_without_quorum(world):
@@ -213,6 +214,8 @@ async def latency_after_slowdown(world, slowed):
 
 @pytest.mark.parametrize("slowed", ["all", "followers", "leader"])
 def test_an_ordinary_load_does_not_queue_when_disks_become_slower(slowed, monkeypatch):
+    monkeypatch.setattr(scheduler, "_MIN_BULK_COST", inf)
+
     def p90(utilization):
         monkeypatch.setattr(costs, "REQUEST", utilization / 100)
         with simulated_world(PROFILE, 0, Schedule()) as (world, run):

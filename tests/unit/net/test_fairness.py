@@ -3,6 +3,7 @@
 import asyncio
 import functools
 from collections import Counter
+from math import inf
 from random import Random
 from unittest import mock
 
@@ -28,8 +29,10 @@ def in_virtual_time(test):
     return run
 
 
-def new_scheduler():
+def new_scheduler(lightest_elsewhere=costs.REQUEST):
+    """By default another member has a modest client, so the queue is short."""
     scheduler = FairScheduler()
+    scheduler.lightest_elsewhere = lightest_elsewhere
     scheduler.enable()
     return scheduler
 
@@ -68,7 +71,8 @@ async def test_each_request_starts_once_and_in_order_and_leaves_nothing(seed):
     def start(ticket):
         started.append(ticket)
         client = ticket.flow.client
-        assert ticket.uses_reserve or client.window_cost - ticket.cost < scheduler.capacity + 1e-9
+        limit = scheduler.bulk_capacity if client.backlog.needs_long_queue else scheduler.capacity
+        assert ticket.uses_reserve or client.window_cost - ticket.cost < limit + 1e-9
         client.spend(rng.choice([0, 0.002]))
         ticket.add_cost(rng.choice([0, 0, 0.01]))
         if delay := rng.choice([0, 0.001, 0.02, 1000]):
@@ -168,6 +172,65 @@ async def test_nobody_waits_below_the_capacity_however_small_its_window_is():
     scheduler.window = costs.REQUEST
     flow = scheduler.new_flow("a")
     assert not any(submit(flow, QUEUE_SECONDS / 10).is_waiting for _ in range(10))
+
+
+@pytest.mark.parametrize(
+    ("address", "cost", "interval", "is_modest"),
+    [
+        pytest.param("b", costs.REQUEST, 1, True, id="rare requests"),
+        pytest.param("b", 0.001, 0.02, True, id="a smaller load"),
+        pytest.param("a", costs.REQUEST, 0.1, True, id="another program on the host"),
+        pytest.param("b", costs.REPORT, 3, False, id="scrapes"),
+        pytest.param("b", 0.01, 0.02, False, id="a similar load"),
+    ],
+)
+@in_virtual_time
+async def test_the_queue_is_short_only_beside_a_modest_client(address, cost, interval, is_modest):
+    scheduler = new_scheduler(inf)
+    keep_sending(scheduler.new_flow("a"), 0.004, Counter())
+    other = scheduler.new_flow(address)
+    for _ in range(round(6 / interval)):
+        await asyncio.sleep(interval)
+        submit(other, cost).release()
+    await asyncio.sleep(0.25)
+    assert (scheduler.capacity == QUEUE_SECONDS) == is_modest
+    await asyncio.sleep(3)
+    assert scheduler.capacity > QUEUE_SECONDS
+
+
+@pytest.mark.parametrize("utilization", [0.5, 0.6, 0.7])
+@pytest.mark.parametrize("burst", [0, 100, 1000])
+@in_virtual_time
+async def test_a_fixed_rate_that_needs_larger_batches_gets_them(utilization, burst):
+    cost = 0.001
+    flow = new_scheduler().new_flow("a")
+    started = []
+
+    async def commit_batches():
+        while True:
+            batch = started.copy()
+            started.clear()
+            await asyncio.sleep(0.003 + cost * len(batch))
+            for ticket in batch:
+                ticket.release()
+
+    committing = asyncio.create_task(commit_batches())
+    tickets = [submit(flow, cost, started.append) for _ in range(burst)]
+    for _ in range(10_000):
+        tickets.append(submit(flow, cost, started.append))
+        await asyncio.sleep(cost / utilization)
+    committing.cancel()
+    assert not any(ticket.is_waiting or ticket.waited_seconds for ticket in tickets[-1000:])
+
+
+@in_virtual_time
+async def test_a_flood_that_has_grown_returns_to_the_short_queue():
+    flow = new_scheduler().new_flow("a")
+    for _ in range(3):
+        for _ in range(200):
+            keep_sending(flow, 0.001, Counter())
+        await asyncio.sleep(1)
+        assert flow.client.window_cost < 2 * QUEUE_SECONDS
 
 
 @in_virtual_time

@@ -18,6 +18,7 @@ from typing import Final, NamedTuple, Protocol
 
 import msgspec
 
+from vard_http.net.fairness._backlog import Backlog
 from vard_http.net.fairness._lanes import WRITE, Lane
 from vard_http.util import clocks, threads
 from vard_http.util.logger import Logger
@@ -63,6 +64,8 @@ class Scheduler(Protocol):
     window: float
     slice_seconds: float
     capacity: float
+    bulk_capacity: float
+    bulk_slice_seconds: float
     cost_in_flight: float
     timeout_seconds: float
     busy: asyncio.Event
@@ -221,6 +224,7 @@ class ClientQueue:
         self.running: dict[Ticket, None] = {}
         self.late: dict[Ticket, None] = {}
         """These have started after _LATE_SECONDS or more, and have no response yet."""
+        self.backlog = Backlog()
         self.window_cost = 0.0
         self.reserve_cost = 0.0
         self.flows: OrderedDict[Flow, None] = OrderedDict()
@@ -237,7 +241,12 @@ class ClientQueue:
     @property
     def has_room(self) -> bool:
         scheduler = self.scheduler
-        return self.window_cost < scheduler.window or scheduler.cost_in_flight < scheduler.capacity
+        capacity = scheduler.bulk_capacity if self.backlog.needs_long_queue else scheduler.capacity
+        return self.window_cost < scheduler.window or scheduler.cost_in_flight < capacity
+
+    def end_period(self) -> None:
+        open_requests = len(self.running) + sum(len(flow.waiting) for flow in self.flows)
+        self.backlog.record_period(open_requests, is_held_back=self.is_held_back)
 
     # The time slice.
 
@@ -258,7 +267,10 @@ class ClientQueue:
 
     def _run_slice(self) -> None:
         self._is_renewal_scheduled = False
-        self.slice_left = self.scheduler.slice_seconds
+        if self.backlog.needs_long_queue:
+            self.slice_left = self.scheduler.bulk_slice_seconds
+        else:
+            self.slice_left = self.scheduler.slice_seconds
         if self._deferred:
             self.scheduler.record_waiting(self)
         now = clocks.monotonic()

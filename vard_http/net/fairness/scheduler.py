@@ -1,7 +1,8 @@
 """Sets the limits of all clients of a member, and records who waits.
 
-There is one rule. A member takes as much work as it can do while a write waits for disks and
-links, plus QUEUE_SECONDS. More would not raise its throughput, and would only delay other clients.
+A member takes as much work as it can do while a write waits for disks and links, plus a queue.
+The first part keeps it busy. The queue only makes batches larger, so it is short while a modest
+client would wait behind it.
 """
 
 import asyncio
@@ -13,18 +14,29 @@ from typing import Final
 from weakref import WeakValueDictionary
 
 from vard_http.net.fairness._lanes import WRITE, Lane
+from vard_http.net.fairness._usage import RecentUsage
 from vard_http.net.fairness.queues import ClientId, ClientQueue, Flow
 from vard_http.util import clocks
 
-QUEUE_SECONDS: Final = 0.016
-"""This much work makes batches efficient. A flood delays other clients by about as much."""
+QUEUE_SECONDS: Final = 0.005
+"""A flood delays a modest client by about this much."""
 
-SLICE_SECONDS: Final = 0.002
+SLICE_SECONDS: Final = 0.001
+
+_BULK_QUEUE_SECONDS: Final = 0.1
+_BULK_SLICE_SECONDS: Final = 0.01
+"""These apply without a modest client. They are still too short to cause an election."""
 
 PERIOD_SECONDS: Final = 0.25
 
 REPORTED_SECONDS: Final = 10
 MAX_REPORTED_CLIENTS: Final = 10
+
+_MIN_BULK_COST: Final = 0.1 * PERIOD_SECONDS
+"""A client that uses less in a period would not gain from larger batches."""
+
+_MODEST_RATIO: Final = 4
+"""A modest client uses this many times less than the heaviest one."""
 
 _MIN_SPEED: Final = 0.5
 """A member with few requests seems slower than it is, because its batches are small."""
@@ -43,6 +55,9 @@ class FairScheduler:
         self.window = inf
         """Beyond the capacity, a client may start a request while its own cost less than this."""
         self.slice_seconds = inf
+        self.bulk_capacity = inf
+        self.bulk_slice_seconds = inf
+        """These two are for a client whose backlog `needs_long_queue`."""
         self.timeout_seconds = inf
         """Limits the time from the arrival of a request that has to wait until its response."""
         self.waited_seconds = 0.0
@@ -50,6 +65,9 @@ class FairScheduler:
         """It is set while the capacity matters, so that the round trip has to be measured."""
         self.disk_seconds: Callable[[], float] = lambda: 0.0
         """Returns for how long the disk has been busy with bytes so far, without its syncs."""
+        self.usage = RecentUsage()
+        self.lightest_elsewhere = inf
+        """The other members' `usage.lightest`. Their clients wait for the same log."""
         self._round_trip = 0.0
         self._speed = 1.0
         """The estimated cost that a second of work has served in the last period."""
@@ -123,23 +141,25 @@ class FairScheduler:
 
     def _end_period(self) -> None:
         self._timer = None
-        self._measure_speed()
+        used = {flow: flow.used for flow in self._active}
+        self._active.clear()
+        for flow in used:
+            flow.used = 0.0
+        for client in {flow.client for flow in used}:
+            client.end_period()
+        self.usage.record_period(used)
+        self._measure_speed(sum(used.values()))
         self._record_waits()
         self._update_limits()
         if self.cost_in_flight > QUEUE_SECONDS * self._speed:
-            self.busy.set()  # The round trip may have become shorter.
-        if any(self._waits):
+            self.busy.set()  # The round trip may have become shorter, or a modest client come.
+        if self.usage or any(self._waits):
             self._start_period()
 
     def _work_seconds(self) -> float:
         return clocks.process_time() + self.disk_seconds()
 
-    def _measure_speed(self) -> None:
-        cost = 0.0
-        for flow in self._active:
-            cost += flow.used
-            flow.used = 0.0
-        self._active.clear()
+    def _measure_speed(self, cost: float) -> None:
         if seconds := self._work_seconds() - self._work_at_period_start:
             self._speed = min(max(cost / seconds, _MIN_SPEED), _MAX_SPEED)
 
@@ -155,16 +175,26 @@ class FairScheduler:
         self._held_back_clients = len(waits)
         self._waits.append(dict(Counter(waits).most_common(MAX_REPORTED_CLIENTS)))
 
+    def _is_bulk_load(self) -> bool:
+        lightest = min(self.usage.lightest or inf, self.lightest_elsewhere)
+        return _MIN_BULK_COST <= self.usage.heaviest <= _MODEST_RATIO * lightest
+
     def _update_limits(self) -> None:
         clients = max(1, self._held_back_clients)
-        self.capacity = (self._round_trip + QUEUE_SECONDS) * self._speed
+        self.bulk_capacity = (self._round_trip + _BULK_QUEUE_SECONDS) * self._speed
+        self.bulk_slice_seconds = _BULK_SLICE_SECONDS / clients
+        if self._is_bulk_load():
+            self.capacity = self.bulk_capacity
+            self.slice_seconds = self.bulk_slice_seconds
+        else:
+            self.capacity = (self._round_trip + QUEUE_SECONDS) * self._speed
+            self.slice_seconds = SLICE_SECONDS / clients
         self.window = self.capacity / clients
-        self.slice_seconds = SLICE_SECONDS / clients
 
     # Only programs written for 0.9 use these.
 
     def set_exclusive(self, is_exclusive: bool) -> None:
-        """Does nothing: a client that is alone has the same limits as any other."""
+        """Does nothing: the scheduler decides by itself."""
 
     @property
     def demand(self) -> object:
