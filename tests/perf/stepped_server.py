@@ -40,7 +40,7 @@ class Clock:
     """Replaces the clocks by functions in C, which cost about as much as the real ones."""
 
     def __init__(self):
-        self._readings = {"monotonic": 1000.0}
+        self._readings = {"monotonic": 1000.0, "process_time": 0.0}
         self.advance(0)
         for name in self._readings:
             setattr(time, name, partial(operator.getitem, self._readings, name))

@@ -9,3 +9,4 @@ from vard_http.net.fairness import scheduler
 def without_time_slices(monkeypatch):
     """These tests count iterations of the event loop, and a slow machine must not need more."""
     monkeypatch.setattr(scheduler, "SLICE_SECONDS", inf)
+    monkeypatch.setattr(scheduler, "_BULK_SLICE_SECONDS", inf)

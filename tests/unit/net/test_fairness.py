@@ -236,10 +236,11 @@ async def test_a_flood_that_has_grown_returns_to_the_short_queue():
 @in_virtual_time
 async def test_a_slower_processor_gets_less_work():
     scheduler = new_scheduler()
+    scheduler.set_round_trip(0.02)
     submit(scheduler.new_flow("a"), 0.3).release()
     with mock.patch.object(clocks, "process_time", return_value=0.5):
         await asyncio.sleep(1)
-    assert scheduler.capacity == pytest.approx(0.6 * QUEUE_SECONDS)
+    assert scheduler.capacity == pytest.approx(0.6 * (0.02 + QUEUE_SECONDS))
 
 
 @in_virtual_time

@@ -187,7 +187,7 @@ class FairScheduler:
             self.capacity = self.bulk_capacity
             self.slice_seconds = self.bulk_slice_seconds
         else:
-            self.capacity = (self._round_trip + QUEUE_SECONDS) * self._speed
+            self.capacity = max((self._round_trip + QUEUE_SECONDS) * self._speed, QUEUE_SECONDS)
             self.slice_seconds = SLICE_SECONDS / clients
         self.window = self.capacity / clients
 
