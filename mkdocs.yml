@@ -49,6 +49,7 @@ nav:
   - How-to:
       - Operations: operations.md
       - Monitoring: monitoring.md
+      - A full store: quota.md
       - History and undo: history.md
       - Backup and restore: backups.md
       - Upgrade and rollback: upgrade.md
@@ -92,6 +93,7 @@ nav:
       - Storage and the v3 store: internals/v3-store.md
       - The decision at a start: internals/start.md
       - Fairness: internals/fairness.md
+      - Recovery from a full store: internals/quota.md
       - The standby: internals/standby.md
       - Departures from Raft.v: internals/raft.md
       - Verification: internals/verification.md

@@ -27,3 +27,5 @@ etcd:
         value: 3.5.24
       - name: history-bytes  # See docs/kubernetes-undo.md.
         value: "1073741824"
+      - name: quota-mode  # See docs/quota.md.
+        value: recover

@@ -152,12 +152,31 @@ groups:
           summary: "The v3 data of member {{ $labels.member }} differs from the others': v3 writes are rejected."
 
       - alert: VardQuotaLow
-        expr: vard_data_bytes{job="vard-http"} > 0.9 * vard_data_quota_bytes{job="vard-http"}
+        # With --quota-mode=recover, old revisions are meant to fill v3's quota.
+        expr: >
+          vard_data_bytes{job="vard-http"} > 0.9 * vard_data_quota_bytes{job="vard-http"}
+            unless (vard_data_bytes{job="vard-http", api="v3"}
+              and ignoring (api, limit) vard_live_data_ratio{job="vard-http"})
         for: 5m
         labels: {severity: warning}
         annotations:
           runbook: docs/troubleshooting.md#out-of-space
           summary: "{{ $labels.instance }} holds {{ $value | humanize1024 }}B in {{ $labels.api }}, over 90% of its quota."
+
+      # It has no `for`, because the label `client` can change with every scrape.
+      - alert: VardStoreFilling
+        expr: vard_live_data_seconds_left{job="vard-http"} > 0
+        labels: {severity: warning}
+        annotations:
+          runbook: docs/troubleshooting.md#out-of-space
+          summary: "{{ $labels.client }} fills the {{ $labels.limit }} of {{ $labels.instance }} in {{ $labels.prefix }}. Time left: {{ $value | humanizeDuration }}."
+
+      - alert: VardGrowthRejected
+        expr: vard_live_data_seconds_left{job="vard-http"} == 0
+        labels: {severity: critical}
+        annotations:
+          runbook: docs/troubleshooting.md#out-of-space
+          summary: "{{ $labels.instance }} rejects growth in {{ $labels.prefix }}, where {{ $labels.client }} has filled its {{ $labels.limit }}."
 
       - alert: VardDiskLow
         expr: >

@@ -13,6 +13,7 @@ from tests.compat.kubernetes import StoreError
 from tests.harness.processes import StartFailed
 from tests.kubernetes import (
     faults,
+    full_store,
     helm_scenario,
     kubeadm,
     noisy_clients,
@@ -39,6 +40,7 @@ SCENARIOS = (
     "restore",
     "undelete",
     "undelete-on-etcd",
+    "full-store",
 )
 
 NEED_NAMESPACES = ("kubeadm", "replace", "takeover", "helm")
@@ -54,7 +56,7 @@ def parse_arguments() -> argparse.Namespace:
         "--store",
         choices=("vard", "etcd"),
         default="vard",
-        help="etcd gives a baseline for the faults or the soak",
+        help="etcd gives a baseline for the faults, the full store or the soak",
     )
     parser.add_argument(
         "--keep-logs", action="store_true", help="keep the logs even if the run passes"
@@ -109,6 +111,8 @@ def run_scenario(
             undelete.run(programs, directory, "vard")
         case "undelete-on-etcd":
             undelete.run(programs, directory, "etcd")
+        case "full-store":
+            full_store.run(programs, directory, arguments.store)
         case "soak":
             clients: dict[str, soak.Client] = {}
             if arguments.flood:
@@ -139,7 +143,7 @@ def main() -> int:
                 raise Failure(f"the scenario {name} needs namespaces")
             else:
                 print(f"Skipped: the scenario {name} needs namespaces.")
-    except (Failure, StoreError, StartFailed) as failure:
+    except (Failure, ProgramsMissing, StoreError, StartFailed) as failure:
         print(f"\nFailed: {failure}\nThe logs are in {directory}", file=sys.stderr)
         return 1
     if arguments.keep_logs:

@@ -35,25 +35,31 @@ def find_programs() -> Programs:
         raise ProgramsMissing(f"{DIRECTORY_VARIABLE} is {directory}, which lacks one of {names}")
     if paths := _find_in(None) or _find_in(str(INSTALL_PREFIX / "bin")):
         return paths
-    if micromamba := shutil.which("micromamba"):
-        print(f"Installing conda-forge's {PACKAGE} into {INSTALL_PREFIX}", flush=True)
-        command = [
-            micromamba,
-            "create",
-            "-qy",
-            "-p",
-            str(INSTALL_PREFIX),
-            "-c",
-            "conda-forge",
-            PACKAGE,
-        ]
-        subprocess.run(command, check=False)
-        if paths := _find_in(str(INSTALL_PREFIX / "bin")):
-            return paths
+    _install(PACKAGE, INSTALL_PREFIX)
+    if paths := _find_in(str(INSTALL_PREFIX / "bin")):
+        return paths
     raise ProgramsMissing(
         f"{names} are needed. Put them on the PATH, set {DIRECTORY_VARIABLE} to their directory,"
         f" or install micromamba, so that conda-forge's {PACKAGE} can be installed automatically."
     )
+
+
+def find_kubectl() -> str:
+    """Raises ProgramsMissing."""
+    prefix = INSTALL_PREFIX.with_name("kubectl")
+    path = os.pathsep.join([*os.get_exec_path(), str(prefix / "bin")])
+    if not shutil.which("kubectl", path=path):
+        _install("kubernetes-client", prefix)
+    if found := shutil.which("kubectl", path=path):
+        return found
+    raise ProgramsMissing("kubectl is needed. Put it on the PATH, or install micromamba.")
+
+
+def _install(package: str, prefix: Path) -> None:
+    if micromamba := shutil.which("micromamba"):
+        print(f"Installing conda-forge's {package} into {prefix}", flush=True)
+        command = [micromamba, "create", "-qy", "-p", str(prefix), "-c", "conda-forge", package]
+        subprocess.run(command, check=False)
 
 
 def _find_in(directory: str | None) -> Programs | None:

@@ -82,6 +82,29 @@ def test_a_quota_fills(api, tmp_path):
     drill.check_alerts()
 
 
+def test_a_prefix_fills_a_store_that_recovers(tmp_path):
+    filling, rejected = (
+        f'{name},prefix="/big/",client="127.0.0.1"'
+        for name in ("VardStoreFilling", "VardGrowthRejected")
+    )
+    size = QUOTA_BYTES // 100
+    with Server(quota_backend_bytes=QUOTA_BYTES, quota_mode="recover") as server:
+        drill = Drill([server], tmp_path)
+        assert all(write(server, "v3", f"/big/{number}", size) for number in range(77))
+        drill.finds("space.filling")
+        drill.expect(firing=[filling], silent=[rejected])
+        assert not all(write(server, "v3", f"/big/{number}", size) for number in range(90))
+        drill.finds("space.rejecting", "health.ok")
+        assert "space.v3-quota" not in drill.findings()
+        drill.expect(firing=[rejected], silent=[filling, "VardQuotaLow", "VardNoSpace"])
+
+        drill.vardctl("rm", "--v3", "-r", "/big")
+        assert write(server, "v3", "/big/more", size)
+        drill.finds("space.ok")
+        drill.expect(silent=[filling, rejected, "VardQuotaLow"])
+    drill.check_alerts()
+
+
 @each_api
 def test_a_disk_fills(api, tmp_path, monkeypatch):
     free_bytes = mock.Mock(return_value=100 << 20)

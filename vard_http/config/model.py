@@ -40,6 +40,8 @@ class Config:
     data_dir: str = _setting("data-dir")
     snapshot_count: int = _setting("snapshot-count")
     quota_backend_bytes: int = _setting("quota-backend-bytes")
+    quota_mode: str = _setting("quota-mode")
+    memory_limit_bytes: int = _setting("memory-limit-bytes")
     auto_disarm_nospace: bool = _setting("auto-disarm-nospace")
     auto_rejoin: bool = _setting("auto-rejoin")
     auto_resize: bool = _setting("auto-resize")

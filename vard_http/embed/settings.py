@@ -15,6 +15,8 @@ class Settings(TypedDict, total=False):
     name: str
     snapshot_count: int
     quota_backend_bytes: int
+    quota_mode: str
+    memory_limit_bytes: int
     auto_disarm_nospace: bool
     auto_rejoin: bool
     auto_resize: bool

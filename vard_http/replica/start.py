@@ -51,6 +51,7 @@ from vard_http.statemachine.vard_sessions import ClientCache
 from vard_http.storage import Durable, Identity, Storage, StorageError, exists, open_storage
 from vard_http.storage.key_history import SqliteKeyHistory
 from vard_http.util import clocks
+from vard_http.util._memory_limit import memory_limit_bytes
 from vard_http.util.logger import Logger
 from vard_http.util.randomness import rng as process_rng
 
@@ -233,6 +234,8 @@ def _load_opened(
             download_timeout=config.download_timeout / 1e9,
             claimed_version=config.claim_version,
             starts_as_standby=bool(config.standby_of),
+            recovers_from_quota=config.quota_mode == "recover",
+            memory_limit_bytes=memory_limit_bytes(config.memory_limit_bytes),
         ),
         raft.Settings(
             heartbeat_interval=config.heartbeat_interval,

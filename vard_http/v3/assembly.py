@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 import sys
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
 from ssl import SSLContext
 from typing import TYPE_CHECKING, Final
@@ -35,6 +35,7 @@ from vard_http.statemachine.mvcc.keys.retention import (
     RevisionRetention,
 )
 from vard_http.util.units import NANOSECONDS_PER_SECOND
+from vard_http.v3.backend._recovery.monitor import ResourceMonitor
 from vard_http.v3.backend.authorizer import Authorizer
 from vard_http.v3.backend.backend import V3Backend
 from vard_http.v3.backend.executor import RequestExecutor
@@ -206,6 +207,7 @@ class V3Api:
     def metrics(self) -> Iterable[Metric]:
         """Yields the v3 metrics for /metrics."""
         yield family("etcd_server_quota_backend_bytes", self._quota_bytes)
+        yield from _space_metrics(self._backend.space_monitors)
         yield from store_metrics(self._backend.applier)
         yield from call_metrics(self._methods, self.counters)
         extensive = self._config.metrics == "extensive"
@@ -323,6 +325,20 @@ class V3Api:
         if results is None:
             return plain_error(409, b"not the leader")
         return Response(200, ((b"Content-Type", JSON),), encode_results(results))
+
+
+def _space_metrics(monitors: Sequence[ResourceMonitor]) -> Iterable[Metric]:
+    levels: dict[tuple[str, ...], float] = {}
+    seconds: dict[tuple[str, ...], float] = {}
+    for monitor in monitors:
+        limit = monitor.resource.value
+        levels[limit,] = monitor.usage().level
+        for prefix, client, seconds_left in monitor.forecasts():
+            # Anyone may read the metrics, so they name no user.
+            _, _, address = client.rpartition("@")
+            seconds[limit, prefix, address] = seconds_left
+    yield family("vard_live_data_ratio", levels, "limit")
+    yield family("vard_live_data_seconds_left", seconds, "limit", "prefix", "client")
 
 
 def _record_logins(replica: ServerReplica, tokens: SimpleTokens | JwtTokens) -> None:

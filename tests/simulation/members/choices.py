@@ -48,11 +48,13 @@ class Choices:
         """A profile such as `members:size=3,kill,Registers` follows up a suspicion.
 
         It fixes some NUMBERS. If it names faults, actions or clients, the run has no others, and
-        no standby or backup unless it asks for one.
+        no standby or backup unless it asks for one. `quota_bytes=N` adds --quota-mode=recover, and
+        a client that fills that quota.
         """
         words = [word.partition("=") for word in profile.partition(":")[2].split(",") if word]
         named = {name for name, _, value in words if not value}
         fixed = {name: int(value) for name, _, value in words if value}
+        quota_bytes = fixed.pop("quota_bytes", 0)
         _reject_unknown(named, fixed)
         if named:
             fixed = {"standby_size": 0, "backup_minutes": 0, "checked_commits": 0} | fixed
@@ -79,6 +81,11 @@ class Choices:
             self.workloads.append(backups.restore_drill)
         if self.standby_size:
             self.actions += operator.STANDBY_ACTIONS
+        if quota_bytes:
+            self.flags["quota-mode"] = "recover"
+            self.flags["quota-backend-bytes"] = quota_bytes
+            self.flags["memory-limit-bytes"] = -1  # The machine's own would change the run.
+            self.workloads.append(workloads.runaway)
 
     def _choose_flags(self, rng):
         return {

@@ -75,7 +75,7 @@ def explain(error: ClientError) -> str:
             " reads and deletes still work"
         )
     elif isinstance(error, v3.Refused) and ErrorText.NO_SPACE.matches(error):
-        reason += ": `vardctl alarm list` says how to make v3 accept writes again"
+        reason += ": `vardctl check` says how to make v3 accept writes again"
     elif isinstance(error, v3.Refused) and ErrorText.NO_USER.matches(error):
         reason += ": v3 has authentication enabled, so give --user NAME"
     elif is_v2_disabled(error):

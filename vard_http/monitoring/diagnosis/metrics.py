@@ -153,6 +153,17 @@ class StandbyStatus:
 
 
 @dataclass(frozen=True)
+class FillingPrefix:
+    """`level` is the share of `limit` that all live data takes."""
+
+    limit: str
+    level: float
+    prefix: str
+    client: str
+    seconds_left: float
+
+
+@dataclass(frozen=True)
 class SnapshotTransfer:
     sent_bytes: int
     expected_bytes: int
@@ -225,6 +236,8 @@ class MemberMetrics(RaftStatus):
     peer_certificate_problems: tuple[str, ...] = ()
     reached_shares: tuple[tuple[str, str], ...] = ()
     """Pairs of a budget and the address of a client."""
+    recovers_from_quota: bool = False
+    filling: tuple[FillingPrefix, ...] = ()
 
 
 def build_member_metrics(metrics: Exposition, raft: RaftStatus) -> MemberMetrics:
@@ -275,11 +288,23 @@ def build_member_metrics(metrics: Exposition, raft: RaftStatus) -> MemberMetrics
             (labels.get("budget", ""), labels.get("address", ""))
             for labels, _ in metrics.samples("vard_client_share_reached")
         ),
+        recovers_from_quota=bool(metrics.samples("vard_live_data_ratio")),
+        filling=_filling_prefixes(metrics),
         transfers=_transfers(metrics),
         apis=_api_metrics(metrics),
         no_space_causes=tuple(cause for cause, is_active in causes.items() if is_active),
         recent_leader_changes=metrics.value("vard_recent_leader_changes"),
         fsync_buckets=all_fsyncs if recent_fsync is None else {},
+    )
+
+
+def _filling_prefixes(metrics: Exposition) -> tuple[FillingPrefix, ...]:
+    levels = metrics.sums_by_label("vard_live_data_ratio", "limit")
+    return tuple(
+        FillingPrefix(limit, level, labels.get("prefix", ""), labels.get("client", ""), seconds)
+        for limit, level in levels.items()
+        for labels, seconds in metrics.samples("vard_live_data_seconds_left")
+        if labels.get("limit") == limit
     )
 
 

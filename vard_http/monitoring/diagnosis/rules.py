@@ -19,6 +19,7 @@ from vard_http.monitoring.diagnosis.metrics import (
     NO_LEADER,
     BackupStatus,
     CertificateStatus,
+    FillingPrefix,
     MemberMetrics,
     p99_between,
 )
@@ -521,6 +522,7 @@ def check_space(observation: Observation) -> Iterator[Finding]:
         stored = format_size(apis["v3"].data_bytes)
         quota = format_size(apis["v3"].quota_bytes)
         problems.append(make_finding("space", "v3-alarm", stored=stored, quota=quota))
+    problems += _filling_problems(each for _, metrics in members for each in metrics.filling)
     for name, metrics in members:
         problems += (*_quota_problems(metrics, name), *_disk_problems(metrics, name))
     yield from problems
@@ -528,6 +530,26 @@ def check_space(observation: Observation) -> Iterator[Finding]:
         sizes = [metrics.stored for _, metrics in members if metrics.stored is not None]
         by_api = " and ".join(f"{format_size(apis[api].data_bytes)} in {api}" for api in apis)
         yield make_finding("space", "ok", stored=by_api or format_size(max(sizes, default=None)))
+
+
+def _filling_problems(reports: Iterable[FillingPrefix]) -> Iterator[Finding]:
+    """All members hold the same keys, so only the most urgent report of each prefix is shown."""
+    by_urgency = sorted(reports, key=lambda each: -each.seconds_left)
+    for each in {(each.limit, each.prefix): each for each in by_urgency}.values():
+        forecast = "it does not grow now"
+        if math.isfinite(each.seconds_left):
+            forecast = f"{format_age(each.seconds_left)} left at this rate"
+        is_memory = each.limit == "memory"
+        yield make_finding(
+            "space",
+            "filling" if each.seconds_left else "rejecting",
+            prefix=each.prefix,
+            client=each.client,
+            usage=each.level,
+            limit="the memory for keys" if is_memory else "the quota",
+            setting="the memory limit" if is_memory else "--quota-backend-bytes",
+            forecast=forecast,
+        )
 
 
 def _quota_problems(metrics: MemberMetrics, name: str) -> Iterator[Finding]:
@@ -541,6 +563,8 @@ def _quota_problems(metrics: MemberMetrics, name: str) -> Iterator[Finding]:
         for api, each in metrics.apis.items()
         if not any(cause.startswith(api) for cause in causes)
     }
+    if metrics.recovers_from_quota:
+        usages.pop("v3-quota", None)  # Old revisions are meant to fill it.
     if not (metrics.apis or metrics.no_space):
         usages["quota"] = (metrics.quota_used, metrics.quota)
     for outcome, (used, quota) in usages.items():

@@ -5,7 +5,7 @@ also owns the store's background work: compaction, watcher catch-up and the quot
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -21,6 +21,8 @@ from vard_http.statemachine.mvcc.reads.pending import PendingResponse
 from vard_http.statemachine.mvcc.store import MvccStore
 from vard_http.statemachine.mvcc.watch.watch_hub import WatchHub
 from vard_http.util import clocks
+from vard_http.v3.backend._recovery.monitor import ResourceMonitor
+from vard_http.v3.backend._recovery.quota import RecoveringQuota
 from vard_http.v3.backend.compaction import Compactor
 from vard_http.v3.backend.compaction_hash import CompactionHasher
 from vard_http.v3.backend.proposals import (
@@ -68,7 +70,13 @@ class V3Backend:
 
         request_limit = max_request_bytes - ETCD_PROPOSAL_OVERHEAD_BYTES
         proposer = Proposer(replica, request_limit, memory)
-        self._quota = SpaceQuota(replica, proposer, quota_bytes, request_limit)
+        self._quota: SpaceQuota
+        self.space_monitors: Sequence[ResourceMonitor] = ()
+        if replica.settings.recovers_from_quota:
+            self._quota = RecoveringQuota(replica, proposer, quota_bytes, request_limit)
+            self.space_monitors = self._quota.monitors
+        else:
+            self._quota = SpaceQuota(replica, proposer, quota_bytes, request_limit)
         self._compactor = Compactor(replica, self.applier)
         self.compaction_hasher = CompactionHasher(replica, self._compactor.wake)
 
@@ -182,5 +190,4 @@ class V3Backend:
     def _tick(self) -> None:
         self._timer = self._loop.call_later(TICK_INTERVAL_SECONDS, self._tick)
         self._compactor.wake()  # A read that was blocking compaction may have finished.
-        self._quota.check_growth()
-        self._quota.disarm_if_possible()
+        self._quota.tick()

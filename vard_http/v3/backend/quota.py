@@ -2,6 +2,7 @@
 
 A member that exceeds its quota raises the NOSPACE alarm. The alarm goes through the Raft log, so it
 stops writes on all members. With --auto-disarm-nospace, it also disarms the alarm again.
+`_recovery` has the other --quota-mode.
 
 A member sees neither the writes that others have accepted nor, while it lags, the current size. So
 the writes that it has in flight may take only a small share of the remaining space, and further
@@ -34,9 +35,12 @@ from vard_http.statemachine.mvcc.growth import (
 from vard_http.statemachine.mvcc.log.apply import SWEEP_SLICE_ROWS
 from vard_http.statemachine.mvcc.log.commands import Outcome
 from vard_http.statemachine.mvcc.validation import added_bytes
+from vard_http.util.logger import Logger
 from vard_http.util.sizes import MAX_ACCOUNT_BYTES
 from vard_http.v3.backend.proposals import Proposer, ResponseCallback
 from vard_http.v3.backend.write_errors import status_of_failed_write
+
+log = Logger("quota")
 
 DISARM_BELOW_FRACTION: Final = 0.9
 """The alarm is disarmed only below this share of the quota, so that it does not flap."""
@@ -67,9 +71,12 @@ class SpaceQuota:
         self._replica = replica
         self._proposer = proposer
         self._quota_bytes = quota_bytes
+        self._unchecked_bytes = quota_bytes
+        """While the store is well below this size, a write needs no `confirm_space`."""
         self._max_value_bytes = max_value_bytes
         self._in_flight_bytes = 0
         self._waiting: deque[_WaitingWrite] = deque()
+        self._has_waiting = False
         self._last_number = 0
         self._confirmation: asyncio.Task[None] | None = None
         self._admitted: Message | None = None
@@ -87,6 +94,11 @@ class SpaceQuota:
             if task is not None:
                 task.cancel()
 
+    def tick(self) -> None:
+        """Must be called a few times a second."""
+        self.check_growth()
+        self.disarm_if_possible()
+
     def has_space(self, request: Message) -> bool:
         """Returns whether `request` may be proposed at once. If not, `confirm_space` must decide.
 
@@ -97,7 +109,9 @@ class SpaceQuota:
             return True
         copies = len(copied_keys(request))
         disk = self._replica.quota
-        must_wait = self._waiting or not self._fits_in_flight(size + copies * self._max_value_bytes)
+        must_wait = self._has_waiting or not self._fits_in_flight(
+            size + copies * self._max_value_bytes
+        )
         if must_wait and request is not self._admitted and not disk.disk_full:
             return False
         if copies:
@@ -115,6 +129,7 @@ class SpaceQuota:
         deadline = replica.clock.monotonic() + replica.settings.request_timeout
         self._last_number += 1
         self._waiting.append(_WaitingWrite(self._last_number, deadline, request, done))
+        self._has_waiting = True
         self._decide_waiting()
 
     def propose(self, request: Message, peer: str, done: ResponseCallback, user: str = "") -> None:
@@ -135,7 +150,7 @@ class SpaceQuota:
 
     def _end_write(self, size: int, done: ResponseCallback, outcome: Outcome) -> None:
         self._in_flight_bytes -= size
-        if self._waiting:
+        if self._has_waiting:
             self._decide_waiting()
         done(outcome)
 
@@ -148,10 +163,13 @@ class SpaceQuota:
 
     def _fits_in_flight(self, size: int) -> bool:
         replica = self._replica
-        remaining = min(self._quota_bytes - replica.mvcc.size, replica.quota.disk_room_bytes)
+        remaining = min(self._unchecked_bytes - replica.mvcc.size, replica.quota.disk_room_bytes)
         return (self._in_flight_bytes + size) * IN_FLIGHT_DIVISOR <= remaining
 
-    def _decide_waiting(self, confirmed: int = 0, error: ReplicaError | None = None) -> None:
+    def _decide_waiting(self) -> None:
+        self._decide_in_order(0, None)
+
+    def _decide_in_order(self, confirmed: int, error: ReplicaError | None) -> None:
         """Decides on waiting writes in order, as far as that is possible now.
 
         For those up to the number `confirmed`, the size is up to date, or `error` says why not.
@@ -173,14 +191,20 @@ class SpaceQuota:
                 self._confirmation = asyncio.create_task(self._confirm_size(self._last_number))
                 return
             self._waiting.popleft()
-            self._admitted = write.request
-            run_callback(write.done, rejection)
-            self._admitted = None
+            self._has_waiting = bool(self._waiting)
+            self._conclude(write.request, write.done, rejection)
+
+    def _conclude(
+        self, request: Message, done: DecisionCallback, rejection: StatusError | None
+    ) -> None:
+        self._admitted = request
+        run_callback(done, rejection)
+        self._admitted = None
 
     async def _confirm_size(self, confirmed: int) -> None:
         error = await self._update_size()
         self._confirmation = None
-        self._decide_waiting(confirmed, error)
+        self._decide_in_order(confirmed, error)
 
     def _check_alone(self, request: Message) -> StatusError | None:
         """Decides by the up-to-date size, while this member has no write in flight."""
@@ -232,10 +256,7 @@ class SpaceQuota:
         return None
 
     def disarm_if_possible(self) -> None:
-        """With --auto-disarm-nospace, disarms this member's alarm once it has space again.
-
-        The leader also disarms alarms that name no member, as after a removal or a restore.
-        """
+        """With --auto-disarm-nospace, disarms this member's alarm once it has space again."""
         replica = self._replica
         store = replica.mvcc
         if not (store.alarms.raised and replica.settings.auto_disarm_nospace):
@@ -244,13 +265,26 @@ class SpaceQuota:
             return
         if store.size + self._rejected_bytes > self._quota_bytes:
             return
-        for member in sorted(store.alarms.members(AlarmType.NOSPACE)):
+        self._disarm()
+
+    def _disarm(self) -> None:
+        """The leader also disarms alarms that name no member, as after a removal or a restore."""
+        replica = self._replica
+        for member in sorted(replica.mvcc.alarms.members(AlarmType.NOSPACE)):
             if member == replica.me or (
                 replica.is_leader and member not in replica.cluster.members
             ):
                 self._propose_alarm(AlarmAction.DEACTIVATE, member)
 
     def _raise_alarm(self) -> None:
+        store = self._replica.mvcc
+        if not (self._alarm_in_flight or store.alarms.has(AlarmType.NOSPACE)):
+            log.warning(
+                "raising the NOSPACE alarm, which stops all v3 writes;"
+                " with --quota-mode=recover, only the prefix that fills the store is stopped",
+                stored=store.size,
+                quota=self._quota_bytes,
+            )
         self._propose_alarm(AlarmAction.ACTIVATE, self._replica.me)
 
     def _propose_alarm(self, action: AlarmAction, member: int) -> None:

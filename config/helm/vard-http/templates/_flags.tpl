@@ -30,6 +30,7 @@
   "claim-version" "3.5.24"
   "initial-cluster-token" .Values.initialClusterToken
   "log-level" .Values.logLevel
+  "quota-mode" "recover"
   "watch-progress-notify-interval" "5s"
 }}
 {{- range .Values.extraEnvVars }}

@@ -183,6 +183,17 @@ async def maintenance(world, host, rng):
     await asyncio.sleep(2)
 
 
+async def runaway(world, host, rng):
+    """Fills the quota with new keys and old revisions, and rarely deletes them."""
+    value = bytes(host.flags["quota-backend-bytes"] // 25)
+    for key in (b"runaway/hot", b"runaway/%d" % rng.getrandbits(32)):
+        await world.api.call(host, "KV/Put", pb.PutRequest(key, value))
+    if rng.random() < 0.02:
+        await world.api.call(
+            host, "KV/DeleteRange", pb.DeleteRangeRequest(b"runaway/", b"runaway0")
+        )
+
+
 WORKLOADS = (
     transfers,
     bulk_writes,

@@ -11,6 +11,7 @@ an integer that packs the row's revision, number and size (stamps.py).
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
+from itertools import compress
 from operator import attrgetter
 from typing import Final
 
@@ -128,6 +129,8 @@ class KeyIndex:
         self._chunks: list[_Chunk] = []
         self._firsts: list[bytes] = []
         """Holds the first key of each chunk. Chunks are never empty."""
+        self.live_count = 0
+        self.live_key_bytes = 0
 
     def extend(self, items: Sequence[Item], revision: int) -> None:
         """Appends `items`, which must be sorted, above all other keys, and as of `revision`."""
@@ -138,6 +141,8 @@ class KeyIndex:
             keys = list(map(_key_of, chunk_items))
             self._chunks.append(_Chunk(keys, chunk_items, _count_live(chunk_items), revision))
             self._firsts.append(keys[0])
+            self.live_count += self._chunks[-1].live_count
+            self.live_key_bytes += sum(map(len, compress(keys, map(_created_of, chunk_items))))
 
     def pieces(self) -> list[object]:
         """Returns objects of bounded size that together keep the index's memory alive."""
@@ -182,6 +187,8 @@ class KeyIndex:
             keys.insert(index, key)
             chunk.items.insert(index, item)
             self._firsts[number] = keys[0]
+        self.live_count += 1
+        self.live_key_bytes += len(key)
         chunk.live_count += 1
         chunk.counted_at = revision
         return item
@@ -201,6 +208,8 @@ class KeyIndex:
 
     def mark_deleted(self, items: Sequence[Item], revision: int) -> None:
         """Subtracts deleted `items`, which must be sorted by key, from the live counts."""
+        self.live_count -= len(items)
+        self.live_key_bytes -= sum(map(len, map(_key_of, items)))
         start = 0
         # Each iteration handles all the items that are in one chunk.
         while start < len(items):

@@ -18,14 +18,21 @@ A row is the stored form of one change of one v3 key (rows.py).
 """
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 import msgspec
 
 from vard_http.statemachine.mvcc.keys.key_history import HistoryRules, Purge
 from vard_http.statemachine.mvcc.keys.key_index import Item
-from vard_http.statemachine.mvcc.keys.stamps import DELETION, REVISION_SHIFT, size_of
+from vard_http.statemachine.mvcc.keys.stamps import (
+    DELETION,
+    REVISION_SHIFT,
+    SIZE_BITS,
+    SIZE_SHIFT,
+    size_of,
+    total_size,
+)
 
 ROW_OVERHEAD_BYTES: Final = 200
 """A retained row counts with this much more than its size, for the memory that its index takes."""
@@ -51,6 +58,8 @@ class ObsoleteRows:
         self._readable: deque[ObsoleteRow] = deque()
         self._next_revision: list[ObsoleteRow] = []
         """These rows of the write in progress are needed by a watch that starts at its revision."""
+        self.readable_bytes = 0
+        """The size of the rows in those two queues."""
         self._unchecked: deque[ObsoleteRow] = deque()
         """These are retained, but may turn out to be excluded or purged."""
         self._checked: deque[ObsoleteRow] = deque()
@@ -71,9 +80,14 @@ class ObsoleteRows:
     def readable_count(self) -> int:
         return len(self._readable)
 
+    def readable(self) -> Iterator[ObsoleteRow]:
+        """Yields the rows in the order in which compactions free them."""
+        return iter(self._readable)
+
     def load(self, rows: Sequence[ObsoleteRow]) -> None:
         """Appends the rows of completed writes, which must be in order."""
         self._readable += rows
+        self.readable_bytes += total_size([row.stamp for row in rows])
 
     def forget(self, limit: int) -> bool:
         """Frees up to `limit` rows of a discarded store, and returns whether it found any."""
@@ -85,6 +99,7 @@ class ObsoleteRows:
 
     def supersede(self, item: Item, revision: int) -> None:
         """Records that a row of `revision` is about to follow the last row of a live key."""
+        self.readable_bytes += (item.last & SIZE_BITS) >> SIZE_SHIFT  # Saves each put a call.
         if item.last >> REVISION_SHIFT == revision:
             self._next_revision.append(ObsoleteRow(revision + 1, item, item.last))
         else:
@@ -92,6 +107,7 @@ class ObsoleteRows:
 
     def add_deletion(self, item: Item, next_revision: int) -> None:
         """Records that the last row of `item` is a deletion of the write in progress."""
+        self.readable_bytes += size_of(item.last)
         self._next_revision.append(ObsoleteRow(next_revision, item, item.last))
 
     def end_write(self) -> None:
@@ -113,6 +129,7 @@ class ObsoleteRows:
             size += size_of(row.stamp)
             self._unchecked.append(row)
             limit -= 1
+        self.readable_bytes -= size
         self._retained_bytes += size
         return size
 

@@ -216,7 +216,12 @@ class Revisions:
     @property
     def readable_rows(self) -> int:
         """Counts the rows that make up `size`."""
-        return self._index.count_live(b"", None) + self.obsolete.readable_count
+        return self._index.live_count + self.obsolete.readable_count
+
+    @property
+    def live_keys(self) -> tuple[int, int]:
+        """Returns the number of keys that currently exist, and the total length of their names."""
+        return self._index.live_count, self._index.live_key_bytes
 
     # Reading.
 

@@ -19,10 +19,10 @@ from typing import Final
 
 REVISION_SHIFT: Final = 96
 NUMBER_SHIFT: Final = 33
-_SIZE_SHIFT: Final = 1
+SIZE_SHIFT: Final = 1
 _NUMBER_MASK: Final = (1 << 63) - 1
 _SIZE_MASK: Final = (1 << 32) - 1
-_SIZE_BITS: Final = _SIZE_MASK << _SIZE_SHIFT
+SIZE_BITS: Final = _SIZE_MASK << SIZE_SHIFT
 
 DELETION: Final = 1
 """The deletion bit. Hot loops test it directly instead of calling `is_deletion`."""
@@ -34,7 +34,7 @@ ABSENT: Final = DELETION
 def stamp_of(revision: int, number: int, size: int = 0, deleted: bool = False) -> int:
     """Packs a stamp. Without a size, the result is the lowest stamp that the row can have."""
     # Joining the low parts first keeps the intermediate integers short.
-    return revision << REVISION_SHIFT | (number << NUMBER_SHIFT | (size << _SIZE_SHIFT | deleted))
+    return revision << REVISION_SHIFT | (number << NUMBER_SHIFT | (size << SIZE_SHIFT | deleted))
 
 
 def stamps_of(
@@ -42,7 +42,7 @@ def stamps_of(
 ) -> list[int]:
     """Applies `stamp_of` to many rows, without a call for each."""
     return [
-        revision << REVISION_SHIFT | (number << NUMBER_SHIFT | (size << _SIZE_SHIFT | is_deleted))
+        revision << REVISION_SHIFT | (number << NUMBER_SHIFT | (size << SIZE_SHIFT | is_deleted))
         for revision, number, size, is_deleted in zip(
             revisions, numbers, sizes, deleted, strict=True
         )
@@ -68,20 +68,20 @@ def numbers_of(stamps: Iterable[int]) -> list[int]:
 
 
 def size_of(stamp: int) -> int:
-    return stamp >> _SIZE_SHIFT & _SIZE_MASK
+    return stamp >> SIZE_SHIFT & _SIZE_MASK
 
 
 def sizes_of(stamps: Iterable[int]) -> list[int]:
     """Applies `size_of` to many stamps, without a call for each."""
-    return [(stamp & _SIZE_BITS) >> _SIZE_SHIFT for stamp in stamps]
+    return [(stamp & SIZE_BITS) >> SIZE_SHIFT for stamp in stamps]
 
 
 def total_size(stamps: Iterable[int]) -> int:
     """Returns the sum of the stamps' sizes."""
     total = 0
     for stamp in stamps:
-        total += stamp & _SIZE_BITS
-    return total >> _SIZE_SHIFT
+        total += stamp & SIZE_BITS
+    return total >> SIZE_SHIFT
 
 
 def is_deletion(stamp: int) -> int:

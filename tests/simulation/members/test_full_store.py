@@ -1,0 +1,199 @@
+"""Runs complete members with --quota-mode=recover against clients that fill the store."""
+
+import asyncio
+import contextlib
+import itertools
+import re
+
+import pytest
+
+from tests.simulation.members.api import Failed
+from tests.simulation.members.backups import restore_drill
+from tests.simulation.members.run import simulated_world
+from tests.simulation.members.takeover import check_standby
+from tests.simulation.run import play
+from tests.simulation.schedule import Schedule
+from vard_http.pb import administration as admin
+from vard_http.pb import messages as pb
+
+QUOTA_BYTES = 1_000_000
+CALM = (
+    "budget_percent=0,append_bytes=1000000,skew_percent=0,election_ms=1000,snapshot_count=9999,"
+    f"counts_as_large=0,quota_bytes={QUOTA_BYTES},slow_disk"
+)
+
+
+def simulate(scenario, choices="size=3", **flags):
+    async def main(world):
+        for host in world.hosts:
+            host.flags["auto-compaction-retention"] = "0"
+            host.flags |= {name.replace("_", "-"): value for name, value in flags.items()}
+            host.start()
+        await world.site.until_serving(world.hosts)
+        await scenario(world)
+        assert not any(host.replica.mvcc.alarms.raised for host in world.hosts)
+
+    with simulated_world(f"members:{CALM},{choices}", 0, Schedule()) as (world, run):
+        run(main(world))
+
+
+async def put(world, key, size, lease=0):
+    """Returns False if there is no space."""
+    try:
+        await world.site.call("KV/Put", pb.PutRequest(key, bytes(size), lease))
+    except Failed as error:
+        if "database space exceeded" not in str(error):
+            raise
+        return False
+    return True
+
+
+async def fill(world, pattern, size, clients=1):
+    numbers = itertools.count()
+
+    async def client():
+        while await put(world, pattern % next(numbers), size):
+            pass
+
+    await asyncio.gather(*(client() for _ in range(clients)))
+
+
+async def level(world, limit="quota"):
+    await asyncio.sleep(0.5)
+    metrics = (await world.api.request(world.site.any_host(), "GET", "/metrics")).decode()
+    return float(re.search(rf'vard_live_data_ratio{{limit="{limit}"}} (.*)', metrics)[1])
+
+
+async def restart(world, **flags):
+    world.site.stop()
+    for host in world.site.hosts:
+        host.flags |= flags
+    world.site.start()
+    await world.site.until_serving()
+
+
+def test_rewrites_wait_while_others_and_watchers_and_copies_notice_nothing():
+    async def scenario(world):
+        clock = asyncio.get_running_loop().time
+        writes = 40
+
+        async def watch(host):
+            async with world.api.stream(host, "Watch/Watch", pb.WatchResponse) as stream:
+                request = pb.WatchCreateRequest(b"hot", start_revision=1, prev_kv=True)
+                await stream.send(pb.WatchRequest(create_request=request))
+                events = 0
+                while events < writes:
+                    response = await stream.receive()
+                    assert not response.canceled
+                    events += len(response.events)
+
+        async def rewrite():
+            for _ in range(writes // 8):
+                assert await put(world, b"hot", 60_000)
+
+        await asyncio.sleep(3)
+        clients = asyncio.gather(*map(watch, world.site.hosts), *(rewrite() for _ in range(8)))
+        while not clients.done():
+            started = clock()
+            await world.ledger.write(world.site.any_host())
+            assert clock() - started < 0.5
+            assert all(host.replica.mvcc.size <= QUOTA_BYTES for host in world.site.hosts)
+            await asyncio.sleep(0.1)
+        await clients
+        await restore_drill(world, None, world.system.stream("drill"))
+        await check_standby(world)
+        assert not any("the source has compacted" in line for line in world.system.lines)
+
+    simulate(scenario, "size=3,standby_size=1,backup_minutes=60")
+
+
+def test_only_the_oldest_revisions_are_compacted_also_with_authentication():
+    async def scenario(world):
+        await world.site.call("Auth/UserAdd", admin.AuthUserAddRequest("root", "secret"))
+        await world.site.call("Auth/UserGrantRole", admin.AuthUserGrantRoleRequest("root", "root"))
+        await world.site.call("Auth/AuthEnable", admin.AuthEnableRequest())
+        with contextlib.suppress(Failed):
+            await put(world, b"logs in", 0)
+        store = world.site.any_host().replica.mvcc
+        for number in range(150):
+            assert await put(world, b"hot", 10_000)
+            assert min(number * 10_000, 0.7 * QUOTA_BYTES) < store.size < 0.95 * QUOTA_BYTES
+            await asyncio.sleep(0.2)
+
+    simulate(scenario, "size=1")
+
+
+@pytest.mark.parametrize("clients", [1, 20])
+def test_only_the_prefix_that_has_grown_is_stopped_until_it_is_deleted(clients):
+    async def scenario(world):
+        for number in range(30):
+            assert await put(world, b"/app/largest/%d" % number, 20_000)
+        await fill(world, b"/app/jobs/%d/log", 4000, clients)
+        assert 0.84 < await level(world) < 0.87
+        for lease in (1, 2):
+            assert not await put(world, b"/app/jobs/new/log", 4000)
+            assert not await put(world, b"/app/jobs/0/log", 20_000)
+            assert await put(world, b"/app/jobs/0/log", 4000 + 200 * lease)
+            assert await put(world, b"/app/largest/new%d" % lease, 8000)
+            await world.site.call("Lease/LeaseGrant", pb.LeaseGrantRequest(ID=lease, TTL=600))
+            assert await put(world, b"/locks/%d" % lease, 0, lease)
+            await restart(world)
+
+        await fill(world, b"/second/%d", 4000, clients)
+        assert await put(world, b"/third/key", 4000)
+        await world.site.call("KV/DeleteRange", pb.DeleteRangeRequest(b"/app/jobs/", b"/app/jobs0"))
+        assert await put(world, b"/app/jobs/new/log", 100_000)
+
+    simulate(scenario)
+
+
+def test_a_large_update_is_not_starved_by_small_ones():
+    async def scenario(world):
+        async def update():
+            while not large.done():
+                assert await put(world, b"/small/key", 1)
+
+        assert await put(world, b"/large/key", 600_000)
+        large = asyncio.gather(*(put(world, b"/large/key", 600_000) for _ in range(2)))
+        await asyncio.gather(*(update() for _ in range(4)))
+        assert all(await large)
+
+    simulate(scenario, "size=1")
+
+
+def test_small_keys_are_stopped_by_the_memory_limit():
+    async def scenario(world):
+        await fill(world, b"/small/%d", 1)
+        assert 0.84 < await level(world, "memory") <= 0.85
+        assert await level(world) < 0.1
+        assert await put(world, b"/other/key", 10_000)
+        for _ in range(200):
+            assert await put(world, b"/small/0", 1)
+        assert world.site.any_host().replica.mvcc.revisions.compacted > 0
+        await world.site.call("KV/DeleteRange", pb.DeleteRangeRequest(b"/small/", b"/small0"))
+        assert await put(world, b"/small/0", 1)
+
+    simulate(scenario, "size=1", memory_limit_bytes=3_000_000)
+
+
+def test_the_flag_that_the_alarm_names_ends_the_outage():
+    async def scenario(world):
+        while await put(world, b"hot", 100_000):
+            pass
+        await asyncio.sleep(1)
+        assert not await put(world, b"small", 1)
+        assert any("--quota-mode=recover" in line for line in world.system.lines)
+        await restart(world, **{"quota-mode": "recover"})
+        await asyncio.sleep(1)
+        assert await put(world, b"hot", 100_000)
+
+    simulate(scenario, quota_mode="alarm")
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_the_properties_hold_in_a_full_store_with_faults(seed):
+    profile = (
+        "members:size=3,standby_size=1,backup_minutes=1,quota_bytes=200000,request_ms=25,"
+        "fault_ms=2000,budget_percent=10,kill,split,V3Watcher,LeaseHolders"
+    )
+    assert play(profile, seed, 1000).committed

@@ -1,0 +1,76 @@
+"""Reads the policy's input from the key index, without touching the disk.
+
+Memory is calculated from the number of keys. The process's size would not do: it hardly falls when
+keys are deleted, so the rejections would outlast their cause.
+"""
+
+from collections.abc import Iterator
+
+from vard_http.pb import messages as pb
+from vard_http.statemachine.mvcc.keys.key_index import Item
+from vard_http.statemachine.mvcc.keys.keyvalue import encode_kv
+from vard_http.statemachine.mvcc.keys.revisions import Revisions
+from vard_http.statemachine.mvcc.keys.stamps import revision_of, size_of, sizes_of
+from vard_http.statemachine.mvcc.lease.leases import LEASE_BYTES
+from vard_http.statemachine.mvcc.store import MvccStore
+from vard_http.v3.backend._recovery.policy import (
+    KEY_MEMORY_BYTES,
+    LEASE_MEMORY_BYTES,
+    ROW_MEMORY_BYTES,
+    Demand,
+    Put,
+    Resource,
+    Usage,
+)
+
+
+def usage_of(store: MvccStore, resource: Resource, capacity: int) -> Usage:
+    obsolete = store.revisions.obsolete
+    if resource is Resource.QUOTA:
+        return Usage(capacity, store.size - obsolete.readable_bytes, obsolete.readable_bytes)
+    keys, key_bytes = store.revisions.live_keys
+    live = keys * KEY_MEMORY_BYTES + key_bytes + len(store.leases) * LEASE_MEMORY_BYTES
+    return Usage(capacity, live, obsolete.readable_count * ROW_MEMORY_BYTES)
+
+
+def live_sizes(items: list[Item], resource: Resource) -> list[int]:
+    if resource is Resource.QUOTA:
+        return sizes_of([item.last for item in items])
+    return [KEY_MEMORY_BYTES + len(item.key) for item in items]
+
+
+def old_rows(revisions: Revisions, resource: Resource) -> Iterator[tuple[int, int]]:
+    """Yields the input of `revision_to_compact`."""
+    for row in revisions.obsolete.readable():
+        yield row.revision, size_of(row.stamp) if resource is Resource.QUOTA else ROW_MEMORY_BYTES
+
+
+def lease_demand(resource: Resource) -> Demand:
+    size = LEASE_BYTES if resource is Resource.QUOTA else LEASE_MEMORY_BYTES
+    return Demand(size, size)
+
+
+def puts_of(revisions: Revisions, request: object) -> list[Put]:
+    """Returns the largest put of each key, in any branch of a Txn."""
+    puts = sorted(_measure(revisions, put) for put in _put_requests(request))
+    return list({put.key: put for put in puts}.values())
+
+
+def _put_requests(request: object) -> Iterator[pb.PutRequest]:
+    if isinstance(request, pb.PutRequest):
+        yield request
+    elif isinstance(request, pb.TxnRequest):
+        for operation in (*request.success, *request.failure):
+            yield from _put_requests(operation.request_put or operation.request_txn)
+
+
+def _measure(revisions: Revisions, put: pb.PutRequest) -> Put:
+    item = revisions.get_live(put.key)
+    if item is None:
+        kv = encode_kv(put.key, revisions.revision, revisions.revision, 1, put.value, put.lease)
+        return Put(put.key, 0, len(kv), bool(put.lease))
+    # With the key's present numbers, a value of the same length is no growth at all.
+    modified = revision_of(item.last)
+    kv = encode_kv(put.key, item.created, modified, item.version, put.value, item.lease)
+    old_size = size_of(item.last)
+    return Put(put.key, old_size, old_size if put.ignore_value else len(kv))

@@ -1,0 +1,189 @@
+"""Decides whether a write is proposed, waits or is rejected, and how much is compacted.
+
+Only live data can make a write fail, and only old revisions can make it wait. A *level* is the live
+data's share of a capacity.
+"""
+
+from collections.abc import Iterable, Sequence, Set
+from enum import IntEnum, StrEnum
+from typing import Final, NamedTuple
+
+from vard_http.v3.backend._recovery.attribution import KEYS_PER_CAPACITY, STEP, prefixes_of
+
+# Up to these levels, live data may grow in a prefix that fills the store, and in any other.
+FILLING_LEVEL: Final = 0.85
+FULL_LEVEL: Final = 0.95
+
+SLIGHT_GROWTH_MARGIN: Final = 0.03
+"""Slight growth may go this much further. Without any limit, many small steps would add up."""
+
+STEP_LEVEL: Final = STEP / KEYS_PER_CAPACITY
+"""The reserve is given out in such steps, after each of which a new sample shows who took it."""
+
+_SLIGHT_BYTES: Final = 1024
+_SLIGHT_FRACTION: Final = 1 / 8
+
+_MIN_ROOM_FRACTION: Final = 0.02
+"""Old revisions get this much even beyond the capacity, so that keys can always be updated."""
+
+# The leader compacts when less than the first share of the room is free, until the second is.
+_LOW_FREE_FRACTION: Final = 1 / 8
+_TARGET_FREE_FRACTION: Final = 1 / 4
+
+_IN_FLIGHT_FACTOR: Final = 4
+"""A member does not see the others' writes in flight, so it leaves this many times its own."""
+
+_SMALL_WRITE_FRACTION: Final = 1 / 256
+
+# What the key index takes for a key besides its name, for an old revision, and for a lease.
+KEY_MEMORY_BYTES: Final = 250
+ROW_MEMORY_BYTES: Final = 200
+LEASE_MEMORY_BYTES: Final = 500
+
+_PROCESS_MEMORY_BYTES: Final = 256 << 20
+_INDEX_COPIES: Final = 4
+"""Deleting all keys, which is the way out, takes this many times their memory for a moment."""
+
+
+class Resource(StrEnum):
+    QUOTA = "quota"
+    MEMORY = "memory"
+
+
+class Verdict(IntEnum):
+    """Of the verdicts for several resources, the highest holds."""
+
+    PROPOSE = 0
+    AWAIT_WRITES = 1
+    """It would be proposed if this member had no writes in flight."""
+    AWAIT_COMPACTION = 2
+    REJECT = 3
+
+
+class Usage(NamedTuple):
+    """The bytes of one resource that live data and old revisions take."""
+
+    capacity: int
+    live: int
+    old: int
+
+    @property
+    def level(self) -> float:
+        return self.live / self.capacity
+
+    @property
+    def room(self) -> float:
+        """Returns what live data leaves for old revisions."""
+        return max(self.capacity - self.live, self.capacity * _MIN_ROOM_FRACTION)
+
+    @property
+    def free(self) -> float:
+        return self.room - self.old
+
+
+class Put(NamedTuple):
+    """A key with its stored sizes. `old_size` is 0 for a new key."""
+
+    key: bytes
+    old_size: int
+    new_size: int
+    has_lease: bool = False
+
+    @property
+    def is_slight(self) -> bool:
+        """Kubernetes adds a little to an object in order to delete it."""
+        allowed = max(_SLIGHT_BYTES, self.old_size * _SLIGHT_FRACTION)
+        return self.old_size > 0 and self.new_size - self.old_size <= allowed
+
+    @property
+    def may_be_lock(self) -> bool:
+        return self.has_lease and self.new_size <= _SLIGHT_BYTES
+
+
+class Demand(NamedTuple):
+    """What a write adds to a resource, how much of that is live, and up to which level it may."""
+
+    added: int
+    growth: int
+    max_level: float = FULL_LEVEL + SLIGHT_GROWTH_MARGIN
+
+
+def index_capacity(memory_limit_bytes: int) -> int:
+    """Returns how much of a memory limit the keys and their readable revisions may take."""
+    available = max(memory_limit_bytes - _PROCESS_MEMORY_BYTES, memory_limit_bytes // 4)
+    return max(1, available // _INDEX_COPIES)
+
+
+def demand_of(puts: Sequence[Put], resource: Resource, filling: Set[bytes] | None) -> Demand:
+    """`filling` has the prefixes that fill the resource. While it is None, any prefix may."""
+    added, growth, max_level = Demand(0, 0)
+    for put in puts:
+        if resource is Resource.QUOTA:
+            grows_by = put.new_size - put.old_size
+            added += put.new_size
+        else:
+            grows_by = 0 if put.old_size else KEY_MEMORY_BYTES + len(put.key)
+            added += grows_by or ROW_MEMORY_BYTES
+        # A put that shrinks its key earns nothing, because its branch of a Txn may not be taken.
+        if grows_by > 0:
+            growth += grows_by
+            max_level = min(max_level, _max_level(put, filling))
+    return Demand(added, growth, max_level)
+
+
+def _max_level(put: Put, filling: Set[bytes] | None) -> float:
+    if filling is None or not filling.isdisjoint(prefixes_of(put.key)):
+        return FILLING_LEVEL + SLIGHT_GROWTH_MARGIN * put.is_slight
+    return FULL_LEVEL + SLIGHT_GROWTH_MARGIN * (put.is_slight or put.may_be_lock)
+
+
+def decide(usage: Usage, demand: Demand, in_flight: int, *, can_compact: bool) -> Verdict:
+    """`in_flight` is what this member's proposed writes may still add."""
+    spare = usage.free - _needed(usage, demand.added)
+    spare_live = demand.max_level * usage.capacity - usage.live - demand.growth
+    if demand.growth and spare_live < 0:
+        return Verdict.REJECT
+    if spare < 0 and can_compact:
+        return Verdict.AWAIT_COMPACTION
+    if demand.growth:
+        step = max(FILLING_LEVEL - usage.level, STEP_LEVEL) * usage.capacity
+        spare = min(spare, spare_live, step)
+    if in_flight * _IN_FLIGHT_FACTOR > max(0, spare):
+        return Verdict.AWAIT_WRITES
+    return Verdict.PROPOSE
+
+
+def _needed(usage: Usage, added: int) -> float:
+    """Returns the free space that a lone write waits for. All of the room is never free."""
+    return min(added * _IN_FLIGHT_FACTOR, usage.room * (1 - _TARGET_FREE_FRACTION))
+
+
+def is_small(usage: Usage, added: int) -> bool:
+    """Such a write fits into what a large one leaves, so it need not queue behind that."""
+    return added <= usage.room * _SMALL_WRITE_FRACTION
+
+
+def excess(usage: Usage, waiting: int, *, is_leader: bool) -> float:
+    """Returns how much to compact while a write that adds `waiting` bytes waits, or 0.
+
+    The leader compacts ahead of need. A follower only does what the leader has left undone, as that
+    knows neither of the follower's waiting writes nor of its limits.
+    """
+    needed = _needed(usage, waiting)
+    if usage.free >= max(needed, usage.room * _LOW_FREE_FRACTION if is_leader else 0):
+        return 0
+    return needed + usage.room * _TARGET_FREE_FRACTION - usage.free
+
+
+def revision_to_compact(rows: Iterable[tuple[int, int]], amount: float, newest: int) -> int:
+    """Returns the first revision that frees `amount`, or else the last up to `newest`, or 0.
+
+    `rows` has, in order, the revision at which each old row is freed, and what it takes.
+    """
+    chosen = 0
+    for revision, size in rows:
+        if amount <= 0 or revision > newest:
+            break
+        chosen = revision
+        amount -= size
+    return chosen

@@ -1,0 +1,240 @@
+"""Carries out the policy's decisions: it queues and rejects writes, and proposes compactions."""
+
+import asyncio
+import contextlib
+from collections import deque
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import partial
+from itertools import islice
+from typing import Final
+
+from vard_http.pb.messages import AlarmType, CompactionRequest, LeaseGrantRequest
+from vard_http.pb.protobuf import Message
+from vard_http.replica import ReplicaError, ServerReplica, await_callback
+from vard_http.replica.callbacks import run_callback
+from vard_http.statemachine.mvcc import errors
+from vard_http.statemachine.mvcc.auth.auth_store import ROOT
+from vard_http.statemachine.mvcc.errors import StatusError
+from vard_http.util.logger import Logger
+from vard_http.v3.backend._recovery import measuring, policy
+from vard_http.v3.backend._recovery.monitor import ResourceMonitor
+from vard_http.v3.backend._recovery.policy import Demand, Resource, Usage, Verdict
+from vard_http.v3.backend.proposals import Proposer
+from vard_http.v3.backend.quota import IN_FLIGHT_DIVISOR, DecisionCallback, SpaceQuota
+from vard_http.v3.backend.write_errors import status_of_failed_write
+
+log = Logger("quota")
+
+MIN_REVISION_AGE_SECONDS: Final = 1.0
+"""Younger revisions are not compacted, so that every member can send them to its watchers first."""
+
+_MAX_COMPACTED_ROWS: Final = 50_000
+"""Finding the revision for more rows would stall the event loop. The next tick continues."""
+
+_UNCHECKED_LEVEL: Final = 0.75
+"""Below this, memory is looked at only once a tick, so it leaves room for the writes of one."""
+
+_LOG_INTERVAL_SECONDS: Final = 600
+
+_PROPOSER_ADDRESS: Final = "quota"
+"""With an address, a compaction is applied as a client's: not on a standby, nor behind a fence."""
+
+
+@dataclass(slots=True)
+class _Write:
+    request: Message
+    done: DecisionCallback
+    deadline: float
+    is_confirmed: bool = False
+    """The member has caught up with the leader since this write arrived."""
+
+
+class RecoveringQuota(SpaceQuota):
+    """Never raises the alarm. Far from the limits, a write runs only the code of SpaceQuota."""
+
+    def __init__(
+        self, replica: ServerReplica, proposer: Proposer, quota_bytes: int, max_value_bytes: int
+    ) -> None:
+        super().__init__(replica, proposer, quota_bytes, max_value_bytes)
+        self.monitors = [ResourceMonitor(replica, Resource.QUOTA, quota_bytes)]
+        if limit := replica.settings.memory_limit_bytes:
+            capacity = policy.index_capacity(limit)
+            self.monitors.append(ResourceMonitor(replica, Resource.MEMORY, capacity))
+        self._small: deque[_Write] = deque()
+        self._large: deque[_Write] = deque()
+        self._unconfirmed: list[_Write] = []
+        """These would be rejected, by a state that may be outdated."""
+        self._revisions: deque[tuple[float, int]] = deque()
+        """The time and the revision of each recent tick."""
+        self._old_enough = 0
+        """The last revision that may be compacted."""
+        self._compaction: asyncio.Task[None] | None = None
+        self._next_log_at = 0.0
+
+    def close(self) -> None:
+        super().close()
+        if self._compaction is not None:
+            self._compaction.cancel()
+        for monitor in self.monitors:
+            monitor.close()
+
+    def tick(self) -> None:
+        now = self._replica.clock.monotonic()
+        self._revisions.append((now, self._replica.mvcc.revisions.revision))
+        while self._revisions[0][0] <= now - MIN_REVISION_AGE_SECONDS:
+            _, self._old_enough = self._revisions.popleft()
+        for monitor in self.monitors:
+            monitor.tick()
+        self._decide_waiting()
+        if self._compaction is None and self._revision_to_compact():
+            self._compaction = asyncio.create_task(self._compact())
+        self._disarm()
+
+    # Writes.
+
+    def confirm_space(self, request: Message, done: DecisionCallback) -> None:
+        replica = self._replica
+        deadline = replica.clock.monotonic() + replica.settings.request_timeout
+        self._enqueue(_Write(request, done, deadline))
+        self._decide_waiting()
+
+    def _enqueue(self, write: _Write) -> None:
+        is_small = policy.is_small(self.monitors[0].usage(), self._current_growth(write.request))
+        (self._small if is_small else self._large).append(write)
+
+    def _decide_waiting(self) -> None:
+        while self._decide_next():
+            pass
+        if self._unconfirmed and self._confirmation is None:
+            self._confirmation = asyncio.create_task(self._confirm_rejections())
+        self._has_waiting = bool(self._small or self._large)
+        self._unchecked_bytes = self._unchecked_size()
+
+    def _unchecked_size(self) -> int:
+        """Returns a size of the store up to which the policy would let every write pass."""
+        for monitor in self.monitors:
+            usage = monitor.usage()
+            if usage.live + usage.old > _UNCHECKED_LEVEL * usage.capacity:
+                return 0
+        return int(policy.FILLING_LEVEL * self._quota_bytes)
+
+    def _decide_next(self) -> bool:
+        """Returns False if all writes have to go on waiting.
+
+        Only a write that awaits a compaction is overtaken. One that awaits others would starve.
+        """
+        now = self._replica.clock.monotonic()
+        queues = filter(None, (self._small, self._large))
+        for queue in sorted(queues, key=lambda queue: queue[0].deadline):
+            if now > queue[0].deadline:
+                run_callback(queue.popleft().done, errors.TIMED_OUT.error())
+                return True
+            verdict = self._judge(queue[0])
+            if verdict is Verdict.AWAIT_WRITES:
+                return False
+            if verdict is not Verdict.AWAIT_COMPACTION:
+                self._carry_out(verdict, queue.popleft())
+                return True
+        return False
+
+    def _carry_out(self, verdict: Verdict, write: _Write) -> None:
+        if verdict is Verdict.PROPOSE:
+            self._conclude(write.request, write.done, None)
+        elif self._may_reject(write):
+            run_callback(write.done, errors.NO_SPACE.error())
+        else:
+            self._unconfirmed.append(write)
+
+    def _may_reject(self, write: _Write) -> bool:
+        return write.is_confirmed and all(monitor.is_current for monitor in self.monitors)
+
+    def _judge(self, write: _Write) -> Verdict:
+        revisions = self._replica.mvcc.revisions
+        can_compact = self._may_compact and revisions.obsolete.has_readable(revisions.revision)
+        in_flight = self._in_flight_bytes
+        is_disk_short = in_flight and (
+            (in_flight + self._max_growth(write.request)) * IN_FLIGHT_DIVISOR
+            > self._replica.quota.disk_room_bytes
+        )
+        verdicts = [Verdict.AWAIT_WRITES if is_disk_short else Verdict.PROPOSE]
+        for monitor, usage, demand in self._demands(write):
+            verdicts.append(policy.decide(usage, demand, in_flight, can_compact=can_compact))
+            if verdicts[-1] is Verdict.REJECT and self._may_reject(write):
+                monitor.note_rejection()
+        return max(verdicts)
+
+    def _demands(self, write: _Write) -> Iterator[tuple[ResourceMonitor, Usage, Demand]]:
+        puts = measuring.puts_of(self._replica.mvcc.revisions, write.request)
+        for monitor in self.monitors:
+            usage = monitor.usage()
+            if isinstance(write.request, LeaseGrantRequest):
+                yield monitor, usage, measuring.lease_demand(monitor.resource)
+                continue
+            filling = monitor.filling.keys() if monitor.is_current else None
+            yield monitor, usage, policy.demand_of(puts, monitor.resource, filling)
+
+    async def _confirm_rejections(self) -> None:
+        """A member that lags may not have applied the deletion that has made room."""
+        writes = self._unconfirmed
+        self._unconfirmed = []
+        try:
+            await self._replica.read_barrier()
+            for monitor in self.monitors:
+                await monitor.refresh()
+        except ReplicaError as error:
+            for write in writes:
+                run_callback(write.done, status_of_failed_write(self._replica, error))
+        else:
+            for write in writes:
+                write.is_confirmed = True
+                self._enqueue(write)
+        finally:
+            self._confirmation = None
+        self._decide_waiting()
+
+    # Compaction.
+
+    @property
+    def _may_compact(self) -> bool:
+        """In these states every write fails when it is applied, so it need not wait either."""
+        return not (self._replica.is_standby or self._replica.mvcc.alarms.has(AlarmType.CORRUPT))
+
+    def _revision_to_compact(self) -> int:
+        """Returns 0 if no compaction is due."""
+        if not self._may_compact:
+            return 0
+        revisions = self._replica.mvcc.revisions
+        waiting = {}
+        if queue := self._large or self._small:
+            waiting = {monitor: demand.added for monitor, _, demand in self._demands(queue[0])}
+        revision = 0
+        for monitor in self.monitors:
+            amount = policy.excess(
+                monitor.usage(), waiting.get(monitor, 0), is_leader=self._replica.is_leader
+            )
+            rows = islice(measuring.old_rows(revisions, monitor.resource), _MAX_COMPACTED_ROWS)
+            revision = max(revision, policy.revision_to_compact(rows, amount, self._old_enough))
+        return revision if revision > revisions.compacted else 0
+
+    async def _compact(self) -> None:
+        """Decides again by the up-to-date size. After a failure, the next tick tries again."""
+        try:
+            if await self._update_size() is None and (revision := self._revision_to_compact()):
+                request = CompactionRequest(revision=revision)
+                # Another member may have compacted further meanwhile.
+                with contextlib.suppress(StatusError):
+                    await await_callback(
+                        partial(self._proposer.propose, request, _PROPOSER_ADDRESS, user=ROOT)
+                    )
+                    self._log_compaction(revision)
+                await self._update_size()
+        finally:
+            self._compaction = None
+        self._decide_waiting()
+
+    def _log_compaction(self, revision: int) -> None:
+        now = self._replica.clock.monotonic()
+        if now >= self._next_log_at:
+            self._next_log_at = now + _LOG_INTERVAL_SECONDS
+            log.info("compacting the oldest revisions to make room", revision=revision)
