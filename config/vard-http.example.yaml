@@ -189,6 +189,7 @@ pre-vote: true
 # Key history records each change with its author, time and old value. These limit its size and age;
 # 0 disables it.
 # history-bytes: 67108864
+# history-deleted-bytes: -1
 # history-retention: 720h
 
 # No history is recorded for keys with one of these prefixes.

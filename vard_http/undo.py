@@ -29,6 +29,12 @@ class Past(NamedTuple):
     """False if it comes from a version before 0.9, which reports neither leases nor TTLs."""
     latest_revision: int | None = None
     """The store's revision or v2 index when this was read, if the server reports it."""
+    expired_keys: tuple[bytes, ...] = ()
+    """These have changed, but the history no longer has the values that they had."""
+    deletions_start: int = 0
+    """If not 0, keys that were deleted up to this revision may be missing altogether."""
+    next_key: bytes | None = None
+    """If this is a page, the next one starts here."""
 
     def values(self) -> dict[bytes, bytes | None]:
         return {key: old.value for key, old in self.keys.items()}

@@ -110,7 +110,7 @@ def test_restore_treats_a_v3_key_with_a_trailing_slash_as_a_prefix(server: Serve
         assert {kv.name: kv.text for kv in client.range("app")} == {"app/a": "1", "apple": "2"}
 
 
-@pytest.mark.parametrize("argument", ["/a", "/a@", "/a@soon", "@5"])
+@pytest.mark.parametrize("argument", ["/a", "/a@", "/a@soon", "@", "5"])
 def test_invalid_key_at_time_is_rejected(server: Server, argument: str) -> None:
     assert run(server, "diff", argument).status == 1
 

@@ -41,12 +41,21 @@ def was(
 
 
 def past(
-    key: str | bytes, *, revision: int | None = None, at: float = 0, api: int = 2
+    key: str | bytes,
+    *,
+    revision: int | None = None,
+    at: float = 0,
+    api: int = 2,
+    start: bytes | None = None,
 ) -> Call[Past]:
-    """Works like `was`, but adds leases, TTLs, and the prefixes whose history is missing."""
+    """Works like `was`, but adds leases, TTLs, and the prefixes whose history is missing.
+
+    With `start`, which is empty at first and then the last `next_key`, v3's keys come in pages.
+    """
+    page = {} if start is None else {"start": b64encode(start).decode()}
     moment = {"at": int(at * 1000)} if revision is None else {"then": revision}
-    below = api == 2 or raw(key).endswith(b"/")
-    return _history_call(key, api, _read_past, below=below, leases=True, **moment)
+    below = api == 2 or not key or raw(key).endswith(b"/")
+    return _history_call(key, api, _read_past, below=below, leases=True, **moment, **page)
 
 
 def _history_call(key: str | bytes, api: int, read: Any, **more: object) -> Call[Any]:
@@ -69,6 +78,9 @@ def _read_past(document: Any) -> Past:
         tuple(map(b64decode, document.get("unknown", ()))),
         has_leases=all("lease" in entry for entry in entries),
         latest_revision=document.get("revision"),
+        expired_keys=tuple(map(b64decode, document.get("expired", ()))),
+        deletions_start=document.get("deletions_start", 0),
+        next_key=b64decode(document["next"]) if document.get("next") else None,
     )
 
 

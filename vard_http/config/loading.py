@@ -184,6 +184,8 @@ def _parse_values(raw_values: RawValues) -> Config:
             # The feature gates have already been resolved to the settings that they control.
             if not setting.no_effect and name != "feature-gates":
                 fields[setting.field_name] = value
+    if "history_bytes" in fields:
+        fields.setdefault("history_deleted_bytes", 0)
     config = Config(**fields)
     if "logger" not in raw_values and _implies_zap(config, raw_values):
         config = replace(config, logger="zap")

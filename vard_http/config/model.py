@@ -95,6 +95,7 @@ class Config:
     auto_compaction_mode: str = _setting("auto-compaction-mode")
     auto_compaction_retention: int = _setting("auto-compaction-retention")
     history_bytes: int = _setting("history-bytes")
+    history_deleted_bytes: int = _setting("history-deleted-bytes")
     history_retention: int = _setting("history-retention")
     history_exclude: tuple[str, ...] = _setting("history-exclude")
     enable_fairness: bool = _setting("enable-fairness")

@@ -70,6 +70,7 @@ class Settings(TypedDict, total=False):
     auto_compaction_mode: str
     auto_compaction_retention: str | int | timedelta
     history_bytes: int
+    history_deleted_bytes: int
     history_retention: str | timedelta
     history_exclude: str | Sequence[str]
     enable_fairness: bool

@@ -16,6 +16,7 @@ import msgspec
 from vard_http.gocompat.encoding import KEYS_PREFIX
 from vard_http.httpapi.service import Service
 from vard_http.replica import ServerReplica
+from vard_http.statemachine.mvcc._bulk_writes import BulkWrite
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.statemachine.mvcc.keys.key_history import (
     PERMANENT,
@@ -25,10 +26,18 @@ from vard_http.statemachine.mvcc.keys.key_history import (
     HistoryRules,
     Span,
 )
+from vard_http.statemachine.mvcc.keys.key_index import bounds
 from vard_http.statemachine.mvcc.keys.keyvalue import Fields, fields_of, key_of
 from vard_http.statemachine.mvcc.keys.readers import Pause
 from vard_http.statemachine.mvcc.keys.revisions import FIRST_REVISION, Revisions
-from vard_http.statemachine.mvcc.keys.stamps import is_deletion, revision_of, total_size
+from vard_http.statemachine.mvcc.keys.stamps import (
+    ABSENT,
+    is_deletion,
+    revision_of,
+    size_of,
+    start_of,
+    total_size,
+)
 from vard_http.statemachine.mvcc.reads.deferred import read_batches
 from vard_http.statemachine.v2 import Directory, Event, Node
 from vard_http.statemachine.v2.event import EXPIRE
@@ -47,6 +56,10 @@ MAX_VALUE_BYTES_PER_RESPONSE: Final = 4 << 20
 
 MAX_POINT_IN_TIME_BYTES: Final = 32 << 20
 """Limits the total size of the keys and values that `read_past` returns."""
+
+# A page of `read_past` visits this many keys, and ends with the one that takes it past this size.
+_PAGE_KEYS: Final = 4000
+_PAGE_BYTES: Final = 4 << 20
 
 _FIRST_USER_REVISION: Final = {V2: 64, V3: FIRST_REVISION + 1}
 """A history that starts no later than this is complete. v2 uses its first indexes for members."""
@@ -82,6 +95,13 @@ class Scan(msgspec.Struct):
     """Comes from the previous page."""
 
 
+class Summary(msgspec.Struct):
+    """Selects the last `count` writes, or deletions, for _history_summary.py."""
+
+    count: Annotated[int, msgspec.Meta(ge=1, le=10_000)] = 20
+    deleted: bool = False
+
+
 class HistoryQuery(msgspec.Struct):
     """Describes the JSON body of POST /vard/history. For v2, a revision is an etcd index."""
 
@@ -110,6 +130,14 @@ class HistoryQuery(msgspec.Struct):
     """Requests one revision of an object as YAML, or two for a diff, in which 0 means no object."""
     secrets: bool = False
     """Renders a Secret without masks."""
+    start: bytes | None = None
+    """Requests the v3 values at `then` or `at` in pages, from this key on.
+
+    A moment before the history's start is then no error, and gets the keys that are still known.
+    """
+    summary: Summary | None = None
+    space: BulkWrite | None = None
+    """Asks whether these writes, which lead back to `then` or `at`, would fit."""
 
 
 class KeyState(NamedTuple):
@@ -134,7 +162,7 @@ def key_range(query: HistoryQuery) -> tuple[bytes, bytes]:
     return query.key, stem[:-1] + bytes([stem[-1] + 1])
 
 
-async def _stored_changes(replica: ServerReplica, query: HistoryQuery) -> AsyncIterator[Change]:
+async def stored_changes(replica: ServerReplica, query: HistoryQuery) -> AsyncIterator[Change]:
     """Yields the changes of the query's keys from the history table, last stored first.
 
     Only v2's are in the order of their revisions. The compactions that stored v3's took the rows in
@@ -259,7 +287,7 @@ async def _key_states(service: Service, query: HistoryQuery) -> AsyncIterator[Ke
 async def _stored_changes_newest_first(
     replica: ServerReplica, query: HistoryQuery
 ) -> AsyncIterator[Change]:
-    changes = _stored_changes(replica, query)
+    changes = stored_changes(replica, query)
     if query.api == V2:
         async for change in changes:
             yield change
@@ -302,6 +330,12 @@ async def values_at(
     return past.values(), past.unknown_prefixes
 
 
+def revision_of_query(revisions: Revisions, query: HistoryQuery) -> int:
+    if query.then is None and query.api == V3:
+        return revisions.revision_at((query.at or 0) * _NANOSECONDS_PER_MILLISECOND)
+    return query.then or 0
+
+
 async def read_past(replica: ServerReplica, query: HistoryQuery) -> Past:
     """Returns the keys that have changed since the query's revision or time, as they were.
 
@@ -311,9 +345,7 @@ async def read_past(replica: ServerReplica, query: HistoryQuery) -> Past:
     by_time = query.then is None
     revisions = replica.mvcc.revisions
     time_ns = (query.at or 0) * _NANOSECONDS_PER_MILLISECOND
-    revision = query.then or 0
-    if by_time and is_v3:
-        revision = revisions.revision_at(time_ns)
+    revision = revision_of_query(revisions, query)
 
     unknown: tuple[bytes, ...] = ()
     # The MVCC store alone covers every v3 revision that has not been compacted.
@@ -331,15 +363,23 @@ async def read_past(replica: ServerReplica, query: HistoryQuery) -> Past:
             begins_ns = revisions.history_start_time()
             if not begins_ns or time_ns < begins_ns:
                 raise HistoryUnavailable(_UNDATED.format(revision))
-        return await _v3_past(revisions, query, revision, {}, unknown)
+        if query.start is not None:
+            return await _v3_page(revisions, query, revision, unknown)
+        return await _v3_past(
+            revisions, _changed(revisions, query, revision), revision, {}, unknown
+        )
     if is_v3 and revisions.obsolete.has_expired:
-        raise HistoryUnavailable(_BEGINS_AT.format(revisions.obsolete.history_start))
+        if query.start is None:
+            raise HistoryUnavailable(_BEGINS_AT.format(revisions.obsolete.history_start))
+        if by_time and revision > FIRST_REVISION and not next(revisions.since(revision)).at:
+            raise HistoryUnavailable(_UNDATED.format(revision))
+        return await _v3_page(revisions, query, revision, unknown)
     await _require_history_from(replica, query, time_ns)
 
     first_changes: dict[bytes, Change] = {}
     created: set[bytes] = set()
     size = 0
-    async for change in _stored_changes(replica, query):
+    async for change in stored_changes(replica, query):
         is_later = change.at > time_ns if by_time else change.revision > revision
         if is_later and change.before is None:
             created.add(change.key)
@@ -363,7 +403,7 @@ async def read_past(replica: ServerReplica, query: HistoryQuery) -> Past:
     # A snapshot or the history's limits may have removed rows while the table was read.
     if revisions is not replica.mvcc.revisions or revisions.obsolete.has_expired:
         raise HistoryUnavailable(_COMPACTED_MEANWHILE)
-    return await _v3_past(revisions, query, revision, keys, unknown)
+    return await _v3_past(revisions, _changed(revisions, query, revision), revision, keys, unknown)
 
 
 def _known_past(keys: dict[bytes, OldKey], unknown: tuple[bytes, ...]) -> Past:
@@ -405,7 +445,7 @@ def _last_change_not_undone(
     can lose a v3 change before older ones.
     """
     remaining = {key: change.since for key, change in first_changes.items()}
-    for key, _ in revisions.changed_since(*key_range(query), revision):
+    for key in _changed(revisions, query, revision):
         item = revisions.get(key)
         assert item is not None
         oldest = revision_of(item.oldest)
@@ -432,9 +472,58 @@ async def _had_reached(replica: ServerReplica, revision: int, time_ns: int) -> b
     return False
 
 
+def _changed(revisions: Revisions, query: HistoryQuery, revision: int) -> dict[bytes, int]:
+    """Returns the keys that have changed after `revision`, with their stamps as of it."""
+    return dict(revisions.changed_since(*bounds(*key_range(query)), revision))
+
+
+async def _v3_page(
+    revisions: Revisions, query: HistoryQuery, revision: int, unknown: tuple[bytes, ...]
+) -> Past:
+    """Before the history's start, a key that has a row up to `revision` is still known exactly.
+
+    One without was new only if its oldest row has created it, and no deletion is missing.
+    """
+    first, end = bounds(*key_range(query))
+    items, next_key = revisions.visit(max(first, query.start or b""), end, 0, _PAGE_KEYS)
+    obsolete = revisions.obsolete
+    deletions_start = obsolete.deletions_start if revision < obsolete.deletions_start else 0
+    bound = start_of(revision + 1)
+    stamps = {}
+    doubtful = {}
+    size = 0
+    for item in items:
+        if size >= _PAGE_BYTES:
+            next_key = item.key
+            break
+        if item.last < bound or item.key.startswith(unknown):
+            continue
+        stamp = item.before(bound)
+        if stamp == ABSENT and revision < obsolete.history_start:
+            stamp = item.oldest
+            doubtful[item.key] = stamp
+        else:
+            stamps[item.key] = stamp
+        size += len(item.key) + size_of(stamp)
+    with closing(revisions.readers.open(revision)) as reader:
+        past = await _v3_past(revisions, stamps, revision, {}, unknown)
+        if not reader.is_open:
+            raise HistoryUnavailable(_COMPACTED_MEANWHILE)
+        oldest = await read_fields(
+            revisions, revision, () if deletions_start else doubtful.values()
+        )
+    new = {key: OldKey() for key, fields in oldest.items() if fields.version == 1}
+    return past._replace(
+        keys=dict(sorted({**past.keys, **new}.items())),
+        expired_keys=tuple(key for key in doubtful if key not in new),
+        deletions_start=deletions_start,
+        next_key=next_key,
+    )
+
+
 async def _v3_past(
     revisions: Revisions,
-    query: HistoryQuery,
+    stamps: dict[bytes, int],
     revision: int,
     older: dict[bytes, OldKey],
     unknown: tuple[bytes, ...],
@@ -443,7 +532,6 @@ async def _v3_past(
 
     `older` has what the history table shows, for keys whose rows begin later.
     """
-    stamps = dict(revisions.changed_since(*key_range(query), revision))
     size = sum(map(len, stamps)) + total_size(stamps.values())
     size += sum(len(key) + len(old.value or b"") for key, old in older.items())
     if size > MAX_POINT_IN_TIME_BYTES:

@@ -8,6 +8,8 @@ from typing import Any, Final
 
 import msgspec
 
+from vard_http.httpapi._history_summary import summarize
+from vard_http.httpapi._undo_space import check_space
 from vard_http.httpapi.history_queries import (
     HistoryQuery,
     HistoryUnavailable,
@@ -52,7 +54,8 @@ async def history(service: Service, request: Request) -> Response:
     With `leases`, each also has "lease", the "ttl" that would be left by now, and "recreated".
     Keys whose history is excluded or purged are omitted, and "unknown" lists their prefixes. The
     status is 404 if the history does not go back far enough. With `undo`, the response is a plan
-    (undo_plan.py), and nothing is written.
+    (undo_plan.py), and nothing is written. With `start`, it has the last three fields of a Past, as
+    "expired", "deletions_start" and "next".
     """
     query = _parse_query(request.body)
     if query is None:
@@ -83,14 +86,20 @@ def _parse_query(body: bytes) -> HistoryQuery | None:
         return None
     if query.api == V2:
         query.key = b"/" + query.key.strip(b"/")
-        return None if query.scan else query  # v2's permissions must not open v3's keys.
-    return query if query.api == V3 else None
+        # v2's permissions must not open v3's keys.
+        return None if query.scan or query.space else query
+    is_plan_of_a_page = query.undo and query.start is not None
+    return query if query.api == V3 and not is_plan_of_a_page else None
 
 
 async def _run_query(service: Service, query: HistoryQuery) -> dict[str, Any]:
     """Returns the body of the response. Raises HistoryUnavailable."""
     if query.scan:
         return scan_history(service.replica, query, query.scan)
+    if query.summary:
+        return await summarize(service.replica, query, query.summary)
+    if query.space:
+        return await check_space(service, query, query.space)
     if query.render:
         return await render_revisions(service, query)
     if query.then is None and query.at is None:
@@ -109,6 +118,10 @@ async def _run_query(service: Service, query: HistoryQuery) -> dict[str, Any]:
         result["revision"] = replica.store.index if is_v2 else replica.mvcc.revisions.revision
     if past.unknown_prefixes:
         result["unknown"] = past.unknown_prefixes
+    if query.start is not None:
+        result["next"] = past.next_key
+        result["expired"] = past.expired_keys
+        result["deletions_start"] = past.deletions_start
     return result
 
 
@@ -151,7 +164,9 @@ async def _check_v3_read(
         return not_found()
     range_end = key_range(query)[1] if query.below else b""
     options = {"count_only": True, "serializable": service.replica.is_standby}
-    body = msgspec.json.encode({"key": query.key, "range_end": range_end, **options})
+    # v3 has no empty key, so the range of all keys starts at a zero byte.
+    first = b"\0" if query.below and not query.key else query.key
+    body = msgspec.json.encode({"key": first, "range_end": range_end, **options})
     range_request = msgspec.structs.replace(request, path=_RANGE_PATH, body=body)
     # The route's guard would reject a certificate that names a user.
     response = await route.handler(service, range_request)

@@ -12,6 +12,7 @@ from vard_http.net.fairness.scheduler import FairScheduler
 from vard_http.net.handler import TIMED_OUT
 from vard_http.net.urls import without_port
 from vard_http.replica import ServerReplica
+from vard_http.statemachine.mvcc._bulk_writes import BulkWrite, Fit
 from vard_http.statemachine.mvcc.auth.auth_store import AuthStore
 from vard_http.v2.backend import Backend
 from vard_http.v2.execution import ClientLimits
@@ -32,6 +33,9 @@ T = TypeVar("T")
 
 class Service:
     """Gives every endpoint the backend, the v2 API, the HTTP settings and the routes."""
+
+    v3_fit: Callable[[bytes, BulkWrite], Awaitable[Fit]]
+    """Asks v3's quota about writes below a prefix. A member sets it along with its routes."""
 
     def __init__(
         self,

@@ -30,6 +30,7 @@ from vard_http.replica.cluster.join import (
 )
 from vard_http.replica.cluster.logged import LoggedState, read_stored
 from vard_http.replica.errors import StartError
+from vard_http.replica.maintenance._history_limits import deletion_limits, max_history_rows
 from vard_http.replica.peer_calls import PeerCalls
 from vard_http.replica.replica import Replica
 from vard_http.replica.settings import ReplicaSettings
@@ -216,6 +217,9 @@ def _load_opened(
     storage.history.set_limits(
         min(config.history_bytes, max_history_bytes), config.history_retention
     )
+    memory_limit = memory_limit_bytes(config.memory_limit_bytes)
+    storage.history.deletion_limits = deletion_limits(config, memory_limit)
+    storage.history.max_rows = max_history_rows(config, memory_limit)
     storage.history.set_excluded(map(os.fsencode, config.history_exclude))
     identity = storage.identity
     return _load_state(
@@ -235,7 +239,7 @@ def _load_opened(
             claimed_version=config.claim_version,
             starts_as_standby=bool(config.standby_of),
             recovers_from_quota=config.quota_mode == "recover",
-            memory_limit_bytes=memory_limit_bytes(config.memory_limit_bytes),
+            memory_limit_bytes=memory_limit,
         ),
         raft.Settings(
             heartbeat_interval=config.heartbeat_interval,

@@ -190,6 +190,7 @@ def http_api(
 ) -> Feature:
     """Has the reports and the web UI too, because the UI repeats the routes of the others."""
     statistics = ApiStatistics(service, v3.counters, v3.quota_bytes)
+    service.v3_fit = v3.fit
     collector = PartCollector(service)
     peer_methods = {REPORTS_PATH: collector.handle}
     ui = None

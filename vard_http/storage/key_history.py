@@ -40,6 +40,7 @@ from vard_http.statemachine.mvcc.keys.key_history import (
     DEFAULT_EXCLUDED_PREFIXES,
     V2,
     Change,
+    DeletionLimits,
     HistoryRules,
     Purge,
     Span,
@@ -149,6 +150,10 @@ class SqliteKeyHistory:
         self._max_bytes = HISTORY_BYTES
         self._max_age_ns = HISTORY_AGE_NANOSECONDS
         self.is_enabled = True
+        self.max_rows = 0
+        self.deletion_limits = DeletionLimits()
+        self.deleted_bytes_that_fit: int | None = None
+        """Lowers `deletion_limits` while the disk is short of space."""
         self._load_spans()
 
     def _load_spans(self) -> None:
@@ -211,7 +216,13 @@ class SqliteKeyHistory:
     @property
     def rules(self) -> HistoryRules:
         row_bytes = self._max_bytes - min(self.size, self._max_bytes // 2)
-        return HistoryRules(row_bytes, self._max_age_ns, self.excluded, self.purges)
+        deletions = self.deletion_limits if self.is_enabled else DeletionLimits()
+        if self.deleted_bytes_that_fit is not None:
+            size = min(deletions.max_bytes, self.deleted_bytes_that_fit)
+            deletions = DeletionLimits(size, deletions.max_memory_bytes)
+        return HistoryRules(
+            row_bytes, self._max_age_ns, self.excluded, self.purges, deletions, self.max_rows
+        )
 
     def share_limits(self, row_bytes: int, now: int) -> None:
         self._row_bytes = row_bytes

@@ -19,6 +19,7 @@ from vard_http.config import Config
 from vard_http.config.setting import Nanoseconds
 from vard_http.httpapi.metrics import family, feature_metrics
 from vard_http.httpapi.routing import redirect
+from vard_http.net.addresses import host_of
 from vard_http.net.fairness._shares import Budget
 from vard_http.net.handler import RequestHandler
 from vard_http.net.limits import ConnectionLimiter, UpgradedProtocol, limits_streams
@@ -117,6 +118,7 @@ class V3Api:
         """As in etcd, a negative quota means no limit."""
         store_limit = self._quota_bytes if self._quota_bytes > 0 else sys.maxsize
         self._backend = V3Backend(replica, config.max_request_bytes, store_limit, memory)
+        self.fit = self._backend.fit
         readers = self._backend.store.revisions.readers
         readers.max_memory_bytes = config.max_read_memory_bytes
         readers.has_shares = memory.shares.is_enabled
@@ -336,7 +338,7 @@ def _space_metrics(monitors: Sequence[ResourceMonitor]) -> Iterable[Metric]:
         for prefix, client, seconds_left in monitor.forecasts():
             # Anyone may read the metrics, so they name no user.
             _, _, address = client.rpartition("@")
-            seconds[limit, prefix, address] = seconds_left
+            seconds[limit, prefix, host_of(address)] = seconds_left
     yield family("vard_live_data_ratio", levels, "limit")
     yield family("vard_live_data_seconds_left", seconds, "limit", "prefix", "client")
 

@@ -1,13 +1,13 @@
 """`Keyspace`, through which vardctl's commands use the keys of either API."""
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
 from typing import ClassVar, Final, NamedTuple
 
-from vard_http.backup.tree import Tree
-from vard_http.client import CompareFailed, KeyNotFound, NodeExists, v3
+from vard_http.backup.tree import Tree, text_of
+from vard_http.client import CompareFailed, KeyNotFound, NodeExists, NotDirectory, v3
 from vard_http.client.history import Change
 from vard_http.ctl.apis.events import KeyEvent
 from vard_http.ctl.output.console import echo_error
@@ -97,6 +97,10 @@ class Keyspace(ABC):
     def miss_hint(self, key: str) -> str:
         """Returns a line, after a line break, if the other API has the key, or an empty string."""
 
+    def history_hint(self, key: str, since: Moment) -> str:
+        """Works like `miss_hint` if the user has chosen no API, and the other one has changes."""
+        return ""
+
     def explain_empty_result(self, key: str) -> None:
         """Says on standard error if the other API has keys where this one has listed none."""
         if hint := self.miss_hint(key):
@@ -162,6 +166,16 @@ class Keyspace(ABC):
     @abstractmethod
     def read(self, key: str) -> KeyState:
         """Returns the current state of a key, from a linearizable read."""
+
+    def read_all(self, keys: Iterable[bytes]) -> dict[bytes, KeyState]:
+        """Works like `read` for many keys of one subtree."""
+        states = {}
+        for key in keys:
+            try:
+                states[key] = self.read(text_of(key))
+            except NotDirectory:  # A v2 key has taken the place of its directory.
+                states[key] = KeyState()
+        return states
 
     @abstractmethod
     def compare_and_swap(self, key: str, expected: KeyState, value: bytes, ttl: int | None) -> int:

@@ -85,6 +85,7 @@ class V3Backend:
         self.when_free = replica.when_free
         self.has_space = self._quota.has_space
         self.confirm_space = self._quota.confirm_space
+        self.fit = self._quota.fit
         self.catch_up = WatcherSyncer(
             self.applier,
             self.slices,
@@ -189,5 +190,5 @@ class V3Backend:
 
     def _tick(self) -> None:
         self._timer = self._loop.call_later(TICK_INTERVAL_SECONDS, self._tick)
-        self._compactor.wake()  # A read that was blocking compaction may have finished.
+        self._compactor.tick()
         self._quota.tick()

@@ -17,6 +17,7 @@ from functools import partial
 from typing import Final
 
 from vard_http.replica import ServerReplica
+from vard_http.replica.maintenance._history_limits import deleted_bytes_that_fit
 from vard_http.replica.maintenance.free_space import start_cleanup
 from vard_http.statemachine.mvcc.log.apply import V3Applier
 from vard_http.storage import StorageError
@@ -56,6 +57,14 @@ class Compactor:
         if not self._scheduled:
             self._scheduled = True
             self._loop.call_soon(self._work)
+
+    def tick(self) -> None:
+        """Fits the history to the disk. A read that was blocking a sweep may have finished, too."""
+        obsolete = self._applier.store.revisions.obsolete
+        self._replica.key_history.deleted_bytes_that_fit = deleted_bytes_that_fit(
+            obsolete.protected_bytes, self._replica.quota.disk_room_bytes
+        )
+        self.wake()
 
     def when_done(self, done: Callable[[], None]) -> None:
         """Calls `done` once the rows freed by all compactions so far have been swept."""

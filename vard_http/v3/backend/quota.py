@@ -25,6 +25,7 @@ from vard_http.pb.protobuf import Message, encode
 from vard_http.replica import ReplicaError, ServerReplica, await_callback
 from vard_http.replica.callbacks import run_callback
 from vard_http.statemachine.mvcc import errors
+from vard_http.statemachine.mvcc._bulk_writes import BulkWrite, Fit
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.statemachine.mvcc.growth import (
     ACCOUNT_ADDITIONS,
@@ -139,6 +140,17 @@ class SpaceQuota:
         size = self._max_growth(request)
         self._proposer.propose(request, peer, partial(self._end_write, size, done), user)
         self._in_flight_bytes += size
+
+    async def fit(self, prefix: bytes, writes: BulkWrite) -> Fit:
+        """Predicts whether many writes below `prefix` would all be accepted."""
+        await self._update_size()  # Without a leader, the first of them fails anyway.
+        store = self._replica.mvcc
+        excess = store.size + writes.added - self._quota_bytes
+        if excess <= 0:
+            return Fit.FITS
+        obsolete = store.revisions.obsolete
+        freed = obsolete.readable_bytes - obsolete.bytes_after(store.revisions.revision)
+        return Fit.NEEDS_COMPACTION if excess <= freed else Fit.EXCEEDS_QUOTA
 
     def _check_account(self, request: Message) -> None:
         """As in etcd, the quota stops no change of users and roles. But they must be storable."""

@@ -11,6 +11,7 @@ from vard_http.client import ApiError, ClientError, KeyNotFound, Result, history
 from vard_http.client.model import raise_for_status, read_result
 from vard_http.client.requests import Call, Request, key_path, raw, with_query
 from vard_http.ctl.api import needs_api
+from vard_http.ctl.apis._recent_writes import v3_history_hint
 from vard_http.ctl.apis.events import KeyEvent, Node
 from vard_http.ctl.apis.hints import v3_key_hint
 from vard_http.ctl.apis.keyspace import Conditions, Keyspace, KeyState, Moment, Outline, Scope
@@ -62,6 +63,9 @@ class V2Keyspace(Keyspace):
 
     def miss_hint(self, key: str) -> str:
         return v3_key_hint(self._session, key)
+
+    def history_hint(self, key: str, since: Moment) -> str:
+        return v3_history_hint(self._session, key, since)
 
     def get(self, key: str, *, quorum: bool, sort: bool) -> KeyEvent:
         event = self.listing(key, recursive=False, sort=sort, quorum=quorum)

@@ -4,7 +4,9 @@ vard_http has a key history with times and clients. etcd has only the revisions 
 compaction, which are used if the server has no key history.
 """
 
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from http import HTTPStatus
 from typing import Final
 
@@ -12,6 +14,7 @@ from vard_http.client import ApiError, ClientError, history, v3
 from vard_http.client._error_texts import ErrorText
 from vard_http.client.v3.keys import read_page
 from vard_http.client.v3.messages import COMPACTED
+from vard_http.ctl.apis._recent_writes import QUERY_TIMEOUT_SECONDS
 from vard_http.ctl.apis.keyspace import Moment
 from vard_http.ctl.apis.v3.ranges import KeyRange, Snapshot, directory_of
 from vard_http.ctl.output.console import ExitCode, command_error, echo_error
@@ -54,9 +57,12 @@ def past_of_subtree(client: v3.Client, root: bytes, moment: Moment) -> Past:
     for key in dict.fromkeys((root, directory_of(root))):
         try:
             past = _past(client, key, moment)
-            if key != directory_of(root) and (past.keys or _exists(client, key)):
+            if key != directory_of(root) and (
+                past.keys or past.expired_keys or _exists(client, key)
+            ):
                 _report_changes_below(client, root, moment)
-                return past
+                # The deletions of other keys do not matter here.
+                return past._replace(deletions_start=0)
             parts.append(past)
         except ClientError as error:
             if ErrorText.PERMISSION_DENIED.matches(error):
@@ -69,11 +75,17 @@ def past_of_subtree(client: v3.Client, root: bytes, moment: Moment) -> Past:
         raise denied[root]
     for key in denied:
         echo_error(f"{printable_path(key)}: left out, because you may not read it")
+    return _join(parts)
+
+
+def _join(parts: Sequence[Past]) -> Past:
     return Past(
         {key: old for part in parts for key, old in part.keys.items()},
-        tuple(prefix for part in parts for prefix in part.unknown_prefixes),
+        tuple(dict.fromkeys(prefix for part in parts for prefix in part.unknown_prefixes)),
         all(part.has_leases for part in parts),
         parts[0].latest_revision,
+        tuple(key for part in parts for key in part.expired_keys),
+        max(part.deletions_start for part in parts),
     )
 
 
@@ -89,17 +101,26 @@ def _report_changes_below(client: v3.Client, key: bytes, moment: Moment) -> None
             echo_error(f"{printable_path(directory)}: left out; for its changes, add the slash")
 
 
+def _pages(client: v3.Client, key: bytes, moment: Moment) -> Iterator[Past]:
+    start: bytes | None = b""
+    while start is not None:
+        call = history.past(key, revision=moment.revision, at=moment.at, api=3, start=start)
+        page = client.call(replace(call, timeout=QUERY_TIMEOUT_SECONDS))
+        yield page
+        start = page.next_key
+
+
 def _past(client: v3.Client, key: bytes, moment: Moment) -> Past:
-    """A `key` that ends with a slash stands for all keys with that prefix."""
+    """A `key` that is empty or ends with a slash stands for all keys with that prefix."""
     try:
-        return client.call(history.past(key, revision=moment.revision, at=moment.at, api=3))
+        return _join(list(_pages(client, key, moment)))
     except ApiError as error:
         if not lacks_history(error):
             raise
     if moment.revision is None:
         reason = "this server does not record when keys change: use KEY@REVISION"
         raise command_error(ExitCode.SERVER_ERROR, reason)
-    key_range = KeyRange.of_prefix(key) if key.endswith(b"/") else KeyRange(key)
+    key_range = KeyRange.of_prefix(key) if key == directory_of(key) else KeyRange(key)
     now = {kv.key: kv for kv in Snapshot(client).keys(key_range, values=False)}
     keys = {}
     for kv in Snapshot(client, max(moment.revision, 1)).keys(key_range):

@@ -4,7 +4,8 @@ Results and errors take the form that they have in v2, so that scripts can treat
 All reads are linearizable and sorted.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from itertools import islice
 from typing import Any, Final
@@ -14,7 +15,8 @@ from vard_http.client import ClientError, CompareFailed, KeyNotFound, NodeExists
 from vard_http.client._error_texts import ErrorText
 from vard_http.client.history import Change
 from vard_http.client.requests import raw
-from vard_http.client.v3.keys import commit, compare_mod_revision, put_operation, read_page
+from vard_http.client.v3.keys import Page, commit, compare_mod_revision, put_operation, read_page
+from vard_http.client.v3.limits import PageSizer
 from vard_http.client.v3.messages import PERMISSION_DENIED, read_keys, rpc_call, to_base64
 from vard_http.ctl.api import needs_api
 from vard_http.ctl.apis.events import KeyEvent, Node
@@ -178,15 +180,33 @@ class V3Keyspace(Keyspace):
 
     def read(self, key: str) -> KeyState:
         name = _single_key(key)
+        return self.read_all([name])[name]
+
+    def read_all(self, keys: Iterable[bytes]) -> dict[bytes, KeyState]:
+        """Reads pages that start at the next wanted key, so all keys between must be readable."""
+        wanted = sorted(keys)
+        states = dict.fromkeys(wanted, KeyState())
+        sizer = PageSizer()
+        position = 0
+        while position < len(wanted):
+            # Appending a zero byte gives the next key in byte order.
+            end = wanted[-1] + b"\0" if position < len(wanted) - 1 else b""
+            page = self._read_page(KeyRange(wanted[position], end), sizer.limit)
+            sizer.record(page.keys)
+            for kv in page.keys:
+                if kv.key in states:
+                    states[kv.key] = KeyState(kv.value, kv.revision, lease=kv.lease)
+            position = len(wanted) if page.next is None else bisect_left(wanted, page.next)
+        return states
+
+    def _read_page(self, key_range: KeyRange, limit: int) -> Page:
         try:
-            kv = self._client.get(name)
+            return self._client.call(read_page(*key_range, 0, limit=limit))
         except ClientError as error:
             if not ErrorText.SENT_TO_LEARNER.matches(error):
                 raise
-            # `diff` works on a standby too. A write compares the revision, so it stays safe.
-            page = self._client.call(read_page(name, b"", 0, serializable=True))
-            kv = next(iter(page.keys), None)
-        return KeyState() if kv is None else KeyState(kv.value, kv.revision, lease=kv.lease)
+        # `diff` works on a standby too. A write compares the revision, so it stays safe.
+        return self._client.call(read_page(*key_range, 0, limit=limit, serializable=True))
 
     def compare_and_swap(self, key: str, expected: KeyState, value: bytes, ttl: int | None) -> int:
         with self._lease_for_write(ttl, expected.lease) as lease:

@@ -1,18 +1,15 @@
 """Executes the plan of a v3 load, in transactions of many conditional writes."""
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, Final
+from typing import Any
 
 from vard_http.backup.execution import StepResult
 from vard_http.backup.plan import Step
 from vard_http.client import ClientError, ClusterUnavailable, v3
 from vard_http.client._error_texts import ErrorText
 from vard_http.client.v3.keys import commit, compare_mod_revision, key_range, put_operation
+from vard_http.ctl.apis.v3._batches import batches, send_in_halves
 from vard_http.ctl.apis.v3.dump_format import DumpedKey, DumpedLease
-
-_MAX_BATCH_STEPS: Final = 100
-_MAX_BATCH_BYTES: Final = 512 << 10
-"""These stay below etcd's default limits for a transaction: 128 operations and 1.5 MiB."""
 
 
 class Loader:
@@ -28,29 +25,18 @@ class Loader:
 
         A failed step does not stop the others, unless the cluster is unavailable or out of space.
         """
-        for batch in _batches(steps):
-            for result in self._execute_batch(batch):
-                yield result
-            if _is_fatal(result.error):
+        for batch in batches(steps, lambda step: (step.path, step.entry.value)):
+            for step, error in send_in_halves(batch, self._send, _is_fatal):
+                yield StepResult(step, error)
+            if _is_fatal(error):
                 return
 
-    def _execute_batch(self, batch: Sequence[Step]) -> Iterator[StepResult]:
-        """Applies the steps at once. If that is rejected, it tries each half, to find the cause."""
-        try:
-            comparisons = [
-                compare_mod_revision(step.path, step.existing.modified if step.existing else 0)
-                for step in batch
-            ]
-            self._client.call(commit(comparisons, [self._operation(step) for step in batch]))
-        except ClientError as error:
-            if len(batch) == 1 or _is_fatal(error):
-                yield from (StepResult(step, error) for step in batch)
-                return
-            middle = len(batch) // 2
-            yield from self._execute_batch(batch[:middle])
-            yield from self._execute_batch(batch[middle:])
-        else:
-            yield from (StepResult(step, None) for step in batch)
+    def _send(self, batch: Sequence[Step]) -> None:
+        comparisons = [
+            compare_mod_revision(step.path, step.existing.modified if step.existing else 0)
+            for step in batch
+        ]
+        self._client.call(commit(comparisons, [self._operation(step) for step in batch]))
 
     def _operation(self, step: Step) -> dict[str, Any]:
         if step.action == "remove":
@@ -68,22 +54,6 @@ class Loader:
                     raise
                 self._lease_ids[lease] = lease.id
         return self._lease_ids[lease]
-
-
-def _batches(steps: Sequence[Step]) -> Iterator[list[Step]]:
-    batch: list[Step] = []
-    size = 0
-    for step in steps:
-        # The key is sent twice: in the comparison and in the operation.
-        step_size = 2 * len(step.path) + len(step.entry.value or b"")
-        if batch and (len(batch) == _MAX_BATCH_STEPS or size + step_size > _MAX_BATCH_BYTES):
-            yield batch
-            batch = []
-            size = 0
-        batch.append(step)
-        size += step_size
-    if batch:
-        yield batch
 
 
 def _is_fatal(error: ClientError | None) -> bool:

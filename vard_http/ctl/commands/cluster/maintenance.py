@@ -24,7 +24,8 @@ from vard_http.util.formatting import format_size
 
 _ALARM_ADVICE: Final = {
     "NOSPACE": "v3 rejects writes. Delete keys that `vardctl du` shows, if necessary. Then run"
-    " `vardctl compact` and `vardctl alarm disarm`.",
+    " `vardctl compact` and `vardctl alarm disarm`. If keys were deleted by mistake, restore"
+    " them before you compact.",
     "CORRUPT": "The members' data differ. Run `vardctl check` before you disarm this alarm.",
 }
 _FENCE_ADVICE: Final = (
@@ -106,7 +107,8 @@ def compact(
     Earlier revisions can then no longer be read or watched. Without REVISION and --keep, all old
     revisions are compacted after a confirmation. The members then free the space by themselves.
 
-    On vard_http, the old values remain in the key history; `vardctl history purge` erases them.
+    On vard_http, the old values remain in the key history, within its limits; `vardctl history
+    purge` erases them.
     """
     if revision is not None and keep is not None:
         raise command_error(ExitCode.BAD_ARGUMENTS, "give either REVISION or --keep")

@@ -9,15 +9,16 @@ import click
 
 from vard_http.backup.places.times import parse_time
 from vard_http.backup.tree import text_of
-from vard_http.client import ClientError, NotDirectory
+from vard_http.client import ApiError, ClientError
 from vard_http.ctl.apis.backends import pass_keyspace
+from vard_http.ctl.apis.hints import print_hint
 from vard_http.ctl.apis.keyspace import Keyspace, KeyState, Moment
 from vard_http.ctl.completion import complete_key
 from vard_http.ctl.options import show_secrets_option
-from vard_http.ctl.output.console import ExitCode, command_error, echo_error
+from vard_http.ctl.output.console import CommandError, ExitCode, command_error, echo_error
 from vard_http.ctl.output.objects import comparable, decodes_by_default, manager_of
 from vard_http.undo import Past
-from vard_http.util.formatting import printable_path
+from vard_http.util.formatting import pluralize, printable_path, summarize_paths
 from vard_http.util.terminal import Styled, write
 from vard_http.util.units import NANOSECONDS_PER_SECOND
 
@@ -47,7 +48,7 @@ def diff(keyspace: Keyspace, key_at_time: str, decode: bool | None, show_secrets
     """Show how KEY and the keys below it have changed since WHEN.
 
     WHEN is an index from `vardctl history`, a time such as 2026-12-24T18:00, or an age such as
-    1h30m.
+    1h30m. Without KEY, @WHEN means all keys.
     """
     key, when = split_key_at_time(key_at_time)
     for changed in find_changed_keys(keyspace, key, when):
@@ -60,9 +61,9 @@ def diff(keyspace: Keyspace, key_at_time: str, decode: bool | None, show_secrets
 
 
 def split_key_at_time(argument: str) -> tuple[str, str]:
-    """Splits KEY@WHEN at its last `@`. Raises CommandError if either side is empty."""
-    key, _, when = argument.rpartition("@")
-    if not (key and when):
+    """Splits KEY@WHEN at its last `@`. Raises CommandError if there is no WHEN."""
+    key, separator, when = argument.rpartition("@")
+    if not (separator and when):
         raise command_error(ExitCode.BAD_ARGUMENTS, "expected KEY@INDEX, KEY@TIME or KEY@1h")
     return key, when
 
@@ -72,24 +73,39 @@ def find_changed_keys(
 ) -> Iterator[ChangedKey]:
     """Yields the keys at or below `key` that had another value at `when`. Raises CommandError."""
     past = read_past(history or keyspace, key, when)
+    present = keyspace.read_all(past.keys)
     for path, old_value in past.values().items():
-        current = read_state(keyspace, path)
+        current = present[path]
         if current.value != old_value:
             yield ChangedKey(path, old_value, current)
     report_unknown(past.unknown_prefixes)
+    report_expired(past)
 
 
 def read_past(keyspace: Keyspace, key: str, when: str) -> Past:
     """Adds a hint if the user seems to mean the other API. Raises CommandError."""
     moment = parse_when(when)
-    past = keyspace.past(key, moment)
-    reject_future(moment, past.latest_revision)
-    if not past.keys and (hint := keyspace.miss_hint(key)):
-        echo_error(f"Nothing has changed in {keyspace.name}{hint}")
+    try:
+        past = keyspace.past(key, moment)
+        reject_future(moment, past.latest_revision)
+    except (ApiError, CommandError):
+        print_hint(keyspace.history_hint(key, moment).lstrip())
+        raise
+    if not past.keys:
+        _explain_no_changes(keyspace, key, moment, past)
     if _excludes_only_unused_prefixes(keyspace, key, past):
         echo_error(f"Parts of {_REGISTRY} have no history (--history-exclude), but it seems unused")
         return past._replace(unknown_prefixes=())
     return past
+
+
+def _explain_no_changes(keyspace: Keyspace, key: str, moment: Moment, past: Past) -> None:
+    """Raises CommandError if the changes are only unknown."""
+    if past.expired_keys or past.deletions_start:
+        reason = "The history does not go back that far: `vardctl du` shows where it begins"
+        raise command_error(ExitCode.SERVER_ERROR, reason)
+    if hint := keyspace.miss_hint(key) or keyspace.history_hint(key, moment):
+        echo_error(f"Nothing has changed in {keyspace.name}{hint}")
 
 
 def reject_future(moment: Moment, latest_revision: int | None) -> None:
@@ -121,10 +137,7 @@ def _may_have_registry(keyspace: Keyspace) -> bool:
 
 
 def read_state(keyspace: Keyspace, key: bytes) -> KeyState:
-    try:
-        return keyspace.read(text_of(key))
-    except NotDirectory:  # A v2 key has taken the place of its directory.
-        return KeyState()
+    return keyspace.read_all([key])[key]
 
 
 def report_unknown(prefixes: Iterable[bytes]) -> None:
@@ -132,6 +145,18 @@ def report_unknown(prefixes: Iterable[bytes]) -> None:
         echo_error(
             f"{printable_path(prefix)}: left out, because its history was purged or is not kept"
             " (--history-exclude)"
+        )
+
+
+def report_expired(past: Past) -> None:
+    if past.expired_keys:
+        echo_error(
+            f"{pluralize(len(past.expired_keys), 'key', 'keys')} left out, because the history does"
+            f" not go back that far: {summarize_paths(past.expired_keys)}"
+        )
+    if past.deletions_start:
+        echo_error(
+            f"Further keys that were deleted up to revision {past.deletions_start} may be missing"
         )
 
 

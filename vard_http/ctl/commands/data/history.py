@@ -5,10 +5,15 @@ from typing import Any, Final
 
 import click
 
+from vard_http.client import ApiError, ClientError
+from vard_http.client._error_texts import ErrorText
 from vard_http.client.history import Change
 from vard_http.client.requests import raw
+from vard_http.ctl.apis._recent_writes import RecentWrite, recent_writes
 from vard_http.ctl.apis.backends import pass_keyspace
-from vard_http.ctl.apis.keyspace import Keyspace
+from vard_http.ctl.apis.keyspace import Keyspace, Moment
+from vard_http.ctl.apis.v3.history import lacks_history
+from vard_http.ctl.apis.v3.ranges import directory_of
 from vard_http.ctl.commands.data.diff import print_diff
 from vard_http.ctl.commands.data.purge import purge
 from vard_http.ctl.completion import complete_key
@@ -16,11 +21,12 @@ from vard_http.ctl.options import show_secrets_option
 from vard_http.ctl.output.console import ExitCode, command_error, echo, echo_json
 from vard_http.ctl.output.formatting import encode_field, format_table, format_time
 from vard_http.ctl.output.objects import is_kubernetes_object, manager_of, preview
-from vard_http.ctl.session import Session, pass_session
+from vard_http.ctl.session import V2, V3, Session, pass_session
 from vard_http.util.formatting import printable_path
 
 _HEADER: Final = ("INDEX", "WHEN", "BY", "CHANGE", "VALUE")
 _VALUE_COLUMNS: Final = 60
+_MAX_WRITES: Final = 10_000
 
 
 class HistoryCommand(click.Command):
@@ -43,7 +49,7 @@ class HistoryCommand(click.Command):
 
 
 @click.command(cls=HistoryCommand)
-@click.argument("key", shell_complete=complete_key)
+@click.argument("key", default="", shell_complete=complete_key)
 @click.option(
     "-n",
     "count",
@@ -55,25 +61,34 @@ class HistoryCommand(click.Command):
 @click.option(
     "--decode", is_flag=True, help="Add diffs. [default: for a Kubernetes object on a terminal]"
 )
+@click.option("--deleted", is_flag=True, help="List only deletions, also those below KEY.")
 @show_secrets_option
 @pass_keyspace
 @pass_session
 def history(
-    session: Session, keyspace: Keyspace, key: str, count: int, decode: bool, show_secrets: bool
+    session: Session,
+    keyspace: Keyspace,
+    key: str,
+    count: int,
+    decode: bool,
+    show_secrets: bool,
+    deleted: bool = False,
 ) -> None:
     """Show who changed KEY, when, and to what, newest first.
 
     With `-o json`, values are not shortened. `diff` and `restore` accept an index from this list as
     KEY@INDEX.
 
+    For a directory, or without KEY for all keys, each write is listed with the number of its keys.
+
     See `vardctl history purge --help` for how to delete history.
     """
-    fetched = _fetch_changes(keyspace, key, count + 1)  # The last is compared with one more.
+    # The last change is compared with one more.
+    fetched = _fetch_changes(keyspace, key, count + 1) if key and not deleted else []
     recent = fetched[:count]
     if not recent:
-        name = printable_path(raw(keyspace.normalize(key)))
-        reason = f"no history for {name}{keyspace.miss_hint(key)}"
-        raise command_error(ExitCode.SERVER_ERROR, reason)
+        _list_writes(session, keyspace, key, count, deleted=deleted)
+        return
     if session.wants_json():
         for change in recent:
             record = change._asdict()
@@ -87,6 +102,39 @@ def history(
         _print_with_diffs(raw(keyspace.normalize(key)), pairs, show_secrets)
     else:
         echo(format_table(_HEADER, [_table_row(change) for change in recent]))
+
+
+def _list_writes(
+    session: Session, keyspace: Keyspace, key: str, count: int, *, deleted: bool
+) -> None:
+    name = raw(keyspace.normalize(key))
+    writes: list[RecentWrite] = []
+    for scope in dict.fromkeys((name, directory_of(name))):
+        try:
+            writes = writes or recent_writes(
+                session, session.select(V2, V3), scope, min(count, _MAX_WRITES), deleted=deleted
+            )
+        except ClientError as error:
+            is_denied_below = scope != name and ErrorText.PERMISSION_DENIED.matches(error)
+            if not (is_denied_below or (isinstance(error, ApiError) and lacks_history(error))):
+                raise
+    if not writes:
+        hint = keyspace.miss_hint(key) or keyspace.history_hint(key, Moment())
+        reason = f"no history for {printable_path(name) or 'any key'}{hint}"
+        raise command_error(ExitCode.SERVER_ERROR, reason)
+    if session.wants_json():
+        for write in writes:
+            record = write._asdict()
+            record |= encode_field("key", record.pop("key"))
+            echo_json(record, ensure_ascii=False)
+    else:
+        echo(format_table((*_HEADER[:-1], "KEYS"), [_write_row(write) for write in writes]))
+
+
+def _write_row(write: RecentWrite) -> tuple[str, ...]:
+    *columns, _ = _table_row(Change(write.revision, write.at, write.by, write.action, None))
+    more = f" and {write.keys - 1} more" if write.keys > 1 else ""
+    return (*columns, printable_path(write.key) + more)
 
 
 def _print_with_diffs(

@@ -17,11 +17,11 @@ from vard_http.ctl.apis.v2.transfer import V2Transfer
 from vard_http.ctl.apis.v3.transfer import V3Transfer
 from vard_http.ctl.completion import complete_key
 from vard_http.ctl.options import optional_value_option
+from vard_http.ctl.output._progress import progress_bar
 from vard_http.ctl.output.console import (
     CommandError,
     ExitCode,
     command_error,
-    console,
     echo,
     echo_error,
     spinner,
@@ -116,18 +116,13 @@ def _print_plan(plan: Plan, *, dry_run: bool) -> None:
 
 def _execute_plan(planned: Load) -> None:
     """Executes the plan with a progress bar. Raises CommandError unless every step succeeds."""
-    from rich.progress import BarColumn, MofNCompleteColumn, Progress, TimeRemainingColumn
-
     total = sum(map(len, planned.plan.phases))
     results: list[StepResult] = []
-    columns = (BarColumn(), MofNCompleteColumn(), TimeRemainingColumn())
-    stderr = console(stderr=True)
     try:
-        with Progress(*columns, console=stderr, disable=not stderr.is_terminal) as progress:
-            task = progress.add_task("", total=total)
+        with progress_bar(total) as advance:
             for result in planned.execute():
                 results.append(result)
-                progress.advance(task)
+                advance()
     except KeyboardInterrupt:
         echo_error("Interrupted; writes in flight may have been applied. Load again to continue")
         raise

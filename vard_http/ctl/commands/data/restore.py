@@ -1,16 +1,22 @@
 """`vardctl restore`, which resets keys to their values in the past."""
 
+import shlex
 import sys
 import time
+from collections.abc import Iterator
+from contextlib import nullcontext
+from datetime import UTC, datetime
+from typing import Final
 
 import click
 
 from vard_http.backup.tree import text_of
-from vard_http.client import NotDirectory, NotFile, v3
+from vard_http.client import ClientError, NotDirectory, NotFile, v3
+from vard_http.client._error_texts import ErrorText
 from vard_http.client.requests import raw
-from vard_http.client.v3.messages import NOT_FOUND
 from vard_http.ctl.apis.backends import pass_keyspace
 from vard_http.ctl.apis.keyspace import CONFLICT_ERRORS, Keyspace, KeyState
+from vard_http.ctl.apis.v3 import _undo
 from vard_http.ctl.apis.v3.leases import format_lease
 from vard_http.ctl.apis.v3.standby_history import (
     await_standby,
@@ -18,19 +24,24 @@ from vard_http.ctl.apis.v3.standby_history import (
     history_session,
 )
 from vard_http.ctl.commands.data.diff import (
+    parse_when,
     print_diff,
     read_past,
-    read_state,
+    report_expired,
     report_unknown,
     split_key_at_time,
 )
 from vard_http.ctl.completion import complete_key
 from vard_http.ctl.options import show_secrets_option, yes_option
-from vard_http.ctl.output.console import ExitCode, command_error, echo_error
+from vard_http.ctl.output._progress import progress_bar
+from vard_http.ctl.output.console import CommandError, ExitCode, command_error, echo_error
 from vard_http.ctl.output.objects import decodes_by_default, is_kubernetes_object
 from vard_http.ctl.session import V3, Session, pass_session
 from vard_http.undo import CurrentKey, SkipReason, UndoPlan, Write, plan_undo
 from vard_http.util.formatting import pluralize, printable_path
+
+_MAX_DIFFS: Final = 100
+"""A terminal shows the changes of this many keys, and for more a progress bar."""
 
 
 @click.command()
@@ -60,44 +71,73 @@ def restore(
 
     WHEN has the same forms as in `vardctl diff`. The changes are shown first, and each key is
     written only if it has not changed since it was shown. Keys whose lease or TTL has ended are
-    skipped, and so are new keys that have one.
+    skipped, and so are new keys that have one. Without KEY, @WHEN means all keys.
+
+    In v3, nothing is written unless all of it fits. An interrupted run can be repeated.
     """
     key, when = split_key_at_time(key_at_time)
+    fixed_when = _fix_moment(when)
+    moment = parse_when(fixed_when)
+    is_v3 = session.options.api == V3
     with history_session(session, history_from) as history:
-        if session.options.api == V3:
+        if is_v3:
             await_standby(session, history, raw(key))
-        past = read_past(type(keyspace)(history), key, when)
+        past = read_past(type(keyspace)(history), key, fixed_when)
+    if not past.keys and keyspace.history_hint(key, moment):
+        raise command_error(ExitCode.SERVER_ERROR, "nothing restored: repeat this with --v3")
     read_at = time.monotonic()
-    present = {path: _read_current(keyspace, path) for path in past.keys}
+    present = {path: _current_key(state) for path, state in keyspace.read_all(past.keys).items()}
     leases = {old.lease for old in past.keys.values() if old.lease}
     live_leases = {lease for lease in leases if session.v3.time_to_live(lease)}
     plan = plan_undo(past, present, live_leases, ignore_leases=ignore_leases)
 
-    _print_plan(plan, when, show_secrets)
+    _print_plan(plan, when, show_secrets, shortens=sys.stdout.isatty() and not dry_run)
+    report_expired(past)
+    has_gaps = bool(plan.unknown_prefixes or past.expired_keys or past.deletions_start)
+    if not (plan.writes or plan.skipped or has_gaps):
+        echo_error(
+            f"Nothing to restore in {keyspace.name}: no key here differs from what it was at {when}"
+        )
     _warn_of_deletions(plan, key, when, past.latest_revision)
     if not past.has_leases:
         echo_error("This member is too old to report leases and TTLs: keys return without them")
     if plan.writes and not dry_run:
+        argument = shlex.quote(f"{printable_path(raw(key))}@{fixed_when}")
+        if is_v3:
+            _undo.require_space(session, raw(key), moment, plan.writes, argument)
+            results = _undo.write_all(session.v3, plan.writes)
+        else:
+            results = ((write, _try_write(keyspace, write, read_at)) for write in plan.writes)
         if not yes:
             _confirm(plan)
-        _apply(keyspace, plan, read_at)
-    if plan.unknown_prefixes or SkipReason.DIRECTORY in plan.skipped.values():
+        _apply(plan, results, argument)
+    if has_gaps or SkipReason.DIRECTORY in plan.skipped.values():
         raise command_error(ExitCode.SERVER_ERROR, "not all keys can be restored")
 
 
-def _read_current(keyspace: Keyspace, key: bytes) -> CurrentKey:
-    state = read_state(keyspace, key)
+def _fix_moment(when: str) -> str:
+    """Turns an age into a time, because a later run would take it for a later moment."""
+    moment = parse_when(when)
+    if moment.revision is not None or moment.at > time.time():
+        return when
+    return datetime.fromtimestamp(moment.at, UTC).isoformat()
+
+
+def _current_key(state: KeyState) -> CurrentKey:
     return CurrentKey(state.value, state.index, state.lease, state.ttl, state.is_directory)
 
 
-def _print_plan(plan: UndoPlan, when: str, show_secrets: bool) -> None:
-    for write in sorted(plan.writes):
+def _print_plan(plan: UndoPlan, when: str, show_secrets: bool, *, shortens: bool) -> None:
+    shown = sorted(plan.writes)[: _MAX_DIFFS if shortens else None]
+    for write in shown:
         current = write.current
         values = (current.value, write.value)
         decode = decodes_by_default(*values, show_secrets=show_secrets)
         print_diff(write.key, *values, "now", when, raw=not decode, show_secrets=show_secrets)
         if write.value is not None and (write.lease, write.ttl) != (current.lease, current.ttl):
             echo_error(f"{printable_path(write.key)}: {_describe_expiry(write)}")
+    if len(shown) < len(plan.writes):
+        echo_error(f"... and {len(plan.writes) - len(shown)} more, which --dry-run shows")
     for key, reason in plan.skipped.items():
         echo_error(f"{printable_path(key)}: skipped, because {reason}")
     report_unknown(plan.unknown_prefixes)
@@ -107,8 +147,6 @@ def _print_plan(plan: UndoPlan, when: str, show_secrets: bool) -> None:
             "For deleted objects, `vardctl kubernetes undelete` is safer: it checks owners,"
             " addresses and volumes"
         )
-    if not (plan.writes or plan.skipped or plan.unknown_prefixes):
-        echo_error(f"Nothing to restore: no key here differs from what it was at {when}")
 
 
 def _warn_of_deletions(plan: UndoPlan, key: str, when: str, latest_revision: int | None) -> None:
@@ -135,20 +173,34 @@ def _confirm(plan: UndoPlan) -> None:
     click.confirm(f"Restore {pluralize(len(plan.writes), 'key', 'keys')}?", abort=True, err=True)
 
 
-def _apply(keyspace: Keyspace, plan: UndoPlan, read_at: float) -> None:
-    failures = 0
-    for write in plan.writes:
-        if problem := _try_write(keyspace, write, read_at):
-            failures += 1
-            echo_error(f"{printable_path(write.key)}: {problem}, nothing written")
-    if failures:
-        raise command_error(ExitCode.SERVER_ERROR, f"{failures} of {len(plan.writes)} not restored")
+def _apply(
+    plan: UndoPlan, results: Iterator[tuple[Write, ClientError | None]], argument: str
+) -> None:
+    """Reading `results` makes the writes."""
+    total = len(plan.writes)
+    problems = {}
+    restored = 0
+    try:
+        with progress_bar(total) if total > _MAX_DIFFS else nullcontext(lambda: None) as advance:
+            for write, error in results:
+                if error is None:
+                    restored += 1
+                else:
+                    problems[write.key] = _problem_of_one_key(error)
+                advance()
+    except (ClientError, CommandError, KeyboardInterrupt):
+        echo_error(f"Stopped after {restored} of {total} keys. To continue, restore {argument}")
+        raise
+    finally:
+        for key, problem in problems.items():
+            echo_error(f"{printable_path(key)}: {problem}, nothing written")
+    if problems:
+        raise command_error(ExitCode.SERVER_ERROR, f"{len(problems)} of {total} not restored")
     skipped = f", {len(plan.skipped)} skipped" if plan.skipped else ""
     echo_error(f"{pluralize(len(plan.writes), 'key', 'keys')} restored{skipped}")
 
 
-def _try_write(keyspace: Keyspace, write: Write, read_at: float) -> str | None:
-    """Returns why this key was not written. Errors that may affect all keys are raised."""
+def _try_write(keyspace: Keyspace, write: Write, read_at: float) -> ClientError | None:
     # A swap compares only the index, and gives the key the lease or the remaining TTL of the state.
     state = KeyState(None, write.current.revision, write.ttl, read_at, write.lease)
     try:
@@ -156,12 +208,20 @@ def _try_write(keyspace: Keyspace, write: Write, read_at: float) -> str | None:
             keyspace.compare_and_delete(text_of(write.key), state)
         else:
             keyspace.compare_and_swap(text_of(write.key), state, write.value, ttl=None)
-    except (*CONFLICT_ERRORS, NotFile):
-        return "changed by another client in the meantime"
-    except NotDirectory:
-        return "its directory is a key now"
-    except v3.Refused as error:
-        if error.code != NOT_FOUND:
-            raise
-        return SkipReason.LEASE_ENDED
+    except ClientError as error:
+        return error
     return None
+
+
+def _problem_of_one_key(error: ClientError) -> str:
+    """Returns why a key was not written. Errors that may affect all keys are raised."""
+    if isinstance(error, (*CONFLICT_ERRORS, NotFile)):
+        return "changed by another client in the meantime"
+    if isinstance(error, NotDirectory):
+        return "its directory is a key now"
+    if _undo.has_lease_ended(error):
+        return SkipReason.LEASE_ENDED
+    if isinstance(error, v3.Refused) and ErrorText.NO_SPACE.matches(error):
+        reason = f"{error}. {_undo.DO_NOT_COMPACT} Raise the quota, and disarm any alarm"
+        raise command_error(ExitCode.SERVER_ERROR, reason)
+    raise error

@@ -132,4 +132,5 @@ def _summary(report: UsageReport) -> str:
     text += f". Revision {report.revision}, {compaction}."
     if report.root.old_bytes > report.root.live_bytes:
         text += f"\n`vardctl compact` would free {format_size(report.root.old_bytes)} here."
+        text += " Undo any mistake first."
     return text

@@ -86,6 +86,19 @@ class Purge(msgspec.Struct, array_like=True, frozen=True):
         return later and other.prefix.startswith(self.prefix)
 
 
+_DELETION_AGE_NS: Final = 24 * 3600 * 10**9
+
+
+class DeletionLimits(msgspec.Struct, frozen=True):
+    """Bounds the recently deleted v3 keys, which stay in addition to the rest of the history."""
+
+    max_bytes: int = 0
+    max_memory_bytes: int = 0
+
+    def holds(self, size: int, memory_bytes: int) -> bool:
+        return size <= self.max_bytes and memory_bytes <= self.max_memory_bytes
+
+
 class HistoryRules(msgspec.Struct, frozen=True):
     """Says which compacted v3 rows stay as key history. By default none does."""
 
@@ -93,6 +106,17 @@ class HistoryRules(msgspec.Struct, frozen=True):
     max_age_ns: int = 0
     excluded: tuple[bytes, ...] = ()
     purges: Sequence[Purge] = ()
+    deletions: DeletionLimits = DeletionLimits()
+    max_rows: int = 0
+    """0 means no limit."""
+
+    @property
+    def deletion_age_ns(self) -> int:
+        """Returns for how long a deletion counts as recent."""
+        return min(_DELETION_AGE_NS, self.max_age_ns)
+
+    def holds(self, size: int, rows: int) -> bool:
+        return size <= self.max_row_bytes and not 0 < self.max_rows < rows
 
     def hides(self, key: bytes, revision: int) -> bool:
         """Returns whether the change of a v3 key at `revision` is excluded or purged."""

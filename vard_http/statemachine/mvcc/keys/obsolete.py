@@ -8,17 +8,22 @@ start. Each obsolete row passes two boundaries, and stays where it is on disk un
 | readable | a compaction passes it | the quota | Range and Watch |
 | retained | the key history exceeds its size or age | --history-bytes | the key history |
 
+The last value of a deleted key and the row of its deletion are *protected* for a day: they have
+limits of their own, so that other rows do not push them out. Then they are retained like those.
+
 A row whose history is excluded or purged is dropped right after the first boundary. All of this
 works on queues in memory, without reading any row.
 
-The rows of one key leave every queue in the order of their creation. A deletion is therefore never
-dropped before the older rows of its key, which would bring the key back after a restart.
+A dropped row takes all older rows of its key with it, even protected ones. So what remains of a key
+has no gaps, and a deletion is never dropped first, which would bring the key back after a restart.
 
 A row is the stored form of one change of one v3 key (rows.py).
 """
 
 from collections import deque
 from collections.abc import Iterator, Sequence
+from itertools import chain, takewhile
+from operator import attrgetter
 from typing import Final
 
 import msgspec
@@ -37,6 +42,9 @@ from vard_http.statemachine.mvcc.keys.stamps import (
 ROW_OVERHEAD_BYTES: Final = 200
 """A retained row counts with this much more than its size, for the memory that its index takes."""
 
+_DELETED_KEY_MEMORY_BYTES: Final = 500
+"""The index takes this much for a deleted key with its two rows, besides the key's name."""
+
 
 class ObsoleteRow(msgspec.Struct, gc=False):
     """Identifies a row of `item`. A compaction at `revision` or later makes it unreadable."""
@@ -50,6 +58,22 @@ class ObsoleteRow(msgspec.Struct, gc=False):
         """Returns the revision of the change that made the row obsolete."""
         return self.revision - (self.stamp & DELETION)
 
+    @property
+    def belongs_to_deletion(self) -> bool:
+        """Returns whether this is a deletion, or the value that one has removed."""
+        return bool((self.stamp | (self.item.after(self.stamp) or 0)) & DELETION)
+
+    @property
+    def protection_cost(self) -> tuple[int, int]:
+        """Returns the bytes on disk and in memory that count toward the DeletionLimits.
+
+        The value pays for both rows. Otherwise the rows of a large deletion, which come last, would
+        push out all of its values.
+        """
+        if self.stamp & DELETION:
+            return 0, 0
+        return size_of(self.stamp), _DELETED_KEY_MEMORY_BYTES + len(self.item.key)
+
 
 class ObsoleteRows:
     """Holds all obsolete rows, ordered by the revision at which a compaction passes them."""
@@ -62,19 +86,48 @@ class ObsoleteRows:
         """The size of the rows in those two queues."""
         self._unchecked: deque[ObsoleteRow] = deque()
         """These are retained, but may turn out to be excluded or purged."""
-        self._checked: deque[ObsoleteRow] = deque()
+        self._overwritten: deque[ObsoleteRow] = deque()
+        self._protected: deque[ObsoleteRow] = deque()
+        self._deleted: deque[ObsoleteRow] = deque()
+        """These belong to deletions, but are not protected any more."""
+        self._retained = (self._deleted, self._protected, self._overwritten, self._unchecked)
         self._checked_purges: Sequence[Purge] = ()
         self._retained_bytes = 0
-        self.history_start = 0
-        """The rows show every state from this revision on, except for excluded or purged keys."""
+        self._protected_row_bytes = 0
+        self.protected_bytes = 0
+        self._protected_memory_bytes = 0
+        """These two are the sums of `protection_cost`."""
+        self._history_start = 0
+        self.deletions_start = 0
+        """No key that was deleted after this revision has lost all of its rows to the limits."""
         self.has_expired = False
         """True once a row has been dropped because of the history's limits."""
 
     @property
+    def history_start(self) -> int:
+        """The rows show every state from this revision on, except for excluded or purged keys."""
+        return self._history_start
+
+    @history_start.setter
+    def history_start(self, revision: int) -> None:
+        """`deletions_start` is not stored, because 0.9 would drop rows without updating it."""
+        self._history_start = revision
+        self.deletions_start = revision
+
+    @property
     def retained_bytes(self) -> int:
         """Returns the size of the key history that the rows hold."""
-        count = len(self._unchecked) + len(self._checked)
-        return self._retained_bytes + count * ROW_OVERHEAD_BYTES
+        return self._retained_bytes + sum(map(len, self._retained)) * ROW_OVERHEAD_BYTES
+
+    @property
+    def unprotected_bytes(self) -> int:
+        """Returns the part of `retained_bytes` that counts toward --history-bytes."""
+        size = self._retained_bytes - self._protected_row_bytes
+        return size + self._unprotected_count * ROW_OVERHEAD_BYTES
+
+    @property
+    def _unprotected_count(self) -> int:
+        return len(self._unchecked) + len(self._overwritten) + len(self._deleted)
 
     @property
     def readable_count(self) -> int:
@@ -84,6 +137,15 @@ class ObsoleteRows:
         """Yields the rows in the order in which compactions free them."""
         return iter(self._readable)
 
+    def copy(self) -> list[ObsoleteRow]:
+        """Returns all rows, in no particular order."""
+        return list(chain(self._readable, *self._retained))
+
+    def bytes_after(self, compacted: int) -> int:
+        """Returns what a compaction at this revision would leave of `readable_bytes`."""
+        rows = takewhile(lambda row: row.revision > compacted, reversed(self._readable))
+        return total_size(row.stamp for row in rows)
+
     def load(self, rows: Sequence[ObsoleteRow]) -> None:
         """Appends the rows of completed writes, which must be in order."""
         self._readable += rows
@@ -91,7 +153,7 @@ class ObsoleteRows:
 
     def forget(self, limit: int) -> bool:
         """Frees up to `limit` rows of a discarded store, and returns whether it found any."""
-        queue = self._readable or self._unchecked or self._checked
+        queue = next(filter(None, self._retained), self._readable)
         count = min(limit, len(queue))
         for _ in range(count):
             queue.pop()
@@ -138,30 +200,39 @@ class ObsoleteRows:
         return rules.purges == self._checked_purges
 
     def take_droppable(
-        self, rules: HistoryRules, boundary: int, expired: int, limit: int
+        self, rules: HistoryRules, boundary: int, expired: int, limit: int, unprotected: int = 0
     ) -> tuple[list[ObsoleteRow], bool]:
         """Examines up to `limit` rows. Returns those to drop, and whether more may follow.
 
         Rows that a compaction at `boundary` would leave are still needed. Those that one at
-        `expired` would free are too old for the history.
+        `expired` would free are too old for the history. Deletions up to the revision
+        `unprotected` are too old to be protected.
         """
         if not self.has_checked(rules):
             self._checked_purges = rules.purges
-            self._checked += self._unchecked
-            self._unchecked = self._checked
-            self._checked = deque()
+            self._check_again()
         unchecked = self._unchecked
-        checked = self._checked
         droppable: list[ObsoleteRow] = []
         for _ in range(limit):
-            if checked and checked[0].revision <= boundary and self._is_over(rules, expired):
-                row = checked.popleft()
-                self.history_start = max(self.history_start, row.changed_at)
+            if self._protected and self._ends_protection(rules, unprotected):
+                self._count_protected(self._protected[0], -1)
+                self._deleted.append(self._protected.popleft())
+                continue
+            oldest = self._queue_of_oldest()
+            if (
+                oldest
+                and oldest[0].revision <= boundary
+                and self._is_over(oldest[0], rules, expired)
+            ):
+                row = oldest.popleft()
+                self._history_start = max(self._history_start, row.changed_at)
+                if oldest is self._deleted:
+                    self.deletions_start = max(self.deletions_start, row.changed_at)
                 self.has_expired = True
             elif unchecked and unchecked[0].revision <= boundary:
                 row = unchecked.popleft()
                 if not rules.hides(row.item.key, row.changed_at):
-                    checked.append(row)
+                    self._keep(row, rules)
                     continue
             else:
                 return droppable, False
@@ -169,8 +240,46 @@ class ObsoleteRows:
             droppable.append(row)
         return droppable, True
 
-    def _is_over(self, rules: HistoryRules, expired: int) -> bool:
-        """Returns whether the oldest checked row is beyond a limit of the history."""
+    def _check_again(self) -> None:
+        rows = sorted(chain(*self._retained), key=attrgetter("revision"))
+        for queue in self._retained:
+            queue.clear()
+        self._unchecked.extend(rows)
+        self._protected_row_bytes = 0
+        self.protected_bytes = 0
+        self._protected_memory_bytes = 0
+
+    def _keep(self, row: ObsoleteRow, rules: HistoryRules) -> None:
+        if not row.belongs_to_deletion:
+            self._overwritten.append(row)
+        elif rules.deletions.max_bytes:
+            self._protected.append(row)
+            self._count_protected(row, 1)
+        else:
+            self._deleted.append(row)
+
+    def _count_protected(self, row: ObsoleteRow, sign: int) -> None:
+        size, memory_bytes = row.protection_cost
+        self.protected_bytes += sign * size
+        self._protected_memory_bytes += sign * memory_bytes
+        self._protected_row_bytes += sign * size_of(row.stamp)
+
+    def _ends_protection(self, rules: HistoryRules, unprotected: int) -> bool:
+        """Returns whether the oldest protected row is beyond a limit."""
+        limits = rules.deletions
+        fits = limits.max_bytes and limits.holds(self.protected_bytes, self._protected_memory_bytes)
+        return not fits or self._protected[0].changed_at <= unprotected
+
+    def _queue_of_oldest(self) -> deque[ObsoleteRow]:
+        deleted = self._deleted
+        overwritten = self._overwritten
+        if deleted and overwritten:
+            return deleted if deleted[0].revision <= overwritten[0].revision else overwritten
+        return deleted or overwritten
+
+    def _is_over(self, oldest: ObsoleteRow, rules: HistoryRules, expired: int) -> bool:
+        """Returns whether the oldest unprotected row is beyond a limit of the history."""
+        if oldest.revision <= expired:
+            return True
         # An unchecked row may be dropped anyway, so it must not push another one out.
-        is_too_large = not self._unchecked and self.retained_bytes > rules.max_row_bytes
-        return is_too_large or self._checked[0].revision <= expired
+        return not (self._unchecked or rules.holds(self.unprotected_bytes, self._unprotected_count))

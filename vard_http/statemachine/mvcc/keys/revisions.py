@@ -121,6 +121,8 @@ class Revisions:
         """Every row that a compaction at this revision frees is dropped or part of the history."""
         self._expiry = (0, 0)
         """A time, and the revision that was too old for the history then."""
+        self._unprotected = 0
+        """The deletions up to this revision were too old to be protected then."""
         self._copied_revision = 0
         self.staged = 0
         """A standby has stored this many rows from `next_number` on, which nobody can read yet."""
@@ -475,7 +477,9 @@ class Revisions:
         has_readable = self.release_compacted(limit)
         boundary = self.readers.oldest(self.compacted)
         expired = self._expired(rules, now)
-        rows, more = self.obsolete.take_droppable(rules, boundary, expired, limit)
+        rows, more = self.obsolete.take_droppable(
+            rules, boundary, expired, limit, self._unprotected
+        )
         sizes = {}
         for row in rows:
             item = row.item
@@ -513,6 +517,8 @@ class Revisions:
 
         It does not use the index, so another thread may run it between two sweeps.
         """
+        if rules.deletions.max_bytes:
+            self._unprotected = self.revision_at(now - rules.deletion_age_ns)
         self._expiry = (now, self.revision_at(now - rules.max_age_ns))
 
     def is_hidden(self, row: Row, compacted: int, rules: HistoryRules) -> bool:
@@ -577,7 +583,9 @@ class Revisions:
         item = self._index.get(key)
         return 0 if item is None else revision_of(item.oldest)
 
-    def changed_since(self, first: bytes, end: bytes, revision: int) -> Iterator[tuple[bytes, int]]:
+    def changed_since(
+        self, first: bytes, end: bytes | None, revision: int
+    ) -> Iterator[tuple[bytes, int]]:
         """Yields the keys in a range that changed after `revision`, with their stamps as of it."""
         bound = start_of(revision + 1)
         for item in self._index.between(first, end):

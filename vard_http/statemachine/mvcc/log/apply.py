@@ -231,7 +231,7 @@ class V3Applier:
         if revisions.rows.pending_drops:
             self.store.persist_history()
         if self._history is not None and not more:
-            self._history.share_limits(revisions.obsolete.retained_bytes, now)
+            self._history.share_limits(revisions.obsolete.unprotected_bytes, now)
         return more
 
     def _free_slice(self) -> bool:

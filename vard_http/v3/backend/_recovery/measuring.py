@@ -7,6 +7,7 @@ keys are deleted, so the rejections would outlast their cause.
 from collections.abc import Iterator
 
 from vard_http.pb import messages as pb
+from vard_http.statemachine.mvcc._bulk_writes import BulkWrite
 from vard_http.statemachine.mvcc.keys.key_index import Item
 from vard_http.statemachine.mvcc.keys.keyvalue import encode_kv
 from vard_http.statemachine.mvcc.keys.revisions import Revisions
@@ -47,6 +48,13 @@ def old_rows(revisions: Revisions, resource: Resource) -> Iterator[tuple[int, in
 
 def lease_demand(resource: Resource) -> Demand:
     size = LEASE_BYTES if resource is Resource.QUOTA else LEASE_MEMORY_BYTES
+    return Demand(size, size)
+
+
+def bulk_demand(writes: BulkWrite, resource: Resource) -> Demand:
+    if resource is Resource.QUOTA:
+        return Demand(writes.added, writes.growth)
+    size = writes.new_keys * KEY_MEMORY_BYTES + writes.new_key_bytes
     return Demand(size, size)
 
 

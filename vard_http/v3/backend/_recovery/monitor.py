@@ -4,12 +4,14 @@ import asyncio
 import math
 from bisect import bisect_left
 from collections import deque
+from contextlib import suppress
 from itertools import accumulate
 from operator import itemgetter
 from typing import Final, NamedTuple
 
 from vard_http.replica import ServerReplica
 from vard_http.statemachine.mvcc.keys.stamps import number_of
+from vard_http.storage import StorageError
 from vard_http.util.formatting import format_age, printable_path
 from vard_http.util.logger import Logger
 from vard_http.v3.backend._recovery import attribution
@@ -150,7 +152,8 @@ class ResourceMonitor:
         revisions = self._replica.mvcc.revisions
         for _, key in sorted(sample, reverse=True):
             if prefix in attribution.prefixes_of(key) and (item := revisions.get_live(key)):
-                return revisions.rows.row(number_of(item.last)).by
+                with suppress(StorageError):  # Writes wait for this, and need no client.
+                    return revisions.rows.row(number_of(item.last)).by
         return ""
 
     # Reporting.

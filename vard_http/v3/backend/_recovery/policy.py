@@ -8,7 +8,12 @@ from collections.abc import Iterable, Sequence, Set
 from enum import IntEnum, StrEnum
 from typing import Final, NamedTuple
 
-from vard_http.v3.backend._recovery.attribution import KEYS_PER_CAPACITY, STEP, prefixes_of
+from vard_http.v3.backend._recovery.attribution import (
+    KEYS_PER_CAPACITY,
+    MIN_GROWTH,
+    STEP,
+    prefixes_of,
+)
 
 # Up to these levels, live data may grow in a prefix that fills the store, and in any other.
 FILLING_LEVEL: Final = 0.85
@@ -173,6 +178,22 @@ def excess(usage: Usage, waiting: int, *, is_leader: bool) -> float:
     if usage.free >= max(needed, usage.room * _LOW_FREE_FRACTION if is_leader else 0):
         return 0
     return needed + usage.room * _TARGET_FREE_FRACTION - usage.free
+
+
+def assured_growth(usage: Usage, prefix: bytes, filling: Set[bytes]) -> float:
+    """Returns how much the keys below `prefix` can grow before a write may be rejected."""
+    level = FILLING_LEVEL
+    is_above = any(each.startswith(prefix) for each in filling)
+    if not is_above and filling.isdisjoint(prefixes_of(prefix)):
+        level = max(level, min(FULL_LEVEL, usage.level + MIN_GROWTH / KEYS_PER_CAPACITY))
+    return max(0, level * usage.capacity - usage.live)
+
+
+def causes_compaction(usage: Usage, demand: Demand) -> bool:
+    """A write that is too small to matter does not count as the cause of the next one."""
+    old = usage.old + demand.added - demand.growth
+    after = Usage(usage.capacity, usage.live + demand.growth, old)
+    return not is_small(usage, demand.added) and excess(after, 0, is_leader=True) > 0
 
 
 def revision_to_compact(rows: Iterable[tuple[int, int]], amount: float, newest: int) -> int:

@@ -14,6 +14,7 @@ from vard_http.pb.protobuf import Message
 from vard_http.replica import ReplicaError, ServerReplica, await_callback
 from vard_http.replica.callbacks import run_callback
 from vard_http.statemachine.mvcc import errors
+from vard_http.statemachine.mvcc._bulk_writes import BulkWrite, Fit
 from vard_http.statemachine.mvcc.auth.auth_store import ROOT
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.util.logger import Logger
@@ -98,6 +99,20 @@ class RecoveringQuota(SpaceQuota):
         deadline = replica.clock.monotonic() + replica.settings.request_timeout
         self._enqueue(_Write(request, done, deadline))
         self._decide_waiting()
+
+    async def fit(self, prefix: bytes, writes: BulkWrite) -> Fit:
+        await self._update_size()
+        fit = Fit.FITS
+        for monitor in self.monitors:
+            await monitor.refresh()
+            usage = monitor.usage()
+            demand = measuring.bulk_demand(writes, monitor.resource)
+            if demand.growth > policy.assured_growth(usage, prefix, monitor.filling.keys()):
+                is_quota = monitor.resource is Resource.QUOTA
+                return Fit.EXCEEDS_QUOTA if is_quota else Fit.EXCEEDS_MEMORY
+            if policy.causes_compaction(usage, demand):
+                fit = Fit.CAUSES_COMPACTION
+        return fit
 
     def _enqueue(self, write: _Write) -> None:
         is_small = policy.is_small(self.monitors[0].usage(), self._current_growth(write.request))

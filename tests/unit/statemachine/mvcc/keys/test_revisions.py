@@ -13,7 +13,7 @@ from tests.unit.statemachine.mvcc.rows import MemoryRows
 from vard_http.pb.messages import KeyValue, RangeRequest
 from vard_http.pb.protobuf import encode
 from vard_http.statemachine.mvcc.errors import COMPACTED, FUTURE_REVISION, StatusError
-from vard_http.statemachine.mvcc.keys.key_history import HistoryRules, Purge
+from vard_http.statemachine.mvcc.keys.key_history import DeletionLimits, HistoryRules, Purge
 from vard_http.statemachine.mvcc.keys.key_index import Item
 from vard_http.statemachine.mvcc.keys.keyvalue import encode_kv, fields_of, key_of
 from vard_http.statemachine.mvcc.keys.revisions import Revisions
@@ -157,6 +157,54 @@ def test_compacted_rows_stay_as_history_but_leave_the_quota(rules, remaining, st
     assert sweep_all(revisions, rules) == remaining
     assert revisions.obsolete.history_start == start
     assert revisions.size == sum(row.size for row in revisions.since(6))
+
+
+@pytest.mark.parametrize(
+    ("limits", "hours", "kept"),
+    [
+        (DeletionLimits(10**6, 10**6), 23, [2, 3, 4]),
+        (DeletionLimits(10**6, 10**6), 25, []),
+        (DeletionLimits(2000, 10**6), 0, [3, 4]),
+        (DeletionLimits(10**6, 600), 0, [4]),
+        (DeletionLimits(), 0, []),
+    ],
+)
+def test_deleted_values_have_limits_of_their_own(limits, hours, kept):
+    revisions = overwritten(MemoryRows(), [b"a", b"b", b"c"], 1)
+    revisions.delete(revisions.live_in_range(b"a", b"d"))
+    revisions.commit()
+    revisions.at += hours * 3600 * 10**9
+    for _ in range(5):
+        revisions.put(b"other", bytes(780), 0)
+        revisions.commit()
+    revisions.compact(revisions.revision)
+    remaining = sweep_all(revisions, HistoryRules(2000, 10**18, deletions=limits))
+    assert [revision for revision in remaining if revision < 5] == kept
+    assert revisions.obsolete.deletions_start == (0 if len(kept) == 3 else 5)
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_the_sums_of_live_and_old_data_are_exact_also_after_a_load(seed):
+    rng = random.Random(seed)
+    revisions = Revisions(MemoryRows())
+    rules = HistoryRules(1000, 10**18, deletions=DeletionLimits(200, 10**6))
+    for _ in range(100):
+        for key in rng.choices((b"a", b"bb", b"ccc", b"dddd"), k=2):
+            if rng.random() < 0.4:
+                revisions.delete(revisions.live_in_range(key, b""))
+            else:
+                revisions.put(key, bytes(rng.randrange(50)), 0)
+        if revisions.commit() and rng.random() < 0.2:
+            revisions.compact(revisions.revision)
+        revisions.sweep(5, rules)
+        live = {item.key: revisions.newest(item) for item in revisions.live_in_range(b"a", b"z")}
+        if rng.random() < 0.1:
+            state = revisions.state()
+            revisions = Revisions(revisions.rows)
+            revisions.revision, revisions.compacted, revisions.next_number = state
+            revisions.load(lambda *_: None)
+        assert revisions.live_keys == (len(live), sum(map(len, live)))
+        assert revisions.size - revisions.obsolete.readable_bytes == sum(map(len, live.values()))
 
 
 def test_a_purge_drops_rows_that_were_history_already():

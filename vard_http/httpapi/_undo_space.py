@@ -1,0 +1,88 @@
+"""Tells `vardctl restore` before its first write whether all of its writes will fit.
+
+A deleted value counts toward the quota until it is compacted, so an undo may need a compaction. But
+an interrupted undo can be repeated only if the key history keeps what that compaction frees.
+"""
+
+import asyncio
+from typing import Any, Final
+
+from vard_http.httpapi.history_queries import HistoryQuery, key_range, revision_of_query
+from vard_http.httpapi.service import Service
+from vard_http.pb.messages import AlarmType
+from vard_http.replica import ServerReplica
+from vard_http.replica.maintenance._history_limits import MIN_DISK_ROOM_BYTES
+from vard_http.statemachine.mvcc._bulk_writes import BulkWrite, Fit
+from vard_http.statemachine.mvcc.keys.key_index import bounds
+from vard_http.statemachine.mvcc.keys.obsolete import ROW_OVERHEAD_BYTES
+from vard_http.statemachine.mvcc.keys.stamps import revision_of, size_of
+
+_SLICE_ROWS: Final = 2000
+
+
+async def check_space(service: Service, query: HistoryQuery, writes: BulkWrite) -> dict[str, Any]:
+    """Returns the body of the response: the `obstacle`, if any, and the store's `size`."""
+    return {"obstacle": await _obstacle(service, query, writes), "size": service.replica.mvcc.size}
+
+
+async def _obstacle(service: Service, query: HistoryQuery, writes: BulkWrite) -> str | None:
+    replica = service.replica
+    fit = await service.v3_fit(query.key, writes)
+    if writes.added > replica.quota.disk_room_bytes:
+        return "disk"
+    if fit is Fit.EXCEEDS_MEMORY:
+        return "memory"
+    if fit is Fit.EXCEEDS_QUOTA:
+        return "quota"
+    if fit is not Fit.FITS and not await _survives_compaction(replica, query, writes):
+        return "quota"
+    if fit is Fit.NEEDS_COMPACTION:
+        return "old-revisions"
+    return "alarm" if replica.mvcc.alarms.has(AlarmType.NOSPACE) else None
+
+
+async def _survives_compaction(
+    replica: ServerReplica, query: HistoryQuery, writes: BulkWrite
+) -> bool:
+    """Returns True only if the history would keep every old value that the query finds now.
+
+    Rows are dropped oldest first, so it has to hold those of all keys since the query's moment.
+    """
+    revisions = replica.mvcc.revisions
+    rules = replica.v3.history_rules
+    then = revision_of_query(revisions, query)
+    first, end = bounds(*key_range(query))
+    now = replica.clock.time_ns()
+    expired = revisions.revision_at(now - rules.max_age_ns)
+    unprotected = revisions.revision_at(now - rules.deletion_age_ns)
+    has_room = replica.quota.disk_room_bytes - writes.added >= MIN_DISK_ROOM_BYTES
+    protects = has_room and rules.deletions.max_bytes > 0
+
+    deleted_bytes = 0
+    deleted_memory_bytes = 0
+    other_bytes = max(0, writes.added - writes.growth)  # The undo makes old revisions too.
+    other_rows = 0
+    needs_others = False
+    for number, row in enumerate(revisions.obsolete.copy()):
+        if number % _SLICE_ROWS == 0:
+            await asyncio.sleep(0)
+        if row.changed_at <= then:
+            continue
+        key = row.item.key
+        is_needed = first <= key and (end is None or key < end)
+        if rules.hides(key, row.changed_at):
+            if is_needed and max(revisions.compacted, revision_of(row.stamp)) <= then:
+                return False
+        elif protects and row.changed_at > unprotected and row.belongs_to_deletion:
+            size, memory_bytes = row.protection_cost
+            deleted_bytes += size
+            deleted_memory_bytes += memory_bytes
+        elif is_needed and row.revision <= expired:
+            return False
+        else:
+            other_bytes += size_of(row.stamp) + ROW_OVERHEAD_BYTES
+            other_rows += 1
+            needs_others |= is_needed
+    if needs_others and not rules.holds(other_bytes, other_rows):
+        return False
+    return rules.deletions.holds(deleted_bytes, deleted_memory_bytes)

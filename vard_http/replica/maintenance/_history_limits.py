@@ -1,0 +1,39 @@
+"""Limits what the key history keeps of deleted v3 keys, by the quota, the memory and the disk."""
+
+import os
+from typing import Final
+
+from vard_http.config import Config
+from vard_http.statemachine.mvcc.keys.key_history import DeletionLimits
+
+MIN_DISK_ROOM_BYTES: Final = 64 << 20
+"""Deleted keys give way once the disk would take fewer new bytes than this."""
+
+_DEFAULT_BYTES: Final = 2 << 30
+"""The default quota, which also stands in for an unlimited one."""
+
+_MAX_MEMORY_BYTES: Final = 512 << 20
+"""Short-lived small keys, such as locks, would take many gigabytes before they reach the quota."""
+
+_DELETED_MEMORY_DIVISOR: Final = 4
+_LIMIT_BYTES_PER_ROW: Final = 2048
+"""With this, the other rows of the history take about an eighth of a memory limit."""
+
+
+def deletion_limits(config: Config, memory_limit_bytes: int) -> DeletionLimits:
+    size = config.history_deleted_bytes
+    if size < 0:
+        size = config.quota_backend_bytes if config.quota_backend_bytes > 0 else _DEFAULT_BYTES
+    memory = memory_limit_bytes or os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+    return DeletionLimits(size, min(_MAX_MEMORY_BYTES, memory // _DELETED_MEMORY_DIVISOR))
+
+
+def max_history_rows(config: Config, memory_limit_bytes: int) -> int:
+    """Returns 0 for no limit."""
+    return memory_limit_bytes // _LIMIT_BYTES_PER_ROW if config.quota_mode == "recover" else 0
+
+
+def deleted_bytes_that_fit(kept_bytes: int, disk_room_bytes: int) -> int | None:
+    """Returns None while the disk has room. Keeping a row takes no space that it does not have."""
+    shortage = MIN_DISK_ROOM_BYTES - disk_room_bytes
+    return max(0, kept_bytes - shortage) if shortage > 0 else None
