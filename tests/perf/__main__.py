@@ -21,6 +21,7 @@ def parse_arguments():
     )
     parser.add_argument("--members", type=int, choices=(1, 3), default=1, help="report their sum")
     parser.add_argument("--only", choices=("v2", "JSON", "gRPC"), help="measure one API")
+    parser.add_argument("flags", nargs="*", help="after --, further flags for the members")
     return parser.parse_args()
 
 
@@ -36,7 +37,9 @@ def main():
             source = releases.unpack(options.release, Path(directory))
         # Counting calls takes instructions, and valgrind writes bytes, so each has its own run.
         native, emulated = (
-            measure(OPERATIONS, source, options.members, member_type, options.only or "")
+            measure(
+                OPERATIONS, source, options.members, member_type, options.only or "", options.flags
+            )
             for member_type in (Member, ValgrindMember)
         )
     print_row("operation", *DECIMALS)

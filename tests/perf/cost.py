@@ -21,12 +21,12 @@ PAUSE_SECONDS = 10
 """In this time a member does the work that it keeps for idle times, which is not counted."""
 
 
-def measure(operations, source=WORKING_TREE, members=1, member_type=Member, prefix=""):
+def measure(operations, source=WORKING_TREE, members=1, member_type=Member, prefix="", flags=()):
     """Returns the counts per operation, for each width of the workloads with this prefix.
 
     `operations` maps a width, which is the number of concurrent operations, to their total.
     """
-    with stepped_cluster(source, members, member_type) as cluster:
+    with stepped_cluster(source, members, member_type, flags) as cluster:
         return {
             f"{name} x{width}": _measure_workload(cluster, make_workload, width, count)
             for name, make_workload in WORKLOADS.items()

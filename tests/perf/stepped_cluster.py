@@ -154,7 +154,7 @@ class Cluster:
 
 
 @contextmanager
-def stepped_cluster(source, size, member_type):
+def stepped_cluster(source, size, member_type, more_flags=()):
     """Runs the package `vard_http` that is in the directory `source`."""
     with ExitStack() as stack:
         root = Path(stack.enter_context(tempfile.TemporaryDirectory()))
@@ -174,6 +174,7 @@ def stepped_cluster(source, size, member_type):
                 "--initial-cluster=" + ",".join(map("=".join, urls.items())),
                 f"--election-timeout={50_000 if cluster.members else 5000}",
                 "--initial-election-tick-advance=false",
+                *more_flags,
             ]
             cluster.members.append(member_type(stack, source, root / name, flags))
             cluster.settle(0)
