@@ -75,7 +75,10 @@ def explain(error: ClientError) -> str:
             " reads and deletes still work"
         )
     elif isinstance(error, v3.Refused) and ErrorText.NO_SPACE.matches(error):
-        reason += ": `vardctl check` says how to make v3 accept writes again"
+        reason += (
+            ": `vardctl alarm list`, or without an alarm `vardctl check`, says how to make v3"
+            " accept writes again"
+        )
     elif isinstance(error, v3.Refused) and ErrorText.NO_USER.matches(error):
         reason += ": v3 has authentication enabled, so give --user NAME"
     elif is_v2_disabled(error):

@@ -16,8 +16,8 @@ _MAX_MEMORY_BYTES: Final = 512 << 20
 """Short-lived small keys, such as locks, would take many gigabytes before they reach the quota."""
 
 _DELETED_MEMORY_DIVISOR: Final = 4
-_LIMIT_BYTES_PER_ROW: Final = 2048
-"""With this, the other rows of the history take about an eighth of a memory limit."""
+_LIMIT_BYTES_PER_ROW: Final = 8192
+"""With this, the other rows of the history take at most a sixteenth of a memory limit."""
 
 
 def deletion_limits(config: Config, memory_limit_bytes: int) -> DeletionLimits:
