@@ -46,6 +46,8 @@ ONLY_OURS = {
     "vard_certificate_expires_in_seconds",
     "vard_peer_certificate_unusable",
     "vard_checkpoint_duration_seconds",
+    "vard_live_data_ratio",
+    "vard_live_data_seconds_left",
     "vard_member_rejoining",
     "vard_member_rejoins",
     "vard_peer_one_way",

@@ -16,9 +16,11 @@ TEST_SETTINGS = "quota-backend-bytes: 1000000\nbcrypt-cost: 4\n"
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    """Sets up three members as docs/deploy.md says, with a small quota."""
+    """Sets up three members as docs/deploy.md says, with a small quota that raises the alarm."""
     with Deployment(tmp_path_factory.mktemp("deployment")) as cluster:
         settings = cluster.create_site()
+        assert "quota-mode: recover" in settings
+        settings = settings.replace("quota-mode: recover", "quota-mode: alarm")
         for machine in MACHINES:
             cluster.configure(machine, settings + TEST_SETTINGS)
             cluster.start(machine)
