@@ -14,7 +14,7 @@ from hypothesis import given, strategies
 
 from tests.unit.httpapi.support import running_replica
 from vard_http.backup.archive import read_backup
-from vard_http.backup.background import _room
+from vard_http.backup.background import _own_files, _room
 from vard_http.backup.background.directory import BackupDirectory
 from vard_http.backup.background.preconditions import history_tag
 from vard_http.backup.background.retention import count_expired
@@ -255,3 +255,13 @@ async def test_small_backups_outlast_a_disk_that_others_fill(start, replica, tmp
     for hours in range(5):
         await back_up_at(hours, backups, replica)
     assert (len(files(tmp_path)), metric(backups, "limited_to").value) == (5, 0)
+
+
+async def test_backups_that_a_full_data_disk_could_not_record_are_the_members_own(start, replica):
+    backups = start(keep=9)
+    await back_up_at(0, backups, replica)
+    with mock.patch.object(_own_files, "atomic_write", side_effect=OSError(errno.ENOSPC, "full")):
+        await back_up_at(1, backups, replica)
+    restarted = start(keep=9)
+    await back_up_at(2, restarted, replica)
+    assert metric(restarted, "foreign_files").value == 0

@@ -12,7 +12,7 @@ from typing import Final
 
 import msgspec
 
-from vard_http.util.files import atomic_write
+from vard_http.util.files import atomic_write, fsync_directory
 from vard_http.util.logger import Logger
 
 log = Logger("backup")
@@ -58,3 +58,7 @@ class OwnFiles:
         except OSError as error:
             # A member whose disk is full needs its backup all the more.
             log.warning("cannot record the backup in the data directory", error=str(error))
+            # After a restart, an incomplete list would make this backup look like a clone's.
+            with suppress(OSError):
+                self._path.unlink()
+                fsync_directory(self._path.parent)
