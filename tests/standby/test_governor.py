@@ -29,6 +29,7 @@ from tests.standby.support import (
 from vard_http.embed import Server
 from vard_http.pb import messages as pb
 from vard_http.standby import backlog, governor, headroom, local, source, verification
+from vard_http.standby.errors import Refused
 
 pytestmark = pytest.mark.etcd
 
@@ -188,6 +189,28 @@ def test_the_pages_of_a_large_store_show_a_damaged_value(remote, monkeypatch):
     monkeypatch.setattr("vard_http.standby.snapshot.change_of", damage)
     with Server(standby_of=remote[1].url) as standby:
         await_status(standby, state="stopped", different_keys=["k7"])
+
+
+def test_an_interrupted_comparison_is_finished_before_its_pages_are_outdated(etcd, monkeypatch):
+    verify_page = verification._verify_page
+
+    async def fail_at_second_page(copy, connection, first):
+        if first != source.ALL_KEYS:
+            monkeypatch.setattr(verification, "_verify_page", verify_page)
+            raise Refused("interrupted")
+        return await verify_page(copy, connection, first)
+
+    monkeypatch.setattr(verification, "MAX_HASHED_BYTES", 0)
+    monkeypatch.setattr(verification, "COMPARISON_INTERVAL_SECONDS", 3600)
+    monkeypatch.setattr(verification, "_PAGE_KEYS", 1)
+    put(etcd, "a", "v")
+    with Server(standby_of=url_of(etcd)) as standby:
+        await_status(standby, healthy=True)
+        revision = int(post_v3(etcd, "kv/put", key=to_base64("b"))["header"]["revision"])
+        await_status(standby, revision=revision)
+        monkeypatch.setattr(verification, "_verify_page", fail_at_second_page)
+        assert "interrupted" in fails(standby, "standby", "verify")
+        await_status(standby, verified_revision=revision)
 
 
 def test_only_passwords_cost_a_snapshot(etcd):

@@ -53,7 +53,12 @@ async def verify_regularly(local: LocalCopy, connection: SourceConnection) -> No
         if state.phase is Phase.FOLLOWING and age >= interval + is_idle * IDLE_INTERVAL_SECONDS:
             if await is_cheap_to_hash(local, connection):
                 await verify(local, connection, rest_factor=_REST_FACTOR)
-            elif age >= COMPARISON_INTERVAL_SECONDS or _has_compacted_mismatch(local):
+            elif (
+                age >= COMPARISON_INTERVAL_SECONDS
+                or _has_compacted_mismatch(local)
+                # A takeover would continue it, and rely on pages that were compared hours ago.
+                or local.progress.comparison is not None
+            ):
                 await verify_keys(local, connection, valid_seconds=interval)
             await asyncio.sleep(interval)
         else:
