@@ -14,37 +14,34 @@ from tests.harness.processes import StartFailed
 from tests.kubernetes import (
     faults,
     full_store,
-    helm_scenario,
     kubeadm,
     noisy_clients,
     restore,
     soak,
     stateful_set,
     takeover,
-    undelete,
     upgrade,
 )
 from tests.kubernetes.control_plane import ControlPlane
-from tests.kubernetes.loopback import isolate
+from tests.kubernetes.loopback import is_isolated, isolate
+from tests.kubernetes.node import isolation
 from tests.kubernetes.process import Failure
 from tests.kubernetes.programs import Programs, ProgramsMissing, find_programs
 
 SCENARIOS = (
+    *isolation.SCENARIOS,
     "kubeadm",
     "replace",
     "takeover",
     "statefulset",
-    "helm",
     "faults",
     "upgrade",
     "restore",
-    "undelete",
-    "undelete-on-etcd",
     "full-store",
 )
 
-NEED_NAMESPACES = ("kubeadm", "replace", "takeover", "helm")
-"""kubeadm changes its root, and its sockets cannot be checked. The chart's pods need /etc/hosts."""
+NEED_NAMESPACES = ("kubeadm", "replace", "takeover")
+"""kubeadm changes its root, and its sockets cannot be checked."""
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -98,8 +95,8 @@ def run_scenario(
         case "statefulset":
             stateful_set.run(directory)
             print("Passed: the StatefulSet's members keep their data.")
-        case "helm":
-            helm_scenario.run(programs, directory)
+        case _ if name in isolation.SCENARIOS:
+            isolation.run_on_node(name, directory)
         case "faults":
             with contextlib.closing(ControlPlane(arguments.store, programs, directory)) as plane:
                 faults.Scenario(plane, arguments).run()
@@ -107,10 +104,6 @@ def run_scenario(
             upgrade.run(programs, directory, arguments)
         case "restore":
             restore.run(programs, directory)
-        case "undelete":
-            undelete.run(programs, directory, "vard")
-        case "undelete-on-etcd":
-            undelete.run(programs, directory, "etcd")
         case "full-store":
             full_store.run(programs, directory, arguments.store)
         case "soak":
@@ -131,18 +124,34 @@ def main() -> int:
     except ProgramsMissing as missing:
         print(missing, file=sys.stderr)
         return 2
-    isolated = isolate()
-    if not isolated:
+    selected = select_scenarios(arguments)
+    # A node needs real root, so these run before `isolate` restarts this program without it.
+    on_node = [name for name in selected if name in isolation.SCENARIOS]
+    if on_node and not is_isolated():
+        status = run_scenarios(on_node, arguments, programs)
+        if status or arguments.only:
+            return status
+    if not isolate():
         print("Network namespaces are not available, so Kubernetes' sockets are only checked.")
+    return run_scenarios([name for name in selected if name not in on_node], arguments, programs)
+
+
+def missing_requirement(name: str) -> str | None:
+    if name in isolation.SCENARIOS:
+        return isolation.missing_requirement()
+    return "namespaces" if name in NEED_NAMESPACES and not is_isolated() else None
+
+
+def run_scenarios(names: list[str], arguments: argparse.Namespace, programs: Programs) -> int:
     directory = Path(tempfile.mkdtemp(prefix="vard-http-kubernetes-"))
     try:
-        for name in select_scenarios(arguments):
-            if isolated or name not in NEED_NAMESPACES:
+        for name in names:
+            if (missing := missing_requirement(name)) is None:
                 run_scenario(name, arguments, programs, directory / name)
             elif arguments.only:
-                raise Failure(f"the scenario {name} needs namespaces")
+                raise Failure(f"the scenario {name} needs {missing}")
             else:
-                print(f"Skipped: the scenario {name} needs namespaces.")
+                print(f"Skipped: the scenario {name} needs {missing}.")
     except (Failure, ProgramsMissing, StoreError, StartFailed) as failure:
         print(f"\nFailed: {failure}\nThe logs are in {directory}", file=sys.stderr)
         return 1

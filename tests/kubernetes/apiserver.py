@@ -63,7 +63,7 @@ class ApiServer(Process):
             "service-account-issuer": self._url,
             "service-account-key-file": pair.key_file,
             "service-account-signing-key-file": pair.key_file,
-            "service-cluster-ip-range": "10.96.0.0/24",  # It is never contacted.
+            "service-cluster-ip-range": "10.96.0.0/24",
         }
         super().__init__("kube-apiserver", [program, *to_flags(flags)], directory)
 

@@ -29,7 +29,6 @@ class ControlPlane:
         directory: Path,
         compaction_interval: str = "30s",
         member_flags: Sequence[str] = (),
-        controllers: str = "*",
     ) -> None:
         self._directory = directory
         self._authority = Authority(directory)
@@ -40,11 +39,7 @@ class ControlPlane:
         """These members are down on purpose."""
         store = self.store_access("apiserver")
         self.apiserver = ApiServer(programs.apiserver, store, directory, compaction_interval)
-        manager = [
-            programs.manager,
-            f"--controllers={controllers}",
-            *to_flags(self._manager_flags()),
-        ]
+        manager = [programs.manager, *to_flags(self._manager_flags())]
         self._manager = Process("kube-controller-manager", manager, directory)
 
     def store_access(self, name: str) -> StoreAccess:
@@ -90,6 +85,7 @@ class ControlPlane:
         return {
             "kubeconfig": self.apiserver.write_kubeconfig(),
             "secure-port": 0,
+            "enable-hostpath-provisioner": "true",
             "root-ca-file": self.apiserver.ca_file,
             "flex-volume-plugin-dir": self._directory / "plugins",
             # The manager exits if it cannot renew its lease, which a paused member can delay.

@@ -23,12 +23,16 @@ _IFREQ = struct.Struct("16sH22x")
 """This is `struct ifreq` with an interface's name and flags. See netdevice(7)."""
 
 
+def is_isolated() -> bool:
+    return bool(os.environ.get(_ISOLATED_VARIABLE))
+
+
 def isolate() -> bool:
     """Re-executes this program in a network namespace that has only loopback, with own mounts.
 
     Returns True inside the namespace, and False if the system does not allow one.
     """
-    if os.environ.get(_ISOLATED_VARIABLE):
+    if is_isolated():
         # In a new namespace, the loopback interface is down.
         with socket.socket() as any_socket:
             fcntl.ioctl(any_socket, _SIOCSIFFLAGS, _IFREQ.pack(b"lo", _IFF_UP))

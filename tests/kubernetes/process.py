@@ -25,6 +25,11 @@ class Failure(Exception):
     """A check failed or a wait timed out."""
 
 
+def require(condition: object, what: str) -> None:
+    if not condition:
+        raise Failure(f"expected {what}")
+
+
 class Process:
     """Logs to a file, and inherits no variables, so it finds no proxy or cluster."""
 

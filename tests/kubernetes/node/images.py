@@ -1,0 +1,112 @@
+"""Builds images like the Dockerfile's, on Debian's Python, for `ctr images import`."""
+
+import compileall
+import hashlib
+import json
+import platform
+import shutil
+import subprocess
+import sys
+import tarfile
+import tempfile
+import tomllib
+from pathlib import Path
+
+from tests.kubernetes.pods import ROOT
+from tests.releases import VERSIONS, unpack
+from vard_http import __version__
+
+CACHE = ROOT / "build/node"
+
+PAUSE = "localhost/pause:1"
+"""It also has a shell."""
+
+_PYTHON = "3.11"
+_PACKAGES = f"usr/local/lib/python{_PYTHON}/dist-packages"
+_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
+
+
+def build(archive):
+    """Includes localhost/vard-http of this source and of the last release."""
+    with tempfile.TemporaryDirectory() as temporary:
+        work = Path(temporary)
+        content = work / "content"
+        content.mkdir()
+        debian = _add_layer(content, _debian())
+        dependencies = _add_layer(content, _dependencies(work))
+        manifest = [_add_image(content, PAUSE, [debian], ["catatonit", "-P"])]
+        sources = {VERSIONS[-1]: unpack(VERSIONS[-1], work), __version__: ROOT}
+        for version, source in sources.items():
+            layers = [debian, dependencies, _add_layer(content, _server(source, work / version))]
+            name = f"localhost/vard-http:{version}"
+            manifest.append(_add_image(content, name, layers, ["vard-http"]))
+        (content / "manifest.json").write_text(json.dumps(manifest))
+        _pack(content, archive)
+
+
+def _debian():
+    layer = CACHE / "debian.tar"
+    if not layer.exists():
+        partial = CACHE / "partial.tar"
+        # Without libstdc++, crc32c falls back to Python.
+        packages = ("--variant=essential", "--include=python3,libstdc++6,catatonit")
+        subprocess.run(["mmdebstrap", "--quiet", *packages, "bookworm", partial], check=True)
+        partial.rename(layer)
+    return layer
+
+
+def _dependencies(work):
+    constraints = ROOT / "constraints.txt"
+    layer = CACHE / f"dependencies-{_digest(constraints)}.tar"
+    if not layer.exists():
+        root = work / "dependencies"
+        command = (
+            *(sys.executable, "-m", "pip", "install", "--quiet", f"--target={root / _PACKAGES}"),
+            *(f"--python-version={_PYTHON}", "--only-binary=:all:", f"--constraint={constraints}"),
+            *tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"],
+        )
+        subprocess.run(command, check=True)
+        _pack(root, CACHE / "partial.tar").rename(layer)
+    return layer
+
+
+def _server(source, root):
+    package = shutil.copytree(source / "vard_http", root / _PACKAGES / "vard_http")
+    compileall.compile_dir(package, quiet=1)  # A pod's root is read-only.
+    programs = root / "usr/local/bin"
+    programs.mkdir()
+    shutil.copy(ROOT / "config/etcd.sh", programs / "etcd")
+    (programs / "vard-http").write_text('#!/bin/sh\nexec python3 -m vard_http "$@"\n')
+    for program in programs.iterdir():
+        program.chmod(0o755)
+    return _pack(root, root.with_name(f"{root.name}.tar"))
+
+
+def _add_layer(content, layer):
+    digest = _digest(layer)
+    (content / digest).symlink_to(layer)
+    return digest
+
+
+def _add_image(content, name, layers, entrypoint):
+    config = {
+        "os": "linux",
+        "architecture": _ARCHITECTURES[platform.machine()],
+        "config": {"Entrypoint": entrypoint, "Env": ["PATH=/usr/local/bin:/usr/bin"]},
+        "rootfs": {"type": "layers", "diff_ids": [f"sha256:{layer}" for layer in layers]},
+    }
+    path = content / f"{layers[-1]}.json"
+    path.write_text(json.dumps(config))
+    return {"Config": path.name, "RepoTags": [name], "Layers": layers}
+
+
+def _pack(directory, archive):
+    with tarfile.open(archive, "w", dereference=True) as tar:
+        for path in directory.iterdir():
+            tar.add(path, path.name)
+    return archive
+
+
+def _digest(path):
+    with path.open("rb") as file:
+        return hashlib.file_digest(file, "sha256").hexdigest()
