@@ -2,6 +2,8 @@
 
 import contextlib
 import itertools
+import json
+import re
 import threading
 import time
 
@@ -15,6 +17,10 @@ from vard_http.client.v3.messages import rpc_call
 IMAGE = {"registry": "localhost", "pullPolicy": "Never"}
 RESOURCES = {"requests": {"cpu": "200m"}}
 """Five members and a Job must fit on two cores."""
+
+
+def commands_in(output):
+    return re.findall("`(kubectl .*?)`", output)
 
 
 class Release:
@@ -75,6 +81,11 @@ class Release:
                 return all(sorted(self.voters(number)) == pods for number in range(size))
 
         self.node.wait(lambda: is_rolled_out() and has_all_voters(), f"{size} members")
+
+    def revision(self):
+        """Returns the last one that Helm has applied."""
+        history = json.loads(self.helm("history", "--output=json"))
+        return max(each["revision"] for each in history if each["status"] != "failed")
 
     def url(self, ordinal):
         return (

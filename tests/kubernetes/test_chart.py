@@ -16,6 +16,7 @@ from tests.kubernetes.process import Failure
 from tests.kubernetes.stateful_set import STATEFUL_SET
 from vard_http import __version__
 from vard_http.config import load
+from vard_http.resize._rollout import Rollout
 from vard_http.resize.command import resize
 
 pytestmark = pytest.mark.skipif(HELM is None, reason="needs helm; run `make helm`")
@@ -33,6 +34,10 @@ def objects(values, *arguments):
 
 def pod_of(item):
     return item["spec"]["template"]["spec"]
+
+
+def job_of(rendered):
+    return next(item for item in rendered.values() if item["kind"] == "Job")
 
 
 def configuration(rendered, name="vard-http"):
@@ -70,7 +75,7 @@ def test_any_combination_of_features_gives_valid_commands_with_their_files(seed)
     assert config.warnings == ()
     assert len(config.initial_cluster) == values["replicaCount"]
 
-    job = pod_of(rendered["Job", "vard-http-resize"])
+    job = pod_of(job_of(rendered))
     options = resize.make_context("resize", job["containers"][0]["command"][2:]).params
     assert options["keep"] == sum(config.initial_cluster.values(), ())
     assert len({*options["keep"], *options["remove"]}) == 5
@@ -88,6 +93,29 @@ def test_any_combination_of_features_gives_valid_commands_with_their_files(seed)
 def test_the_replica_count_is_not_in_the_pod_template():
     one, five = (objects(NO_KEYS | {"replicaCount": size}) for size in (1, 5))
     assert pod_of(one["StatefulSet", "vard-http"]) == pod_of(five["StatefulSet", "vard-http"])
+
+
+@pytest.mark.parametrize(
+    ("change", "restarts"),
+    [
+        ({"replicaCount": 5}, False),
+        ({"pdb": {"create": False}}, False),
+        ({"podAnnotations": {"a": "b"}}, True),
+        ({"logLevel": "debug"}, True),
+        ({"logLevel": "debug", "updateStrategy": {"type": "OnDelete"}}, False),
+    ],
+)
+def test_a_change_gets_a_new_job_that_knows_whether_pods_restart(change, restarts):
+    before, after = objects(NO_KEYS), objects(NO_KEYS | change)
+    assert job_of(before)["metadata"]["name"] != job_of(after)["metadata"]["name"]
+    stored = before["ConfigMap", "vard-http"]["data"]
+    (container,) = pod_of(job_of(after))["containers"]
+    variables = {}
+    for entry in container["env"]:
+        source = entry.get("valueFrom", {}).get("configMapKeyRef")
+        variables[entry["name"]] = stored[source["key"]] if source else entry["value"]
+    assert Rollout.from_variables(variables)[:2] == (restarts, 3)
+    assert container["resources"]["limits"].keys() == {"cpu", "memory"}
 
 
 def test_the_arguments_of_a_restore_arrive_unchanged():

@@ -1,6 +1,7 @@
 """`vard-http resize`, which removes members before their processes are stopped for good."""
 
 import asyncio
+import os
 from collections.abc import Sequence
 from typing import Final
 
@@ -9,6 +10,8 @@ import click
 from vard_http.backup.status import print_status
 from vard_http.config.urls import parse_urls
 from vard_http.dial.tls import Tls
+from vard_http.resize._readiness import ready_pods
+from vard_http.resize._rollout import Rollout, advice, refusal
 from vard_http.resize.broadcast import broadcast
 from vard_http.resize.decision import objection, unconfirmed
 from vard_http.resize.messages import Query, Remove
@@ -77,6 +80,8 @@ def resize(
     tls = Tls(cacert, cert, key)
     if reason := asyncio.run(_shrink(keep, frozenset(remove), tls, wait, trust_urls=trust_urls)):
         raise click.ClickException(f"the cluster cannot shrink safely: {reason!r}. {_STEPS}")
+    if rollout := Rollout.from_variables(os.environ):
+        asyncio.run(_check_rollout(rollout, keep, frozenset(remove), tls, wait))
     print_status("no member has to be removed any more")
 
 
@@ -99,3 +104,22 @@ async def _shrink(
             print_status(f"waiting: {reason}")
         last_reason = reason
         await asyncio.sleep(RETRY_SECONDS)
+
+
+async def _check_rollout(
+    rollout: Rollout, keep: Sequence[str], leaving: frozenset[str], tls: Tls, seconds: int
+) -> None:
+    """Raises ClickException if a refusal remains after `seconds`."""
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + seconds
+    while True:
+        ready = await ready_pods(keep)
+        replies = await broadcast([*keep, *sorted(leaving)], Query(Remove(leaving)), tls.context)
+        reason = refusal(rollout, keep, ready, replies)
+        if reason is None:
+            break
+        if loop.time() >= deadline:
+            raise click.ClickException(f"the pods cannot be replaced safely: {reason}")
+        await asyncio.sleep(RETRY_SECONDS)
+    if text := advice(rollout, ready):
+        print_status(text)

@@ -32,7 +32,7 @@ auth:
     secureTransport: false
     enableAuthentication: false  # Clients need a certificate of the CA.
     issuerRef: {}  # For example {name: company-ca, kind: ClusterIssuer}.
-    extraDnsNames: []
+    extraDnsNames: []  # A generated certificate gets only those of the installation.
     existingSecret: ""
     certFilename: cert.pem  # These are the keys of existingSecret.
     certKeyFilename: key.pem
@@ -136,6 +136,8 @@ commonLabels: {}
 podLabels: {}
 podAnnotations: {}
 minReadySeconds: 10
+updateStrategy:
+  type: RollingUpdate  # With OnDelete, a pod gets a change only when you delete it.
 
 pdb:
   create: true  # A drain evicts one member at a time.
@@ -159,9 +161,12 @@ metrics:
     enabled: false  # A ConfigMap for Grafana's sidecar.
     additionalLabels: {}
 
-# The Job that removes members before their pods are deleted.
+# The Job that removes members before their pods are deleted, and refuses unsafe restarts.
 preUpgradeJob:
   waitSeconds: 60
+  resources:  # A ResourceQuota can demand each of the four.
+    requests: {cpu: 50m, memory: 128Mi}
+    limits: {cpu: 500m, memory: 256Mi}
   podLabels: {}
   podAnnotations: {}
 

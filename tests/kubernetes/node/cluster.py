@@ -54,6 +54,7 @@ class Node:
     def __init__(self, plane, programs, directory):
         self.directory = directory
         self.environment = {
+            "HELM_MAX_HISTORY": "0",
             "HOME": str(directory),
             "KUBECONFIG": str(directory / "kubeconfig"),
             "PATH": f"{PROGRAMS}/bin:{os.environ['PATH']}",

@@ -85,6 +85,50 @@
 {{- end }}
 {{- fail (printf "the StatefulSet %s is not from this chart, and its pods cannot be replaced in place. %s" .metadata.name $steps) }}
 {{- end }}
+{{- if $isOurs }}
+{{- include "vard.checkVolumeSize" (list $ .) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Takes the root context and the present StatefulSet, whose claim template is immutable. */}}
+{{- define "vard.checkVolumeSize" -}}
+{{- $ := first . }}
+{{- $set := last . }}
+{{- $new := toString $.Values.persistence.size }}
+{{- range $set.spec.volumeClaimTemplates }}
+{{- $old := .spec.resources.requests.storage }}
+{{- $growth := subf (include "vard.bytes" $new) (include "vard.bytes" $old) }}
+{{- $kubectl := printf "kubectl --namespace %s" $.Release.Namespace }}
+{{- $orphan := printf "Run `%s delete statefulset %s --cascade=orphan`, which leaves the pods running, and repeat this upgrade" $kubectl $set.metadata.name }}
+{{- if le $growth -1.0 }}
+{{- fail (printf "volumes cannot shrink: keep persistence.size at %s. Or change it for new volumes only: %s" $old $orphan) }}
+{{- else if ge $growth 1.0 }}
+{{- $claims := list }}
+{{- range until (int $set.spec.replicas) }}
+{{- $claims = append $claims (printf "data-%s-%d" $set.metadata.name .) }}
+{{- end }}
+{{- $patch := dict "spec" (dict "resources" (dict "requests" (dict "storage" $new))) | toJson }}
+{{- fail (printf "Helm cannot enlarge the volumes. 1. If their class allows it, run `%s patch pvc %s -p '%s'`. 2. %s. See docs/helm.md#larger-volumes" $kubectl (join " " $claims) $patch $orphan) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Takes a quantity. Kubernetes stores 1024Mi as 1Gi, so the texts cannot be compared. */}}
+{{- define "vard.bytes" -}}
+{{- $unit := regexFind "[A-Za-z]*$" . }}
+{{- $factors := dict "m" 1e-3 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 0x1p10 "Mi" 0x1p20 "Gi" 0x1p30 "Ti" 0x1p40 }}
+{{- mulf (trimSuffix $unit .) (get $factors $unit | default 1) }}
+{{- end }}
+
+{{/* Takes a generated Secret's data, and the names that its certificate should have. */}}
+{{- define "vard.checkDnsNames" -}}
+{{- $der := regexReplaceAll `-----[A-Z ]+-----|\s` (get (first .) "tls.crt" | b64dec) "" | b64dec }}
+{{- range last . }}
+{{- /* Helm cannot parse a certificate. In DER, a name below 128 bytes follows its length. */}}
+{{- if not (contains (lt (len .) 128 | ternary (printf "%c%s" (len .) .) .) $der) }}
+{{- fail (printf "the generated certificate lacks %s, and cannot be issued again, because the key of its CA is not kept. Remove that name from extraDnsNames, or let the clients trust a CA of your own, and then set auth.client.existingSecret or issuerRef" .) }}
+{{- end }}
 {{- end }}
 {{- end }}
 

@@ -91,3 +91,7 @@ key: /etc/vard-http/{{ $side }}/tls.key
 ca: /etc/vard-http/{{ $side }}/ca.crt
 {{- end }}
 {{- end }}
+
+{{- define "vard.deletePods" -}}
+kubectl --namespace {{ .Release.Namespace }} delete pod -l app.kubernetes.io/name={{ include "vard.name" . }},app.kubernetes.io/instance={{ .Release.Name }}
+{{- end }}

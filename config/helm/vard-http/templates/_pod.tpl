@@ -68,3 +68,10 @@ snapshot:
 {{- end }}
 {{- end }}
 {{- end }}
+
+{{/* Changes whenever Kubernetes would restart the members. It is empty if it never does. */}}
+{{- define "vard.rolloutChecksum" -}}
+{{- if ne ((.Values.updateStrategy).type | toString) "OnDelete" }}
+{{- (include (print .Template.BasePath "/statefulset.yaml") . | fromYaml).spec.template | toJson | sha256sum }}
+{{- end }}
+{{- end }}

@@ -55,6 +55,7 @@ type: kubernetes.io/tls
 immutable: true
 data:
   {{- with (lookup "v1" "Secret" $.Release.Namespace $secret).data }}
+  {{- include "vard.checkDnsNames" (list . ($auth.extraDnsNames | default list)) }}
   {{- toYaml . | nindent 2 }}
   {{- else }}
   {{- $days := 3650 }}

@@ -17,6 +17,10 @@ spec:
   replicas: {{ .Values.replicaCount }}  # `kubectl scale` does not change the cluster's membership.
   serviceName: {{ include "vard.headless" . }}
   podManagementPolicy: Parallel  # The first pod cannot become ready alone.
+  {{- if eq ((.Values.updateStrategy).type | toString) "OnDelete" }}
+  # The type OnDelete would conflict with the partition that Kubernetes has filled in.
+  updateStrategy: {type: OnDelete, rollingUpdate: null}
+  {{- end }}
   minReadySeconds: {{ .Values.minReadySeconds }}
   selector:
     matchLabels: {{- toYaml $selector | nindent 6 }}
