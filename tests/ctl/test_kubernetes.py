@@ -3,6 +3,7 @@
 import json
 import random
 import re
+import time
 from base64 import b64decode
 from unittest import mock
 
@@ -20,6 +21,7 @@ from vard_http import embed
 from vard_http.ctl.commands.kubernetes import present, undelete
 from vard_http.httpapi import history_scan
 from vard_http.kube.decoding import decode
+from vard_http.kube.objects import parse_time
 
 TERMINATING = {"deletionTimestamp": "2026-01-01T00:00:00Z"}
 DEFINITION = "apiextensions.k8s.io/customresourcedefinitions/widgets.example.com"
@@ -388,7 +390,7 @@ def test_an_encrypted_secret_that_was_generated_again_is_not_back(store):
         "secrets/shop/database": b"k8s:enc:aescbc:v1:key1:new",
     }
     store.write(theirs)
-    assert (store.undelete().status, store.shop()) == (4, SHOP | theirs)
+    assert (store.undelete().status, store.shop()) == (4, theirs)
 
 
 def test_a_stateful_set_waits_for_a_claim_that_can_still_be_saved(store):
@@ -410,3 +412,102 @@ def test_a_stateful_set_waits_for_a_claim_that_can_still_be_saved(store):
     store.write(disk("Retain"))
     assert "first undelete pvc" in store.vardctl("kubernetes undelete sts db -n shop -y").err
     assert (store.undelete().status, store.shop()) == (0, SHOP | database)
+
+
+@pytest.mark.parametrize(
+    "disk",
+    [
+        volume("Delete"),
+        protobuf("PersistentVolume", (2, message((3, "b"), (3, "a"), (5, "Delete"), (99, "new")))),
+    ],
+    ids=["json", "protobuf"],
+)
+def test_the_volumes_of_a_terminating_namespace_are_saved_first(store, disk):
+    def stored():
+        return decode(store.client.get("/registry/persistentvolumes/disk").value)
+
+    store.write({"persistentvolumes/disk": disk})
+    assert "kubectl patch" not in store.undelete().err
+    store.write({"namespaces/shop": in_json("Namespace", "shop", meta=TERMINATING)})
+    expected = decode(disk)
+    for options in ("--dry-run", "", "--yes"):
+        assert stored() == expected
+        assert "kubectl patch pv disk -p" in store.undelete(options).err
+    expected["spec"]["persistentVolumeReclaimPolicy"] = "Retain"
+    assert stored() == expected
+    store.write(dict.fromkeys(store.shop()))
+    assert (store.undelete().status, store.shop()) == (0, SHOP)
+
+
+def test_a_plan_names_the_volumes_that_come_back_empty(store):
+    spec = {"replicas": 2, "volumeClaimTemplates": [{"metadata": {"name": "data"}}]}
+    store.write({"statefulsets/shop/db": in_json("StatefulSet", "db", spec=spec)})
+    store.delete_shop()
+    assert "come back empty: data-db-0, data-db-1" in store.undelete("--dry-run").out
+
+
+def test_old_objects_are_not_mixed_into_a_new_installation(store):
+    store.delete_shop()
+    store.write({"namespaces/shop": in_json("Namespace", "shop", meta={"uid": "new"})})
+    assert store.undelete("--dry-run").status == 0
+    store.write({"deployments/shop/web": in_json("Deployment", "web", meta={"uid": "new"})})
+    theirs = store.shop()
+    result = store.undelete()
+    assert (result.status, store.shop()) == (4, theirs)
+    assert "released volume disk" in result.err
+    store.delete_shop()
+    option = re.search(r"again with (--at \d+)", result.err)[1]
+    assert (store.undelete(f"--yes {option}").status, store.shop()) == (0, SHOP)
+
+
+@pytest.mark.parametrize("was_undeleted", [False, True])
+def test_the_moment_before_an_uninstall_is_offered(store, was_undeleted):
+    def release(status):
+        labels = {"owner": "helm", "status": status}
+        return {"secrets/shop/release": in_json("Secret", "release", meta={"labels": labels})}
+
+    if was_undeleted:
+        store.delete_shop()
+        store.undelete()
+    then = store.write(release("deployed"))
+    before = store.shop()
+    store.write(release("uninstalling"))
+    store.write(dict.fromkeys(["deployments/shop/web", "secrets/shop/release"]))
+    assert re.search("restore +deployment/web", store.undelete("--dry-run").out)
+    assert f"add --at {then}" in store.undelete().err
+    assert (store.undelete(f"--yes --at {then}").status, store.shop()) == (0, before)
+    assert "Nothing to restore" in store.undelete("").err
+
+
+def test_an_expired_job_and_missed_runs_are_skipped(store):
+    def job(name, seconds):
+        end = {"type": "Complete", "status": "True", "lastTransitionTime": "2020-01-01T00:00:00Z"}
+        fields = {"spec": {"ttlSecondsAfterFinished": seconds}, "status": {"conditions": [end]}}
+        return {f"jobs/shop/{name}": in_json("Job", name, **fields)}
+
+    began = int(time.time())
+    nightly = protobuf("CronJob", metadata("nightly", (5, "uid")), version="batch/v1")
+    store.write(job("expired", 0) | job("kept", 1 << 40) | {"cronjobs/shop/nightly": nightly})
+    store.write({"configmaps/shop/result": in_json("ConfigMap", "result", "Job/expired")})
+    store.delete_shop()
+    result = store.undelete()
+    restored = store.shop()
+    status = decode(restored.pop("cronjobs/shop/nightly"))["status"]
+    assert (result.status, restored) == (0, SHOP | job("kept", 1 << 40))
+    assert parse_time(status["lastScheduleTime"]) >= began
+    assert re.search(r"(?s)cronjob/nightly.*are skipped.*skip +job/expired", result.out)
+
+
+def test_the_changes_of_people_stand_out_with_the_right_name(store):
+    def rows(options=""):
+        out = store.vardctl(f"kubernetes changes -n shop --since {then} {options}").out
+        return [tuple(line.split()[-4:-2]) for line in out.splitlines()[1:]]
+
+    then = store.write({})
+    by_helm = {"managedFields": [{"manager": "helm"}]}
+    for status in range(3):
+        store.write({"deployments/shop/a": in_json("Deployment", "a", meta=by_helm, status=status)})
+    store.write({"pods/shop/web-1-a": None, "deployments/shop/a": None})
+    store.vardctl("kubernetes undelete deployment a -n shop -y")
+    assert rows() == [("helm", "created"), (mock.ANY, "deleted"), ("vardctl", "created")]
+    assert len(rows("--all")) == 6

@@ -1,4 +1,4 @@
-# What the scenario `undelete` creates, in this order. There is no node, so no pod is ever started.
+# What the scenario `undelete` creates, in this order.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata: {name: widgets.example.com}
@@ -19,7 +19,7 @@ metadata: {name: disk}
 spec:
   accessModes: [ReadWriteOnce]
   capacity: {storage: 1Gi}
-  csi: {driver: disks.example.com, volumeHandle: disk}
+  hostPath: {path: /var/lib/disk, type: DirectoryOrCreate}
   persistentVolumeReclaimPolicy: Retain
 ---
 apiVersion: v1
@@ -56,7 +56,7 @@ spec:
       labels: {app: web}
     spec:
       containers:
-        - {name: web, image: "nginx:1.29"}
+        - {name: web, image: "localhost/pause:1"}
       volumes:
         - {name: data, persistentVolumeClaim: {claimName: data}}
 ---

@@ -6,6 +6,7 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from http import HTTPStatus
+from itertools import pairwise
 from pathlib import Path
 
 import yaml
@@ -14,8 +15,10 @@ from tests.backups.support import metric, new_key
 from tests.ctl.in_process import run_with_environment
 from tests.harness.processes import start_server
 from tests.kubernetes.control_plane import ControlPlane
+from tests.kubernetes.node.cluster import Node
 from tests.kubernetes.process import WAIT_TIMEOUT_SECONDS, Failure, step
-from tests.kubernetes.workload import Ledger
+from tests.kubernetes.undelete_release import UndeleteRelease
+from tests.kubernetes.workload import Ledger, config_map
 from vard_http.client import v3
 
 MANIFESTS = list(yaml.safe_load_all(Path(__file__).with_name("shop.yaml").read_text()))
@@ -35,6 +38,8 @@ def run(programs, directory, store):
     with contextlib.closing(plane), contextlib.ExitStack() as stack:
         with step(f"start on {store}, with a continuous backup"):
             plane.start()
+            node = Node(plane, programs, directory)
+            node.start()
             keeper = plane.leader()
             history = []
             if store == "etcd":
@@ -42,7 +47,11 @@ def run(programs, directory, store):
                 history = ["--history-from", keeper.endpoint.client_url]
             url = keeper.endpoint.client_url
             plane.wait(lambda: metric(url, "age_seconds") < float("inf"), "the first backup")
-        Scenario(plane, history, [f"--backup={place}", f"--identity={key}"]).run()
+        scenario = Scenario(plane, history, [f"--backup={place}", f"--identity={key}"])
+        with scenario.writing_elsewhere() as ledger:
+            UndeleteRelease(scenario, node).run()
+            scenario.run()
+        print(f"Passed: all is back, and {ledger.verify()} other objects are intact.")
 
 
 def _start_standby(plane, flags):
@@ -76,22 +85,20 @@ class Scenario:
             self.plane.wait(self.is_running, "pods, endpoints and a bound claim")
             before = self.objects()
             self.check_decoding()
-        with self.writing_elsewhere() as ledger:
-            with step("delete it, and compact"):
-                revision = int(self.request("DELETE", SHOP)["metadata"]["resourceVersion"]) - 1
-                self.plane.wait(lambda: self.is_missing(SHOP), "the end of the namespace")
-                self.compact()
-            with step("undelete it"):
-                self.kubernetes("undelete", "namespace", "shop", "--yes", *self.backup)
-                self.check_addresses_are_taken()
-                self.plane.wait(self.is_running, "the controllers")
+        with step("delete it, and compact"):
+            revision = int(self.request("DELETE", SHOP)["metadata"]["resourceVersion"]) - 1
+            self.plane.wait(lambda: self.is_missing(SHOP), "the end of the namespace")
+            self.compact()
+        with step("undelete it"):
+            self.kubernetes("undelete", "namespace", "shop", "--yes", *self.backup)
+            self.check_addresses_are_taken()
+            self.plane.wait(self.is_running, "the controllers")
         with step(f"watch it for {SETTLE_SECONDS} s"):
             pods = self.pods()
             end = time.monotonic() + SETTLE_SECONDS
             self.plane.wait(lambda: time.monotonic() > end, "time to pass")
             if self.objects() != before or self.pods() != pods or not self.is_running():
                 raise Failure("the namespace is not as it was")
-            others = ledger.verify()
         with step("delete and undelete its Deployment"):
             self.request("DELETE", f"{APPS}/deployments/web", {"propagationPolicy": "Foreground"})
             self.plane.wait(lambda: self.is_missing(f"{APPS}/deployments/web"), "its end")
@@ -103,7 +110,6 @@ class Scenario:
             self.check_chain_of_owners()
         with step("create a copy from an export"):
             self.check_export(revision)
-        print(f"Passed: {len(before)} objects are as they were, and {others} others are intact.")
 
     def request(self, method, path, body=None):
         status, text = self.plane.apiserver.request(method, path, body)
@@ -136,13 +142,21 @@ class Scenario:
     def writing_elsewhere(self):
         ledger = Ledger(self.plane.apiserver)
         stop = threading.Event()
+        times = [time.monotonic()]
+
+        def write():
+            while not stop.wait(0.1):
+                ledger.create(config_map(f"busy-{len(times)}"))
+                times.append(time.monotonic())
+
         with ThreadPoolExecutor() as pool:
-            writer = pool.submit(ledger.churn, stop, "busy")
+            writer = pool.submit(write)
             try:
                 yield ledger
             finally:
                 stop.set()
             writer.result()
+        print(f"Writes paused for at most {max(b - a for a, b in pairwise(times)):.1f} s.")
 
     def compact(self):
         url = self.plane.leader().endpoint.client_url

@@ -5,21 +5,16 @@ Service's port to another one. From Kubernetes 1.33 on, cluster IPs have IPAddre
 which it creates as soon as it sees the Service.
 """
 
-from base64 import b64decode, b64encode
+from base64 import b64decode
 from collections.abc import Iterable, Iterator
 from ipaddress import ip_address, ip_network
 from typing import Final
 
-import orjson
-
-from vard_http.kube import wire
+from vard_http.kube._editing import with_field
 from vard_http.kube.decoding import dig_list
 from vard_http.kube.objects import Object
 
 BITMAP_KEYS: Final = ("ranges/servicenodeports", "ranges/serviceips", "ranges/secondaryserviceips")
-
-_DATA: Final = 3
-"""This field of a RangeAllocation has the bitmap, as one big-endian number."""
 
 _MAX_BITS: Final = 1 << 20
 """The API server keeps no bitmap for a larger range."""
@@ -43,13 +38,8 @@ def reserve(allocation: Object, addresses: Iterable[Address]) -> bytes:
             bits |= 1 << offset
     if bits == old_bits:
         return allocation.value
-    data = bits.to_bytes((bits.bit_length() + 7) // 8)
-    if not allocation.value.startswith(wire.MAGIC):
-        return orjson.dumps(allocation.document | {"data": b64encode(data).decode()})
-    envelope = allocation.value.removeprefix(wire.MAGIC)
-    raw = dict(wire.read_fields(envelope))[wire.RAW]
-    assert isinstance(raw, bytes)
-    return wire.MAGIC + _with_field(envelope, wire.RAW, _with_field(raw, _DATA, data))
+    # The bitmap is one big-endian number.
+    return with_field(allocation, ("data",), bits.to_bytes((bits.bit_length() + 7) // 8))
 
 
 def _offsets(span: str, addresses: Iterable[Address]) -> Iterator[int]:
@@ -64,9 +54,3 @@ def _offsets(span: str, addresses: Iterable[Address]) -> Iterator[int]:
             if ip_address(address) in network:
                 # The network's own address has no bit.
                 yield int(ip_address(address)) - int(network.network_address) - 1
-
-
-def _with_field(message: bytes, number: int, content: bytes) -> bytes:
-    """The message must have no repeated field."""
-    fields = dict(wire.read_fields(message)) | {number: content}
-    return b"".join(wire.encode_field(*field) for field in sorted(fields.items()))

@@ -6,6 +6,7 @@ an encrypted object can be identified. A custom resource is GROUP/PLURAL.
 
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from datetime import datetime
 from functools import cached_property
 from typing import Any, Final
 
@@ -124,6 +125,13 @@ class Object:
         if group and group != own_group.partition("/")[0]:
             return False
         return name in (self.kind, f"{self.kind}es") or self._plural in (name, f"{name}s")
+
+
+def parse_time(text: object) -> float:
+    """Returns the seconds since 1970, or 0 for anything but a time."""
+    with suppress(ValueError, OverflowError):
+        return datetime.fromisoformat(str(text)).timestamp()
+    return 0
 
 
 def by_key(objects: Iterable[Object]) -> dict[str, Object]:

@@ -1,7 +1,9 @@
 """Plans how deleted objects return to the store while their controllers run.
 
-An object returns byte for byte, with its UID, to which owner references, volumes and tokens are
-bound. No existing object is overwritten. A plan depends only on the past and the present, so after
+An object returns unchanged, except for a CronJob's last run. It keeps its UID, to which owner
+references, volumes and tokens are bound.
+
+No existing object is overwritten. A plan depends only on the past and the present, so after
 an interruption a new plan has exactly what is left to do.
 """
 
@@ -10,6 +12,7 @@ from enum import Enum, IntEnum, auto
 from functools import cached_property
 from typing import Final, NamedTuple, Protocol
 
+from vard_http.kube._jobs import can_skip_missed_runs, has_expired, without_missed_runs
 from vard_http.kube.allocations import BITMAP_KEYS, Address, addresses_of, reserve
 from vard_http.kube.decoding import Document, dig, dig_list
 from vard_http.kube.objects import (
@@ -85,6 +88,10 @@ class NotPossible(Exception):
     """Nothing can be restored now. The message says what to do."""
 
 
+class NamespaceRecreated(NotPossible):
+    """The old objects would be mixed into a new installation."""
+
+
 class _Phase(IntEnum):
     """The order of writing, except that an owner always precedes its dependents.
 
@@ -103,10 +110,15 @@ class _Phase(IntEnum):
     WORKLOADS = auto()
 
 
-def plan_undelete(root: Object, objects: Sequence[Object], present: Present) -> Plan:
-    """`objects` are `root` and all that was deleted with it. Raises NotPossible."""
+def plan_undelete(
+    root: Object, objects: Sequence[Object], present: Present, now: float = 0
+) -> Plan:
+    """`objects` are `root` and all that was deleted with it. Raises NotPossible.
+
+    `now` is in seconds since 1970.
+    """
     conditions = _namespace_conditions(root, present)
-    planner = _Planner(objects, present)
+    planner = _Planner(objects, present, now)
     for each in objects:
         planner.decide(each)
     verdict = planner.decisions[root.key]
@@ -114,6 +126,8 @@ def plan_undelete(root: Object, objects: Sequence[Object], present: Present) -> 
         raise NotPossible(f"{root} is not restored: {verdict.note}")
     decisions = list(planner.decisions.values())
     restored = [decision.object for decision in decisions if decision.action is Action.RESTORE]
+    if root.resource == NAMESPACES and restored:
+        _reject_new_installation(root, decisions, present)
     puts = list(_reservations(restored, present))
     unseen: set[str] = set()
     for each in _in_order(restored):
@@ -125,9 +139,8 @@ def plan_undelete(root: Object, objects: Sequence[Object], present: Present) -> 
             unseen.add(each.uid)
         volume = _volume_of(each, present)
         unchanged = {volume.key: volume.revision} if volume else {}
-        puts.append(
-            Put(each.key, each.value, {each.key: 0, **conditions, **unchanged}, needs_pause)
-        )
+        value = without_missed_runs(each, now) if now and can_skip_missed_runs(each) else each.value
+        puts.append(Put(each.key, value, {each.key: 0, **conditions, **unchanged}, needs_pause))
     return Plan(decisions, puts)
 
 
@@ -161,6 +174,25 @@ def _namespace_conditions(root: Object, present: Present) -> dict[str, int]:
             f" when it is gone; `kubectl describe namespace {name}` shows what it waits for"
         )
     return {namespace.key: namespace.revision}
+
+
+def _reject_new_installation(root: Object, decisions: Sequence[Decision], present: Present) -> None:
+    """A new namespace is fine while it has no rival objects, or if an undelete has begun there."""
+    if any(each.action is Action.KEEP and not each.note for each in decisions):
+        return
+    failed = (each.object for each in decisions if each.action is Action.CANNOT)
+    rivals = [each for each in failed if present.get(each.key)]
+    if not (rivals and present.get(root.key)):
+        return
+    text = f"the namespace {root.name} has been created again, with a new {rivals[0]}"
+    for claim in (each.object for each in decisions):
+        volume = _volume_of(claim, present)
+        if volume is None:
+            continue
+        is_released = volume.get("spec", "claimRef", "uid") == claim.uid
+        text += f". The data of {claim} is in the {'released' if is_released else 'reused'} volume"
+        text += f" {volume.name}{'' if _is_retained(volume) else ': set its policy to Retain now'}"
+    raise NamespaceRecreated(text)
 
 
 def _phase(each: Object) -> _Phase:
@@ -202,13 +234,14 @@ def _is_retained(volume: Object) -> bool:
 
 
 class _Planner:
-    def __init__(self, objects: Sequence[Object], present: Present) -> None:
+    def __init__(self, objects: Sequence[Object], present: Present, now: float) -> None:
         self.decisions: dict[str, Decision] = {}
         """Owners precede their dependents."""
         self._visited: set[str] = set()
         self._past = by_key(objects)
         self._by_uid = {each.uid: each for each in objects if each.uid}
         self._present = present
+        self._now = now
 
     def decide(self, each: Object) -> None:
         if each.key in self._visited:
@@ -223,6 +256,11 @@ class _Planner:
             return Action.SKIP, "left to its controller"
         if current := self._current(each):
             return _judge_existing(each, current)
+        if has_expired(each, self._now):
+            return Action.SKIP, "it is past its ttlSecondsAfterFinished"
+        owners = [self._by_uid.get(uid) for uid in each.owner_uids]
+        if owners and all(owner and has_expired(owner, self._now) for owner in owners):
+            return Action.SKIP, "its Job has expired"
         if problem := self._problem(each):
             return Action.CANNOT, problem
         returning = [owner for owner in each.owners if self._will_exist(owner, each.namespace)]
@@ -230,6 +268,9 @@ class _Planner:
             owner = each.owners[0]
             name = f"{str(owner.get('kind')).lower()}/{owner.get('name')}"
             return Action.CANNOT, f"it would be garbage collected without its old owner {name}"
+        if each.resource == "statefulsets" and (missing := self._missing_claims(each)):
+            names = ", ".join(key.rpartition("/")[2] for key in missing)
+            return Action.RESTORE, f"these volumes will come back empty: {names}"
         return Action.RESTORE, _caveat(each)
 
     def _current(self, each: Object) -> Object | None:
@@ -273,7 +314,7 @@ class _Planner:
             return None
         volume = _volume_of(claim, self._present)
         if volume is None or volume.is_terminating:
-            return f"its volume {name} has been deleted"
+            return f"its volume {name} has been deleted, so a new claim will be empty"
         bound = volume.get("spec", "claimRef") or {}
         own = {"uid": claim.uid, "namespace": claim.namespace, "name": claim.name}
         if any(bound.get(field, value) != value for field, value in own.items()):
@@ -284,12 +325,16 @@ class _Planner:
             )
         return None
 
+    def _missing_claims(self, stateful_set: Object) -> list[str]:
+        def will_exist(key: str) -> bool:
+            old = self._past.get(key)
+            return bool((old and not self._problem(old)) or self._present.get(key))
+
+        return [key for key in _claim_keys(stateful_set) if not will_exist(key)]
+
     def _stateful_set_problem(self, stateful_set: Object) -> str | None:
         """Its controller creates each missing claim, after which the old one cannot return."""
-        for key in _claim_keys(stateful_set):
-            old = self._past.get(key)
-            if (old and not self._problem(old)) or self._present.get(key):
-                continue
+        for key in self._missing_claims(stateful_set):
             if volume := self._volumes_by_claim.get(key):
                 return (
                     f"it would start empty, although the volume {volume.name} still exists:"
@@ -350,6 +395,10 @@ def _judge_existing(old: Object, current: Object) -> tuple[Action, str]:
 def _caveat(each: Object) -> str:
     if each.resource == SERVICES and each.get("spec", "type") == "LoadBalancer":
         return "its load balancer may get another address"
+    if can_skip_missed_runs(each):
+        return "the runs that it has missed are skipped"
+    if each.resource == "cronjobs":
+        return "a run that it has missed starts at once"
     if each.resource == DEFINITIONS:
         return "without its custom resources"
     if each.is_custom and each.get("metadata", "finalizers"):

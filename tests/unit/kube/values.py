@@ -12,8 +12,8 @@ def message(*fields):
     return b"".join(encode_field(*field) for field in encoded)
 
 
-def protobuf(kind, *fields):
-    return MAGIC + message((1, message((1, "v1"), (2, kind))), (2, message(*fields)))
+def protobuf(kind, *fields, version="v1"):
+    return MAGIC + message((1, message((1, version), (2, kind))), (2, message(*fields)))
 
 
 def metadata(name, *fields):

@@ -14,6 +14,7 @@ from vard_http.ctl.options import show_secrets_option
 from vard_http.ctl.output.console import echo, echo_error, echo_json
 from vard_http.ctl.output.formatting import format_table, format_time
 from vard_http.ctl.session import Session
+from vard_http.kube._routine import is_routine
 from vard_http.util.formatting import pluralize
 
 _HEADER: Final = ("REVISION", "WHEN", "BY", "CHANGE", "NAMESPACE", "OBJECT")
@@ -31,6 +32,7 @@ class _Line(NamedTuple):
     namespace: str
     name: str
     key: str
+    routine: bool
 
 
 @click.command()
@@ -39,6 +41,9 @@ class _Line(NamedTuple):
     "--since", metavar="WHEN", default="1h", help="A revision, a time or an age. [default: 1h]"
 )
 @click.option("--diff", "with_diff", is_flag=True, help="Show each change as a diff of YAML.")
+@click.option(
+    "--all", "with_routine", is_flag=True, help="Include status updates and the controllers' work."
+)
 @show_secrets_option
 @pass_history
 def changes(
@@ -48,6 +53,7 @@ def changes(
     since: str,
     with_diff: bool,
     show_secrets: bool,
+    with_routine: bool = False,
 ) -> None:
     """List which objects changed, when, and by whom, oldest first.
 
@@ -61,7 +67,8 @@ def changes(
         for change in scan.changes()
     }
     reject_future(moment, scan.revision)
-    lines = sorted(found)
+    wants_all = with_routine or session.wants_json()
+    lines = sorted(line for line in found if wants_all or not line.routine)
     if session.wants_json():
         for line in lines:
             echo_json(line._asdict())
@@ -73,6 +80,8 @@ def changes(
             if values := found[line]:
                 labels = (str(line.revision - 1), str(line.revision))
                 print_diff(raw(line.key), *values, *labels, show_secrets=show_secrets)
+    if hidden := len(found) - len(lines):
+        echo_error(f"--all shows {hidden} more: status updates and the controllers' work")
     for prefix in scan.unknown:
         echo_error(
             f"{printable(text_of(history.prefix) + prefix)}: changes may be missing, because its"
@@ -81,21 +90,23 @@ def changes(
     if not scan.is_complete:
         echo_error(f"Earlier changes are missing: {scan.reach}")
     else:
-        echo_error(f"{pluralize(len(found), 'change', 'changes')} since {since}; {scan.reach}")
+        echo_error(f"{pluralize(len(lines), 'change', 'changes')} since {since}; {scan.reach}")
 
 
 def _line(change: Change, prefix: bytes) -> _Line:
     subject = change.subject
+    manager = change.manager
     return _Line(
         change.new.object.revision,
         change.new.at,
         change.new.by,
-        change.manager,
+        manager,
         change.action,
         subject.kind,
         subject.namespace,
         subject.name,
         text_of(prefix) + subject.key,
+        is_routine(change.old, None if change.new.is_deletion else subject, manager),
     )
 
 

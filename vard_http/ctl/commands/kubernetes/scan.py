@@ -14,11 +14,14 @@ from vard_http.ctl.apis.v3.history import lacks_history
 from vard_http.ctl.output.console import ExitCode, command_error
 from vard_http.ctl.output.formatting import format_time
 from vard_http.kube.managers import managers_between
-from vard_http.kube.objects import EPHEMERAL, NAMESPACES, Object
+from vard_http.kube.objects import EPHEMERAL, NAMESPACES, Object, parse_time
 from vard_http.util.formatting import format_age
 
 PAGE_TIMEOUT_SECONDS: Final = 30.0
 """A page or a transaction can have a megabyte, for which the usual timeout is too short."""
+
+_CREATION_SECONDS: Final = 60
+"""The API server stores a new object within this time. An older one was undeleted or imported."""
 
 
 class Selection(NamedTuple):
@@ -79,12 +82,28 @@ class Change(NamedTuple):
         return "deleting" if new.is_terminating and not was_terminating else "updated"
 
     @property
+    def is_undelete(self) -> bool:
+        return False
+
+    @property
     def manager(self) -> str:
+        if self.is_undelete:
+            return "vardctl"
         if self.action == "created":
-            return managers_between({}, self.new.object.document)
+            born = parse_time(self.subject.get("metadata", "creationTimestamp"))
+            is_copy = 0 < born < self.new.at - _CREATION_SECONDS
+            return "" if is_copy else managers_between({}, self.new.object.document)
         if self.action == "updated" and self.old:
             return managers_between(self.old.document, self.new.object.document)
         return ""
+
+
+class _Undelete(Change):
+    """A UID has returned, which the API server never allows. Its managedFields are the old ones."""
+
+    @property
+    def is_undelete(self) -> bool:
+        return True
 
 
 class Scan:
@@ -118,10 +137,20 @@ class Scan:
     def changes(self) -> Iterator[Change]:
         """Yields the changes since the moment, by key and then by revision."""
         old: Object | None = None
+        key = ""
+        deleted: set[str] = set()
         for version in self._versions(changes=True):
-            if version.object.revision > self.revision:
-                yield Change(old if old and old.key == version.object.key else None, version)
-            old = None if version.is_deletion else version.object
+            new = version.object
+            if new.key != key:
+                key = new.key
+                old = None
+                deleted.clear()
+            if version.is_deletion and old and old.uid:
+                deleted.add(old.uid)
+            if new.revision > self.revision:
+                has_returned = old is None and deleted and new.uid in deleted
+                yield _Undelete(old, version) if has_returned else Change(old, version)
+            old = None if version.is_deletion else new
 
     def _versions(self, *, changes: bool) -> Iterator[Version]:
         selection = self._selection

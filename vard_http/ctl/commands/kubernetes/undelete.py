@@ -1,7 +1,9 @@
 """`vardctl kubernetes undelete`."""
 
+import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 import click
@@ -11,6 +13,8 @@ from vard_http.client import ClientError, v3
 from vard_http.client.requests import raw
 from vard_http.ctl.apis.keyspace import Moment
 from vard_http.ctl.commands.data.diff import parse_when
+from vard_http.ctl.commands.kubernetes._deletions import before_deletion, before_uninstall
+from vard_http.ctl.commands.kubernetes._volumes import offer_to_retain
 from vard_http.ctl.commands.kubernetes.options import (
     find_object,
     kind_and_name,
@@ -22,7 +26,7 @@ from vard_http.ctl.commands.kubernetes.options import (
 )
 from vard_http.ctl.commands.kubernetes.past import Backup, History, State
 from vard_http.ctl.commands.kubernetes.present import StoredPresent, wait_for_controllers, write
-from vard_http.ctl.commands.kubernetes.scan import Change, Selection
+from vard_http.ctl.commands.kubernetes.scan import Selection
 from vard_http.ctl.options import yes_option
 from vard_http.ctl.output.console import (
     CommandError,
@@ -32,18 +36,22 @@ from vard_http.ctl.output.console import (
     echo,
     echo_error,
 )
-from vard_http.ctl.output.formatting import format_table, format_time
+from vard_http.ctl.output.formatting import format_table
 from vard_http.ctl.session import Session
-from vard_http.kube.objects import CLUSTER_IDENTITY, NAMESPACES, by_key, with_dependents
-from vard_http.kube.undelete import Action, Decision, NotPossible, Plan, plan_undelete
+from vard_http.kube.objects import CLUSTER_IDENTITY, by_key, with_dependents
+from vard_http.kube.undelete import (
+    Action,
+    Decision,
+    NamespaceRecreated,
+    NotPossible,
+    Plan,
+    plan_undelete,
+)
 from vard_http.util.formatting import pluralize, summarize_paths
 
 _HEADER: Final = ("ACTION", "OBJECT", "NOTE")
 
 _MAX_ATTEMPTS_WITHOUT_PROGRESS: Final = 5
-
-_LOOK_BACK_SECONDS: Final = 120
-"""`kubectl delete -f` and Helm may delete a namespace's objects this long before the namespace."""
 
 
 @click.command()
@@ -72,6 +80,8 @@ def undelete(
 
     It shows its plan, asks, and writes to the store while the cluster runs. No object is
     overwritten, so it can be run again. The exit status is 4 if something cannot be restored.
+
+    While the deletion is in progress, it first offers to set the volumes to Retain.
     """
     kind, name = kind_and_name(words)
     is_namespace = means_namespace(kind)
@@ -79,13 +89,18 @@ def undelete(
         namespace = ""
     scope = name if is_namespace else namespace
     selection = Selection(scope) if scope else Selection(name=name)
-    moment = _before_deletion(history, kind, name, namespace) if at is None else parse_when(at)
-    if backup:
-        state = backup.state(history.prefix, selection, moment)
-        _require_same_cluster(state, StoredPresent(session.v3, history.prefix))
-        _require_same_past(state, history, selection)
+    if scope:  # Seconds count, and reading the past can take longer.
+        offer_to_retain(session.v3, history.prefix, scope, yes=yes, dry_run=dry_run)
+    read_state = partial(_read_state, session, history, backup, selection)
+    if at is not None:
+        state = read_state(parse_when(at))
+    elif is_namespace and (uninstalled := before_uninstall(history, name, read_state)):
+        state = uninstalled
+        if yes and not dry_run:
+            reason = f"--yes does not confirm that moment: add --at {state.revision}"
+            raise command_error(ExitCode.SERVER_ERROR, reason)
     else:
-        state = history.state(selection, moment)
+        state = read_state(before_deletion(history, kind, name, namespace))
     root = find_object(state.objects.values(), kind, name, namespace)
     if root is None:
         hint = f"; {', '.join(state.unknown)} needs --backup" if state.unknown else ""
@@ -98,7 +113,12 @@ def undelete(
 
     def make_plan() -> Plan:
         try:
-            return plan_undelete(root, objects, StoredPresent(session.v3, history.prefix))
+            return plan_undelete(
+                root, objects, StoredPresent(session.v3, history.prefix), time.time()
+            )
+        except NamespaceRecreated as error:
+            steps = _steps_after_recreation(name, state.revision)
+            raise command_error(ExitCode.SERVER_ERROR, f"{error}. {steps}") from None
         except NotPossible as error:
             raise command_error(ExitCode.SERVER_ERROR, f"{error}. See also {export}") from None
 
@@ -123,63 +143,23 @@ def undelete(
         raise command_error(ExitCode.SERVER_ERROR, reason)
 
 
-def _before_deletion(history: History, kind: str, name: str, namespace: str) -> Moment:
-    """Returns the last revision before the latest deletion began. Raises CommandError."""
-    scan = history.since(Selection(namespace, name), Moment(revision=0))
-    starts = list(filter(_begins_deletion, scan.changes()))
-    found = find_object((change.subject for change in starts), kind, name, namespace)
-    if found is None:
-        where = f" in the namespace {namespace}" if namespace else ""
-        if not (namespace or means_namespace(kind)):
-            where = " (is --namespace missing?)"
-        raise command_error(
-            ExitCode.SERVER_ERROR,
-            f"found no deletion of {kind} {name}{where}; {scan.reach}. For an earlier one, or"
-            " for a Secret, give --at and --backup",
-        )
-    if found.resource == NAMESPACES and not found.document:
-        reason = f"{found} is encrypted, which hides when its deletion began: give --at"
-        raise command_error(ExitCode.SERVER_ERROR, reason)
-    *earlier, last = (change for change in starts if change.subject.key == found.key)
-    echo_error(f"The deletion of {printable(found)} began at {_describe(last)}")
-    for change in earlier[-1:]:
-        echo_error(f"An earlier one began at {_describe(change)}: for that, {_at_option(change)}")
-    if found.resource == NAMESPACES and last.new.at:
-        _report_preceding_deletions(history, last)
-    return Moment(revision=last.new.object.revision - 1)
+def _read_state(
+    session: Session, history: History, backup: Backup | None, selection: Selection, moment: Moment
+) -> State:
+    if backup is None:
+        return history.state(selection, moment)
+    state = backup.state(history.prefix, selection, moment)
+    _require_same_cluster(state, StoredPresent(session.v3, history.prefix))
+    _require_same_past(state, history, selection)
+    return state
 
 
-def _begins_deletion(change: Change) -> bool:
-    """With finalizers, a deletion begins as an update, and the key is deleted much later."""
-    was_whole = change.old is not None and not change.old.is_terminating
-    return was_whole and change.action in ("deleting", "deleted")
-
-
-def _report_preceding_deletions(history: History, deletion: Change) -> None:
-    since = Moment(at=deletion.new.at - _LOOK_BACK_SECONDS)
-    latest: dict[str, Change] = {}
-    for change in history.since(Selection(deletion.subject.name), since).changes():
-        if change.new.object.revision >= deletion.new.object.revision:
-            continue
-        if change.action == "created":
-            latest.pop(change.subject.key, None)
-        elif _begins_deletion(change) and not change.subject.owners:
-            latest[change.subject.key] = change
-    if latest:
-        first = min(latest.values(), key=lambda change: change.new.object.revision)
-        echo_error(
-            f"{pluralize(len(latest), 'object', 'objects')} had been deleted shortly before,"
-            f" beginning with {printable(first.subject)}: to include those, {_at_option(first)}"
-        )
-
-
-def _describe(change: Change) -> str:
-    revision = f"revision {change.new.object.revision}"
-    return f"{format_time(change.new.at)}, {revision}" if change.new.at else revision
-
-
-def _at_option(change: Change) -> str:
-    return f"give --at {change.new.object.revision - 1}"
+def _steps_after_recreation(namespace: str, revision: int) -> str:
+    return (
+        "To get the old one back: 1. Suspend whatever has created it, such as GitOps. 2. Save what"
+        f" you need from the new one, and run `kubectl delete namespace {namespace}`. 3. When it is"
+        f" gone, run this again with --at {revision}"
+    )
 
 
 def _require_same_cluster(state: State, present: StoredPresent) -> None:

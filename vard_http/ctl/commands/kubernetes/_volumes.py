@@ -1,0 +1,73 @@
+"""Saves the volumes that a deletion in progress is about to destroy."""
+
+import shlex
+from collections.abc import Iterator
+from typing import Final
+
+from vard_http.client import v3
+from vard_http.ctl.commands.kubernetes.options import printable
+from vard_http.ctl.commands.kubernetes.present import StoredPresent, write
+from vard_http.ctl.output.console import ExitCode, command_error, confirm, echo_error
+from vard_http.kube._editing import with_field
+from vard_http.kube.objects import CLAIMS, NAMESPACES, VOLUMES, Object
+from vard_http.kube.undelete import Put
+from vard_http.util.formatting import pluralize
+
+_POLICY: Final = ("spec", "persistentVolumeReclaimPolicy")
+_PATCH: Final = '{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}'
+_ATTEMPTS: Final = 5
+
+
+def offer_to_retain(
+    client: v3.Client, prefix: bytes, namespace: str, *, yes: bool, dry_run: bool
+) -> None:
+    """Raises CommandError and ClientError."""
+    volumes = list(_endangered_volumes(StoredPresent(client, prefix), namespace))
+    if not volumes:
+        return
+    count = pluralize(len(volumes), "volume", "volumes")
+    names = shlex.join(printable(volume.name) for volume in volumes)
+    echo_error(f"The deletion is about to destroy the data of {count}. This prevents it:")
+    echo_error(f"    kubectl patch pv {names} -p '{_PATCH}'")
+    if dry_run:
+        return
+    if not yes:
+        confirm(f"set {count} to Retain now")
+    failed = [volume.name for volume in volumes if not _retain(client, prefix, volume)]
+    echo_error(f"{pluralize(len(volumes) - len(failed), 'volume', 'volumes')} set to Retain")
+    if failed:
+        reason = f"it may be too late for {', '.join(failed)}: see `kubectl get pv`"
+        raise command_error(ExitCode.SERVER_ERROR, reason)
+
+
+def _endangered_volumes(present: StoredPresent, namespace: str) -> Iterator[Object]:
+    """A volume is intact as long as its claim exists, which waits for its pods to stop."""
+    parent = present.get(f"{NAMESPACES}/{namespace}")
+    for claim in present.below(f"{CLAIMS}/{namespace}").values():
+        if not (claim.is_terminating or (parent and parent.is_terminating)):
+            continue
+        volume = present.get(f"{VOLUMES}/{claim.get('spec', 'volumeName')}")
+        if not claim.document or (volume and not volume.document):
+            echo_error(
+                f"The volume of {printable(claim)} cannot be checked. To be sure that its data"
+                f" stays, run at once: kubectl patch pv NAME -p '{_PATCH}'"
+            )
+        elif volume and volume.get(*_POLICY) != "Retain":
+            yield volume
+
+
+def _retain(client: v3.Client, prefix: bytes, shown: Object) -> bool:
+    """Returns whether that was in time. The storage of a released volume may already be going."""
+    for _ in range(_ATTEMPTS):
+        volume = StoredPresent(client, prefix).get(shown.key)
+        if volume is None or volume.uid != shown.uid:
+            return False
+        if volume.get(*_POLICY) == "Retain":
+            return True
+        put = Put(volume.key, with_field(volume, _POLICY, "Retain"), {volume.key: volume.revision})
+        try:
+            write(client, prefix, [put])
+        except v3.Conflict:
+            continue
+        return volume.get("status", "phase") not in ("Released", "Failed")
+    return False
