@@ -82,6 +82,8 @@ def _child_cgroups():
             if controllers == "cpuset":  # A new one is empty, and accepts no process.
                 for name in ("cpuset.cpus", "cpuset.mems"):
                     (group / name).write_text((parent / name).read_text())
+            if "cpu" in controllers.split(","):  # The default is the weight of a single process.
+                (group / "cpu.shares").write_text(str(4 * 1024))
         yield join
     finally:
         for group in groups:
