@@ -63,6 +63,9 @@ class Operations:
         except Failure as failure:
             steps = ("Repair ", "until the pods are ready")
             require(any(text in str(failure) for text in steps), f"a remedy in {failure}")
+            if operation == self.roll_back:
+                require("shows as deployed" in str(failure), f"a way on in {failure}")
+                self._release.helm("rollback", self._release.revision())
             require(self._running_containers() == before, "no restart after a refusal")
             return False
         if not self._down:

@@ -20,7 +20,8 @@ RESOURCES = {"requests": {"cpu": "200m"}}
 
 
 def commands_in(output):
-    return re.findall("`(kubectl .*?)`", output)
+    """Helm can print a hook's log twice."""
+    return list(dict.fromkeys(re.findall("`(kubectl .*?)`", output)))
 
 
 class Release:
@@ -85,7 +86,7 @@ class Release:
     def revision(self):
         """Returns the last one that Helm has applied."""
         history = json.loads(self.helm("history", "--output=json"))
-        return max(each["revision"] for each in history if each["status"] != "failed")
+        return max(each["revision"] for each in history if each["status"] == "deployed")
 
     def url(self, ordinal):
         return (

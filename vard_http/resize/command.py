@@ -23,6 +23,11 @@ _STEPS: Final = (
     " go back to it. 2. Repair those that have to stay, until all are ready. 3. Try again."
 )
 
+_AFTER_ROLLBACK: Final = (
+    "If this was a rollback, Helm now rejects upgrades as 'in progress'. To end that, roll back to"
+    " the revision that `helm history` shows as deployed."
+)
+
 
 def _peer_url(text: str) -> str:
     (url,) = parse_urls([text], ("http", "https"))
@@ -78,10 +83,13 @@ def resize(
     if both := set(keep) & set(remove):
         raise click.UsageError(f"{min(both)} is in both --keep and --remove")
     tls = Tls(cacert, cert, key)
-    if reason := asyncio.run(_shrink(keep, frozenset(remove), tls, wait, trust_urls=trust_urls)):
-        raise click.ClickException(f"the cluster cannot shrink safely: {reason!r}. {_STEPS}")
-    if rollout := Rollout.from_variables(os.environ):
-        asyncio.run(_check_rollout(rollout, keep, frozenset(remove), tls, wait))
+    leaving = frozenset(remove)
+    rollout = Rollout.from_variables(os.environ)
+    if reason := asyncio.run(_shrink(keep, leaving, tls, wait, trust_urls=trust_urls)):
+        steps = f"{_STEPS} {_AFTER_ROLLBACK}" if rollout else _STEPS
+        raise click.ClickException(f"the cluster cannot shrink safely: {reason!r}. {steps}")
+    if rollout:
+        asyncio.run(_check_rollout(rollout, keep, leaving, tls, wait))
     print_status("no member has to be removed any more")
 
 
@@ -119,7 +127,9 @@ async def _check_rollout(
         if reason is None:
             break
         if loop.time() >= deadline:
-            raise click.ClickException(f"the pods cannot be replaced safely: {reason}")
+            raise click.ClickException(
+                f"the pods cannot be replaced safely: {reason}. {_AFTER_ROLLBACK}"
+            )
         await asyncio.sleep(RETRY_SECONDS)
     if text := advice(rollout, ready):
         print_status(text)
