@@ -474,7 +474,9 @@ def test_the_moment_before_an_uninstall_is_offered(store, was_undeleted):
     store.write(release("uninstalling"))
     store.write(dict.fromkeys(["deployments/shop/web", "secrets/shop/release"]))
     assert re.search("restore +deployment/web", store.undelete("--dry-run").out)
-    assert f"add --at {then}" in store.undelete().err
+    assert f"To undo that, give --at {then}" in store.undelete("").err
+    if not was_undeleted:
+        assert f"add --at {then}" in store.undelete().err
     assert (store.undelete(f"--yes --at {then}").status, store.shop()) == (0, before)
     assert "Nothing to restore" in store.undelete("").err
 
@@ -511,3 +513,24 @@ def test_the_changes_of_people_stand_out_with_the_right_name(store):
     store.vardctl("kubernetes undelete deployment a -n shop -y")
     assert rows() == [("helm", "created"), (mock.ANY, "deleted"), ("vardctl", "created")]
     assert len(rows("--all")) == 6
+
+
+def test_a_second_run_keeps_its_moment_after_other_deletions(store):
+    store.delete_shop()
+    store.write({"persistentvolumes/disk": volume("Delete")})
+    assert store.undelete().status == 4
+    store.write({"persistentvolumes/disk": volume(), "roles/shop/a": in_json("Role", "a")})
+    store.write({"roles/shop/a": None})
+    assert (store.undelete().status, store.shop()) == (0, SHOP)
+
+
+def test_the_advice_to_delete_a_new_namespace_first_keeps_its_data(store):
+    def new(kind, name, **fields):
+        return in_json(kind, name, meta={"uid": f"new {name}"}, **fields)
+
+    store.delete_shop()
+    store.write({"persistentvolumes/disk": None, "persistentvolumes/live": volume("Delete")})
+    claim = new("PersistentVolumeClaim", "data", spec={"volumeName": "live"})
+    store.write({"namespaces/shop": new("Namespace", "shop")})
+    store.write({"persistentvolumeclaims/shop/data": claim})
+    assert re.search("data is gone.*patch pv live .*delete namespace", store.undelete().err)

@@ -1,10 +1,12 @@
 """Makes mistakes with the chart, and follows the advice that Helm prints."""
 
+import re
 from pathlib import Path
 
 from tests.cluster.secure import Authority
 from tests.kubernetes.chart import CHART
 from tests.kubernetes.node.cluster import NAMESPACE, manifest, running_node
+from tests.kubernetes.pods import ROOT
 from tests.kubernetes.process import require, step
 from tests.kubernetes.releases import IMAGE, RESOURCES, Release, Writer, commands_in
 from tests.releases import VERSIONS
@@ -47,7 +49,7 @@ def correct_installation(release):
     await_state(release, 0, "ErrImageNeverPull")
     little = {"cpu": "200m", "memory": "24Mi"}
     output = release.upgrade(image=IMAGE, resources={"requests": little, "limits": little})
-    release.node.shell(*commands_in(output))
+    release.node.shell(commands_in(output)[0])
     await_state(release, 0, "OOMKilled")
     # The hook of the last release may have no advice, but Helm's notes end in it.
     output = release.upgrade(image=IMAGE | {"tag": VERSIONS[-1]}, resources=LIMITED)
@@ -56,10 +58,16 @@ def correct_installation(release):
 
 
 def upgrade_with_a_pod_down(release):
+    manual = (ROOT / "docs/helm.md").read_text()
+    pause, resume = re.findall("kubectl patch statefulset vard-http -p '(.*)'", manual)
+    release.refuses("Forbidden", image=IMAGE, persistence={"storageClass": "immutable"})
     with release.node.unmountable("store-0"):
         release.refuses("restarting store-2 would cost the quorum", image=IMAGE)
-        release.upgrade(image=IMAGE, updateStrategy={"type": "OnDelete"})
-    release.apply(updateStrategy={"type": "RollingUpdate"})
+        release.node.kubectl("patch", "statefulset/store", "-p", pause)
+        release.upgrade("--no-hooks", image=IMAGE)
+    await_state(release, 0, "'ready': True")
+    release.node.kubectl("patch", "statefulset/store", "-p", resume)
+    release.await_members()
 
 
 def roll_back(release, *flags):

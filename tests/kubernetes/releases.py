@@ -20,8 +20,7 @@ RESOURCES = {"requests": {"cpu": "200m"}}
 
 
 def commands_in(output):
-    """Helm can print a hook's log twice."""
-    return list(dict.fromkeys(re.findall("`(kubectl .*?)`", output)))
+    return re.findall("`(kubectl .*?)`", output)
 
 
 class Release:

@@ -102,7 +102,6 @@ def test_the_replica_count_is_not_in_the_pod_template():
         ({"pdb": {"create": False}}, False),
         ({"podAnnotations": {"a": "b"}}, True),
         ({"logLevel": "debug"}, True),
-        ({"logLevel": "debug", "updateStrategy": {"type": "OnDelete"}}, False),
     ],
 )
 def test_a_change_gets_a_new_job_that_knows_whether_pods_restart(change, restarts):

@@ -95,15 +95,14 @@ class UndeleteRelease:
         self._install()
         errors = self._undelete(may_fail=True).err
         require(f"released volume {volume}" in errors, f"the volume's name in {errors}")
-        self._node.shell(*commands_in(errors))
+        self._node.shell("\n".join(commands_in(errors)))
         self._undelete("--at", re.search(r"again with --at (\d+)", errors)[1])
 
     def _after_uninstall(self):
         self._helm("uninstall", "blog")
         self._kubectl("wait", "--for=delete", "--timeout=4m", "pod/db-0")
-        errors = self._undelete(may_fail=True).err
-        require("add --at" in errors, f"a moment in {errors}")
-        self._undelete("--at", errors.split()[-1])
+        errors = self._undelete("--dry-run", may_fail=True).err
+        self._undelete("--at", re.search(r"To undo that, give --at (\d+)", errors)[1])
 
     def _too_late(self):
         volume = f"pv/{self._volume()}"

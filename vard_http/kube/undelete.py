@@ -185,14 +185,23 @@ def _reject_new_installation(root: Object, decisions: Sequence[Decision], presen
     if not (rivals and present.get(root.key)):
         return
     text = f"the namespace {root.name} has been created again, with a new {rivals[0]}"
-    for claim in (each.object for each in decisions):
-        volume = _volume_of(claim, present)
-        if volume is None:
-            continue
-        is_released = volume.get("spec", "claimRef", "uid") == claim.uid
-        text += f". The data of {claim} is in the {'released' if is_released else 'reused'} volume"
-        text += f" {volume.name}{'' if _is_retained(volume) else ': set its policy to Retain now'}"
-    raise NamespaceRecreated(text)
+    claims = (each.object for each in decisions if each.object.resource == CLAIMS)
+    bound = (claim for claim in claims if claim.get("spec", "volumeName"))
+    raise NamespaceRecreated(". ".join([text, *(_locate_data(each, present) for each in bound)]))
+
+
+def _locate_data(claim: Object, present: Present) -> str:
+    volume = _volume_of(claim, present)
+    if volume is None or volume.is_terminating:
+        return f"The old data of {claim} is gone, and cannot be undeleted"
+    text = f"The old data of {claim} is in the"
+    if volume.get("spec", "claimRef", "uid") not in (None, claim.uid):
+        return (
+            f"{text} volume {volume.name}, which another claim has now; the old one can return only"
+            " after that is deleted and you have removed the volume's claimRef"
+        )
+    remedy = "" if _is_retained(volume) else ": set its policy to Retain now"
+    return f"{text} released volume {volume.name}{remedy}"
 
 
 def _phase(each: Object) -> _Phase:

@@ -25,7 +25,7 @@ class Rollout(NamedTuple):
         if "ROLLOUT_CHECKSUM" not in variables:
             return None
         return cls(
-            variables["ROLLOUT_CHECKSUM"] not in ("", variables.get("ROLLOUT_PREVIOUS_CHECKSUM")),
+            variables["ROLLOUT_CHECKSUM"] != variables.get("ROLLOUT_PREVIOUS_CHECKSUM"),
             variables.get("ROLLOUT_PREVIOUS_CLUSTER", "").count("="),
             variables.get("ROLLOUT_DELETE_COMMAND", ""),
         )
@@ -50,9 +50,8 @@ def refusal(rollout: Rollout, keep: Sequence[str], ready: Set[str], replies: Rep
         if url in ready and 2 * (len(down) + 1) >= len(keep):
             return (
                 f"restarting {_pod(url)} would cost the quorum. Repair"
-                f" {' and '.join(map(_pod, down))} first. If this change is the repair, upgrade"
-                " with updateStrategy.type=OnDelete, delete the pods that are not ready, and"
-                f" return to RollingUpdate once they are. {_OVERRIDE}"
+                f" {' and '.join(map(_pod, down))} first. If this change is the repair, see"
+                f" docs/helm.md#change-one-pod-first. {_OVERRIDE}"
             )
     return None
 

@@ -14,7 +14,7 @@ from vard_http.resize._readiness import ready_pods
 from vard_http.resize._rollout import Rollout, advice, refusal
 from vard_http.resize.broadcast import broadcast
 from vard_http.resize.decision import objection, unconfirmed
-from vard_http.resize.messages import Query, Remove
+from vard_http.resize.messages import Query, Remove, Reply, from_leader
 
 RETRY_SECONDS: Final = 0.5
 
@@ -123,6 +123,8 @@ async def _check_rollout(
     while True:
         ready = await ready_pods(keep)
         replies = await broadcast([*keep, *sorted(leaving)], Query(Remove(leaving)), tls.context)
+        if not ready and from_leader(replies):  # A quorum exists, so the probes may be blocked.
+            ready = {url for url in keep if isinstance(replies[url], Reply)}
         reason = refusal(rollout, keep, ready, replies)
         if reason is None:
             break

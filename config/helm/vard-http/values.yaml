@@ -136,8 +136,6 @@ commonLabels: {}
 podLabels: {}
 podAnnotations: {}
 minReadySeconds: 10
-updateStrategy:
-  type: RollingUpdate  # With OnDelete, a pod gets a change only when you delete it.
 
 pdb:
   create: true  # A drain evicts one member at a time.

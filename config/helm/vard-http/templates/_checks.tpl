@@ -100,9 +100,9 @@
 {{- $old := .spec.resources.requests.storage }}
 {{- $growth := subf (include "vard.bytes" $new) (include "vard.bytes" $old) }}
 {{- $kubectl := printf "kubectl --namespace %s" $.Release.Namespace }}
-{{- $orphan := printf "Run `%s delete statefulset %s --cascade=orphan`, which leaves the pods running, and repeat this upgrade" $kubectl $set.metadata.name }}
+{{- $orphan := printf "While all pods are ready, run `%s delete statefulset %s --cascade=orphan`, which leaves the pods running, and upgrade with the size as the only change" $kubectl $set.metadata.name }}
 {{- if le $growth -1.0 }}
-{{- fail (printf "volumes cannot shrink: keep persistence.size at %s. Or change it for new volumes only: %s" $old $orphan) }}
+{{- fail (printf "volumes cannot shrink: keep persistence.size at %s. Or change it for new volumes only. %s" $old $orphan) }}
 {{- else if ge $growth 1.0 }}
 {{- $claims := list }}
 {{- range until (int $set.spec.replicas) }}

@@ -69,9 +69,7 @@ snapshot:
 {{- end }}
 {{- end }}
 
-{{/* Changes whenever Kubernetes would restart the members. It is empty if it never does. */}}
+{{/* Changes whenever Kubernetes would restart the members. */}}
 {{- define "vard.rolloutChecksum" -}}
-{{- if ne ((.Values.updateStrategy).type | toString) "OnDelete" }}
-{{- (include (print .Template.BasePath "/statefulset.yaml") . | fromYaml).spec.template | toJson | sha256sum }}
-{{- end }}
+{{ include "vard.podTemplate" . | fromYaml | toJson | sha256sum }}
 {{- end }}

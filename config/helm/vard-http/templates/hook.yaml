@@ -42,9 +42,14 @@ spec:
           env:
             - name: ROLLOUT_CHECKSUM
               value: {{ include "vard.rolloutChecksum" . | quote }}
+            {{- /* A failed upgrade can have changed the ConfigMap, but not the StatefulSet. */}}
+            {{- $recorded := lookup "v1" "ConfigMap" .Release.Namespace $fullname | dig "data" "rollout-checksum" "" }}
+            {{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $fullname }}
+            {{- if or (not $running) (eq $recorded (dig "metadata" "annotations" "vard-http/rollout-checksum" "" $running)) }}
             - name: ROLLOUT_PREVIOUS_CHECKSUM
               valueFrom:
                 configMapKeyRef: {name: {{ $fullname }}, key: rollout-checksum, optional: true}
+            {{- end }}
             - name: ROLLOUT_PREVIOUS_CLUSTER
               valueFrom:
                 configMapKeyRef: {name: {{ $fullname }}, key: initial-cluster, optional: true}

@@ -1,6 +1,5 @@
 {{- include "vard.checkValues" . }}
 {{- include "vard.checkUpgrade" . }}
-{{- $volumes := include "vard.volumes" . | fromYaml }}
 {{- $selector := include "vard.selector" . | fromYaml -}}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -11,20 +10,43 @@ metadata:
   annotations:
     vard-http/owner: {{ include "vard.owner" . }}
     vard-http/peer-url: {{ include "vard.peerUrl" (list . "POD") }}
+    vard-http/rollout-checksum: {{ include "vard.rolloutChecksum" . | quote }}
     vard-http/ignored-values: {{ include "vard.ignoredValues" . | quote }}
   {{- end }}
 spec:
   replicas: {{ .Values.replicaCount }}  # `kubectl scale` does not change the cluster's membership.
   serviceName: {{ include "vard.headless" . }}
   podManagementPolicy: Parallel  # The first pod cannot become ready alone.
-  {{- if eq ((.Values.updateStrategy).type | toString) "OnDelete" }}
-  # The type OnDelete would conflict with the partition that Kubernetes has filled in.
-  updateStrategy: {type: OnDelete, rollingUpdate: null}
-  {{- end }}
   minReadySeconds: {{ .Values.minReadySeconds }}
   selector:
     matchLabels: {{- toYaml $selector | nindent 6 }}
   template:
+    {{- include "vard.podTemplate" . }}
+  {{- with .Values.persistence }}
+  {{- if .enabled }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+        {{- with .annotations }}
+        annotations: {{- toYaml . | nindent 10 }}
+        {{- end }}
+      spec:
+        accessModes: {{ toJson .accessModes }}
+        {{- with .storageClass | default $.Values.global.defaultStorageClass }}
+        storageClassName: {{ eq . "-" | ternary "" . | quote }}
+        {{- end }}
+        {{- with .selector }}
+        selector: {{- toYaml . | nindent 10 }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ .size }}
+  {{- end }}
+  {{- end }}
+
+{{- define "vard.podTemplate" }}
+    {{- $volumes := include "vard.volumes" . | fromYaml }}
+    {{- $selector := include "vard.selector" . | fromYaml }}
     metadata:
       labels: {{- merge dict $selector .Values.podLabels .Values.commonLabels | toYaml | nindent 8 }}
       {{- with .Values.podAnnotations }}
@@ -142,24 +164,4 @@ spec:
       {{- with $sources }}
       volumes: {{- toYaml . | nindent 8 }}
       {{- end }}
-  {{- with .Values.persistence }}
-  {{- if .enabled }}
-  volumeClaimTemplates:
-    - metadata:
-        name: data
-        {{- with .annotations }}
-        annotations: {{- toYaml . | nindent 10 }}
-        {{- end }}
-      spec:
-        accessModes: {{ toJson .accessModes }}
-        {{- with .storageClass | default $.Values.global.defaultStorageClass }}
-        storageClassName: {{ eq . "-" | ternary "" . | quote }}
-        {{- end }}
-        {{- with .selector }}
-        selector: {{- toYaml . | nindent 10 }}
-        {{- end }}
-        resources:
-          requests:
-            storage: {{ .size }}
-  {{- end }}
-  {{- end }}
+{{- end }}

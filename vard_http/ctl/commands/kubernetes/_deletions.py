@@ -1,13 +1,14 @@
 """Finds in the key history the moment to which an undelete returns."""
 
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from typing import Final
 
 from vard_http.ctl.apis.keyspace import Moment
 from vard_http.ctl.commands.kubernetes.options import find_object, means_namespace, printable
 from vard_http.ctl.commands.kubernetes.past import History, State
 from vard_http.ctl.commands.kubernetes.scan import Change, Selection
-from vard_http.ctl.output.console import ExitCode, command_error, echo_error
+from vard_http.ctl.output.console import CommandError, ExitCode, command_error, echo_error
 from vard_http.ctl.output.formatting import format_time
 from vard_http.kube.objects import NAMESPACES, Object
 from vard_http.util.formatting import pluralize
@@ -45,13 +46,29 @@ def before_deletion(history: History, kind: str, name: str, namespace: str) -> M
 def before_uninstall(
     history: History, namespace: str, read_state: Callable[[Moment], State]
 ) -> State | None:
-    """Returns the state before the last deletions in a namespace that was not deleted itself.
+    """Returns the state before the last deletions in a namespace that was never deleted itself.
 
-    That is a guess, since nothing records which deletions belong together. Raises CommandError.
+    If it was, that state is only mentioned, because a second run must continue the first. Raises
+    CommandError.
     """
-    since = _undeleted_at(history, namespace)
-    if since is None:
-        return None
+    changes = history.since(Selection(name=namespace), Moment(revision=0)).changes()
+    own = [
+        change
+        for change in changes
+        if change.subject.resource == NAMESPACES and change.action != "updated"
+    ]
+    if all(change.action == "created" for change in own):
+        return _guess_state(history, namespace, 0, read_state)
+    if own[-1].action == "created":
+        with suppress(CommandError):
+            _guess_state(history, namespace, own[-1].new.object.revision, read_state)
+    return None
+
+
+def _guess_state(
+    history: History, namespace: str, since: int, read_state: Callable[[Moment], State]
+) -> State | None:
+    """Nothing records which deletions belong together."""
     changes = history.since(Selection(namespace), Moment(revision=since)).changes()
     # Pods and Jobs come and go all the time.
     deletions = _lasting_deletions(
@@ -69,22 +86,9 @@ def before_uninstall(
     echo_error(
         f"The namespace exists, but has lost {pluralize(len(recent), 'object', 'objects')}, as by"
         f" `helm uninstall`, beginning with {printable(recent[0].subject)} at"
-        f" {_describe(recent[0])}. The moment before is --at {state.revision}"
+        f" {_describe(recent[0])}. To undo that, give --at {state.revision}"
     )
     return state
-
-
-def _undeleted_at(history: History, namespace: str) -> int | None:
-    """Returns a revision, 0 if it was never deleted, or None if its last deletion still stands."""
-    revision: int | None = 0
-    for change in history.since(Selection(name=namespace), Moment(revision=0)).changes():
-        if change.subject.resource != NAMESPACES:
-            continue
-        if change.action in ("deleting", "deleted"):
-            revision = None
-        elif change.is_undelete:
-            revision = change.new.object.revision
-    return revision
 
 
 def _is_uninstalling(each: Object) -> bool:

@@ -1,13 +1,13 @@
 """Saves the volumes that a deletion in progress is about to destroy."""
 
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from vard_http.client import v3
 from vard_http.ctl.commands.kubernetes.options import printable
 from vard_http.ctl.commands.kubernetes.present import StoredPresent, write
-from vard_http.ctl.output.console import ExitCode, command_error, confirm, echo_error
+from vard_http.ctl.output.console import CommandError, ExitCode, command_error, confirm, echo_error
 from vard_http.kube._editing import with_field
 from vard_http.kube.objects import CLAIMS, NAMESPACES, VOLUMES, Object
 from vard_http.kube.undelete import Put
@@ -19,20 +19,26 @@ _ATTEMPTS: Final = 5
 
 
 def offer_to_retain(
-    client: v3.Client, prefix: bytes, namespace: str, *, yes: bool, dry_run: bool
+    client: v3.Client, prefix: bytes, namespace: str, claim_name: str, *, yes: bool, dry_run: bool
 ) -> None:
-    """Raises CommandError and ClientError."""
-    volumes = list(_endangered_volumes(StoredPresent(client, prefix), namespace))
+    """Covers the claim of that name, or all if it is empty or the namespace is terminating.
+
+    Raises CommandError and ClientError.
+    """
+    volumes = list(_endangered_volumes(StoredPresent(client, prefix), namespace, claim_name))
     if not volumes:
         return
     count = pluralize(len(volumes), "volume", "volumes")
-    names = shlex.join(printable(volume.name) for volume in volumes)
     echo_error(f"The deletion is about to destroy the data of {count}. This prevents it:")
-    echo_error(f"    kubectl patch pv {names} -p '{_PATCH}'")
+    echo_error(f"    {_patch_command(volumes)}")
     if dry_run:
         return
     if not yes:
-        confirm(f"set {count} to Retain now")
+        try:
+            confirm(f"set {count} to Retain now")
+        except CommandError:
+            echo_error("Not confirmed, so the policy is unchanged")
+            return
     failed = [volume.name for volume in volumes if not _retain(client, prefix, volume)]
     echo_error(f"{pluralize(len(volumes) - len(failed), 'volume', 'volumes')} set to Retain")
     if failed:
@@ -40,11 +46,33 @@ def offer_to_retain(
         raise command_error(ExitCode.SERVER_ERROR, reason)
 
 
-def _endangered_volumes(present: StoredPresent, namespace: str) -> Iterator[Object]:
+def steps_after_recreation(present: StoredPresent, namespace: str, revision: int) -> str:
+    """The new installation may have data too, or the only data that is left."""
+    claims = present.below(f"{CLAIMS}/{namespace}").values()
+    volumes = [present.get(f"{VOLUMES}/{claim.get('spec', 'volumeName')}") for claim in claims]
+    save = "Save what you need from the new one"
+    if any(volumes):
+        save += f", and keep its volumes with `{_patch_command(filter(None, volumes))}`"
+    return (
+        "To replace it by the old one: 1. Suspend whatever has created it, such as GitOps."
+        f" 2. {save}. 3. Run `kubectl delete namespace {namespace}`. 4. When it is gone, run this"
+        f" again with --at {revision}"
+    )
+
+
+def _patch_command(volumes: Iterable[Object]) -> str:
+    names = (printable(volume.name) for volume in volumes)
+    return shlex.join(["kubectl", "patch", "pv", *names, "-p", _PATCH])
+
+
+def _endangered_volumes(
+    present: StoredPresent, namespace: str, claim_name: str
+) -> Iterator[Object]:
     """A volume is intact as long as its claim exists, which waits for its pods to stop."""
     parent = present.get(f"{NAMESPACES}/{namespace}")
     for claim in present.below(f"{CLAIMS}/{namespace}").values():
-        if not (claim.is_terminating or (parent and parent.is_terminating)):
+        is_wanted = claim.is_terminating and claim_name in ("", claim.name)
+        if not (is_wanted or (parent and parent.is_terminating)):
             continue
         volume = present.get(f"{VOLUMES}/{claim.get('spec', 'volumeName')}")
         if not claim.document or (volume and not volume.document):

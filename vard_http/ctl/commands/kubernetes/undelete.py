@@ -14,7 +14,7 @@ from vard_http.client.requests import raw
 from vard_http.ctl.apis.keyspace import Moment
 from vard_http.ctl.commands.data.diff import parse_when
 from vard_http.ctl.commands.kubernetes._deletions import before_deletion, before_uninstall
-from vard_http.ctl.commands.kubernetes._volumes import offer_to_retain
+from vard_http.ctl.commands.kubernetes._volumes import offer_to_retain, steps_after_recreation
 from vard_http.ctl.commands.kubernetes.options import (
     find_object,
     kind_and_name,
@@ -90,7 +90,8 @@ def undelete(
     scope = name if is_namespace else namespace
     selection = Selection(scope) if scope else Selection(name=name)
     if scope:  # Seconds count, and reading the past can take longer.
-        offer_to_retain(session.v3, history.prefix, scope, yes=yes, dry_run=dry_run)
+        claim_name = "" if is_namespace else name
+        offer_to_retain(session.v3, history.prefix, scope, claim_name, yes=yes, dry_run=dry_run)
     read_state = partial(_read_state, session, history, backup, selection)
     if at is not None:
         state = read_state(parse_when(at))
@@ -112,12 +113,11 @@ def undelete(
     export = f"`vardctl kubernetes export {f'-n {scope}' if scope else root} --at {state.revision}`"
 
     def make_plan() -> Plan:
+        present = StoredPresent(session.v3, history.prefix)
         try:
-            return plan_undelete(
-                root, objects, StoredPresent(session.v3, history.prefix), time.time()
-            )
+            return plan_undelete(root, objects, present, time.time())
         except NamespaceRecreated as error:
-            steps = _steps_after_recreation(name, state.revision)
+            steps = steps_after_recreation(present, name, state.revision)
             raise command_error(ExitCode.SERVER_ERROR, f"{error}. {steps}") from None
         except NotPossible as error:
             raise command_error(ExitCode.SERVER_ERROR, f"{error}. See also {export}") from None
@@ -152,14 +152,6 @@ def _read_state(
     _require_same_cluster(state, StoredPresent(session.v3, history.prefix))
     _require_same_past(state, history, selection)
     return state
-
-
-def _steps_after_recreation(namespace: str, revision: int) -> str:
-    return (
-        "To get the old one back: 1. Suspend whatever has created it, such as GitOps. 2. Save what"
-        f" you need from the new one, and run `kubectl delete namespace {namespace}`. 3. When it is"
-        f" gone, run this again with --at {revision}"
-    )
 
 
 def _require_same_cluster(state: State, present: StoredPresent) -> None:
