@@ -4,7 +4,7 @@ import re
 from pathlib import Path
 
 from tests.cluster.secure import Authority
-from tests.kubernetes.chart import CHART
+from tests.kubernetes.chart import CHART, helm
 from tests.kubernetes.node.cluster import NAMESPACE, manifest, running_node
 from tests.kubernetes.pods import ROOT
 from tests.kubernetes.process import require, step
@@ -131,7 +131,8 @@ def resize_without_hooks(release):
 
     def render(size, *flags):
         sized = values | {"replicaCount": size}
-        path.write_text(release.helm("template", CHART, *flags, values=sized))
+        flags = (*flags, f"--namespace={NAMESPACE}")
+        path.write_text(helm("template", release.name, CHART, *flags, values=sized).stdout)
         return f"--filename={path}"
 
     for size in (5, 1, 3):

@@ -85,11 +85,17 @@ def resize(
     tls = Tls(cacert, cert, key)
     leaving = frozenset(remove)
     rollout = Rollout.from_variables(os.environ)
+    failure = None
     if reason := asyncio.run(_shrink(keep, leaving, tls, wait, trust_urls=trust_urls)):
-        steps = f"{_STEPS} {_AFTER_ROLLBACK}" if rollout else _STEPS
-        raise click.ClickException(f"the cluster cannot shrink safely: {reason!r}. {steps}")
-    if rollout:
-        asyncio.run(_check_rollout(rollout, keep, leaving, tls, wait))
+        failure = f"the cluster cannot shrink safely: {reason!r}. {_STEPS}"
+    elif rollout and (reason := asyncio.run(_check_rollout(rollout, keep, leaving, tls, wait))):
+        failure = f"the pods cannot be replaced safely: {reason}."
+    if failure and rollout:
+        # Helm now keeps all pods, so none must stay excluded from joining.
+        asyncio.run(broadcast([*keep, *remove], Query(Remove(frozenset())), tls.context))
+        failure += f" {_AFTER_ROLLBACK}"
+    if failure:
+        raise click.ClickException(failure)
     print_status("no member has to be removed any more")
 
 
@@ -116,8 +122,8 @@ async def _shrink(
 
 async def _check_rollout(
     rollout: Rollout, keep: Sequence[str], leaving: frozenset[str], tls: Tls, seconds: int
-) -> None:
-    """Raises ClickException if a refusal remains after `seconds`."""
+) -> str | None:
+    """Returns the refusal that remains after `seconds`, if any."""
     loop = asyncio.get_running_loop()
     deadline = loop.time() + seconds
     while True:
@@ -126,12 +132,8 @@ async def _check_rollout(
         if not ready and from_leader(replies):  # A quorum exists, so the probes may be blocked.
             ready = {url for url in keep if isinstance(replies[url], Reply)}
         reason = refusal(rollout, keep, ready, replies)
-        if reason is None:
-            break
-        if loop.time() >= deadline:
-            raise click.ClickException(
-                f"the pods cannot be replaced safely: {reason}. {_AFTER_ROLLBACK}"
-            )
+        if reason is None and (text := advice(rollout, ready)):
+            print_status(text)
+        if reason is None or loop.time() >= deadline:
+            return reason
         await asyncio.sleep(RETRY_SECONDS)
-    if text := advice(rollout, ready):
-        print_status(text)
