@@ -11,11 +11,11 @@ from tests.kubernetes.process import Failure, require
 from tests.kubernetes.releases import Release, Writer
 
 STATES = {
+    "no quorum": (0, 1),
+    "all down": (0, 1, 2),
     "pod 0 down": (0,),
     "pod 1 down": (1,),
     "pod 2 down": (2,),
-    "no quorum": (0, 1),
-    "all down": (0, 1, 2),
     "healthy": (),
 }
 
