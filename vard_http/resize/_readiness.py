@@ -1,6 +1,7 @@
 """Probes the chart's pods as the kubelet does, which needs neither a certificate nor a role."""
 
 import asyncio
+import socket
 from collections.abc import Sequence
 from contextlib import aclosing, suppress
 from http import HTTPStatus
@@ -14,6 +15,15 @@ MAX_RESPONSE_BYTES: Final = 64 << 10
 METRICS_PORT: Final = 2381
 TIMEOUT_SECONDS: Final = 5.0
 ELECTION_SECONDS: Final = 3.0
+
+
+def pod_exists(peer_url: str) -> bool:
+    """Is also true if DNS fails."""
+    try:
+        socket.getaddrinfo(urlsplit(peer_url).hostname, None)
+    except socket.gaierror as error:
+        return error.errno not in (socket.EAI_NONAME, socket.EAI_NODATA)
+    return True
 
 
 async def ready_pods(peer_urls: Sequence[str]) -> set[str]:

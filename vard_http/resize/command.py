@@ -10,7 +10,7 @@ import click
 from vard_http.backup.status import print_status
 from vard_http.config.urls import parse_urls
 from vard_http.dial.tls import Tls
-from vard_http.resize._readiness import ready_pods
+from vard_http.resize._readiness import pod_exists, ready_pods
 from vard_http.resize._rollout import Rollout, advice, refusal
 from vard_http.resize.broadcast import broadcast
 from vard_http.resize.decision import objection, unconfirmed
@@ -90,13 +90,17 @@ def resize(
         failure = f"the cluster cannot shrink safely: {reason!r}. {_STEPS}"
     elif rollout and (reason := asyncio.run(_check_rollout(rollout, keep, leaving, tls, wait))):
         failure = f"the pods cannot be replaced safely: {reason}."
-    if failure and rollout:
-        # Helm now keeps all pods, so none must stay excluded from joining.
+    if rollout and (failure or not _deletes_pods(rollout, keep, remove)):
+        # Helm will delete no pod. An exclusion would keep one from joining, also at a later growth
+        # if a member is down then and does not learn of it.
         asyncio.run(broadcast([*keep, *remove], Query(Remove(frozenset())), tls.context))
-        failure += f" {_AFTER_ROLLBACK}"
     if failure:
-        raise click.ClickException(failure)
+        raise click.ClickException(f"{failure} {_AFTER_ROLLBACK}" if rollout else failure)
     print_status("no member has to be removed any more")
+
+
+def _deletes_pods(rollout: Rollout, keep: Sequence[str], remove: Sequence[str]) -> bool:
+    return rollout.previous_size > len(keep) or any(map(pod_exists, remove))
 
 
 async def _shrink(
