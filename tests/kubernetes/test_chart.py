@@ -90,6 +90,16 @@ def test_any_combination_of_features_gives_valid_commands_with_their_files(seed)
             assert path.startswith(tuple(mounts.values()))
 
 
+@pytest.mark.parametrize(
+    ("tag", "mode", "has_flag"),
+    [("0.10.0", "recover", True), ("0.9.0", "recover", False), ("stable", "", False)],
+)
+def test_an_earlier_image_gets_no_quota_mode(tag, mode, has_flag):
+    values = {"image": IMAGE.get("image", {}) | {"tag": tag}, "quotaMode": mode}
+    pod = pod_of(objects(NO_KEYS | values)["StatefulSet", "vard-http"])
+    assert ("--quota-mode" in str(pod)) == has_flag
+
+
 def test_the_replica_count_is_not_in_the_pod_template():
     one, five = (objects(NO_KEYS | {"replicaCount": size}) for size in (1, 5))
     assert pod_of(one["StatefulSet", "vard-http"]) == pod_of(five["StatefulSet", "vard-http"])
