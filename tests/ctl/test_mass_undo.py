@@ -92,6 +92,18 @@ def test_a_larger_quota_is_advised_if_a_compaction_would_destroy_keys(mode, sett
         assert state(server) == keys
 
 
+@pytest.mark.parametrize("history_bytes", [20_000, 1 << 30])
+def test_under_a_memory_limit_a_large_history_suffices_or_that_limit_is_named(history_bytes):
+    limits = {"memory_limit_bytes": 2_500_000, "history_bytes": history_bytes}
+    with Server(quota_mode="recover", **limits) as server:
+        keys, revision = fill_and_delete(server)
+        result = vardctl(server, f"restore --v3 --yes @{revision}")
+        if history_bytes == 20_000:
+            assert ("memory limit is too small" in result.err, state(server)) == (True, {})
+        else:
+            assert (result.status, state(server)) == (0, keys)
+
+
 @pytest.mark.parametrize("restarts", [False, True])
 def test_deleted_keys_outlive_the_churn_of_others(restarts):
     with Server(**SMALL_HISTORY) as server:
@@ -107,18 +119,22 @@ def test_deleted_keys_outlive_the_churn_of_others(restarts):
         assert (result.status, "may be missing" in result.err) == (4 * restarts, restarts)
 
 
-@pytest.mark.parametrize("cause", ["history-bytes", "purge", "disk"])
-def test_deleted_keys_give_way(cause, monkeypatch):
+@pytest.mark.parametrize("cause", ["history-bytes", "purge", "disk", "backups"])
+def test_deleted_keys_give_way(cause, monkeypatch, tmp_path):
     free_bytes = mock.Mock(return_value=10 << 30)
     monkeypatch.setattr("vard_http.replica.disk.disk.free_bytes", free_bytes)
     settings = {"history_bytes": 20_000} if cause == "history-bytes" else SMALL_HISTORY
+    if cause == "backups":
+        settings = settings | {"backup_dir": tmp_path}
     with Server(**settings) as server:
         _, revision = fill_and_delete(server, ["/app/"])
         churn_and_compact(server)
         if cause == "purge":
             assert vardctl(server, "history purge /app/ --yes").status == 0
         elif cause == "disk":
-            free_bytes.return_value = 100 << 20
+            free_bytes.return_value = 45 << 20
+        elif cause == "backups":
+            free_bytes.return_value = 70 << 20
         eventually(lambda: report(server, "usage")["root"].get("history_bytes", 0) <= 20_000)
         assert vardctl(server, f"restore --v3 --yes /app/@{revision}").status == 4
         assert state(server).keys() == {b"/churn"}

@@ -11,7 +11,7 @@ from vard_http.httpapi.history_queries import HistoryQuery, key_range, revision_
 from vard_http.httpapi.service import Service
 from vard_http.pb.messages import AlarmType
 from vard_http.replica import ServerReplica
-from vard_http.replica.maintenance._history_limits import MIN_DISK_ROOM_BYTES
+from vard_http.replica.maintenance._history_limits import spare_disk_bytes
 from vard_http.statemachine.mvcc._bulk_writes import BulkWrite, Fit
 from vard_http.statemachine.mvcc.keys.key_index import bounds
 from vard_http.statemachine.mvcc.keys.obsolete import ROW_OVERHEAD_BYTES
@@ -35,7 +35,7 @@ async def _obstacle(service: Service, query: HistoryQuery, writes: BulkWrite) ->
     if fit is Fit.EXCEEDS_QUOTA:
         return "quota"
     if fit is not Fit.FITS and not await _survives_compaction(replica, query, writes):
-        return "quota"
+        return "memory" if fit is Fit.COMPACTS_FOR_MEMORY else "quota"
     if fit is Fit.NEEDS_COMPACTION:
         return "old-revisions"
     return "alarm" if replica.mvcc.alarms.has(AlarmType.NOSPACE) else None
@@ -55,7 +55,7 @@ async def _survives_compaction(
     now = replica.clock.time_ns()
     expired = revisions.revision_at(now - rules.max_age_ns)
     unprotected = revisions.revision_at(now - rules.deletion_age_ns)
-    has_room = replica.quota.disk_room_bytes - writes.added >= MIN_DISK_ROOM_BYTES
+    has_room = spare_disk_bytes(replica, writes.added) >= 0
     protects = has_room and rules.deletions.max_bytes > 0
 
     deleted_bytes = 0

@@ -37,6 +37,7 @@ class ReplicaSettings(msgspec.Struct, frozen=True):
     recovers_from_quota: bool = False
     memory_limit_bytes: int = 0
     """0 if the process has none."""
+    has_local_backups: bool = False
 
     @property
     def claim(self) -> Claim:

@@ -240,6 +240,7 @@ def _load_opened(
             starts_as_standby=bool(config.standby_of),
             recovers_from_quota=config.quota_mode == "recover",
             memory_limit_bytes=memory_limit,
+            has_local_backups=bool(config.backup_dir) and "://" not in config.backup_dir,
         ),
         raft.Settings(
             heartbeat_interval=config.heartbeat_interval,

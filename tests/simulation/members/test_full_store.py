@@ -176,6 +176,19 @@ def test_small_keys_are_stopped_by_the_memory_limit():
     simulate(scenario, "size=1", memory_limit_bytes=3_000_000)
 
 
+def test_keys_from_before_the_memory_limit_stop_nobody():
+    async def scenario(world):
+        for number in range(200):
+            assert await put(world, b"/small/%d" % number, 1)
+        await restart(world, **{"memory-limit-bytes": 500_000})
+        assert await level(world, "memory") == pytest.approx(0.75, abs=0.01)
+        assert await put(world, b"/small/new", 1)
+        await fill(world, b"/small/more%d", 1)
+        assert await put(world, b"/other/key", 1)
+
+    simulate(scenario, "size=1")
+
+
 def test_the_flag_that_the_alarm_names_ends_the_outage():
     async def scenario(world):
         while await put(world, b"hot", 100_000):

@@ -1,12 +1,14 @@
 """Limits what the key history keeps of deleted v3 keys, by the quota, the memory and the disk."""
 
 import os
-from typing import Final
+from typing import Any, Final
 
 from vard_http.config import Config
+from vard_http.replica.replica import Replica
 from vard_http.statemachine.mvcc.keys.key_history import DeletionLimits
+from vard_http.storage.key_history import HISTORY_BYTES
 
-MIN_DISK_ROOM_BYTES: Final = 64 << 20
+_MIN_DISK_ROOM_BYTES: Final = 16 << 20
 """Deleted keys give way once the disk would take fewer new bytes than this."""
 
 _DEFAULT_BYTES: Final = 2 << 30
@@ -29,11 +31,17 @@ def deletion_limits(config: Config, memory_limit_bytes: int) -> DeletionLimits:
 
 
 def max_history_rows(config: Config, memory_limit_bytes: int) -> int:
-    """Returns 0 for no limit."""
-    return memory_limit_bytes // _LIMIT_BYTES_PER_ROW if config.quota_mode == "recover" else 0
+    """Returns 0 for no limit. An operator who has chosen the history's size gets all of it."""
+    if config.quota_mode != "recover" or config.history_bytes != HISTORY_BYTES:
+        return 0
+    return memory_limit_bytes // _LIMIT_BYTES_PER_ROW
 
 
-def deleted_bytes_that_fit(kept_bytes: int, disk_room_bytes: int) -> int | None:
-    """Returns None while the disk has room. Keeping a row takes no space that it does not have."""
-    shortage = MIN_DISK_ROOM_BYTES - disk_room_bytes
-    return max(0, kept_bytes - shortage) if shortage > 0 else None
+def spare_disk_bytes(replica: Replica[Any], added: int = 0) -> int:
+    """Is negative if deleted keys have to give way to writes or backups, after `added` bytes."""
+    spare = replica.quota.disk_room_bytes - added - _MIN_DISK_ROOM_BYTES
+    if replica.settings.has_local_backups:
+        # The room allows for writing each byte twice, but a backup is written once.
+        backup_bytes: int = replica.machine.snapshot_bytes + added
+        spare -= _MIN_DISK_ROOM_BYTES + backup_bytes // 2
+    return spare

@@ -19,7 +19,8 @@ class BulkWrite(msgspec.Struct, frozen=True):
 
 class Fit(Enum):
     FITS = auto()
-    CAUSES_COMPACTION = auto()
+    COMPACTS_FOR_QUOTA = auto()
+    COMPACTS_FOR_MEMORY = auto()
     NEEDS_COMPACTION = auto()
     EXCEEDS_QUOTA = auto()
     EXCEEDS_MEMORY = auto()

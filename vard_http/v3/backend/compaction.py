@@ -17,7 +17,7 @@ from functools import partial
 from typing import Final
 
 from vard_http.replica import ServerReplica
-from vard_http.replica.maintenance._history_limits import deleted_bytes_that_fit
+from vard_http.replica.maintenance._history_limits import spare_disk_bytes
 from vard_http.replica.maintenance.free_space import start_cleanup
 from vard_http.statemachine.mvcc.log.apply import V3Applier
 from vard_http.storage import StorageError
@@ -30,6 +30,8 @@ RETRY_SECONDS: Final = 5.0
 
 REST_SECONDS: Final = 0.001
 """A request takes several iterations of the event loop, and must not wait for a slice in each."""
+
+_WARNING_INTERVAL_SECONDS: Final = 600
 
 MIN_SLICE_ROWS: Final = 200
 SWEPT_ROWS_PER_NEW_ROW: Final = 8
@@ -45,6 +47,7 @@ class Compactor:
         self._loop = asyncio.get_running_loop()
         self._scheduled = False
         self._closed = False
+        self._next_warning_at = 0.0
         self._next_row = 0
         """The store's next row number at the last slice."""
         self._waiting: list[tuple[int, Callable[[], None]]] = []
@@ -60,10 +63,13 @@ class Compactor:
 
     def tick(self) -> None:
         """Fits the history to the disk. A read that was blocking a sweep may have finished, too."""
-        obsolete = self._applier.store.revisions.obsolete
-        self._replica.key_history.deleted_bytes_that_fit = deleted_bytes_that_fit(
-            obsolete.protected_bytes, self._replica.quota.disk_room_bytes
-        )
+        history = self._replica.key_history
+        kept = self._applier.store.revisions.obsolete.protected_bytes
+        spare = spare_disk_bytes(self._replica)
+        if spare < 0 and kept and self._replica.clock.monotonic() >= self._next_warning_at:
+            self._next_warning_at = self._replica.clock.monotonic() + _WARNING_INTERVAL_SECONDS
+            log.warning("the disk is nearly full: dropping deleted keys from the history early")
+        history.deleted_bytes_that_fit = max(0, kept + spare) if spare < 0 else None
         self.wake()
 
     def when_done(self, done: Callable[[], None]) -> None:

@@ -52,6 +52,8 @@ PODS = keys(lambda n: b"/r/pods/shop/%d" % n, 700)
         (lambda n: b"/r/maps/%d/a" % n, {b"/r/maps/"}),
         (lambda n: b"/r/kind%d/a/%d" % (n % 2, n), {b"/r/kind0/a/", b"/r/kind1/a/"}),
         (lambda n: b"/batch/%d/%d" % (n // 40, n), {b"/batch/"}),
+        (lambda n: b"/r/%d/ci/%d" % (n % 4, n), {b"/r/%d/ci/" % kind for kind in range(4)}),
+        (lambda n: b"/r/%d/ci/%d" % (n % 7, n), {b"/r/%d/ci/" % kind for kind in range(7)}),
         (lambda n: b"session:%d" % n, {b"session:"}),
         (lambda n: b"%c" % (97 + n % 26), {b""}),
         (lambda n: b"/%d/key" % n, set()),

@@ -4,7 +4,7 @@ It goes by growth and not by size: the largest prefix is often the one that the 
 A sample has one key for each thousandth of the capacity, so its length says how full the store was.
 """
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
@@ -20,6 +20,8 @@ STEP: Final = 10
 
 _MAX_FILLING_SIBLINGS: Final = 3
 """Beyond this their parent fills the store, or a client could go on with ever new directories."""
+
+_MAX_KINDS: Final = 10
 
 NO_DIRECTORY: Final = b""
 """Stands for all keys outside any directory, not for all keys."""
@@ -69,7 +71,24 @@ def filling_prefixes(earlier: Sequence[Sample], sample: Sample, limit: float) ->
     widespread = {prefix for prefix in grown if children[prefix] > _MAX_FILLING_SIBLINGS}
     grown = [prefix for prefix in grown if widespread.isdisjoint(_ancestors(prefix))]
     explained = {ancestor for prefix in grown for ancestor in _ancestors(prefix)}
-    return [prefix for prefix in grown if prefix not in explained]
+    deepest = [prefix for prefix in grown if prefix not in explained]
+    return [each for prefix in deepest for each in _namespace_within(prefix, growth) or [prefix]]
+
+
+def _namespace_within(prefix: bytes, growth: Counter[bytes]) -> list[bytes]:
+    """Returns a few directories of one name that have most of the growth of `prefix`, if any.
+
+    Kubernetes stores a namespace as /registry/KIND/NAME/, and no single kind may stand out.
+    """
+    by_name: defaultdict[bytes, list[bytes]] = defaultdict(list)
+    for each, _ in growth.most_common():
+        if prefix in _ancestors(each) and (parent := parent_of(each)):
+            by_name[each.removeprefix(parent)].append(each)
+    for directories in by_name.values():
+        has_most = 2 * sum(growth[each] for each in directories) > growth[prefix]
+        if has_most and 1 < len(directories) <= _MAX_KINDS:
+            return directories
+    return []
 
 
 def _count(sample: Sample) -> Counter[bytes]:

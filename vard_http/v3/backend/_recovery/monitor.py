@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 
 from vard_http.replica import ServerReplica
 from vard_http.statemachine.mvcc.keys.stamps import number_of
+from vard_http.statemachine.mvcc.store import MvccStore
 from vard_http.storage import StorageError
 from vard_http.util.formatting import format_age, printable_path
 from vard_http.util.logger import Logger
@@ -21,15 +22,16 @@ from vard_http.v3.backend._recovery.policy import (
     FILLING_LEVEL,
     FULL_LEVEL,
     STEP_LEVEL,
+    WARNING_LEVEL,
     Resource,
     Usage,
+    capacity_for_inherited,
 )
 
 log = Logger("quota")
 
-# From the first level on, keys are sampled and fast growth is reported. From the second, any is.
+# From this level on, keys are sampled and fast growth is reported. From WARNING_LEVEL on, any is.
 _WATCHED_LEVEL: Final = 0.5
-_WARNING_LEVEL: Final = 0.75
 _WARNING_SECONDS: Final = 3600
 
 _RATE_SECONDS: Final = 60
@@ -55,6 +57,7 @@ class ResourceMonitor:
         self.resource = resource
         self._replica = replica
         self._capacity = capacity
+        self._adopted: MvccStore | None = None
         self.filling: dict[bytes, str] = {}
         """Maps each prefix that fills the resource to the client of its newest sampled key."""
         self._samples: list[Sample] = []
@@ -83,7 +86,17 @@ class ResourceMonitor:
     def note_rejection(self) -> None:
         self._rejection = (self._replica.clock.monotonic(), self.usage().level)
 
+    def _adopt_keys(self) -> None:
+        """The keys of a start, a snapshot or a standby's source have passed no check here."""
+        replica = self._replica
+        if replica.mvcc is not self._adopted or replica.is_standby:
+            self._capacity = capacity_for_inherited(self.usage())
+            # Until the member has published itself, it may still be replaying its log.
+            self._adopted = replica.mvcc if replica.published.done() else None
+
     def tick(self) -> None:
+        if self.resource is Resource.MEMORY:
+            self._adopt_keys()
         now = self._replica.clock.monotonic()
         level = self.usage().level
         self._levels.append((now, level))
@@ -164,7 +177,7 @@ class ResourceMonitor:
         if level < _WATCHED_LEVEL or not self._samples:
             return []
         seconds = self._seconds_left(level)
-        if level < _WARNING_LEVEL and seconds > _WARNING_SECONDS:
+        if level < WARNING_LEVEL and seconds > _WARNING_SECONDS:
             return []
         return [
             Forecast(

@@ -19,6 +19,10 @@ from vard_http.v3.backend._recovery.attribution import (
 FILLING_LEVEL: Final = 0.85
 FULL_LEVEL: Final = 0.95
 
+WARNING_LEVEL: Final = 0.75
+_INHERITED_LEVEL: Final = 0.9
+"""One prefix cannot get this far under the policy, so a restart gives it no further room."""
+
 SLIGHT_GROWTH_MARGIN: Final = 0.03
 """Slight growth may go this much further. Without any limit, many small steps would add up."""
 
@@ -117,6 +121,16 @@ def index_capacity(memory_limit_bytes: int) -> int:
     """Returns how much of a memory limit the keys and their readable revisions may take."""
     available = max(memory_limit_bytes - _PROCESS_MEMORY_BYTES, memory_limit_bytes // 4)
     return max(1, available // _INDEX_COPIES)
+
+
+def capacity_for_inherited(usage: Usage) -> int:
+    """Returns the memory for keys, given keys that were written without this limit.
+
+    They evidently fit, so they must not stop all clients at once. They get a warning and a reserve.
+    """
+    if usage.level <= _INHERITED_LEVEL:
+        return usage.capacity
+    return int(usage.live / WARNING_LEVEL)
 
 
 def demand_of(puts: Sequence[Put], resource: Resource, filling: Set[bytes] | None) -> Demand:

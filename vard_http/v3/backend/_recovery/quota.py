@@ -107,11 +107,11 @@ class RecoveringQuota(SpaceQuota):
             await monitor.refresh()
             usage = monitor.usage()
             demand = measuring.bulk_demand(writes, monitor.resource)
+            is_quota = monitor.resource is Resource.QUOTA
             if demand.growth > policy.assured_growth(usage, prefix, monitor.filling.keys()):
-                is_quota = monitor.resource is Resource.QUOTA
                 return Fit.EXCEEDS_QUOTA if is_quota else Fit.EXCEEDS_MEMORY
             if policy.causes_compaction(usage, demand):
-                fit = Fit.CAUSES_COMPACTION
+                fit = Fit.COMPACTS_FOR_QUOTA if is_quota else Fit.COMPACTS_FOR_MEMORY
         return fit
 
     def _enqueue(self, write: _Write) -> None:
