@@ -17,10 +17,10 @@ TIMEOUT_SECONDS: Final = 5.0
 ELECTION_SECONDS: Final = 3.0
 
 
-def pod_exists(peer_url: str) -> bool:
+async def pod_exists(peer_url: str) -> bool:
     """Is also true if DNS fails."""
     try:
-        socket.getaddrinfo(urlsplit(peer_url).hostname, None)
+        await asyncio.get_running_loop().getaddrinfo(urlsplit(peer_url).hostname, None)
     except socket.gaierror as error:
         return error.errno not in (socket.EAI_NONAME, socket.EAI_NODATA)
     return True

@@ -100,7 +100,7 @@ def resize(
 
 
 def _deletes_pods(rollout: Rollout, keep: Sequence[str], remove: Sequence[str]) -> bool:
-    return rollout.previous_size > len(keep) or any(map(pod_exists, remove))
+    return rollout.previous_size > len(keep) or any(asyncio.run(pod_exists(url)) for url in remove)
 
 
 async def _shrink(
