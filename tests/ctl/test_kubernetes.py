@@ -534,3 +534,23 @@ def test_the_advice_to_delete_a_new_namespace_first_keeps_its_data(store):
     store.write({"namespaces/shop": new("Namespace", "shop")})
     store.write({"persistentvolumeclaims/shop/data": claim})
     assert re.search("data is gone.*patch pv live .*delete namespace", store.undelete().err)
+
+
+def test_the_owner_of_a_terminating_claim_waits_and_its_volume_is_saved(store):
+    def claim(**fields):
+        spec = {"volumeName": "db"}
+        value = in_json("PersistentVolumeClaim", "data-db-0", "StatefulSet/db", spec=spec, **fields)
+        return {"persistentvolumeclaims/shop/data-db-0": value}
+
+    bound = {"namespace": "shop", "name": "data-db-0"}
+    disk = {"persistentVolumeReclaimPolicy": "Delete", "claimRef": bound}
+    spec = {"replicas": 1, "volumeClaimTemplates": [{"metadata": {"name": "data"}}]}
+    store.write({"persistentvolumes/db": in_json("PersistentVolume", "db", spec=disk)})
+    store.write({"statefulsets/shop/db": in_json("StatefulSet", "db", spec=spec)} | claim())
+    before = store.shop()
+    store.write({"statefulsets/shop/db": None} | claim(meta=TERMINATING))
+    line = "kubernetes undelete sts db -n shop -y"
+    assert re.search("(?s)set to Retain.*try again when it is gone", store.vardctl(line).err)
+    assert "statefulsets/shop/db" not in store.shop()
+    store.write(dict.fromkeys(claim()))
+    assert (store.vardctl(line).status, store.shop()) == (0, before)

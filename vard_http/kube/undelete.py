@@ -195,12 +195,12 @@ def _locate_data(claim: Object, present: Present) -> str:
     if volume is None or volume.is_terminating:
         return f"The old data of {claim} is gone, and cannot be undeleted"
     text = f"The old data of {claim} is in the"
+    remedy = "" if _is_retained(volume) else ": set its policy to Retain now"
     if volume.get("spec", "claimRef", "uid") not in (None, claim.uid):
         return (
-            f"{text} volume {volume.name}, which another claim has now; the old one can return only"
-            " after that is deleted and you have removed the volume's claimRef"
+            f"{text} volume {volume.name}, which another claim has now{remedy}. The old claim can"
+            " return only after that one is deleted and you have removed the volume's claimRef"
         )
-    remedy = "" if _is_retained(volume) else ": set its policy to Retain now"
     return f"{text} released volume {volume.name}{remedy}"
 
 
@@ -337,13 +337,17 @@ class _Planner:
     def _missing_claims(self, stateful_set: Object) -> list[str]:
         def will_exist(key: str) -> bool:
             old = self._past.get(key)
-            return bool((old and not self._problem(old)) or self._present.get(key))
+            if current := self._present.get(key):
+                return not current.is_terminating
+            return bool(old and not self._problem(old))
 
         return [key for key in _claim_keys(stateful_set) if not will_exist(key)]
 
     def _stateful_set_problem(self, stateful_set: Object) -> str | None:
         """Its controller creates each missing claim, after which the old one cannot return."""
         for key in self._missing_claims(stateful_set):
+            if claim := self._present.get(key):
+                return f"{claim} is still being deleted; try again when it is gone"
             if volume := self._volumes_by_claim.get(key):
                 return (
                     f"it would start empty, although the volume {volume.name} still exists:"

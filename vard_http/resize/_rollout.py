@@ -34,14 +34,17 @@ class Rollout(NamedTuple):
 def refusal(rollout: Rollout, keep: Sequence[str], ready: Set[str], replies: Replies) -> str | None:
     """`keep` has the peer URLs of the pods that stay or are added, by ordinal."""
     has_reply = any(isinstance(reply, Reply) for reply in replies.values())
-    if rollout.previous_size > len(keep) and not has_reply:
+    shrinks = rollout.previous_size > len(keep)
+    if shrinks and not has_reply:
         return (
             "no member responds, so none can be removed, and the rest could lack a quorum. Keep"
             f" replicaCount at {rollout.previous_size} until the pods are ready. If this cluster"
             " has never started, give Helm --no-hooks, and then delete the pods"
         )
+    # An earlier rollout may be waiting for one of the pods that leave.
+    may_restart = rollout.restarts_pods or shrinks
     # Without a ready pod there is no quorum to lose, and a single member has to restart anyway.
-    if not (rollout.restarts_pods and ready and len(keep) > 1):
+    if not (may_restart and ready and len(keep) > 1):
         return None
     if not from_leader(replies):
         return _without_leader(ready, replies)

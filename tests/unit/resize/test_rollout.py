@@ -44,3 +44,8 @@ def test_a_rejected_certificate_is_refused_only_while_the_cluster_works():
 def test_a_cluster_that_is_down_does_not_shrink():
     replies = dict.fromkeys(URLS, NoReply("no such host", is_absent=True))
     assert "replicaCount at 3" in refusal(Rollout(False, 3, ""), URLS[:1], set(), replies)
+
+
+def test_a_shrink_may_resume_a_stalled_rollout():
+    replies = dict.fromkeys(URLS[1:3], LEADER)
+    assert "cost the quorum" in refusal(Rollout(False, 5, ""), URLS[:3], set(replies), replies)

@@ -86,6 +86,10 @@
 {{- fail (printf "the StatefulSet %s is not from this chart, and its pods cannot be replaced in place. %s" .metadata.name $steps) }}
 {{- end }}
 {{- if $isOurs }}
+{{- $isRollingOut := ne (toString .status.currentRevision) (toString .status.updateRevision) }}
+{{- if and $isRollingOut .status.readyReplicas (eq (int $.Values.replicaCount) 1) (gt (int .spec.replicas) 1) }}
+{{- fail "an earlier change has not reached all pods, and could stop the only member that would be left. Repair the pods or roll back, and wait for `kubectl rollout status`" }}
+{{- end }}
 {{- include "vard.checkVolumeSize" (list $ .) }}
 {{- end }}
 {{- end }}

@@ -51,7 +51,9 @@ def steps_after_recreation(present: StoredPresent, namespace: str, revision: int
     claims = present.below(f"{CLAIMS}/{namespace}").values()
     volumes = [present.get(f"{VOLUMES}/{claim.get('spec', 'volumeName')}") for claim in claims]
     save = "Save what you need from the new one"
-    if any(volumes):
+    if not all(claim.document for claim in claims):
+        save += f", and keep each of its volumes with `kubectl patch pv NAME -p '{_PATCH}'`"
+    elif any(volumes):
         save += f", and keep its volumes with `{_patch_command(filter(None, volumes))}`"
     return (
         "To replace it by the old one: 1. Suspend whatever has created it, such as GitOps."

@@ -51,6 +51,8 @@ from vard_http.util.formatting import pluralize, summarize_paths
 
 _HEADER: Final = ("ACTION", "OBJECT", "NOTE")
 
+_CLAIM_KINDS: Final = ("pvc", "persistentvolumeclaim", "persistentvolumeclaims")
+
 _MAX_ATTEMPTS_WITHOUT_PROGRESS: Final = 5
 
 
@@ -90,7 +92,7 @@ def undelete(
     scope = name if is_namespace else namespace
     selection = Selection(scope) if scope else Selection(name=name)
     if scope:  # Seconds count, and reading the past can take longer.
-        claim_name = "" if is_namespace else name
+        claim_name = name if kind.lower() in _CLAIM_KINDS else ""  # Others may own claims.
         offer_to_retain(session.v3, history.prefix, scope, claim_name, yes=yes, dry_run=dry_run)
     read_state = partial(_read_state, session, history, backup, selection)
     if at is not None:
@@ -118,6 +120,8 @@ def undelete(
             return plan_undelete(root, objects, present, time.time())
         except NamespaceRecreated as error:
             steps = steps_after_recreation(present, name, state.revision)
+            if unknown:
+                steps = f"The history lacks {', '.join(unknown)}: first try --backup. {steps}"
             raise command_error(ExitCode.SERVER_ERROR, f"{error}. {steps}") from None
         except NotPossible as error:
             raise command_error(ExitCode.SERVER_ERROR, f"{error}. See also {export}") from None
