@@ -348,20 +348,25 @@ class _Planner:
         for key in self._missing_claims(stateful_set):
             if claim := self._present.get(key):
                 return f"{claim} is still being deleted; try again when it is gone"
-            if volume := self._volumes_by_claim.get(key):
+            # Another installation may have left a volume for a claim of the same name.
+            old = self._past.get(key)
+            volumes = self._volumes_by_claim.get(key, [])
+            own_name = old and old.get("spec", "volumeName")
+            if own := [each for each in volumes if not own_name or each.name == own_name]:
                 return (
-                    f"it would start empty, although the volume {volume.name} still exists:"
+                    f"it would start empty, although the volume {own[0].name} still exists:"
                     f" first undelete pvc {key.rpartition('/')[2]}"
                 )
         return None
 
     @cached_property
-    def _volumes_by_claim(self) -> dict[str, Object]:
-        return {
-            f"{CLAIMS}/{claim.get('namespace')}/{claim.get('name')}": volume
-            for volume in self._present.below(VOLUMES).values()
-            if (claim := volume.get("spec", "claimRef")) and not volume.is_terminating
-        }
+    def _volumes_by_claim(self) -> dict[str, list[Object]]:
+        volumes: dict[str, list[Object]] = {}
+        for volume in self._present.below(VOLUMES).values():
+            if (claim := volume.get("spec", "claimRef")) and not volume.is_terminating:
+                key = f"{CLAIMS}/{claim.get('namespace')}/{claim.get('name')}"
+                volumes.setdefault(key, []).append(volume)
+        return volumes
 
     def _service_problem(self, service: Object) -> str | None:
         for address in addresses_of(service):
