@@ -286,3 +286,15 @@ async def test_a_short_listing_does_not_wait_for_a_long_one_of_its_address():
     with mock.patch.object(clocks, "monotonic", side_effect=range(1000)):
         assert not listings.start(Rendering(request, iter(range(100)), mock.Mock()))
         assert listings.start(Rendering(request, iter(range(3)), mock.Mock()))
+
+
+@in_virtual_time
+async def test_a_listing_of_a_few_slices_passes_the_long_ones_of_its_address():
+    listings = ListingQueue(slice_seconds=0)
+    request = mock.Mock(address="a", is_abandoned=False)
+    done = []
+    for slices in (102, 101, 100, 4):
+        respond = functools.partial(done.append, slices)
+        listings.start(Rendering(request, iter(range(slices)), respond))
+    await asyncio.sleep(1)
+    assert done == [4, 102, 101, 100]
