@@ -19,6 +19,9 @@ _MAX_REST_SECONDS: Final = 0.01
 A write takes many turns of the event loop and of the GIL, and each would wait for a whole slice.
 """
 
+_MAX_NEW_ROWS: Final = 16
+"""With more rows written between two slices, a replay that rests might never catch up."""
+
 
 class WatcherSyncer:
     """Schedules slices of catch-up work until no watcher can make progress."""
@@ -36,6 +39,7 @@ class WatcherSyncer:
         self._applier = applier
         self._slices = slices
         self._scheduled = False
+        self._rows_at_last_slice = 0
         self._resting_at: int | None = None
         """The revision at which a rest began. A later one ends it: current watchers may wait."""
 
@@ -58,9 +62,12 @@ class WatcherSyncer:
             self._scheduled = True
             self._when_free(lambda _: self._slices.schedule(self._run_slice))
             return
-        if has_more and self._applier.hub.has_replayed and self._is_writing():
+        hub = self._applier.hub
+        new_rows = hub.revisions.next_number - self._rows_at_last_slice
+        self._rows_at_last_slice = hub.revisions.next_number
+        if has_more and hub.has_replayed and new_rows <= _MAX_NEW_ROWS and self._is_writing():
             rest = min(clocks.monotonic() - started, _MAX_REST_SECONDS)
-            self._resting_at = self._applier.hub.revisions.revision
+            self._resting_at = hub.revisions.revision
             asyncio.get_running_loop().call_later(rest, self._end_rest)
         elif has_more:
             self.wake()

@@ -6,7 +6,7 @@ one response. So the further a watcher is behind, the larger and cheaper its res
 Most windows start at the oldest watcher, so that the others join it and share its reads. The
 rest start at the watcher that has waited longest, so that none waits for another's whole backlog.
 
-Current watchers are unsynced too for a moment, for example while their prev_kv is read. Most
+Current watchers are unsynced too for a moment, for example while their prev_kv is read. Further
 windows serve only them, so they wait for at most one window of a replay.
 """
 
@@ -43,7 +43,10 @@ _MATCH_COST_BYTES: Final = 256
 """Matching a row with one more group takes about as long as sending this many bytes."""
 
 _CURRENT_WINDOWS: Final = 4
-"""After this many windows in a row for current watchers, one is for all."""
+"""After this many windows in a row for current watchers, one is for all.
+
+A write ends the series sooner, or a replay could fall behind faster than it reads.
+"""
 
 _MAX_CURRENT_LAG_REVISIONS: Final = 10_000
 
@@ -58,6 +61,8 @@ class CatchUp:
         self._revisions = revisions
         self._groups = groups
         self._current_windows = 0
+        self._current_revision = 0
+        """The store's revision when the latest window for current watchers began."""
         self._prefers_oldest = cycle((True, False, True, True))
         self._prefers_oldest_current = cycle((True, False))
         self._unfinished: Iterator[Pause] = iter(())
@@ -78,9 +83,10 @@ class CatchUp:
         return self.pause is not None or bool(self._groups.unsynced)
 
     def _choose_ready(self) -> _Ready:
-        if self._current_windows < _CURRENT_WINDOWS and (
-            ready := self._find_ready(self._current())
-        ):
+        revision = self._revisions.revision
+        limit = _CURRENT_WINDOWS if revision == self._current_revision else 1
+        if self._current_windows < limit and (ready := self._find_ready(self._current())):
+            self._current_revision = revision
             self._current_windows += 1
             return ready
         self._current_windows = 0

@@ -102,6 +102,18 @@ def test_a_current_watcher_does_not_wait_for_replays(
     assert event_counts(current) == [1] * count
 
 
+def test_a_replay_catches_up_beside_writes_and_current_watchers(member, monkeypatch):
+    monkeypatch.setattr(delivery, "MAX_BUFFERED_ROWS", 20)
+    member.put(b"a", times=50)
+    member.put(b"b")
+    member.watch(b"a", 200)
+    replay = member.watch(b"b", start=1)
+    for _ in range(60):
+        member.put(b"a", times=5)
+        member.hub.catch_up()
+    assert replay.unsynced_count == 0
+
+
 def test_only_a_slice_without_current_watchers_counts_as_a_replay(member):
     member.put(b"a", times=50)
     member.watch(b"a", 200)
