@@ -11,6 +11,9 @@ from vard_http.v2.metering import MeteredRequest
 _SHORT_SLICES: Final = 5
 """A listing that needs more after its first one waits with the long ones, and keeps its bytes."""
 
+_MAX_RENDERED: Final = 16
+"""The first of a queue take turns. The others wait, which bounds the memory."""
+
 
 class Rendering(NamedTuple):
     request: MeteredRequest
@@ -24,7 +27,7 @@ class Rendering(NamedTuple):
 
 
 class ListingQueue:
-    """Addresses take turns. To save memory, each renders one short and one long listing."""
+    """Addresses take turns. Each has a queue for short listings and one for long ones."""
 
     def __init__(self, slice_seconds: float) -> None:
         self._slice_seconds = slice_seconds
@@ -49,7 +52,7 @@ class ListingQueue:
             if is_wanted and not is_complete:
                 rendering = rendering._replace(turns=rendering.turns + 1)
                 if rendering.queue == key:
-                    queue.appendleft(rendering)
+                    queue.insert(_MAX_RENDERED - 1, rendering)
                 else:
                     self._waiting.setdefault(rendering.queue, deque()).append(rendering)
         finally:

@@ -288,13 +288,14 @@ async def test_a_short_listing_does_not_wait_for_a_long_one_of_its_address():
         assert listings.start(Rendering(request, iter(range(3)), mock.Mock()))
 
 
+@pytest.mark.parametrize(("long_ones", "own_slices"), [(40, 4), (10, 30)])
 @in_virtual_time
-async def test_a_listing_of_a_few_slices_passes_the_long_ones_of_its_address():
+async def test_a_listing_passes_the_longer_ones_of_its_address(long_ones, own_slices):
     listings = ListingQueue(slice_seconds=0)
     request = mock.Mock(address="a", is_abandoned=False)
     done = []
-    for slices in (102, 101, 100, 4):
+    for slices in [100] * long_ones + [own_slices]:
         respond = functools.partial(done.append, slices)
         listings.start(Rendering(request, iter(range(slices)), respond))
     await asyncio.sleep(1)
-    assert done == [4, 102, 101, 100]
+    assert done == [own_slices] + [100] * long_ones
