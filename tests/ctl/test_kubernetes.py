@@ -455,6 +455,7 @@ def test_old_objects_are_not_mixed_into_a_new_installation(store):
     result = store.undelete()
     assert (result.status, store.shop()) == (4, theirs)
     assert "released volume disk" in result.err
+    assert "c2VjcmV0" in store.vardctl(re.search("`vardctl (.*?) > FILE", result.err)[1]).out
     store.delete_shop()
     option = re.search(r"again with (--at \d+)", result.err)[1]
     assert (store.undelete(f"--yes {option}").status, store.shop()) == (0, SHOP)
@@ -548,8 +549,11 @@ def test_the_owner_of_a_terminating_claim_waits_and_its_volume_is_saved(store):
     store.write({"persistentvolumes/db": in_json("PersistentVolume", "db", spec=disk)})
     store.write({"statefulsets/shop/db": in_json("StatefulSet", "db", spec=spec)} | claim())
     before = store.shop()
-    store.write({"statefulsets/shop/db": None} | claim(meta=TERMINATING))
     line = "kubernetes undelete sts db -n shop -y"
+    assert "kubectl patch" not in store.vardctl(line).err
+    store.write({"statefulsets/shop/db": in_json("StatefulSet", "db", meta=TERMINATING)})
+    assert "kubectl patch" in store.vardctl(f"{line} --dry-run").err
+    store.write({"statefulsets/shop/db": None} | claim(meta=TERMINATING))
     assert re.search("(?s)set to Retain.*try again when it is gone", store.vardctl(line).err)
     assert "statefulsets/shop/db" not in store.shop()
     store.write(dict.fromkeys(claim()))

@@ -339,7 +339,7 @@ class _Planner:
             old = self._past.get(key)
             if current := self._present.get(key):
                 return not current.is_terminating
-            return bool(old and not self._problem(old))
+            return bool(old and not old.is_terminating and not self._problem(old))
 
         return [key for key in _claim_keys(stateful_set) if not will_exist(key)]
 

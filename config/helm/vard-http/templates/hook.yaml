@@ -12,7 +12,8 @@
 # or a restart is not safe, this Job fails, and Helm changes nothing. A rollback renders no template,
 # so the Job reads the previous state from the ConfigMap.
 #
-# With `kubectl apply`, let this Job complete before you apply the rest: docs/helm.md#without-helms-hooks.
+# With `kubectl apply`, let this Job complete, and apply the rest within ten minutes:
+# docs/helm.md#without-helms-hooks.
 apiVersion: batch/v1
 kind: Job
 metadata:

@@ -17,6 +17,9 @@ _POLICY: Final = ("spec", "persistentVolumeReclaimPolicy")
 _PATCH: Final = '{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}'
 _ATTEMPTS: Final = 5
 
+_MAX_OWNER_DEPTH: Final = 5
+"""Owners can form a cycle."""
+
 
 def offer_to_retain(
     client: v3.Client, prefix: bytes, namespace: str, claim_name: str, *, yes: bool, dry_run: bool
@@ -73,8 +76,8 @@ def _endangered_volumes(
     """A volume is intact as long as its claim exists, which waits for its pods to stop."""
     parent = present.get(f"{NAMESPACES}/{namespace}")
     for claim in present.below(f"{CLAIMS}/{namespace}").values():
-        is_wanted = claim.is_terminating and claim_name in ("", claim.name)
-        if not (is_wanted or (parent and parent.is_terminating)):
+        is_wanted = claim_name in ("", claim.name)
+        if not ((parent and parent.is_terminating) or (is_wanted and _is_leaving(claim, present))):
             continue
         volume = present.get(f"{VOLUMES}/{claim.get('spec', 'volumeName')}")
         if not claim.document or (volume and not volume.document):
@@ -84,6 +87,14 @@ def _endangered_volumes(
             )
         elif volume and volume.get(*_POLICY) != "Retain":
             yield volume
+
+
+def _is_leaving(each: Object, present: StoredPresent, depth: int = 0) -> bool:
+    """The garbage collector follows an owner only after that has finished its finalizers."""
+    if each.is_terminating or not each.owners or depth == _MAX_OWNER_DEPTH:
+        return each.is_terminating
+    owners = (present.find_owner(reference, each.namespace) for reference in each.owners)
+    return all(owner is None or _is_leaving(owner, present, depth + 1) for owner in owners)
 
 
 def _retain(client: v3.Client, prefix: bytes, shown: Object) -> bool:

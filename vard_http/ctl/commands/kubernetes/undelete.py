@@ -38,7 +38,7 @@ from vard_http.ctl.output.console import (
 )
 from vard_http.ctl.output.formatting import format_table
 from vard_http.ctl.session import Session
-from vard_http.kube.objects import CLUSTER_IDENTITY, by_key, with_dependents
+from vard_http.kube.objects import CLUSTER_IDENTITY, SECRETS, by_key, with_dependents
 from vard_http.kube.undelete import (
     Action,
     Decision,
@@ -122,6 +122,8 @@ def undelete(
             steps = steps_after_recreation(present, name, state.revision)
             if unknown:
                 steps = f"The history lacks {', '.join(unknown)}: first try --backup. {steps}"
+            if not backup and any(each.resource == SECRETS for each in objects):
+                steps = f"{_saving_secrets(name, state.revision)}. {steps}"
             raise command_error(ExitCode.SERVER_ERROR, f"{error}. {steps}") from None
         except NotPossible as error:
             raise command_error(ExitCode.SERVER_ERROR, f"{error}. See also {export}") from None
@@ -156,6 +158,15 @@ def _read_state(
     _require_same_cluster(state, StoredPresent(session.v3, history.prefix))
     _require_same_past(state, history, selection)
     return state
+
+
+def _saving_secrets(namespace: str, revision: int) -> str:
+    options = f"-n {namespace} --at {revision}"
+    return (
+        "The old Secrets leave the history within minutes, so save them at once: `vardctl"
+        f" kubernetes export {options} --show-secrets > FILE`, or if they are encrypted, `vardctl"
+        f" kubernetes undelete secret NAME {options}` and then read them with kubectl"
+    )
 
 
 def _require_same_cluster(state: State, present: StoredPresent) -> None:
