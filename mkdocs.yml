@@ -86,6 +86,7 @@ nav:
           - The standby: standby-reference.md
           - Imports: migration-reference.md
           - Kubernetes: kubernetes-reference.md
+          - The Helm chart: helm-reference.md
           - Embedded servers: embedding-reference.md
   - Internals:
       - Architecture: internals/architecture.md
