@@ -558,3 +558,13 @@ def test_the_owner_of_a_terminating_claim_waits_and_its_volume_is_saved(store):
     assert "statefulsets/shop/db" not in store.shop()
     store.write(dict.fromkeys(claim()))
     assert (store.vardctl(line).status, store.shop()) == (0, before)
+
+
+@pytest.mark.parametrize("words", ["pv disk", "pvc data -n shop", "crd widgets.example.com"])
+def test_neither_waiting_nor_an_export_destroys_a_volume(store, words):
+    then = store.write({"persistentvolumes/disk": volume("Delete")})
+    claim = in_json("PersistentVolumeClaim", "data", meta=TERMINATING, spec={"volumeName": "disk"})
+    store.write({"persistentvolumeclaims/shop/data": claim})
+    assert "Retain" not in store.vardctl("kubernetes undelete pv other -y").err
+    assert "1 volume set to Retain" in store.vardctl(f"kubernetes undelete {words} -y").err
+    assert "Policy: Retain" in store.vardctl(f"kubernetes export pv disk --at {then}").out

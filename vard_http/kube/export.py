@@ -10,6 +10,7 @@ from vard_http.kube.objects import (
     NAMESPACES,
     SECRETS,
     SERVICES,
+    VOLUMES,
     Object,
     is_regenerated,
 )
@@ -56,6 +57,9 @@ def manifest(each: Object) -> Document:
     spec = document.get("spec")
     if each.resource == SERVICES:
         _remove_addresses(spec, str(dig(metadata, "managedFields")))
+    elif each.resource == VOLUMES and isinstance(spec, dict):
+        # Its claim is gone, so Kubernetes would otherwise reclaim the storage at once.
+        spec["persistentVolumeReclaimPolicy"] = "Retain"
     elif each.resource == "pods":
         _remove(spec, "nodeName", "ephemeralContainers", "priority")
     elif each.resource == "jobs" and not dig(spec, "manualSelector"):

@@ -20,6 +20,7 @@ from vard_http.kube.objects import (
     DEFINITIONS,
     ENDPOINTS,
     NAMESPACES,
+    SECRETS,
     SERVICES,
     VOLUMES,
     Object,
@@ -178,7 +179,8 @@ def _namespace_conditions(root: Object, present: Present) -> dict[str, int]:
 
 def _reject_new_installation(root: Object, decisions: Sequence[Decision], present: Present) -> None:
     """A new namespace is fine while it has no rival objects, or if an undelete has begun there."""
-    if any(each.action is Action.KEEP and not each.note for each in decisions):
+    kept = (each.object for each in decisions if each.action is Action.KEEP and not each.note)
+    if any(each.resource != SECRETS for each in kept):  # Those are saved beforehand.
         return
     failed = (each.object for each in decisions if each.action is Action.CANNOT)
     rivals = [each for each in failed if present.get(each.key)]
@@ -193,7 +195,7 @@ def _reject_new_installation(root: Object, decisions: Sequence[Decision], presen
 def _locate_data(claim: Object, present: Present) -> str:
     volume = _volume_of(claim, present)
     if volume is None or volume.is_terminating:
-        return f"The old data of {claim} is gone, and cannot be undeleted"
+        return f"The old data of {claim} is gone with its volume; {_if_retained(claim)}"
     text = f"The old data of {claim} is in the"
     remedy = "" if _is_retained(volume) else ": set its policy to Retain now"
     if volume.get("spec", "claimRef", "uid") not in (None, claim.uid):
@@ -202,6 +204,10 @@ def _locate_data(claim: Object, present: Present) -> str:
             " return only after that one is deleted and you have removed the volume's claimRef"
         )
     return f"{text} released volume {volume.name}{remedy}"
+
+
+def _if_retained(claim: Object) -> str:
+    return f"if its storage was retained, first undelete pv {claim.get('spec', 'volumeName')}"
 
 
 def _phase(each: Object) -> _Phase:
@@ -323,7 +329,10 @@ class _Planner:
             return None
         volume = _volume_of(claim, self._present)
         if volume is None or volume.is_terminating:
-            return f"its volume {name} has been deleted, so a new claim will be empty"
+            return (
+                f"its volume {name} has been deleted, so a new claim will be empty;"
+                f" {_if_retained(claim)}"
+            )
         bound = volume.get("spec", "claimRef") or {}
         own = {"uid": claim.uid, "namespace": claim.namespace, "name": claim.name}
         if any(bound.get(field, value) != value for field, value in own.items()):

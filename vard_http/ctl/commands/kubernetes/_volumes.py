@@ -22,13 +22,13 @@ _MAX_OWNER_DEPTH: Final = 5
 
 
 def offer_to_retain(
-    client: v3.Client, prefix: bytes, namespace: str, claim_name: str, *, yes: bool, dry_run: bool
+    client: v3.Client, prefix: bytes, namespace: str, only: str, *, yes: bool, dry_run: bool
 ) -> None:
-    """Covers the claim of that name, or all if it is empty or the namespace is terminating.
+    """`namespace` may be empty. `only` names a claim or a volume, unless the namespace is going.
 
     Raises CommandError and ClientError.
     """
-    volumes = list(_endangered_volumes(StoredPresent(client, prefix), namespace, claim_name))
+    volumes = list(_endangered_volumes(StoredPresent(client, prefix), namespace, only))
     if not volumes:
         return
     count = pluralize(len(volumes), "volume", "volumes")
@@ -70,13 +70,11 @@ def _patch_command(volumes: Iterable[Object]) -> str:
     return shlex.join(["kubectl", "patch", "pv", *names, "-p", _PATCH])
 
 
-def _endangered_volumes(
-    present: StoredPresent, namespace: str, claim_name: str
-) -> Iterator[Object]:
+def _endangered_volumes(present: StoredPresent, namespace: str, only: str) -> Iterator[Object]:
     """A volume is intact as long as its claim exists, which waits for its pods to stop."""
-    parent = present.get(f"{NAMESPACES}/{namespace}")
-    for claim in present.below(f"{CLAIMS}/{namespace}").values():
-        is_wanted = claim_name in ("", claim.name)
+    for claim in present.below(f"{CLAIMS}/{namespace}" if namespace else CLAIMS).values():
+        parent = present.get(f"{NAMESPACES}/{claim.namespace}")
+        is_wanted = only in ("", claim.name, claim.get("spec", "volumeName"))
         if not ((parent and parent.is_terminating) or (is_wanted and _is_leaving(claim, present))):
             continue
         volume = present.get(f"{VOLUMES}/{claim.get('spec', 'volumeName')}")

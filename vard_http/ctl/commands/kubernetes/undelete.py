@@ -38,7 +38,15 @@ from vard_http.ctl.output.console import (
 )
 from vard_http.ctl.output.formatting import format_table
 from vard_http.ctl.session import Session
-from vard_http.kube.objects import CLUSTER_IDENTITY, SECRETS, by_key, with_dependents
+from vard_http.kube.objects import (
+    CLAIMS,
+    CLUSTER_IDENTITY,
+    SECRETS,
+    VOLUMES,
+    Object,
+    by_key,
+    with_dependents,
+)
 from vard_http.kube.undelete import (
     Action,
     Decision,
@@ -50,8 +58,6 @@ from vard_http.kube.undelete import (
 from vard_http.util.formatting import pluralize, summarize_paths
 
 _HEADER: Final = ("ACTION", "OBJECT", "NOTE")
-
-_CLAIM_KINDS: Final = ("pvc", "persistentvolumeclaim", "persistentvolumeclaims")
 
 _MAX_ATTEMPTS_WITHOUT_PROGRESS: Final = 5
 
@@ -91,9 +97,10 @@ def undelete(
         namespace = ""
     scope = name if is_namespace else namespace
     selection = Selection(scope) if scope else Selection(name=name)
-    if scope:  # Seconds count, and reading the past can take longer.
-        claim_name = name if kind.lower() in _CLAIM_KINDS else ""  # Others may own claims.
-        offer_to_retain(session.v3, history.prefix, scope, claim_name, yes=yes, dry_run=dry_run)
+    # Seconds count, and reading the past can take longer. Any other kind may own claims.
+    is_storage = any(Object(f"{each}/{name}", b"").is_of_kind(kind) for each in (CLAIMS, VOLUMES))
+    only = name if is_storage else ""
+    offer_to_retain(session.v3, history.prefix, scope, only, yes=yes, dry_run=dry_run)
     read_state = partial(_read_state, session, history, backup, selection)
     if at is not None:
         state = read_state(parse_when(at))
@@ -164,8 +171,9 @@ def _saving_secrets(namespace: str, revision: int) -> str:
     options = f"-n {namespace} --at {revision}"
     return (
         "The old Secrets leave the history within minutes, so save them at once: `vardctl"
-        f" kubernetes export {options} --show-secrets > FILE`, or if they are encrypted, `vardctl"
-        f" kubernetes undelete secret NAME {options}` and then read them with kubectl"
+        f" kubernetes export {options} --show-secrets > FILE`. For an encrypted one, do step 1,"
+        " save and delete any new Secret of its name, run `vardctl kubernetes undelete secret NAME"
+        f" {options}`, and save that with kubectl"
     )
 
 
