@@ -563,8 +563,27 @@ def test_the_owner_of_a_terminating_claim_waits_and_its_volume_is_saved(store):
 @pytest.mark.parametrize("words", ["pv disk", "pvc data -n shop", "crd widgets.example.com"])
 def test_neither_waiting_nor_an_export_destroys_a_volume(store, words):
     then = store.write({"persistentvolumes/disk": volume("Delete")})
-    claim = in_json("PersistentVolumeClaim", "data", meta=TERMINATING, spec={"volumeName": "disk"})
+    claim = in_json("PersistentVolumeClaim", "data", "Widget/gone", spec={"volumeName": "disk"})
     store.write({"persistentvolumeclaims/shop/data": claim})
     assert "Retain" not in store.vardctl("kubernetes undelete pv other -y").err
     assert "1 volume set to Retain" in store.vardctl(f"kubernetes undelete {words} -y").err
     assert "Policy: Retain" in store.vardctl(f"kubernetes export pv disk --at {then}").out
+
+
+def test_only_the_volumes_of_the_named_object_are_retained(store):
+    spec = {"persistentVolumeReclaimPolicy": "Delete"}
+    disk = in_json("PersistentVolume", "disk", meta=TERMINATING, spec=spec)
+    store.write({"persistentvolumes/disk": disk})
+    assert "patch pv disk" in store.vardctl("kubernetes undelete pv disk --dry-run").err
+    store.write({"namespaces/shop": in_json("Namespace", "shop", meta=TERMINATING)})
+    for words in ("pv other", "clusterrole shop", "deployment typo", "namespace shop-2"):
+        assert "Retain" not in store.vardctl(f"kubernetes undelete {words} -y").err
+
+
+def test_saved_secrets_may_precede_the_rest(store):
+    store.delete_shop()
+    saved = in_json("Secret", "database", meta={"uid": "b"}, data={"password": "c2VjcmV0"})
+    theirs = {"namespaces/shop": in_json("Namespace", "shop", meta={"uid": "a"})}
+    theirs["secrets/shop/database"] = saved
+    store.write(theirs)
+    assert (store.undelete().status, store.shop()) == (0, SHOP | theirs)

@@ -207,7 +207,7 @@ def _locate_data(claim: Object, present: Present) -> str:
 
 
 def _if_retained(claim: Object) -> str:
-    return f"if its storage was retained, first undelete pv {claim.get('spec', 'volumeName')}"
+    return f"if its storage was retained, stop and undelete pv {claim.get('spec', 'volumeName')}"
 
 
 def _phase(each: Object) -> _Phase:
@@ -364,7 +364,8 @@ class _Planner:
             if own := [each for each in volumes if not own_name or each.name == own_name]:
                 return (
                     f"it would start empty, although the volume {own[0].name} still exists:"
-                    f" first undelete pvc {key.rpartition('/')[2]}"
+                    f" first undelete pvc {key.rpartition('/')[2]}, or give an --at before its"
+                    " deletion"
                 )
         return None
 
@@ -410,6 +411,8 @@ def _judge_existing(old: Object, current: Object) -> tuple[Action, str]:
     is_readable = old.uid and current.uid
     if not is_readable and old.created == current.created:
         return Action.KEEP, ""
+    if is_readable and old.resource == SECRETS and old.get("data") == current.get("data"):
+        return Action.KEEP, "a new one has the same data"
     is_default_account = (old.resource, old.name) == ("serviceaccounts", "default")
     is_derived = old.resource in _WORKLOADS and old.has_controller
     if old.resource == NAMESPACES or is_default_account or is_derived:

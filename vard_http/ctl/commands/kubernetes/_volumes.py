@@ -74,10 +74,16 @@ def _endangered_volumes(present: StoredPresent, namespace: str, only: str) -> It
     """A volume is intact as long as its claim exists, which waits for its pods to stop."""
     for claim in present.below(f"{CLAIMS}/{namespace}" if namespace else CLAIMS).values():
         parent = present.get(f"{NAMESPACES}/{claim.namespace}")
+        is_namespace_leaving = parent is not None and parent.is_terminating
         is_wanted = only in ("", claim.name, claim.get("spec", "volumeName"))
-        if not ((parent and parent.is_terminating) or (is_wanted and _is_leaving(claim, present))):
+        if not (is_wanted or (namespace and is_namespace_leaving)):
             continue
+        if not (namespace or only or (claim.owners and not is_namespace_leaving)):
+            continue  # Only as an owner can an object outside all namespaces take a claim along.
         volume = present.get(f"{VOLUMES}/{claim.get('spec', 'volumeName')}")
+        is_volume_leaving = volume is not None and volume.is_terminating
+        if not (is_namespace_leaving or is_volume_leaving or _is_leaving(claim, present)):
+            continue
         if not claim.document or (volume and not volume.document):
             echo_error(
                 f"The volume of {printable(claim)} cannot be checked. To be sure that its data"

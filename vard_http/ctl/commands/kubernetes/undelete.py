@@ -59,6 +59,11 @@ from vard_http.util.formatting import pluralize, summarize_paths
 
 _HEADER: Final = ("ACTION", "OBJECT", "NOTE")
 
+_SECRETS_FIRST: Final = (
+    "If that plan lacks the Secrets, decline it, create the namespace with only the saved Secrets,"
+    " and run it once more"
+)
+
 _MAX_ATTEMPTS_WITHOUT_PROGRESS: Final = 5
 
 
@@ -130,7 +135,7 @@ def undelete(
             if unknown:
                 steps = f"The history lacks {', '.join(unknown)}: first try --backup. {steps}"
             if not backup and any(each.resource == SECRETS for each in objects):
-                steps = f"{_saving_secrets(name, state.revision)}. {steps}"
+                steps = f"{_saving_secrets(name, state.revision)}. {steps}. {_SECRETS_FIRST}"
             raise command_error(ExitCode.SERVER_ERROR, f"{error}. {steps}") from None
         except NotPossible as error:
             raise command_error(ExitCode.SERVER_ERROR, f"{error}. See also {export}") from None
