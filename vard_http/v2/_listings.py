@@ -11,9 +11,6 @@ from vard_http.v2.metering import MeteredRequest
 _SHORT_SLICES: Final = 5
 """A listing that needs more after its first one waits with the long ones, and keeps its bytes."""
 
-_MAX_RENDERED: Final = 16
-"""The first of a queue take turns. The others wait, which bounds the memory."""
-
 
 class Rendering(NamedTuple):
     request: MeteredRequest
@@ -52,7 +49,7 @@ class ListingQueue:
             if is_wanted and not is_complete:
                 rendering = rendering._replace(turns=rendering.turns + 1)
                 if rendering.queue == key:
-                    queue.insert(_MAX_RENDERED - 1, rendering)
+                    queue.append(rendering)
                 else:
                     self._waiting.setdefault(rendering.queue, deque()).append(rendering)
         finally:

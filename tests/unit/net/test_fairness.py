@@ -288,7 +288,7 @@ async def test_a_short_listing_does_not_wait_for_a_long_one_of_its_address():
         assert listings.start(Rendering(request, iter(range(3)), mock.Mock()))
 
 
-@pytest.mark.parametrize(("long_ones", "own_slices"), [(40, 4), (10, 30)])
+@pytest.mark.parametrize(("long_ones", "own_slices"), [(40, 4), (10, 30), (40, 30)])
 @in_virtual_time
 async def test_a_listing_passes_the_longer_ones_of_its_address(long_ones, own_slices):
     listings = ListingQueue(slice_seconds=0)
