@@ -585,5 +585,22 @@ def test_saved_secrets_may_precede_the_rest(store):
     saved = in_json("Secret", "database", meta={"uid": "b"}, data={"password": "c2VjcmV0"})
     theirs = {"namespaces/shop": in_json("Namespace", "shop", meta={"uid": "a"})}
     theirs["secrets/shop/database"] = saved
+    theirs["configmaps/shop/owned"] = in_json("ConfigMap", "owned", meta={"uid": "injected"})
     store.write(theirs)
     assert (store.undelete().status, store.shop()) == (0, SHOP | theirs)
+
+
+def test_a_stuck_release_does_not_move_the_offered_moment(store):
+    labels = {"owner": "helm", "status": "uninstalling"}
+    then = store.write({"secrets/shop/stuck": in_json("Secret", "stuck", meta={"labels": labels})})
+    store.write({"deployments/shop/web": None})
+    assert f"add --at {then}" in store.undelete().err
+
+
+def test_the_owner_of_a_namespace_takes_its_volumes_along(store):
+    store.write({"namespaces/shop": in_json("Namespace", "shop", "ClusterRole/shop")})
+    store.write({"persistentvolumes/disk": volume("Delete")})
+    line = "kubernetes undelete clusterrole shop -y"
+    assert "Retain" not in store.vardctl(line).err
+    store.write({"clusterroles/shop": in_json("ClusterRole", "shop", meta=TERMINATING)})
+    assert "1 volume set to Retain" in store.vardctl(line).err

@@ -411,7 +411,8 @@ def _judge_existing(old: Object, current: Object) -> tuple[Action, str]:
     is_readable = old.uid and current.uid
     if not is_readable and old.created == current.created:
         return Action.KEEP, ""
-    if is_readable and old.resource == SECRETS and old.get("data") == current.get("data"):
+    has_same_data = all(old.get(name) == current.get(name) for name in ("data", "binaryData"))
+    if is_readable and old.resource in (SECRETS, "configmaps") and has_same_data:
         return Action.KEEP, "a new one has the same data"
     is_default_account = (old.resource, old.name) == ("serviceaccounts", "default")
     is_derived = old.resource in _WORKLOADS and old.has_controller

@@ -11,6 +11,7 @@ from vard_http.ctl.commands.kubernetes.scan import Change, Selection
 from vard_http.ctl.output.console import CommandError, ExitCode, command_error, echo_error
 from vard_http.ctl.output.formatting import format_time
 from vard_http.kube.objects import NAMESPACES, Object
+from vard_http.kube.undelete import Present
 from vard_http.util.formatting import pluralize
 
 _LOOK_BACK_SECONDS: Final = 120
@@ -44,7 +45,7 @@ def before_deletion(history: History, kind: str, name: str, namespace: str) -> M
 
 
 def before_uninstall(
-    history: History, namespace: str, read_state: Callable[[Moment], State]
+    history: History, present: Present, namespace: str, read_state: Callable[[Moment], State]
 ) -> State | None:
     """Returns the state before the last deletions in a namespace that was never deleted itself.
 
@@ -58,15 +59,19 @@ def before_uninstall(
         if change.subject.resource == NAMESPACES and change.action != "updated"
     ]
     if all(change.action == "created" for change in own):
-        return _guess_state(history, namespace, 0, read_state)
+        return _guess_state(history, present, namespace, 0, read_state)
     if own[-1].action == "created":
         with suppress(CommandError):
-            _guess_state(history, namespace, own[-1].new.object.revision, read_state)
+            _guess_state(history, present, namespace, own[-1].new.object.revision, read_state)
     return None
 
 
 def _guess_state(
-    history: History, namespace: str, since: int, read_state: Callable[[Moment], State]
+    history: History,
+    present: Present,
+    namespace: str,
+    since: int,
+    read_state: Callable[[Moment], State],
 ) -> State | None:
     """Nothing records which deletions belong together."""
     changes = history.since(Selection(namespace), Moment(revision=since)).changes()
@@ -81,7 +86,9 @@ def _guess_state(
     ]
     state = read_state(Moment(revision=recent[0].new.object.revision - 1))
     # Helm first marks its record of the release, and would refuse to upgrade one with that mark.
-    if marked := [each.revision for each in state.objects.values() if _is_uninstalling(each)]:
+    if marked := [
+        each.revision for each in state.objects.values() if _was_uninstalled(each, present)
+    ]:
         state = read_state(Moment(revision=max(marked) - 1))
     echo_error(
         f"The namespace exists, but has lost {pluralize(len(recent), 'object', 'objects')}, as by"
@@ -91,9 +98,13 @@ def _guess_state(
     return state
 
 
-def _is_uninstalling(each: Object) -> bool:
+def _was_uninstalled(each: Object, present: Present) -> bool:
+    """A record that still has the mark may be of another release, which is stuck since long."""
     labels = [each.get("metadata", "labels", name) for name in ("owner", "status")]
-    return labels == ["helm", "uninstalling"]
+    if labels != ["helm", "uninstalling"]:
+        return False
+    current = present.get(each.key)
+    return current is None or current.revision != each.revision
 
 
 def _lasting_deletions(changes: Iterable[Change]) -> list[Change]:

@@ -59,7 +59,9 @@ def steps_after_recreation(present: StoredPresent, namespace: str, revision: int
     elif any(volumes):
         save += f", and keep its volumes with `{_patch_command(filter(None, volumes))}`"
     return (
-        "To replace it by the old one: 1. Suspend whatever has created it, such as GitOps."
+        "If it is no new installation, undelete one object other than a Secret by its name, and"
+        " then the namespace."
+        " To replace it by the old one: 1. Suspend whatever has created it, such as GitOps."
         f" 2. {save}. 3. Run `kubectl delete namespace {namespace}`. 4. When it is gone, run this"
         f" again with --at {revision}"
     )
@@ -74,11 +76,12 @@ def _endangered_volumes(present: StoredPresent, namespace: str, only: str) -> It
     """A volume is intact as long as its claim exists, which waits for its pods to stop."""
     for claim in present.below(f"{CLAIMS}/{namespace}" if namespace else CLAIMS).values():
         parent = present.get(f"{NAMESPACES}/{claim.namespace}")
-        is_namespace_leaving = parent is not None and parent.is_terminating
+        is_namespace_leaving = parent is not None and _is_leaving(parent, present)
         is_wanted = only in ("", claim.name, claim.get("spec", "volumeName"))
         if not (is_wanted or (namespace and is_namespace_leaving)):
             continue
-        if not (namespace or only or (claim.owners and not is_namespace_leaving)):
+        dependent = parent if parent and is_namespace_leaving else claim
+        if not (namespace or only or dependent.owners):
             continue  # Only as an owner can an object outside all namespaces take a claim along.
         volume = present.get(f"{VOLUMES}/{claim.get('spec', 'volumeName')}")
         is_volume_leaving = volume is not None and volume.is_terminating

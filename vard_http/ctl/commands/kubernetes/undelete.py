@@ -60,8 +60,8 @@ from vard_http.util.formatting import pluralize, summarize_paths
 _HEADER: Final = ("ACTION", "OBJECT", "NOTE")
 
 _SECRETS_FIRST: Final = (
-    "If that plan lacks the Secrets, decline it, create the namespace with only the saved Secrets,"
-    " and run it once more"
+    "Omit --yes there: if that plan lacks the Secrets, decline it, create the namespace with only"
+    " the saved Secrets, and run it once more"
 )
 
 _MAX_ATTEMPTS_WITHOUT_PROGRESS: Final = 5
@@ -107,9 +107,10 @@ def undelete(
     only = name if is_storage else ""
     offer_to_retain(session.v3, history.prefix, scope, only, yes=yes, dry_run=dry_run)
     read_state = partial(_read_state, session, history, backup, selection)
+    stored = StoredPresent(session.v3, history.prefix)
     if at is not None:
         state = read_state(parse_when(at))
-    elif is_namespace and (uninstalled := before_uninstall(history, name, read_state)):
+    elif is_namespace and (uninstalled := before_uninstall(history, stored, name, read_state)):
         state = uninstalled
         if yes and not dry_run:
             reason = f"--yes does not confirm that moment: add --at {state.revision}"
