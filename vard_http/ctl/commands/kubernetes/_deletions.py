@@ -89,7 +89,10 @@ def _guess_state(
     if marked := [
         each.revision for each in state.objects.values() if _was_uninstalled(each, present)
     ]:
-        state = read_state(Moment(revision=max(marked) - 1))
+        earlier = read_state(Moment(revision=max(marked) - 1))
+        # If one of the objects is newer, the mark is from an earlier attempt.
+        if all(each.subject.key in earlier.objects for each in recent):
+            state = earlier
     echo_error(
         f"The namespace exists, but has lost {pluralize(len(recent), 'object', 'objects')}, as by"
         f" `helm uninstall`, beginning with {printable(recent[0].subject)} at"
