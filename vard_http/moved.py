@@ -398,7 +398,10 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
     "server.proxy.main": {"IDLE_TIMEOUT_SECONDS": "dial.http.client:IDLE_TIMEOUT_SECONDS"},
     "server.starting": {"run_in_daemon_thread": "legacy.threads:run_in_daemon_thread"},
     "server.v2_on_v3": {"LocalV3Client": "legacy.gateway:LocalV3Client"},
-    "standby.preconditions": {"sees_peer_ports": "legacy._standby:sees_peer_ports"},
+    "standby.preconditions": {
+        "sees_peer_ports": "legacy._standby:sees_peer_ports",
+        "find_stop_urls": "legacy._standby:find_stop_urls",
+    },
     "standby.probing": {"refuses_peers": "legacy._standby:refuses_peers"},
     "standby.session": {
         "Session": "standby.session:StandbySession",

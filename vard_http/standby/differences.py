@@ -47,6 +47,7 @@ async def learn_settings(
     local: LocalCopy, connection: SourceConnection, members: Sequence[MemberSettings]
 ) -> SourceSettings:
     flags = await connection.source.flags(connection.url)
+    v2_status, _ = await connection.source.try_get(connection.url, "/v2/keys/")
     is_kubernetes = local.revisions.get_live(_KUBERNETES_COMPACTION_KEY) is not None
     sizes = {each.max_request_bytes + 1 for each in members}
     counts = {each.max_txn_ops + 1 for each in members}
@@ -54,7 +55,7 @@ async def learn_settings(
         version=version_numbers((await connection.status()).version),
         has_auth=local.store.auth.enabled,
         uses_jwt=connection.has_jwt,
-        serves_v2=await _serves_v2(connection),
+        serves_v2=None if v2_status is None else v2_status != HTTPStatus.NOT_FOUND,
         requires_client_cert=await _requires_client_cert(connection),
         may_compact_itself=flags.get("auto-compaction-retention", "0") != "0"
         or (local.revisions.compacted > 0 and not is_kubernetes),
@@ -126,13 +127,6 @@ def _differences(source: SourceSettings, own: MemberSettings) -> Iterator[str]:
 
 def version_numbers(version: str) -> tuple[int, ...]:
     return tuple(map(int, re.findall(r"[0-9]+", version)[:3]))
-
-
-async def _serves_v2(connection: SourceConnection) -> bool | None:
-    with suppress(OSError):
-        status, _ = await connection.source.get(connection.url, "/v2/keys/")
-        return status != HTTPStatus.NOT_FOUND
-    return None
 
 
 async def _requires_client_cert(connection: SourceConnection) -> bool:

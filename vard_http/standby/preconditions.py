@@ -1,7 +1,6 @@
 """What must hold before the source is fenced. Each check raises Refused, and changes nothing."""
 
 from collections.abc import Sequence
-from contextlib import suppress
 from http import HTTPStatus
 from typing import Final
 
@@ -12,7 +11,6 @@ from vard_http.standby.errors import Refused
 from vard_http.standby.headroom import MAX_QUOTA_USAGE
 from vard_http.standby.local import LocalCopy
 from vard_http.standby.messages import NOT_UPGRADED, AbortReason
-from vard_http.standby.probing import Probe
 from vard_http.standby.source import Source, SourceConnection
 from vard_http.standby.tasks import all_of
 from vard_http.statemachine.mvcc.standby.state import SourceMember
@@ -104,34 +102,8 @@ async def check_v2(source: Source, urls: Sequence[str], version: str = "") -> No
             "the source has v2 keys, which a standby does not follow: delete them, or give"
             " --discard-v2 to lose them"
         )
-    has_no_v2 = version_numbers(version) >= (3, 6) and not await _serves_http(source, urls)
-    if False not in found and not has_no_v2:
+    if False in found:
+        return
+    replies = await all_of(source.try_get(url, "/version") for url in urls)
+    if version_numbers(version) < (3, 6) or any(status == HTTPStatus.OK for status, _ in replies):
         raise Refused("the source's v2 keys cannot be listed: give --discard-v2 if it has none")
-
-
-async def _serves_http(source: Source, urls: Sequence[str]) -> bool:
-    for url in urls:
-        with suppress(OSError):
-            status, _ = await source.get(url, "/version")
-            return status == HTTPStatus.OK
-    return False
-
-
-def find_stop_urls(members: Sequence[SourceMember], probes: Sequence[Probe]) -> tuple[str, ...]:
-    """Returns URLs that reach each member now, and so will show when it has stopped."""
-    urls: list[str] = []
-    reached = {probe.member_id for probe in probes}
-    has_majority = 2 * sum(member.id in reached for member in members) > len(members)
-    for member in members:
-        advertised = [probe for probe in probes if probe.url in member.client_urls]
-        # A URL of --standby-of is the second choice, since it may be a proxy's.
-        own = [probe for probe in advertised if probe.member_id == member.id]
-        own = own or [probe for probe in probes if probe.member_id == member.id]
-        is_down = has_majority and all(probe.refuses for probe in advertised)
-        if not (own or is_down):
-            raise Refused(
-                f"the source's member {member.name} cannot be reached, so its stop could not be"
-                " seen: add its URL to --standby-of, remove it, or give --source-isolated"
-            )
-        urls += [probe.url for probe in own or advertised]
-    return tuple(urls)

@@ -94,7 +94,7 @@ class Reconciler:
         auth = self._local.store.auth
         if status := await connection.auth_status():
             return (status.enabled, status.authRevision) == (auth.enabled, auth.revision)
-        revision = await self._connection.exported_auth_revision()
+        revision = await connection.exported_auth_revision()
         # Enabling auth is the one change that leaves the revision alone. It needs the root user.
         if not auth.enabled and ROOT in auth.users and await connection.accepts_logins():
             return False

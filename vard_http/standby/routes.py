@@ -8,7 +8,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from vard_http.standby.errors import Refused
-from vard_http.standby.preconditions import find_stop_urls
 from vard_http.standby.probing import Port, Probe, peer_urls_of, probe_all, probe_port
 from vard_http.standby.source import Source, is_local
 from vard_http.standby.tasks import all_of
@@ -52,11 +51,11 @@ class Routes:
 
     def stop_urls(self) -> tuple[str, ...]:
         """Returns URLs that all refuse connections only if every member has stopped."""
-        find_stop_urls(self.members, self.probes)
         urls: list[str] = []
         for member in self.members:
             if not self.urls_of(member):
-                urls += member.client_urls  # It is down already.
+                self._require_down(member)
+                urls += member.client_urls
             elif own := self.direct_urls_of(member) or self._open_peer_urls_of(member):
                 urls += own
             else:
@@ -66,6 +65,18 @@ class Routes:
                     " port to the standby, or give --source-isolated"
                 )
         return tuple(urls)
+
+    def _require_down(self, member: SourceMember) -> None:
+        """The source serves, so if a majority refuses, a firewall does that."""
+        has_majority = 2 * sum(bool(self.urls_of(each)) for each in self.members) > len(
+            self.members
+        )
+        refuses = all(probe.refuses for probe in self.probes if probe.url in member.client_urls)
+        if not (has_majority and refuses):
+            raise Refused(
+                f"the source's member {member.name} cannot be reached, so its stop could not be"
+                " seen: add its URL to --standby-of, remove it, or give --source-isolated"
+            )
 
 
 async def find_routes(

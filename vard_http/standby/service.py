@@ -6,7 +6,7 @@ The other members pass each query to the leader, in a confirmed call (`replica/p
 import asyncio
 import contextlib
 import importlib
-from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Final
@@ -121,15 +121,9 @@ class StandbyService:
         finally:
             self._progress = self._perform = None
 
-    def _until_leader_changes(self) -> Coroutine[None, None, None]:
-        replica = self._replica
-        leadership = (replica.leader, replica.term)
-
-        async def wait() -> None:
-            while (replica.leader, replica.term) == leadership:  # noqa: ASYNC110
-                await asyncio.sleep(POLL_SECONDS)
-
-        return wait()
+    async def _until_leader_changes(self, leader: int, term: int) -> None:
+        while (self._replica.leader, self._replica.term) == (leader, term):  # noqa: ASYNC110
+            await asyncio.sleep(POLL_SECONDS)
 
     async def _refresh(self) -> None:
         while True:
@@ -223,7 +217,7 @@ class StandbyService:
         async def ask() -> None:
             replies.append(await self._post_to_leader(query))
 
-        await first_of(ask(), self._until_leader_changes())
+        await first_of(ask(), self._until_leader_changes(self._replica.leader, self._replica.term))
         if not replies:
             raise Interrupted("the standby's leader has changed")
         return replies[0]

@@ -115,6 +115,12 @@ class Source:
                     body += piece
             return response.status, bytes(body)
 
+    async def try_get(self, url: str, path: str) -> tuple[int | None, bytes]:
+        """The status is None without a response, as from a port that serves only gRPC."""
+        with suppress(OSError):
+            return await self.get(url, path)
+        return None, b""
+
     async def flags(self, url: str) -> dict[str, str]:
         """Returns the member's flags, if it shows them. Its environment and file are unknown."""
         try:
@@ -131,10 +137,7 @@ class Source:
 
     async def has_v2_keys(self, url: str) -> bool | None:
         """Returns None if that cannot be told. No listing shows a hidden key."""
-        try:
-            status, body = await self.get(url, "/v2/keys/")
-        except OSError:
-            return None
+        status, body = await self.try_get(url, "/v2/keys/")
         if status == HTTPStatus.NOT_FOUND:
             return False
         return b'"nodes":' in body if status == HTTPStatus.OK else None
@@ -339,10 +342,7 @@ class SourceConnection:
             return True
 
     async def metric(self, name: str) -> int | None:
-        try:
-            _, body = await self.source.get(self.url, "/metrics")
-        except OSError:
-            return None
+        _, body = await self.source.try_get(self.url, "/metrics")
         found = re.search(rb"^%b (-?\d+(\.\d+)?(e\+\d\d)?)$" % name.encode(), body, re.MULTILINE)
         return int(float(found[1])) if found else None
 

@@ -6,9 +6,10 @@ So the source has no slow watcher, and no compaction overtakes the loading of a 
 import asyncio
 import contextlib
 import os
-import struct
 from collections import deque
 from typing import BinaryIO, Final
+
+from msgspec import msgpack
 
 from vard_http.dial.grpc import Call, CallFailed
 from vard_http.pb.messages import WatchResponse
@@ -16,7 +17,6 @@ from vard_http.replica import ServerReplica
 from vard_http.standby.scratch import append_to, discard, temporary_file
 from vard_http.standby.tasks import cancel
 
-_LENGTH: Final = struct.Struct(">I")
 _BLOCK_BYTES: Final = 1 << 20
 _MAX_FILE_BYTES: Final = 4 << 30
 
@@ -108,7 +108,7 @@ class Spool:
             with contextlib.suppress(OSError):
                 self._file = self._file or temporary_file(self._replica)
                 if self._file.tell() < _MAX_FILE_BYTES:
-                    block = b"".join(_LENGTH.pack(len(each)) + each for each in self._unwritten)
+                    block = msgpack.encode(self._unwritten)
                     await asyncio.to_thread(append_to, self._file, self._replica, block)
                     self._block_sizes.append(len(block))
                     self._unwritten.clear()
@@ -119,7 +119,8 @@ class Spool:
     async def _take_block(self) -> None:
         if self._file is not None and self._block_sizes:
             size = self._block_sizes.popleft()
-            self._split(await asyncio.to_thread(os.pread, self._file.fileno(), size, self._offset))
+            block = await asyncio.to_thread(os.pread, self._file.fileno(), size, self._offset)
+            self._ready += msgpack.decode(block, type=list[bytes])
             self._offset += size
             return
         await self._discard_file()
@@ -133,10 +134,3 @@ class Spool:
             self._file = None
             self._offset = 0
             await asyncio.to_thread(discard, file)
-
-    def _split(self, block: bytes) -> None:
-        end = 0
-        while end < len(block):
-            start = end + _LENGTH.size
-            end = start + _LENGTH.unpack_from(block, end)[0]
-            self._ready.append(block[start:end])

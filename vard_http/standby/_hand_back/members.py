@@ -3,7 +3,7 @@
 import asyncio
 import tempfile
 from collections.abc import AsyncIterator, Iterable
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from dataclasses import replace
 from http import HTTPStatus
 from pathlib import Path
@@ -24,7 +24,7 @@ from vard_http.standby.tasks import all_of
 
 CALL_ERRORS: Final = (CallFailed, Interrupted)
 
-_SIDE_BY_STATUS: Final[dict[int, Side]] = {
+_SIDE_BY_STATUS: Final[dict[int | None, Side]] = {
     HTTPStatus.OK: Side.OLD,
     HTTPStatus.UNAUTHORIZED: Side.OLD,
     HTTPStatus.FORBIDDEN: Side.OLD,
@@ -96,10 +96,8 @@ class Members:
             return Endpoint(url, side, str(error))
 
     async def _program_at(self, url: str) -> Side:
-        with suppress(OSError):
-            status, _ = await self._source.anonymous().get(url, PATH)
-            return _SIDE_BY_STATUS.get(status, Side.UNKNOWN)
-        return Side.UNKNOWN
+        status, _ = await self._source.anonymous().try_get(url, PATH)
+        return _SIDE_BY_STATUS.get(status, Side.UNKNOWN)
 
     async def _side_of(self, connection: SourceConnection, program: Side) -> Side:
         """`program` decides between equal IDs, which the same peer URLs and token give etcd.
