@@ -5,6 +5,7 @@ leader reads all files; the others go by the listing, and read what has changed.
 """
 
 from functools import partial
+from itertools import islice
 from typing import Final, NamedTuple
 
 from vard_http.backup.background.verifier import Verdict, Verifier
@@ -26,6 +27,10 @@ _BUCKET_LEADER_INTERVALS: Final = 2
 _BUCKET_FOLLOWER_INTERVALS: Final = 10
 """A bucket charges for listings. Followers learn from the log when the leader misses a file."""
 
+_FILES_PER_REQUEST: Final = 1000
+_LARGE_IDLE_FACTOR: Final = 3
+"""With more files, an idle leader's audit takes four requests instead of one, so it is rarer."""
+
 
 class AuditResult(NamedTuple):
     progress: BackupProgress
@@ -36,6 +41,8 @@ class AuditResult(NamedTuple):
     finished_at: float
     intervals: int = 1
     """The next audit is due after this many."""
+    listing: list[StoredFile] | None = None
+    """All files of a bucket, if one request has returned them."""
 
     @property
     def is_complete(self) -> bool:
@@ -76,15 +83,30 @@ class Audit:
     async def run(self, progress: BackupProgress, *, thorough: bool) -> AuditResult:
         """Raises OSError."""
         try:
-            listed, route = await threads.in_thread(self._find_route, progress, thorough)
+            listing = await self._list_if_small(progress)
+            listed, route = await threads.in_thread(self._find_route, progress, listing, thorough)
         except Exception:
             self.result = None
             raise
-        self.result = AuditResult(progress, listed, route, self._clock.monotonic())
+        is_idle = self.result is not None and self.result.progress == progress
+        self.result = AuditResult(progress, listed, route, self._clock.monotonic(), listing=listing)
         if self.is_bucket and self.result.is_complete:
             intervals = _BUCKET_LEADER_INTERVALS if thorough else _BUCKET_FOLLOWER_INTERVALS
+            if is_idle and listing is None:
+                intervals *= _LARGE_IDLE_FACTOR
             self.result = self.result._replace(intervals=intervals)
         return self.result
+
+    async def _list_if_small(self, progress: BackupProgress) -> list[StoredFile] | None:
+        """A bucket that was too large is tried again after the next full backup."""
+        last = self.result
+        is_large = last and last.listing is None and _base(last.progress) == _base(progress)
+        if is_large or not self.is_bucket:
+            return None
+        files = await threads.in_thread(
+            lambda: list(islice(self._place.files(), _FILES_PER_REQUEST))
+        )
+        return files if len(files) < _FILES_PER_REQUEST else None
 
     def is_intact(self, piece: Piece, file: StoredFile, *, thorough: bool = False) -> bool:
         """Blocks. Raises OSError."""
@@ -97,7 +119,7 @@ class Audit:
         return self.verifier.check(file, read, thorough=False) is Verdict.DAMAGED
 
     def _find_route(
-        self, progress: BackupProgress, thorough: bool
+        self, progress: BackupProgress, listing: list[StoredFile] | None, thorough: bool
     ) -> tuple[list[Piece], list[Piece]]:
         def is_usable(piece: Piece) -> bool:
             # Of an encrypted file from before this process, nothing but the size can be checked.
@@ -106,7 +128,7 @@ class Audit:
                 return False
             return self.is_intact(piece, stored[piece], thorough=thorough)
 
-        files = TimelineFiles(self._place, progress.cluster_id, progress.timeline)
+        files = TimelineFiles(self._place, progress.cluster_id, progress.timeline, listing)
         stored = dict(files.stored(FULL))
         if base := plan_route(stored, is_usable):
             stored.update(files.stored(SEGMENT, base[0].index + 1))

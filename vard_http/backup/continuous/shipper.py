@@ -200,7 +200,7 @@ class Shipper:
         elif full == self._full:
             self._repair(result)
         if result.route:
-            await self._outlast_children(result.route[-1])
+            await self._outlast_children(result)
         self._has_audited = True
 
     def _repair(self, result: AuditResult) -> None:
@@ -217,11 +217,15 @@ class Shipper:
         self._full = None
         self._start_chain("a file that the newest state needs is missing or damaged")
 
-    async def _outlast_children(self, last: Piece) -> None:
+    async def _outlast_children(self, result: AuditResult) -> None:
         """Shows that an idle cluster goes on, or a restore would take a drill for its successor."""
+        last = result.route[-1]
         if self._clock.time_ns() - last.time_ns < SHIP_INTERVAL_SECONDS * NANOSECONDS_PER_SECOND:
             return
-        for child in await threads.in_thread(self._files.children):
+        files = TimelineFiles(
+            self._destination.place, last.cluster_id, last.timeline, result.listing
+        )
+        for child in await threads.in_thread(files.children):
             if child.timeline not in self._children and child.time_ns >= last.time_ns:
                 self._children.add(child.timeline)
                 self._shipped_version = None

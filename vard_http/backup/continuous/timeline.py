@@ -1,6 +1,6 @@
 """Lists the pieces of one timeline, and deletes no other file. Every method blocks."""
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import takewhile
 
 from vard_http.backup.background._room import Freed, bytes_to_delete
@@ -17,8 +17,16 @@ from vard_http.backup.places.place import Place, StoredFile
 
 
 class TimelineFiles:
-    def __init__(self, place: Place, cluster_id: int, timeline: int) -> None:
+    def __init__(
+        self,
+        place: Place,
+        cluster_id: int,
+        timeline: int,
+        listing: Sequence[StoredFile] | None = None,
+    ) -> None:
+        """With a `listing` of the whole place, it makes none itself."""
         self._place = place
+        self._listing = listing
         self._timeline = timeline
         self._prefixes = {kind: name_prefix(cluster_id, timeline, kind) for kind in (FULL, SEGMENT)}
 
@@ -80,7 +88,7 @@ class TimelineFiles:
         """Returns the oldest full backup of each timeline that has branched off this one."""
         firsts = []
         after = ""
-        while first := next(filter(None, map(parse_piece, self._place.files("", after))), None):
+        while first := next(filter(None, map(parse_piece, self._files("", after))), None):
             firsts.append(first)
             # "~" sorts after the digits, so the next listing skips the rest of that timeline.
             after = name_prefix(first.cluster_id, first.timeline, SEGMENT) + "~"
@@ -89,9 +97,16 @@ class TimelineFiles:
     def stored(self, kind: str, first_index: int = 0) -> Iterator[tuple[Piece, StoredFile]]:
         prefix = self._prefixes[kind]
         after = prefix + format_index(first_index) if first_index else ""
-        for file in self._place.files(prefix, after):
+        for file in self._files(prefix, after):
             if piece := parse_piece(file):
                 yield piece, file
+
+    def _files(self, prefix: str, after: str) -> Iterator[StoredFile]:
+        if self._listing is None:
+            return self._place.files(prefix, after)
+        return (
+            each for each in self._listing if each.name.startswith(prefix) and each.name > after
+        )
 
     def _list(self, kind: str, first_index: int = 0) -> Iterator[Piece]:
         return (piece for piece, _ in self.stored(kind, first_index))
