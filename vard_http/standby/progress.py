@@ -51,6 +51,11 @@ class Progress:
         self.source_revision = max(self.source_revision, source_revision)
         self._unreached.append((at_ns, source_revision))
 
+    def inherit(self, caught_up_ns: int) -> None:
+        """Takes over an earlier leader's bound, because the last verification may be a day old."""
+        if caught_up_ns:
+            self._complete_at_ns = caught_up_ns - int(_FRESH_SECONDS * NANOSECONDS_PER_SECOND)
+
     def forget_samples(self) -> None:
         self.source_revision = 0
         self.comparison = self.compared_at = None

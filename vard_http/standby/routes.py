@@ -68,9 +68,8 @@ class Routes:
 
     def _require_down(self, member: SourceMember) -> None:
         """The source serves, so if a majority refuses, a firewall does that."""
-        has_majority = 2 * sum(bool(self.urls_of(each)) for each in self.members) > len(
-            self.members
-        )
+        reached = list(filter(self.urls_of, self.members))
+        has_majority = 2 * len(reached) > len(self.members)
         refuses = all(probe.refuses for probe in self.probes if probe.url in member.client_urls)
         if not (has_majority and refuses):
             raise Refused(

@@ -34,6 +34,7 @@ from vard_http.standby.status import metrics_of, status_of, with_old_source
 from vard_http.standby.tasks import first_of
 from vard_http.statemachine import history_id
 from vard_http.statemachine.v2 import Directory
+from vard_http.util.units import NANOSECONDS_PER_SECOND
 from vard_http.v2.admin_access import require_administrator
 from vard_http.web.request import CONTENT_JSON, Request, Response, message_response, without_cors
 
@@ -92,6 +93,8 @@ class StandbyService:
         self._progress: Progress | None = None
         self._perform: Callable[[Query], Awaitable[Status]] | None = None
         self._leaders_status: Status | None = None
+        self._caught_up_ns = 0
+        """When the copy was complete, by the last lag that a leader has reported."""
 
     async def run(self) -> None:
         replica = self._replica
@@ -114,6 +117,7 @@ class StandbyService:
         from vard_http.standby.takeover import Takeover
 
         local = LocalCopy(self._replica, is_throttled=self._config.standby_throttle)
+        local.progress.inherit(self._caught_up_ns)
         self._progress = local.progress
         self._perform = Takeover(local, source, self._quota_bytes, self._settings).answer
         try:
@@ -132,6 +136,7 @@ class StandbyService:
 
     async def _fetch_status(self) -> None:
         status = None
+        asked_at_ns = self._replica.clock.time_ns()
         has_source = self._replica.is_standby or self._config.standby_of
         if has_source and not self._replica.is_leader:
             with contextlib.suppress(Interrupted, Refused, TimeoutError):
@@ -139,6 +144,8 @@ class StandbyService:
                 async with asyncio.timeout(_STATUS_TIMEOUT_SECONDS):
                     status = await self._forward(_STATUS)
         self._leaders_status = status
+        if self._replica.is_standby and (known := status or self._progress):
+            self._caught_up_ns = asked_at_ns - int(known.lag_seconds * NANOSECONDS_PER_SECOND)
 
     def copied_until_ns(self) -> int:
         """Returns up to when the copy has all writes of the source, or 0 if that is unknown."""
@@ -147,7 +154,7 @@ class StandbyService:
     def status(self) -> Status:
         if self._leaders_status and self._replica.is_standby and not self._replica.is_leader:
             return self._leaders_status
-        status = status_of(self._replica, self._progress)
+        status = status_of(self._replica, self._progress, self._caught_up_ns)
         if self._leaders_status:
             status = with_old_source(status, self._leaders_status.old_source)
         if self.own_problem and not status.old_source:

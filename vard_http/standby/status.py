@@ -34,7 +34,7 @@ _SOURCE_IS_DOWN: Final = (
 )
 
 
-def status_of(replica: ServerReplica, progress: Progress | None) -> Status:
+def status_of(replica: ServerReplica, progress: Progress | None, caught_up_ns: int = 0) -> Status:
     """`progress` is the leader's, and None on a member that cannot reach a leader."""
     store = replica.mvcc
     revision = store.revisions.revision
@@ -45,6 +45,7 @@ def status_of(replica: ServerReplica, progress: Progress | None) -> Status:
     state = store.standby or StandbyState()
     if progress is None:
         progress = Progress(replica.clock.time_ns, state.verified_at_ns)
+        progress.inherit(caught_up_ns)
         progress.problem = "the standby's leader cannot be reached"
     problem = _problem(state, progress, has_alarm=bool(store.alarms.raised))
     source_revision = max(revision, progress.source_revision)

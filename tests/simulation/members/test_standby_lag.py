@@ -1,0 +1,28 @@
+import asyncio
+import json
+
+from tests.simulation.members.run import simulated_world
+from tests.simulation.schedule import Schedule
+
+PROFILE = "members:size=1,standby_size=3,budget_percent=0,skew_percent=0,counts_as_large=0,kill"
+
+
+async def lose_source_and_leader(world):
+    for site in world.sites:
+        site.start()
+    await asyncio.sleep(30)
+    world.site.stop()
+    world.standby.leaders[0].stop()
+    for seconds in range(1, 8):
+        await asyncio.sleep(1)
+        status = json.loads(
+            await world.api.request(world.standby.any_host(), "GET", "/vard/standby")
+        )
+        assert seconds <= status["lag_seconds"] < seconds + 5 < status["verified_seconds_ago"]
+    assert world.standby.leaders
+
+
+def test_an_election_does_not_raise_the_lag_to_the_age_of_the_last_verification():
+    with simulated_world(PROFILE, 0, Schedule()) as (world, run):
+        world.end_monitoring()
+        run(lose_source_and_leader(world))
