@@ -16,6 +16,7 @@ from tests.cluster.transfers import run
 from tests.harness.processes import Endpoint, Server, etcd_release, start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.v3 import post_v3
+from tests.releases import unpack
 from tests.standby.support import (
     SOURCE_FLAGS,
     client,
@@ -126,6 +127,20 @@ def test_etcd_gets_everything_and_clients_log_in_again(site):
             anonymous.put("k", "anonymous")
     assert "already" in succeeds(site.old, *site.command("false"))
     assert site.file.stat().st_mode & 0o777 == 0o600
+
+
+def test_the_release_before_keeps_the_fence_and_can_hand_back(site, tmp_path_factory):
+    fails(site.old, *site.command(site.stop, "false"), "--wait=1")
+    site.old.source = unpack("0.9.0", tmp_path_factory.mktemp("release"))
+    site.old.kill()
+    site.old.spawn()
+    assert "CORRUPT" in etcdctl(site.old, "alarm", "list")
+    assert not accepts_writes(site.old)
+    assert "undone" in fails(site.old, *site.command("false"))
+    assert accepts_writes(site.old)
+    before = content(site.old)
+    succeeds(site.old, *site.command(kill_command(site.old), site.restore, site.start))
+    assert content(site.etcd) == before
 
 
 def test_the_dry_run_changes_nothing(site):
