@@ -2,16 +2,18 @@
 
     python -m tests.simulation.members.background [--hours N] [FEATURE ...]
 
-Three members hold 1 MB, which counts as too large to hash. Their leader restarts halfway. Raft's
-timers are slower than by default, which saves time, and changes nothing that is counted.
+Three members hold 1 MB, which counts as too large to hash. Their leader restarts halfway. For a
+standby, each side has one member, since only one of each uses the link. Raft's timers and the polls
+in `_LOCAL_POLLS` are slower than by default, which saves time, and changes nothing that is counted.
 
-A whole day takes hours to simulate. With fewer --hours, all hourly and daily work still happens as
-often as in a day, and only the polls and the writes between are fewer.
+With fewer --hours, all hourly and daily work still happens as often as in a day, and only the polls
+and the writes between are fewer.
 """
 
 import argparse
 import asyncio
 import contextlib
+import gc
 import sys
 import tomllib
 from collections import Counter
@@ -22,6 +24,7 @@ import pyrage
 import pytest
 
 from tests.simulation.members.api import Failed
+from tests.simulation.members.host import Host
 from tests.simulation.members.run import simulated_world
 from tests.simulation.schedule import Schedule
 from tests.simulation.system import tcp
@@ -29,6 +32,7 @@ from vard_http.backup.background import verifier
 from vard_http.backup.continuous import audit
 from vard_http.backup.places.local import Draft, LocalDirectory
 from vard_http.pb.messages import PutRequest
+from vard_http.pb.protobuf import encode
 from vard_http.standby import verification
 from vard_http.standby.source import SourceConnection
 
@@ -41,20 +45,49 @@ _KEPT_BACKUPS = 12
 _KEYS = 1000
 _VALUE_BYTES = 1000
 _FILES_PER_LISTING = 1000
+_CALL_OVERHEAD_BYTES = 68
+"""A unary call has five HTTP/2 frames, two gRPC prefixes, and HPACK's indexes of its headers."""
+
 _PROFILE = (
-    "members:size=3,budget_percent=0,append_bytes=1048576,skew_percent=0,election_ms=5000,"
+    "members:auto_rejoin=0,budget_percent=0,append_bytes=1048576,skew_percent=0,election_ms=20000,"
     "snapshot_count=10000,catch_up_entries=5000,counts_as_large=0,history_bytes=0,pre_vote=1,kill"
 )
 _FLAGS = {
-    "heartbeat-interval": 1000,
+    "heartbeat-interval": 4000,
+    "enable-fairness": "false",
     "auto-compaction-retention": "1m",
     "corrupt-check-time": "0s",
     "claim-version": "3.5.30",
 }
 
+_LOCAL_POLLS = {
+    "backup.background._room.CHECK_INTERVAL_SECONDS": 60,
+    "backup.continuous.service.POLL_SECONDS": 2,
+    "monitoring.reports.statistics._READING_INTERVAL_SECONDS": 30,
+    "peer.outbound.INBOUND_CHECK_SECONDS": 60,
+    "rejoin.detection.SERVING_INTERVAL_SECONDS": 600,
+    "rejoin.supervisor.CHECK_INTERVAL_SECONDS": 60,
+    "replica.cluster.history.IDLE_POLL_SECONDS": 5,
+    "replica.cluster.introduction.INTERVAL_SECONDS": 60,
+    "replica.cycle.periodic.HOUSEKEEPING_INTERVAL_SECONDS": 10,
+    "replica.cycle.periodic.LEADER_TICK_INTERVAL_SECONDS": 10,
+    "replica.maintenance.free_space.CHECK_INTERVAL_SECONDS": 60,
+    "replica.maintenance.history_erasure.POLL_SECONDS": 60,
+    "replica.maintenance.indexing.CHECK_INTERVAL_SECONDS": 60,
+    "standby.local._RECHECK_SECONDS": 60,
+    "standby.service.REFRESH_SECONDS": 60,
+    "standby.startup.POLL_SECONDS": 60,
+    "v3.backend.backend.TICK_INTERVAL_SECONDS": 10,
+    "v3.integrity.hash_check.POLL_INTERVAL_SECONDS": 3600,
+    "v3.leases.lessor.LEASE_CHECK_INTERVAL_SECONDS": 60,
+    "web.accounting.recorder.TICK_INTERVAL_SECONDS": 60,
+}
+"""None of these sets the rate of requests to the bucket or the source."""
+
 
 def _install_meters(patch, world, costs):
     """The directory stands in for a bucket, so each call counts as the request that it would be."""
+    list_files = LocalDirectory.files
 
     def meter(owner, method, name, amount=lambda *_: 1):
         original = getattr(owner, method)
@@ -65,12 +98,11 @@ def _install_meters(patch, world, costs):
 
         patch.setattr(owner, method, metered)
 
-    def pages(_, prefix="", after=""):
-        names = (path.name for path in world.bucket.directory.iterdir())
-        return (
-            1
-            + sum(name > after and name.startswith(prefix) for name in names) // _FILES_PER_LISTING
-        )
+    def list_in_pages(*arguments):
+        costs["lists"] += 1
+        for number, file in enumerate(list_files(*arguments)):
+            costs["lists"] += number > 0 and number % _FILES_PER_LISTING == 0
+            yield file
 
     def between_sites(connection, data):
         subnets = {address.rpartition(".")[0] for address in connection._route}
@@ -79,10 +111,34 @@ def _install_meters(patch, world, costs):
     meter(Draft, "publish", "puts")
     meter(Draft, "write", "uploaded_bytes", lambda _, data: len(data))
     meter(LocalDirectory, "open", "gets")
-    meter(LocalDirectory, "files", "lists", pages)
+    patch.setattr(LocalDirectory, "files", list_in_pages)
     meter(verifier.Verifier, "record_written", "lists")
     meter(tcp.Connection, "write", "link_bytes", between_sites)
     meter(SourceConnection, "call", "calls")
+
+
+def _replay_repeated_calls(patch, world, costs):
+    """Until the source applies an entry, a repeated call is counted, but gets the last response.
+
+    A standby makes a million calls a day, and HTTP/2 would take most of the simulation's time.
+    """
+    (source,) = world.site.hosts
+    send = SourceConnection.call
+    last = {}
+
+    async def call(connection, method, request, *arguments):
+        body = encode(request)
+        state = (connection, source.replica.applied)
+        known_state, response, size = last.get((method, body), (None, None, 0))
+        if state == known_state:
+            costs["link_bytes"] += size
+            return response
+        response = await send(connection, method, request, *arguments)
+        size = _CALL_OVERHEAD_BYTES + len(body) + len(encode(response))
+        last[method, body] = state, response, size
+        return response
+
+    patch.setattr(SourceConnection, "call", call)
 
 
 def _shorten_day(patch, hours):
@@ -96,16 +152,27 @@ def _shorten_day(patch, hours):
 
 async def _put(world, number):
     value = world.system.stream(f"value {number}").randbytes(_VALUE_BYTES)
-    with contextlib.suppress(Failed):
-        await world.site.call("KV/Put", PutRequest(b"%d" % (number % _KEYS), value))
+    for leader in world.site.leaders:
+        with contextlib.suppress(Failed):
+            await world.api.call(leader, "KV/Put", PutRequest(b"%d" % (number % _KEYS), value))
 
 
-async def _put_each_second(world):
-    for number in count(_KEYS):
-        await asyncio.gather(_put(world, number), asyncio.sleep(1))
+async def _put_one_per_second(world, burst):
+    for first in count(_KEYS, burst):
+        puts = (_put(world, number) for number in range(first, first + burst))
+        await asyncio.gather(*puts, asyncio.sleep(burst))
 
 
-async def _operate(world, load, hours, costs):
+async def _free_memory(world):
+    """The simulator keeps every task, and collects no garbage."""
+    while True:
+        await asyncio.sleep(600)
+        for process in world.system.processes:
+            process.tasks = [task for task in process.tasks if not task.done()]
+        gc.collect(0)
+
+
+async def _operate(world, feature, load, hours, costs):
     world.site.start()
     await world.site.until_serving()
     for number in range(_KEYS):
@@ -114,8 +181,10 @@ async def _operate(world, load, hours, costs):
         world.standby.start()
     await asyncio.sleep(60)
     costs.clear()
+    world.spawn(_free_memory(world))
     if load == "busy":
-        world.spawn(_put_each_second(world))
+        # Bursts are cheaper to simulate, and a scheduled backup sees only their result.
+        world.spawn(_put_one_per_second(world, burst=20 if feature == "scheduled" else 1))
     await asyncio.sleep(hours * 1800)
     (leader,) = (world.standby or world.site).leaders
     leader.kill()
@@ -125,18 +194,24 @@ async def _operate(world, load, hours, costs):
     costs["stored_bytes"] = sum(path.stat().st_size for path in world.bucket.directory.iterdir())
 
 
-def measure(feature, load, hours):
+def measure(feature, load, hours, *, replays=True):
     """Returns the costs that are not zero, without those of the first minute."""
     costs = Counter()
-    profile = f"{_PROFILE},standby_size={int(feature == 'standby')}"
+    sizes = "size=1,standby_size=1" if feature == "standby" else "size=3"
+    profile = f"{_PROFILE},{sizes}"
     with (
         simulated_world(profile, 0, Schedule()) as (world, run),
         pytest.MonkeyPatch.context() as patch,
     ):
         world.end_monitoring()
+        patch.setattr(Host, "_after_turn", lambda _: None)
+        for name, value in _LOCAL_POLLS.items():
+            patch.setattr(f"vard_http.{name}", value)
         patch.setattr(verification, "MAX_HASHED_BYTES", 0)
         patch.setattr(audit, "is_url", lambda _: True)
         _shorten_day(patch, hours)
+        if replays and world.standby:
+            _replay_repeated_calls(patch, world, costs)
         _install_meters(patch, world, costs)
         backups = {
             "backup-dir": world.bucket.directory,
@@ -147,7 +222,7 @@ def measure(feature, load, hours):
         }
         for host in world.hosts:
             host.flags |= _FLAGS if world.standby else _FLAGS | backups
-        run(_operate(world, load, hours, costs))
+        run(_operate(world, feature, load, hours, costs))
     return +costs
 
 
