@@ -19,10 +19,12 @@ from tests.standby.support import (
     await_equal,
     await_problem,
     await_status,
+    client,
     eventually,
     fails,
     follow_advice,
     hidden_address,
+    kill_command,
     succeeds,
     url_of,
 )
@@ -96,6 +98,21 @@ def test_a_snapshot_ends_before_it_fills_the_quota(remote, monkeypatch):
         post_v3(etcd, "maintenance/defragment")
         follow_advice(standby, status["advice"])
         await_equal(etcd, standby)
+
+
+def test_old_revisions_of_a_store_that_recovers_stop_no_snapshot_and_no_takeover():
+    flags = ["--quota-mode=recover", "--quota-backend-bytes=1000000"]
+    with start_server("vard", flags) as full:
+        put(full, "live", "v" * 800_000)
+        for _ in range(16):
+            put(full, "rewritten", "v" * 10_000)
+        settings = {"quota_mode": "recover", "quota_backend_bytes": 1_000_000}
+        with Server(standby_of=url_of(full), **settings) as standby:
+            await_equal(full, standby)
+            assert int(post_v3(full, "maintenance/status")["dbSize"]) > 950_000
+            succeeds(standby, "standby", "takeover", "--yes", "--stop-source", kill_command(full))
+            with client(standby) as writer:
+                assert writer.put("rewritten", "v" * 10_000)
 
 
 def test_an_unknown_quota_is_taken_to_be_close(remote, monkeypatch):

@@ -109,7 +109,7 @@ class Governor:
     ) -> None:
         try:
             async with _second_connection(connection) as monitor:
-                check_space = _space_check(monitor, await monitor.quota_bytes())
+                check_space = _space_check(monitor, await monitor.alarm_bytes())
                 await check_space()
                 await first_of(receive(), _poll(check_space), self._fail_on_stall(monitor))
         except CallFailed as error:

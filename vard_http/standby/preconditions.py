@@ -48,7 +48,10 @@ def check_standby(local: LocalCopy, quota_bytes: int) -> None:
         raise Refused(f"the standby is {local.progress.lag_seconds:.0f} s behind")
     if local.store.alarms.raised:
         raise Refused("the standby has an alarm: see `vardctl alarm list`")
-    if quota_bytes and local.store.size > MAX_QUOTA_USAGE * quota_bytes:
+    size = local.store.size
+    if local.replica.settings.recovers_from_quota:
+        size -= local.store.revisions.obsolete.readable_bytes
+    if quota_bytes and size > MAX_QUOTA_USAGE * quota_bytes:
         raise Refused("the standby is close to its quota: raise its --quota-backend-bytes")
 
 
@@ -69,7 +72,7 @@ async def list_members(connection: SourceConnection) -> tuple[SourceMember, ...]
 async def check_quota(source: Source, url: str) -> None:
     async with source.connect(url) as connection:
         status = await connection.status()
-        quota = await connection.quota_bytes()
+        quota = await connection.alarm_bytes()
     if quota and 0 < MAX_QUOTA_USAGE * quota < status.dbSize:
         raise Refused(
             f"{url} is close to its quota, and a NOSPACE alarm would break the fence: compact and"

@@ -242,6 +242,11 @@ class SourceConnection:
             or None
         )
 
+    async def alarm_bytes(self) -> int | None:
+        """Works like `quota_bytes`, but --quota-mode=recover raises no alarm at any size."""
+        recovers = await self.metric('vard_live_data_ratio{limit="quota"}') is not None
+        return -1 if recovers else await self.quota_bytes()
+
     async def scan_seconds(self) -> float:
         """Returns how long the member may be silent while it reads its whole database."""
         return _MIN_SCAN_SECONDS + (await self.status()).dbSize / _SLOWEST_SCAN_BYTES_PER_SECOND
@@ -343,7 +348,8 @@ class SourceConnection:
 
     async def metric(self, name: str) -> int | None:
         _, body = await self.source.try_get(self.url, "/metrics")
-        found = re.search(rb"^%b (-?\d+(\.\d+)?(e\+\d\d)?)$" % name.encode(), body, re.MULTILINE)
+        pattern = rb"^%b (-?\d+(\.\d+)?(e[+-]\d\d)?)$" % re.escape(name.encode())
+        found = re.search(pattern, body, re.MULTILINE)
         return int(float(found[1])) if found else None
 
     async def alarms(self) -> set[tuple[int, int]]:
