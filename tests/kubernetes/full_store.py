@@ -19,7 +19,8 @@ from tests.kubernetes.process import run as run_program
 from tests.kubernetes.programs import find_kubectl
 
 QUOTA_BYTES = 32 << 20
-SECONDS = 600
+FULL_SECONDS = 600
+FILL_TIMEOUT_SECONDS = 900
 NODES = 10
 ROLLOUT_TIMEOUT_SECONDS = 30
 
@@ -45,7 +46,9 @@ def run(programs, directory, store):
         with step(f"start on {store}"):
             plane.start()
             scenario.prepare()
-        with step(f"create and rewrite ConfigMaps for {SECONDS} s"):
+        with step(
+            f"create and rewrite ConfigMaps until the store has been full for {FULL_SECONDS} s"
+        ):
             scenario.run_clients()
         findings = scenario.space_findings()
         with step("delete them with kubectl"):
@@ -71,6 +74,7 @@ class Scenario:
         self.attempts = Counter()
         self.failures = Counter()
         self.first_failures = {}
+        self.is_full = threading.Event()
 
     def request(self, method, path, body=None):
         status, text = self.plane.apiserver.request(method, path, body)
@@ -99,7 +103,9 @@ class Scenario:
         with ThreadPoolExecutor(len(pauses)) as pool:
             clients = [pool.submit(self.repeat, *each, stop) for each in pauses.items()]
             try:
-                time.sleep(SECONDS)
+                if not self.is_full.wait(FILL_TIMEOUT_SECONDS):
+                    raise Failure("the store did not fill up")
+                time.sleep(FULL_SECONDS)
             finally:
                 stop.set()
         for client in clients:
@@ -114,6 +120,8 @@ class Scenario:
                 action(number)
             except Failure as failure:
                 self.failures[name] += 1
+                if "space exceeded" in str(failure):
+                    self.is_full.set()
                 elapsed = time.monotonic() - started
                 self.first_failures.setdefault(name, f", first after {elapsed:.0f} s: {failure}")
             if stop.wait(pause_seconds):
