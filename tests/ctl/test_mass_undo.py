@@ -9,7 +9,9 @@ from unittest import mock
 import pytest
 
 from tests.ctl.in_process import run_with_environment
+from tests.harness.processes import start_server
 from tests.monitoring.support import enable_v3_auth, eventually, report, v2_client, v3_client
+from tests.releases import unpack
 from vard_http.client import ClientError
 from vard_http.client.v3.keys import commit, put_operation
 from vard_http.ctl.apis._recent_writes import history_query
@@ -116,7 +118,36 @@ def test_deleted_keys_outlive_the_churn_of_others(restarts):
         assert re.fullmatch(rf"{revision + 1} .* 127.0.0.1 +delete +/app/0 and 299 more", line)
         result = vardctl(server, f"restore --v3 --yes /app/@{revision}")
         assert state(server).items() > keys.items()
-        assert (result.status, "may be missing" in result.err) == (4 * restarts, restarts)
+        assert result.status == 0
+
+
+def test_after_a_queue_and_a_restart_only_the_queue_has_gaps():
+    with Server(quota_backend_bytes=QUOTA_BYTES, quota_mode="recover", **SMALL_HISTORY) as server:
+        keys, revision = fill_and_delete(server, ["/app/"])
+        with v3_client(server) as client:
+            for number in range(40):
+                client.put(f"/queue/{number}", "v" * 50_000)
+                client.delete(f"/queue/{number}")
+        server.restart()
+        result = vardctl(server, f"restore --v3 --yes /app/@{revision}")
+        assert (result.status, state(server)) == (0, keys)
+        assert vardctl(server, f"restore --v3 --yes /queue/@{revision + 2}").status == 4
+
+
+def test_keys_that_the_release_before_has_dropped_are_reported_missing(tmp_path):
+    flags = ["--history-bytes=20000"]
+    with start_server("vard", [*flags, "--history-deleted-bytes=-1"]) as process:
+        url = process.endpoint.client_url
+        server = mock.Mock(endpoint=url, endpoints=[url])
+        _, revision = fill_and_delete(server, ["/app/"])
+        process.extra_flags = flags
+        for source in (unpack("0.9.0", tmp_path), None):
+            churn_and_compact(server)
+            process.terminate()
+            process.source = source
+            process.start()
+        result = vardctl(server, f"restore --v3 --yes /app/@{revision}")
+        assert (result.status, "does not go back" in result.err) == (4, True)
 
 
 @pytest.mark.parametrize("cause", ["history-bytes", "purge", "disk", "backups"])
@@ -137,7 +168,8 @@ def test_deleted_keys_give_way(cause, monkeypatch, tmp_path):
             free_bytes.return_value = 70 << 20
         eventually(lambda: report(server, "usage")["root"].get("history_bytes", 0) <= 20_000)
         assert vardctl(server, f"restore --v3 --yes /app/@{revision}").status == 4
-        assert state(server).keys() == {b"/churn"}
+        restored = state(server).keys() - {b"/churn"}
+        assert len(restored) * 2000 <= (0 if cause == "purge" else 20_000)
 
 
 @pytest.mark.parametrize("seed", range(8))

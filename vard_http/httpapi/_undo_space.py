@@ -7,12 +7,15 @@ an interrupted undo can be repeated only if the key history keeps what that comp
 import asyncio
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from vard_http.httpapi.history_queries import HistoryQuery, key_range, revision_of_query
 from vard_http.httpapi.service import Service
 from vard_http.pb.messages import AlarmType
 from vard_http.replica import ServerReplica
 from vard_http.replica.maintenance._history_limits import spare_disk_bytes
 from vard_http.statemachine.mvcc._bulk_writes import BulkWrite, Fit
+from vard_http.statemachine.mvcc.keys.key_history import DeletionLimits
 from vard_http.statemachine.mvcc.keys.key_index import bounds
 from vard_http.statemachine.mvcc.keys.obsolete import ROW_OVERHEAD_BYTES
 from vard_http.statemachine.mvcc.keys.stamps import revision_of, size_of
@@ -46,7 +49,7 @@ async def _survives_compaction(
 ) -> bool:
     """Returns True only if the history would keep every old value that the query finds now.
 
-    Rows are dropped oldest first, so it has to hold those of all keys since the query's moment.
+    Unprotected rows are dropped oldest first, so it has to hold those of all keys since then.
     """
     revisions = replica.mvcc.revisions
     rules = replica.v3.history_rules
@@ -55,34 +58,26 @@ async def _survives_compaction(
     now = replica.clock.time_ns()
     expired = revisions.revision_at(now - rules.max_age_ns)
     unprotected = revisions.revision_at(now - rules.deletion_age_ns)
-    has_room = spare_disk_bytes(replica, writes.added) >= 0
-    protects = has_room and rules.deletions.max_bytes > 0
+    if spare_disk_bytes(replica, writes.added) < 0:
+        rules = replace(rules, deletions=DeletionLimits())
 
-    deleted_bytes = 0
-    deleted_memory_bytes = 0
-    other_bytes = max(0, writes.added - writes.growth)  # The undo makes old revisions too.
-    other_rows = 0
-    needs_others = False
-    for number, row in enumerate(revisions.obsolete.copy()):
+    size = max(0, writes.added - writes.growth)  # The undo makes old revisions too.
+    count = 0
+    needs_unprotected = False
+    for number, row in enumerate(revisions.obsolete.after_compaction(rules, unprotected)):
         if number % _SLICE_ROWS == 0:
             await asyncio.sleep(0)
-        if row.changed_at <= then:
+        if row is None or row.changed_at <= then:
             continue
         key = row.item.key
         is_needed = first <= key and (end is None or key < end)
         if rules.hides(key, row.changed_at):
             if is_needed and max(revisions.compacted, revision_of(row.stamp)) <= then:
                 return False
-        elif protects and row.changed_at > unprotected and row.belongs_to_deletion:
-            size, memory_bytes = row.protection_cost
-            deleted_bytes += size
-            deleted_memory_bytes += memory_bytes
         elif is_needed and row.revision <= expired:
             return False
         else:
-            other_bytes += size_of(row.stamp) + ROW_OVERHEAD_BYTES
-            other_rows += 1
-            needs_others |= is_needed
-    if needs_others and not rules.holds(other_bytes, other_rows):
-        return False
-    return rules.deletions.holds(deleted_bytes, deleted_memory_bytes)
+            size += size_of(row.stamp) + ROW_OVERHEAD_BYTES
+            count += 1
+            needs_unprotected |= is_needed
+    return not needs_unprotected or rules.holds(size, count)

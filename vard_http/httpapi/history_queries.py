@@ -487,7 +487,8 @@ async def _v3_page(
     first, end = bounds(*key_range(query))
     items, next_key = revisions.visit(max(first, query.start or b""), end, 0, _PAGE_KEYS)
     obsolete = revisions.obsolete
-    deletions_start = obsolete.deletions_start if revision < obsolete.deletions_start else 0
+    last_gap = obsolete.deletion_gaps.last_below(query.key)
+    deletions_start = last_gap if revision < last_gap else 0
     bound = start_of(revision + 1)
     stamps = {}
     doubtful = {}

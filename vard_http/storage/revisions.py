@@ -423,8 +423,11 @@ class SqliteRevisions:
         """Returns whether `clean_up` has anything to do."""
         return bool(self._dropped or self.generations.garbage) or self._table.has_old_rows
 
-    def clean_up(self) -> None:
-        """Deletes a slice of discarded stores or dropped rows, or migrates one of old rows."""
+    def clean_up(self, *, is_urgent: bool = False) -> None:
+        """Deletes a slice of discarded stores or dropped rows, or migrates one of old rows.
+
+        An urgent slice is one large step, which delays writes more, but costs far less per row.
+        """
         if self.generations.garbage:
             self.delete_garbage()
             return
@@ -434,7 +437,7 @@ class SqliteRevisions:
             return
         with self._database.transaction() as connection:
             # Like the metadata, deletions have to wait until all rows are on disk.
-            deleted = self._delete(connection) if self.write(connection) else []
+            deleted = self._delete(connection, is_urgent) if self.write(connection) else []
         self.written()
         for number in deleted:
             self.dropped_bytes -= self._dropped.pop(number)
@@ -465,13 +468,14 @@ class SqliteRevisions:
     def erase_deleted_keys(self, number: int) -> int | None:
         return self._table.index.erase_deleted(number)
 
-    def _delete(self, connection: sqlite3.Connection) -> list[int]:
+    def _delete(self, connection: sqlite3.Connection, is_urgent: bool) -> list[int]:
         """Deletes a slice of the dropped rows, and returns their numbers."""
         numbers = list(islice(self._dropped, DELETE_STEP_ROWS * DELETE_SLICE_STEPS))
         started_at = clocks.monotonic()
         fraction = min(1.0, (started_at - self._deleted_at) / _FULL_SLICE_PAUSE_SECONDS)
+        step_rows = len(numbers) if is_urgent else DELETE_STEP_ROWS
         count = 0
-        while step := numbers[count : count + DELETE_STEP_ROWS]:
+        while step := numbers[count : count + step_rows]:
             sizes = [self._dropped[number] for number in step]
             step = step[: count_fitting(sizes, _DELETE_STEP_BYTES)]
             self._table.delete(connection, step)

@@ -310,9 +310,9 @@ class Storage:
         """Returns whether `clean_up` has anything to do."""
         return self._revisions.has_cleanup
 
-    def clean_up(self) -> None:
+    def clean_up(self, *, is_urgent: bool = False) -> None:
         """Deletes a slice of the dropped v3 rows, after migrating those of an earlier version."""
-        self._reclaim(self._revisions.clean_up)
+        self._reclaim(lambda: self._revisions.clean_up(is_urgent=is_urgent))
 
     def verify_slice(self) -> bool:
         """Checks a slice of the values and rows, and returns whether more may remain.

@@ -1,4 +1,4 @@
-"""Finds the memory limit that a container or systemd has set for this process."""
+"""Finds the memory limit that a container or systemd has set for this process, and divides it."""
 
 import contextlib
 from collections.abc import Iterator
@@ -7,6 +7,21 @@ from typing import Final
 
 _NO_LIMIT_BYTES: Final = 1 << 60
 """cgroup v1 reports a number above this if there is no limit, and v2 the word `max`."""
+
+_PROCESS_BYTES: Final = 128 << 20
+_MIN_INDEX_DIVISOR: Final = 16
+
+_SHARES: Final = 6
+DELETED_SHARES: Final = 2
+"""Live keys get one share. They take three while they are being deleted, and two in the history.
+
+Both can happen at once, which leaves one share for the rest of the history and for requests.
+"""
+
+
+def index_capacity(limit_bytes: int) -> int:
+    """Returns how much of a memory limit the v3 keys and their readable revisions may take."""
+    return max(1, (limit_bytes - _PROCESS_BYTES) // _SHARES, limit_bytes // _MIN_INDEX_DIVISOR)
 
 
 def memory_limit_bytes(setting: int, root: Path = Path("/")) -> int:

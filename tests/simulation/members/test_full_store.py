@@ -176,6 +176,23 @@ def test_small_keys_are_stopped_by_the_memory_limit():
     simulate(scenario, "size=1", memory_limit_bytes=3_000_000)
 
 
+def test_new_keys_wait_for_a_sweep_that_lags_while_updates_go_on():
+    async def scenario(world):
+        assert await put(world, b"/other/key", 1)
+        await fill(world, b"/a/%d", 1, clients=10)
+        with world.site.any_host().replica.v3.pause_sweeping():
+            await world.site.call("KV/DeleteRange", pb.DeleteRangeRequest(b"/a/", b"/a0"))
+            await asyncio.sleep(2)
+            refill = asyncio.create_task(fill(world, b"/b/%d", 1, clients=10))
+            await asyncio.sleep(3)
+            assert 0.1 < await level(world, "memory") < 0.45
+            assert await put(world, b"/other/key", 1)
+        await refill
+        assert await level(world, "memory") > 0.84
+
+    simulate(scenario, "size=1", memory_limit_bytes=500_000)
+
+
 def test_keys_from_before_the_memory_limit_stop_nobody():
     async def scenario(world):
         for number in range(200):

@@ -7,6 +7,7 @@ from vard_http.config import Config
 from vard_http.replica.replica import Replica
 from vard_http.statemachine.mvcc.keys.key_history import DeletionLimits
 from vard_http.storage.key_history import HISTORY_BYTES
+from vard_http.util._memory_limit import DELETED_SHARES, index_capacity
 
 _MIN_DISK_ROOM_BYTES: Final = 16 << 20
 """Deleted keys give way once the disk would take fewer new bytes than this."""
@@ -26,6 +27,9 @@ def deletion_limits(config: Config, memory_limit_bytes: int) -> DeletionLimits:
     size = config.history_deleted_bytes
     if size < 0:
         size = config.quota_backend_bytes if config.quota_backend_bytes > 0 else _DEFAULT_BYTES
+    if config.quota_mode == "recover" and memory_limit_bytes:
+        # Deleting all keys causes a compaction in this mode, so all of them have to fit.
+        return DeletionLimits(size, DELETED_SHARES * index_capacity(memory_limit_bytes))
     memory = memory_limit_bytes or os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
     return DeletionLimits(size, min(_MAX_MEMORY_BYTES, memory // _DELETED_MEMORY_DIVISOR))
 

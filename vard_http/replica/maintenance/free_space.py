@@ -30,11 +30,13 @@ CHECKS_BEFORE_SHRINKING: Final = 3
 """Free pages are left alone if new writes use them up within this many checks."""
 
 
-def start_cleanup(replica: Replica[Any], done: Callable[[object], None]) -> bool:
+def start_cleanup(
+    replica: Replica[Any], done: Callable[[object], None], *, is_urgent: bool = False
+) -> bool:
     """Deletes a slice of the compacted rows as `run_paced` does. Returns False if none is left."""
     if not replica.storage.has_cleanup:
         return False
-    run_paced(replica, replica.storage.clean_up, done)
+    run_paced(replica, partial(replica.storage.clean_up, is_urgent=is_urgent), done)
     return True
 
 

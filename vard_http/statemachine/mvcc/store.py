@@ -23,6 +23,7 @@ from vard_http.pb.protobuf import Message
 from vard_http.statemachine.mvcc.alarms import AlarmStore
 from vard_http.statemachine.mvcc.auth.auth_store import AuthStore
 from vard_http.statemachine.mvcc.errors import KEY_NOT_FOUND
+from vard_http.statemachine.mvcc.keys._deletions import DeletionGaps
 from vard_http.statemachine.mvcc.keys.key_index import Item
 from vard_http.statemachine.mvcc.keys.keyvalue import fields_of
 from vard_http.statemachine.mvcc.keys.revisions import (
@@ -70,8 +71,15 @@ _STATE_FORMAT: Final = struct.Struct(">QqqQ")
 
 
 _HISTORY_NAME: Final = "history"
-_HISTORY_FORMAT: Final = struct.Struct(">q?")
+_HISTORY_FORMAT: Final = struct.Struct(">qB")
 """The entry "history" exists after a compaction. It holds two attributes of ObsoleteRows."""
+
+_GAPS_NAME: Final = "history-gaps"
+_EXPIRED_WITH_GAPS: Final = 2
+"""As `has_expired`, this says that the entry with the DeletionGaps is up to date.
+
+0.9 ignores that entry. It reads this value as true, and writes 1 whenever it drops a row.
+"""
 
 _BUMP_NAME: Final = "bump"
 """This entry holds `Revisions.bumped_to` in decimal, unless that is 0."""
@@ -160,8 +168,10 @@ class MvccStore:
             self.set_standby(decode_state(metadata[_STANDBY_NAME]))
         obsolete = self.revisions.obsolete
         if _HISTORY_NAME in metadata:
-            history = _HISTORY_FORMAT.unpack(metadata[_HISTORY_NAME])
-            obsolete.history_start, obsolete.has_expired = history
+            obsolete.history_start, expired = _HISTORY_FORMAT.unpack(metadata[_HISTORY_NAME])
+            obsolete.has_expired = bool(expired)
+            if expired == _EXPIRED_WITH_GAPS and _GAPS_NAME in metadata:
+                obsolete.deletion_gaps = DeletionGaps.decode(metadata[_GAPS_NAME])
         elif compacted > 0:
             # An earlier version, or etcd, has dropped all compacted rows.
             obsolete.history_start = compacted
@@ -180,6 +190,8 @@ class MvccStore:
         leases = ((_lease_name(lease), _encode_ttl(lease)) for lease in list(self.leases))
         if self.revisions.compacted > 0:
             state[_HISTORY_NAME] = self._encode_history()
+        if self.revisions.obsolete.has_expired:
+            state[_GAPS_NAME] = self._encode_gaps()
         if self.revisions.bumped_to:
             state[_BUMP_NAME] = b"%d" % self.revisions.bumped_to
         if self.revisions.staged:
@@ -220,6 +232,8 @@ class MvccStore:
     def persist_history(self) -> None:
         """Schedules the start of the key history to be written together with the rows."""
         self.revisions.rows.set_metadata(_HISTORY_NAME, self._encode_history)
+        if self.revisions.obsolete.has_expired:
+            self.revisions.rows.set_metadata(_GAPS_NAME, self._encode_gaps)
 
     def persist_staged(self) -> None:
         staged = self.revisions.staged
@@ -248,7 +262,11 @@ class MvccStore:
 
     def _encode_history(self) -> bytes:
         obsolete = self.revisions.obsolete
-        return _HISTORY_FORMAT.pack(obsolete.history_start, obsolete.has_expired)
+        expired = _EXPIRED_WITH_GAPS if obsolete.has_expired else 0
+        return _HISTORY_FORMAT.pack(obsolete.history_start, expired)
+
+    def _encode_gaps(self) -> bytes:
+        return self.revisions.obsolete.deletion_gaps.encode()
 
     def _encode_state(self) -> bytes:
         return _STATE_FORMAT.pack(self.applied, *self.revisions.state())

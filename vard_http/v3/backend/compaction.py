@@ -19,7 +19,7 @@ from typing import Final
 from vard_http.replica import ServerReplica
 from vard_http.replica.maintenance._history_limits import spare_disk_bytes
 from vard_http.replica.maintenance.free_space import start_cleanup
-from vard_http.statemachine.mvcc.log.apply import V3Applier
+from vard_http.statemachine.mvcc.log.apply import SWEEP_SLICE_ROWS, V3Applier
 from vard_http.storage import StorageError
 from vard_http.util.logger import Logger
 
@@ -32,6 +32,9 @@ REST_SECONDS: Final = 0.001
 """A request takes several iterations of the event loop, and must not wait for a slice in each."""
 
 _WARNING_INTERVAL_SECONDS: Final = 600
+
+_URGENT_MEMORY_DIVISOR: Final = 32
+"""While unswept rows take more than this part of a memory limit, slices have their full size."""
 
 MIN_SLICE_ROWS: Final = 200
 SWEPT_ROWS_PER_NEW_ROW: Final = 8
@@ -105,11 +108,13 @@ class Compactor:
         next_row = self._applier.store.revisions.next_number
         limit = max(MIN_SLICE_ROWS, SWEPT_ROWS_PER_NEW_ROW * (next_row - self._next_row))
         self._next_row = next_row
-        if self._applier.sweep(now, limit):
+        unswept = self._applier.store.revisions.obsolete.unswept_memory_bytes
+        is_urgent = 0 < replica.settings.memory_limit_bytes < unswept * _URGENT_MEMORY_DIVISOR
+        if self._applier.sweep(now, SWEEP_SLICE_ROWS if is_urgent else limit):
             self._loop.call_later(REST_SECONDS, self._work)
             return
         self._notify()
-        if not start_cleanup(replica, self._on_cleaned_up):
+        if not start_cleanup(replica, self._on_cleaned_up, is_urgent=is_urgent):
             self._scheduled = False
 
     def _on_cleaned_up(self, outcome: object) -> None:

@@ -1,12 +1,15 @@
 """Checks the pure parts of --quota-mode=recover. The member simulation checks the rest."""
 
 import itertools
+from unittest.mock import Mock
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from vard_http.util._memory_limit import memory_limit_bytes
+from vard_http.replica.maintenance._history_limits import deletion_limits
+from vard_http.statemachine.mvcc.keys._deletions import DELETED_KEY_MEMORY_BYTES
+from vard_http.util._memory_limit import index_capacity, memory_limit_bytes
 from vard_http.v3.backend._recovery import policy
 from vard_http.v3.backend._recovery.attribution import SampledKey, filling_prefixes, remember
 from vard_http.v3.backend._recovery.policy import Demand, Put, Resource, Usage, Verdict
@@ -22,6 +25,13 @@ def test_an_update_goes_on_after_the_compaction_that_it_causes(live, old, added,
     assert policy.decide(usage, demand, in_flight, can_compact=True) is not Verdict.REJECT
     usage = usage._replace(old=max(0, old - policy.excess(usage, added, is_leader=False)))
     assert policy.decide(usage, demand, 0, can_compact=True) is Verdict.PROPOSE
+
+
+@given(st.integers(64 << 20, 64 << 30), st.integers(1, 1000))
+def test_the_history_has_memory_for_all_keys_that_a_limit_admits(limit, name_bytes):
+    keys = index_capacity(limit) // (policy.KEY_MEMORY_BYTES + name_bytes)
+    limits = deletion_limits(Mock(quota_mode="recover", history_deleted_bytes=1), limit)
+    assert limits.holds(0, keys * (DELETED_KEY_MEMORY_BYTES + name_bytes))
 
 
 @given(st.integers(100, 50_000))

@@ -9,7 +9,7 @@ start. Each obsolete row passes two boundaries, and stays where it is on disk un
 | retained | the key history exceeds its size or age | --history-bytes | the key history |
 
 The last value of a deleted key and the row of its deletion are *protected* for a day: they have
-limits of their own, so that other rows do not push them out. Then they are retained like those.
+limits of their own (_deletions.py). Then they are retained like the others.
 
 A row whose history is excluded or purged is dropped right after the first boundary. All of this
 works on queues in memory, without reading any row.
@@ -22,13 +22,20 @@ A row is the stored form of one change of one v3 key (rows.py).
 
 from collections import deque
 from collections.abc import Iterator, Sequence
+from heapq import heappop, heappush
 from itertools import chain, takewhile
 from operator import attrgetter
 from typing import Final
 
 import msgspec
 
-from vard_http.statemachine.mvcc.keys.key_history import HistoryRules, Purge
+from vard_http.statemachine.mvcc.keys._deletions import (
+    DELETED_KEY_MEMORY_BYTES,
+    DeletedRow,
+    DeletionGaps,
+    ProtectedRows,
+)
+from vard_http.statemachine.mvcc.keys.key_history import DeletionLimits, HistoryRules, Purge
 from vard_http.statemachine.mvcc.keys.key_index import Item
 from vard_http.statemachine.mvcc.keys.stamps import (
     DELETION,
@@ -41,9 +48,6 @@ from vard_http.statemachine.mvcc.keys.stamps import (
 
 ROW_OVERHEAD_BYTES: Final = 200
 """A retained row counts with this much more than its size, for the memory that its index takes."""
-
-_DELETED_KEY_MEMORY_BYTES: Final = 500
-"""The index takes this much for a deleted key with its two rows, besides the key's name."""
 
 
 class ObsoleteRow(msgspec.Struct, gc=False):
@@ -63,16 +67,19 @@ class ObsoleteRow(msgspec.Struct, gc=False):
         """Returns whether this is a deletion, or the value that one has removed."""
         return bool((self.stamp | (self.item.after(self.stamp) or 0)) & DELETION)
 
-    @property
-    def protection_cost(self) -> tuple[int, int]:
-        """Returns the bytes on disk and in memory that count toward the DeletionLimits.
+    def as_deleted(self) -> DeletedRow:
+        # A subtraction would give each row an int object of its own, even that of 0.
+        deleted_at = self.revision - 1 if self.stamp & DELETION else self.revision
+        return DeletedRow(deleted_at, self.item.key, self.stamp, self.item)
 
-        The value pays for both rows. Otherwise the rows of a large deletion, which come last, would
-        push out all of its values.
-        """
-        if self.stamp & DELETION:
-            return 0, 0
-        return size_of(self.stamp), _DELETED_KEY_MEMORY_BYTES + len(self.item.key)
+
+def _memory_of(row: ObsoleteRow) -> int:
+    """Assumes the worst case, that each value is a deleted key's, and counts for both its rows."""
+    return 0 if row.stamp & DELETION else DELETED_KEY_MEMORY_BYTES + len(row.item.key)
+
+
+def _as_obsolete(row: DeletedRow) -> ObsoleteRow:
+    return ObsoleteRow(row.revision, row.item, row.stamp)
 
 
 class ObsoleteRows:
@@ -86,20 +93,17 @@ class ObsoleteRows:
         """The size of the rows in those two queues."""
         self._unchecked: deque[ObsoleteRow] = deque()
         """These are retained, but may turn out to be excluded or purged."""
+        self._unchecked_bytes = 0
+        self.unswept_memory_bytes = 0
+        """The memory of the rows that compactions have freed, and the sweep has yet to reach."""
         self._overwritten: deque[ObsoleteRow] = deque()
-        self._protected: deque[ObsoleteRow] = deque()
-        self._deleted: deque[ObsoleteRow] = deque()
-        """These belong to deletions, but are not protected any more."""
-        self._retained = (self._deleted, self._protected, self._overwritten, self._unchecked)
+        self._protected = ProtectedRows()
+        self._deleted: list[DeletedRow] = []
+        """A heap of the rows that belong to deletions, but are not protected any more."""
         self._checked_purges: Sequence[Purge] = ()
         self._retained_bytes = 0
-        self._protected_row_bytes = 0
-        self.protected_bytes = 0
-        self._protected_memory_bytes = 0
-        """These two are the sums of `protection_cost`."""
         self._history_start = 0
-        self.deletions_start = 0
-        """No key that was deleted after this revision has lost all of its rows to the limits."""
+        self.deletion_gaps = DeletionGaps()
         self.has_expired = False
         """True once a row has been dropped because of the history's limits."""
 
@@ -110,19 +114,24 @@ class ObsoleteRows:
 
     @history_start.setter
     def history_start(self, revision: int) -> None:
-        """`deletions_start` is not stored, because 0.9 would drop rows without updating it."""
         self._history_start = revision
-        self.deletions_start = revision
+        self.deletion_gaps = DeletionGaps(revision)
 
     @property
     def retained_bytes(self) -> int:
         """Returns the size of the key history that the rows hold."""
-        return self._retained_bytes + sum(map(len, self._retained)) * ROW_OVERHEAD_BYTES
+        count = self._unprotected_count + len(self._protected)
+        return self._retained_bytes + count * ROW_OVERHEAD_BYTES
+
+    @property
+    def protected_bytes(self) -> int:
+        """Returns what counts toward --history-deleted-bytes."""
+        return self._protected.value_bytes
 
     @property
     def unprotected_bytes(self) -> int:
         """Returns the part of `retained_bytes` that counts toward --history-bytes."""
-        size = self._retained_bytes - self._protected_row_bytes
+        size = self._retained_bytes - self._protected.row_bytes
         return size + self._unprotected_count * ROW_OVERHEAD_BYTES
 
     @property
@@ -137,9 +146,24 @@ class ObsoleteRows:
         """Yields the rows in the order in which compactions free them."""
         return iter(self._readable)
 
-    def copy(self) -> list[ObsoleteRow]:
-        """Returns all rows, in no particular order."""
-        return list(chain(self._readable, *self._retained))
+    def after_compaction(
+        self, rules: HistoryRules, unprotected: int
+    ) -> Iterator[ObsoleteRow | None]:
+        """Yields the rows that would be unprotected if all were compacted, without changing any.
+
+        It works on copies, and yields None for a step without a row, so the caller can pause.
+        """
+        protected = self._protected.copy()
+        upcoming = [*self._unchecked, *self._readable]
+        yield from chain(self._overwritten.copy(), map(_as_obsolete, self._deleted.copy()))
+        for row in upcoming:
+            if row.belongs_to_deletion and not rules.hides(row.item.key, row.changed_at):
+                protected.add(row.as_deleted())
+                yield None
+            else:
+                yield row
+            while excess := protected.take_excess(rules.deletions, unprotected):
+                yield _as_obsolete(excess)
 
     def bytes_after(self, compacted: int) -> int:
         """Returns what a compaction at this revision would leave of `readable_bytes`."""
@@ -153,10 +177,13 @@ class ObsoleteRows:
 
     def forget(self, limit: int) -> bool:
         """Frees up to `limit` rows of a discarded store, and returns whether it found any."""
-        queue = next(filter(None, self._retained), self._readable)
-        count = min(limit, len(queue))
+        queue = self._deleted or self._overwritten or self._unchecked or self._readable
+        count = min(limit, len(queue or self._protected))
         for _ in range(count):
-            queue.pop()
+            if queue:
+                queue.pop()
+            else:
+                self._protected.take_excess(DeletionLimits(), 0)
         return count > 0
 
     def supersede(self, item: Item, revision: int) -> None:
@@ -190,9 +217,11 @@ class ObsoleteRows:
             row = readable.popleft()
             size += size_of(row.stamp)
             self._unchecked.append(row)
+            self.unswept_memory_bytes += _memory_of(row)
             limit -= 1
         self.readable_bytes -= size
         self._retained_bytes += size
+        self._unchecked_bytes += size
         return size
 
     def has_checked(self, rules: HistoryRules) -> bool:
@@ -214,23 +243,17 @@ class ObsoleteRows:
         unchecked = self._unchecked
         droppable: list[ObsoleteRow] = []
         for _ in range(limit):
-            if self._protected and self._ends_protection(rules, unprotected):
-                self._count_protected(self._protected[0], -1)
-                self._deleted.append(self._protected.popleft())
+            if excess := self._protected.take_excess(rules.deletions, unprotected):
+                heappush(self._deleted, excess)
                 continue
-            oldest = self._queue_of_oldest()
-            if (
-                oldest
-                and oldest[0].revision <= boundary
-                and self._is_over(oldest[0], rules, expired)
-            ):
-                row = oldest.popleft()
+            if row := self._take_expired(rules, boundary, expired):
                 self._history_start = max(self._history_start, row.changed_at)
-                if oldest is self._deleted:
-                    self.deletions_start = max(self.deletions_start, row.changed_at)
                 self.has_expired = True
             elif unchecked and unchecked[0].revision <= boundary:
                 row = unchecked.popleft()
+                self._unchecked_bytes -= size_of(row.stamp)
+                # The rows that are checked again, after a load or a purge, were not counted.
+                self.unswept_memory_bytes = max(0, self.unswept_memory_bytes - _memory_of(row))
                 if not rules.hides(row.item.key, row.changed_at):
                     self._keep(row, rules)
                     continue
@@ -241,45 +264,36 @@ class ObsoleteRows:
         return droppable, True
 
     def _check_again(self) -> None:
-        rows = sorted(chain(*self._retained), key=attrgetter("revision"))
-        for queue in self._retained:
-            queue.clear()
-        self._unchecked.extend(rows)
-        self._protected_row_bytes = 0
-        self.protected_bytes = 0
-        self._protected_memory_bytes = 0
+        deleted = map(_as_obsolete, chain(self._deleted, self._protected))
+        rows = chain(deleted, self._overwritten, self._unchecked)
+        self._unchecked = deque(sorted(rows, key=attrgetter("revision")))
+        self._unchecked_bytes = self._retained_bytes
+        self._overwritten.clear()
+        self._deleted.clear()
+        self._protected = ProtectedRows()
 
     def _keep(self, row: ObsoleteRow, rules: HistoryRules) -> None:
         if not row.belongs_to_deletion:
             self._overwritten.append(row)
         elif rules.deletions.max_bytes:
-            self._protected.append(row)
-            self._count_protected(row, 1)
+            self._protected.add(row.as_deleted())
         else:
-            self._deleted.append(row)
+            heappush(self._deleted, row.as_deleted())
 
-    def _count_protected(self, row: ObsoleteRow, sign: int) -> None:
-        size, memory_bytes = row.protection_cost
-        self.protected_bytes += sign * size
-        self._protected_memory_bytes += sign * memory_bytes
-        self._protected_row_bytes += sign * size_of(row.stamp)
-
-    def _ends_protection(self, rules: HistoryRules, unprotected: int) -> bool:
-        """Returns whether the oldest protected row is beyond a limit."""
-        limits = rules.deletions
-        fits = limits.max_bytes and limits.holds(self.protected_bytes, self._protected_memory_bytes)
-        return not fits or self._protected[0].changed_at <= unprotected
-
-    def _queue_of_oldest(self) -> deque[ObsoleteRow]:
+    def _take_expired(self, rules: HistoryRules, boundary: int, expired: int) -> ObsoleteRow | None:
+        """Removes the oldest unprotected row, if that is beyond a limit of the history."""
         deleted = self._deleted
         overwritten = self._overwritten
-        if deleted and overwritten:
-            return deleted if deleted[0].revision <= overwritten[0].revision else overwritten
-        return deleted or overwritten
-
-    def _is_over(self, oldest: ObsoleteRow, rules: HistoryRules, expired: int) -> bool:
-        """Returns whether the oldest unprotected row is beyond a limit of the history."""
-        if oldest.revision <= expired:
-            return True
+        is_deleted = deleted and (not overwritten or deleted[0].revision <= overwritten[0].revision)
+        rows = deleted if is_deleted else overwritten
+        if not rows or (revision := rows[0].revision) > boundary:
+            return None
         # An unchecked row may be dropped anyway, so it must not push another one out.
-        return not (self._unchecked or rules.holds(self.unprotected_bytes, self._unprotected_count))
+        count = len(deleted) + len(overwritten)
+        size = self._retained_bytes - self._protected.row_bytes - self._unchecked_bytes
+        if revision > expired and rules.holds(size + count * ROW_OVERHEAD_BYTES, count):
+            return None
+        if not is_deleted:
+            return overwritten.popleft()
+        self.deletion_gaps.add(deleted[0])
+        return _as_obsolete(heappop(deleted))

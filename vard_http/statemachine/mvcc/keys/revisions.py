@@ -166,7 +166,12 @@ class Revisions:
         for rows in loader.obsolete_rows():
             self.obsolete.load(rows)
         self.size = loader.total_bytes
+        self._release_loaded()
+
+    def _release_loaded(self) -> None:
+        """The compacted rows were history already, so no write has to wait for their sweep."""
         self.release_compacted(self.next_number)
+        self.obsolete.unswept_memory_bytes = 0
 
     def add_copies(self, rows: Sequence[Row], move_lease: LeaseMove) -> None:
         """Stores and indexes the next rows of another store. `end_copies` must follow the last.
@@ -205,7 +210,7 @@ class Revisions:
 
     def end_copies(self) -> None:
         self.obsolete.end_write()
-        self.release_compacted(self.next_number)
+        self._release_loaded()
 
     def index_pieces(self) -> list[object]:
         return self._index.pieces()

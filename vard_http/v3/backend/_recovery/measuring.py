@@ -31,7 +31,8 @@ def usage_of(store: MvccStore, resource: Resource, capacity: int) -> Usage:
         return Usage(capacity, store.size - obsolete.readable_bytes, obsolete.readable_bytes)
     keys, key_bytes = store.revisions.live_keys
     live = keys * KEY_MEMORY_BYTES + key_bytes + len(store.leases) * LEASE_MEMORY_BYTES
-    return Usage(capacity, live, obsolete.readable_count * ROW_MEMORY_BYTES)
+    old = obsolete.readable_count * ROW_MEMORY_BYTES
+    return Usage(capacity, live, old, obsolete.unswept_memory_bytes)
 
 
 def live_sizes(items: list[Item], resource: Resource) -> list[int]:

@@ -49,9 +49,11 @@ KEY_MEMORY_BYTES: Final = 250
 ROW_MEMORY_BYTES: Final = 200
 LEASE_MEMORY_BYTES: Final = 500
 
-_PROCESS_MEMORY_BYTES: Final = 256 << 20
-_INDEX_COPIES: Final = 4
-"""Deleting all keys, which is the way out, takes this many times their memory for a moment."""
+_DELETION_FACTOR: Final = 3
+"""Deleting a key takes this many times its memory, which the capacity allows for."""
+
+_TOLERATED_BACKLOG_LEVEL: Final = 0.02
+"""The small compactions of a nearly full store must not make its updates wait."""
 
 
 class Resource(StrEnum):
@@ -66,7 +68,8 @@ class Verdict(IntEnum):
     AWAIT_WRITES = 1
     """It would be proposed if this member had no writes in flight."""
     AWAIT_COMPACTION = 2
-    REJECT = 3
+    AWAIT_SWEEP = 3
+    REJECT = 4
 
 
 class Usage(NamedTuple):
@@ -75,10 +78,19 @@ class Usage(NamedTuple):
     capacity: int
     live: int
     old: int
+    unswept: int = 0
+    """Compacted rows take memory until the sweep reaches them, which writes can outrun."""
 
     @property
     def level(self) -> float:
         return self.live / self.capacity
+
+    @property
+    def backlog(self) -> float:
+        """Returns how much of the capacity is unavailable until the sweep has caught up."""
+        # Old revisions count ahead of their compaction, which would else stop all writes at once.
+        pending = self.unswept + min(self.unswept, self.old)
+        return max(0, pending / _DELETION_FACTOR - self.capacity * _TOLERATED_BACKLOG_LEVEL)
 
     @property
     def room(self) -> float:
@@ -115,12 +127,6 @@ class Demand(NamedTuple):
     added: int
     growth: int
     max_level: float = FULL_LEVEL + SLIGHT_GROWTH_MARGIN
-
-
-def index_capacity(memory_limit_bytes: int) -> int:
-    """Returns how much of a memory limit the keys and their readable revisions may take."""
-    available = max(memory_limit_bytes - _PROCESS_MEMORY_BYTES, memory_limit_bytes // 4)
-    return max(1, available // _INDEX_COPIES)
 
 
 def capacity_for_inherited(usage: Usage) -> int:
@@ -162,11 +168,15 @@ def decide(usage: Usage, demand: Demand, in_flight: int, *, can_compact: bool) -
     spare_live = demand.max_level * usage.capacity - usage.live - demand.growth
     if demand.growth and spare_live < 0:
         return Verdict.REJECT
+    # The lower level of a filling prefix would begin suddenly, and make one write wait for long.
+    max_backlog = max(spare_live, FULL_LEVEL * usage.capacity - usage.live - demand.growth, 0)
+    if usage.backlog > max_backlog:
+        return Verdict.AWAIT_SWEEP
     if spare < 0 and can_compact:
         return Verdict.AWAIT_COMPACTION
     if demand.growth:
         step = max(FILLING_LEVEL - usage.level, STEP_LEVEL) * usage.capacity
-        spare = min(spare, spare_live, step)
+        spare = min(spare, spare_live, max_backlog - usage.backlog, step)
     if in_flight * _IN_FLIGHT_FACTOR > max(0, spare):
         return Verdict.AWAIT_WRITES
     return Verdict.PROPOSE

@@ -17,6 +17,7 @@ from vard_http.statemachine.mvcc import errors
 from vard_http.statemachine.mvcc._bulk_writes import BulkWrite, Fit
 from vard_http.statemachine.mvcc.auth.auth_store import ROOT
 from vard_http.statemachine.mvcc.errors import StatusError
+from vard_http.util._memory_limit import index_capacity
 from vard_http.util.logger import Logger
 from vard_http.v3.backend._recovery import measuring, policy
 from vard_http.v3.backend._recovery.monitor import ResourceMonitor
@@ -60,12 +61,14 @@ class RecoveringQuota(SpaceQuota):
         super().__init__(replica, proposer, quota_bytes, max_value_bytes)
         self.monitors = [ResourceMonitor(replica, Resource.QUOTA, quota_bytes)]
         if limit := replica.settings.memory_limit_bytes:
-            capacity = policy.index_capacity(limit)
+            capacity = index_capacity(limit)
             self.monitors.append(ResourceMonitor(replica, Resource.MEMORY, capacity))
         self._small: deque[_Write] = deque()
         self._large: deque[_Write] = deque()
         self._unconfirmed: list[_Write] = []
         """These would be rejected, by a state that may be outdated."""
+        self._awaiting_sweep: list[_Write] = []
+        """These are judged again at the next tick. Meanwhile they hold up no other write."""
         self._revisions: deque[tuple[float, int]] = deque()
         """The time and the revision of each recent tick."""
         self._old_enough = 0
@@ -87,6 +90,9 @@ class RecoveringQuota(SpaceQuota):
             _, self._old_enough = self._revisions.popleft()
         for monitor in self.monitors:
             monitor.tick()
+        for write in self._awaiting_sweep:
+            self._enqueue(write)
+        self._awaiting_sweep.clear()
         self._decide_waiting()
         if self._compaction is None and self._revision_to_compact():
             self._compaction = asyncio.create_task(self._compact())
@@ -130,7 +136,7 @@ class RecoveringQuota(SpaceQuota):
         """Returns a size of the store up to which the policy would let every write pass."""
         for monitor in self.monitors:
             usage = monitor.usage()
-            if usage.live + usage.old > _UNCHECKED_LEVEL * usage.capacity:
+            if usage.live + usage.old + usage.backlog > _UNCHECKED_LEVEL * usage.capacity:
                 return 0
         return int(policy.FILLING_LEVEL * self._quota_bytes)
 
@@ -156,6 +162,8 @@ class RecoveringQuota(SpaceQuota):
     def _carry_out(self, verdict: Verdict, write: _Write) -> None:
         if verdict is Verdict.PROPOSE:
             self._conclude(write.request, write.done, None)
+        elif verdict is Verdict.AWAIT_SWEEP:
+            self._awaiting_sweep.append(write)
         elif self._may_reject(write):
             run_callback(write.done, errors.NO_SPACE.error())
         else:

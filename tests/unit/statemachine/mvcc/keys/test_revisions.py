@@ -180,7 +180,65 @@ def test_deleted_values_have_limits_of_their_own(limits, hours, kept):
     revisions.compact(revisions.revision)
     remaining = sweep_all(revisions, HistoryRules(2000, 10**18, deletions=limits))
     assert [revision for revision in remaining if revision < 5] == kept
-    assert revisions.obsolete.deletions_start == (0 if len(kept) == 3 else 5)
+    assert revisions.obsolete.deletion_gaps.last_below(b"") == (0 if len(kept) == 3 else 5)
+
+
+@pytest.mark.parametrize("job", [b"/q/%d", b"/app/q/%d", b"/jobs/%d/log", b"/%032x/log", b"q%d"])
+@pytest.mark.parametrize("backlog", [0, 10])
+@pytest.mark.parametrize("keys_per_deletion", [1, 50])
+def test_a_queue_pushes_out_only_its_own_keys(job, backlog, keys_per_deletion):
+    revisions = Revisions(MemoryRows())
+    rules = HistoryRules(1, 10**18, deletions=DeletionLimits(70_000, 10**6))
+    numbers = itertools.count(backlog)
+
+    def write(puts=(), deletes=()):
+        for key in puts:
+            revisions.put(key, bytes(1000), 0)
+        revisions.delete([item for key in deletes if (item := revisions.get_live(key))])
+        if revisions.commit():
+            revisions.compact(revisions.revision)
+        sweep_all(revisions, rules)
+
+    def run_queue(count):
+        for number in itertools.islice(numbers, count):
+            write(puts=[job % number])
+            write(deletes=[job % (number - backlog)])
+
+    keys = [b"/app/%02d" % number for number in range(50)]
+    run_queue(100)
+    write(puts=keys)
+    for start in range(0, len(keys), keys_per_deletion):
+        write(deletes=keys[start : start + keys_per_deletion])
+        run_queue(1)
+    run_queue(100)
+    assert all(len(list(revisions.changes(key, revisions.revision))) == 2 for key in keys)
+    assert len(revisions.rows) <= 2 * 70 + backlog + 1
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_no_deleted_key_is_missing_without_a_gap_and_all_expire(seed):
+    rng = random.Random(seed)
+    revisions = Revisions(MemoryRows())
+    rules = HistoryRules(500, 10**12, deletions=DeletionLimits(rng.choice((0, 50, 300)), 10**6))
+    deleted_at = {}
+    for _ in range(200):
+        key = b"/".join(rng.choices((b"", b"x", b"1"), k=rng.randrange(1, 4))) + b"k"
+        if item := revisions.get_live(key):
+            revisions.delete([item])
+            deleted_at[key] = revisions.current
+        else:
+            revisions.put(key, bytes(rng.randrange(20)), 0)
+        revisions.commit()
+        if rng.random() < 0.3:
+            revisions.compact(revisions.revision)
+        revisions.sweep(rng.randrange(10), rules)
+        gaps = revisions.obsolete.deletion_gaps
+        for key, revision in deleted_at.items():
+            if not revisions.get(key):
+                assert all(gaps.last_below(key[:end]) >= revision for end in range(len(key)))
+    while revisions.sweep(10, rules, now=10**13):
+        pass
+    assert revisions.obsolete.retained_bytes == revisions.obsolete.unswept_memory_bytes == 0
 
 
 @pytest.mark.parametrize("seed", range(10))
