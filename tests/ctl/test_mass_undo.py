@@ -121,17 +121,18 @@ def test_deleted_keys_outlive_the_churn_of_others(restarts):
         assert result.status == 0
 
 
-def test_after_a_queue_and_a_restart_only_the_queue_has_gaps():
+@pytest.mark.parametrize(("prefix", "status"), [("/app/", 0), ("", 4)])
+def test_after_a_queue_and_a_restart_only_the_queue_has_gaps(prefix, status):
     with Server(quota_backend_bytes=QUOTA_BYTES, quota_mode="recover", **SMALL_HISTORY) as server:
         keys, revision = fill_and_delete(server, ["/app/"])
         with v3_client(server) as client:
+            client.put("/app/new", "v")
             for number in range(40):
                 client.put(f"/queue/{number}", "v" * 50_000)
                 client.delete(f"/queue/{number}")
         server.restart()
-        result = vardctl(server, f"restore --v3 --yes /app/@{revision}")
-        assert (result.status, state(server)) == (0, keys)
-        assert vardctl(server, f"restore --v3 --yes /queue/@{revision + 2}").status == 4
+        result = vardctl(server, f"restore --v3 --yes {prefix}@{revision}")
+        assert (result.status, state(server)) == (status, keys)
 
 
 def test_keys_that_the_release_before_has_dropped_are_reported_missing(tmp_path):

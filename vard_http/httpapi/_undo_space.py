@@ -18,7 +18,7 @@ from vard_http.statemachine.mvcc._bulk_writes import BulkWrite, Fit
 from vard_http.statemachine.mvcc.keys.key_history import DeletionLimits
 from vard_http.statemachine.mvcc.keys.key_index import bounds
 from vard_http.statemachine.mvcc.keys.obsolete import ROW_OVERHEAD_BYTES
-from vard_http.statemachine.mvcc.keys.stamps import revision_of, size_of
+from vard_http.statemachine.mvcc.keys.stamps import is_deletion, revision_of, size_of, start_of
 
 _SLICE_ROWS: Final = 2000
 
@@ -70,7 +70,9 @@ async def _survives_compaction(
         if row is None or row.changed_at <= then:
             continue
         key = row.item.key
-        is_needed = first <= key and (end is None or key < end)
+        # A later row of such a key counts too, because it takes the old value with it.
+        existed = not is_deletion(row.item.before(start_of(then + 1)))
+        is_needed = existed and first <= key and (end is None or key < end)
         if rules.hides(key, row.changed_at):
             if is_needed and max(revisions.compacted, revision_of(row.stamp)) <= then:
                 return False

@@ -482,12 +482,13 @@ async def _v3_page(
 ) -> Past:
     """Before the history's start, a key that has a row up to `revision` is still known exactly.
 
-    One without was new only if its oldest row has created it, and no deletion is missing.
+    One without was new only if its oldest row has created it, and its directory lacks no deletion.
     """
     first, end = bounds(*key_range(query))
     items, next_key = revisions.visit(max(first, query.start or b""), end, 0, _PAGE_KEYS)
     obsolete = revisions.obsolete
-    last_gap = obsolete.deletion_gaps.last_below(query.key)
+    gaps = obsolete.deletion_gaps
+    last_gap = gaps.last_below(query.key)
     deletions_start = last_gap if revision < last_gap else 0
     bound = start_of(revision + 1)
     stamps = {}
@@ -510,9 +511,8 @@ async def _v3_page(
         past = await _v3_past(revisions, stamps, revision, {}, unknown)
         if not reader.is_open:
             raise HistoryUnavailable(_COMPACTED_MEANWHILE)
-        oldest = await read_fields(
-            revisions, revision, () if deletions_start else doubtful.values()
-        )
+        complete = [stamp for key, stamp in doubtful.items() if gaps.last_below(key) <= revision]
+        oldest = await read_fields(revisions, revision, complete)
     new = {key: OldKey() for key, fields in oldest.items() if fields.version == 1}
     return past._replace(
         keys=dict(sorted({**past.keys, **new}.items())),
