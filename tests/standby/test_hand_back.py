@@ -15,7 +15,7 @@ import pytest
 from tests.cluster.transfers import run
 from tests.harness.processes import Endpoint, Server, etcd_release, start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from tests.harness.v3 import post_v3
+from tests.harness.v3 import post_v3, to_base64
 from tests.releases import unpack
 from tests.standby.support import (
     SOURCE_FLAGS,
@@ -301,7 +301,12 @@ def test_mistakes_are_found_before_the_fence(site):
     assert site.file.read_text() == "precious"
 
 
-def test_a_backup_from_under_the_fence_restores_without_it(site, tmp_path):
+@pytest.mark.parametrize("large_roles", [0, 3], ids=["one chunk of metadata", "several"])
+def test_a_backup_from_under_the_fence_restores_without_it(site, large_roles, tmp_path):
+    for name in map(str, range(large_roles)):
+        post_v3(site.old, "auth/role/add", name=name)
+        permission = {"key": to_base64("k" * 800_000)}
+        assert "error" not in post_v3(site.old, "auth/role/grant", name=name, perm=permission)
     interrupt(site, signal.SIGKILL)
     run("backup", "--endpoint", url_of(site.old), tmp_path / "fenced.backup")
     for file in (tmp_path / "fenced.backup", site.file):

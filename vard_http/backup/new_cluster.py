@@ -27,7 +27,7 @@ from vard_http.statemachine import history_id
 from vard_http.statemachine.appliers import chunk_kind, decode_chunk, encode_chunk
 from vard_http.statemachine.members import raft_attributes
 from vard_http.statemachine.mvcc.log.apply import V3Applier
-from vard_http.statemachine.mvcc.snapshot import as_ordinary
+from vard_http.statemachine.mvcc.snapshot import as_ordinary, continue_ordinary
 from vard_http.statemachine.v2 import (
     CommandError,
     Directory,
@@ -154,6 +154,12 @@ def _as_ordinary(chunks: Iterable[bytes]) -> Iterator[bytes]:
             yield encode_chunk(kind, as_ordinary(decode_chunk(chunk)))
             break
         yield chunk
+    # Many leases or users push the alarms out of the first chunk.
+    for chunk in remaining:
+        if chunk_kind(chunk) != kind or not (ordinary := continue_ordinary(decode_chunk(chunk))):
+            yield chunk
+            break
+        yield encode_chunk(kind, ordinary)
     yield from remaining
 
 

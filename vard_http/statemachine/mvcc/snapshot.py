@@ -121,6 +121,12 @@ def as_ordinary(first_chunk: bytes) -> bytes:
     return _encode(header)
 
 
+def continue_ordinary(chunk: bytes) -> bytes | None:
+    """Removes the fence from a further map. Returns None for rows, which no map follows."""
+    content = _decode_chunk(chunk)
+    return _encode(without_hand_back_fence(content)) if isinstance(content, dict) else None
+
+
 def empty_snapshot() -> bytes:
     """Returns the only chunk of a v3 section without keys, which covers the first log entry."""
     return _encode(_SnapshotHeader(1, empty_metadata(1)))
