@@ -290,6 +290,43 @@ def test_without_its_journal_a_fence_is_left_to_the_operator(site):
     assert accepts_writes(site.old)
 
 
+def test_a_signal_does_not_undo_a_switch_that_may_still_take_effect(site):
+    program = [sys.executable, "-m", "vard_http.ctl", "--endpoints", url_of(site.old)]
+    command = [*program, *site.command(site.restore)]
+    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:
+        assert any("waiting:" in line for line in process.stderr)
+        process.terminate()
+        assert "unfinished" in process.stderr.read()
+    assert not accepts_writes(site.old)
+    site.old.kill()
+    site.etcd.spawn()
+    subprocess.run(when_serving(site.etcd, "alarm list"), shell=True, check=True)
+    without_journal = ("standby", "hand-back", f"{site.file}2", "--dry-run")
+    assert "Do not disarm" in fails(site.etcd, *without_journal)
+    succeeds(site.old, *site.command())
+
+
+def test_a_journal_whose_fence_was_disarmed_cannot_harm_the_next_hand_back(site, tmp_path):
+    interrupt(site, signal.SIGKILL)
+    first = site.command()
+    succeeds(site.old, "alarm", "disarm", "--yes")
+    site.file = tmp_path / "second.db"
+    assert "back.db is outdated" in fails(site.old, *site.command())
+    site.file = site.etcd.directory / "second.db"
+    interrupt(site, signal.SIGKILL)
+    error = fails(site.old, *first)
+    assert ("superseded" in error, "stop etcd" in error) == (True, False)
+
+
+def test_an_etcd_that_was_disarmed_by_hand_may_be_kept(site):
+    fails(site.old, *site.command(site.stop), "--wait=1")
+    subprocess.run(site.restore, shell=True, check=True)
+    site.etcd.spawn()
+    subprocess.run(when_serving(site.etcd, "alarm disarm"), shell=True, check=True)
+    error = fails(site.old, *site.command())
+    assert ("keep it" in error, "stop etcd" in error) == (True, False)
+
+
 def test_mistakes_are_found_before_the_fence(site):
     assert "--switch" in fails(site.old, "standby", "hand-back", str(site.file))
     site.file.write_text("precious")

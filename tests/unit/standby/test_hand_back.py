@@ -42,4 +42,4 @@ def test_a_fence_is_removed_only_if_the_other_side_cannot_accept_writes():
             assert {(each.cluster_id, each.alarms) for each in etcd} == {
                 (etcd[0].cluster_id, FENCE)
             }
-    assert len(outcomes) == 4
+    assert len(outcomes) == 5

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from enum import Enum, auto
 from typing import NamedTuple
 
+from vard_http.pb._fences import is_hand_back_fence
 from vard_http.pb.messages import AlarmType
 from vard_http.standby._hand_back.journal import Record, Step
 from vard_http.standby._liveness import NOT_RESPONDING, Evidence, Liveness, judge
@@ -33,6 +34,10 @@ class Endpoint(NamedTuple):
     def accepts_writes(self) -> bool:
         return not self.error and all(kind != AlarmType.CORRUPT for kind, _ in self.alarms)
 
+    @property
+    def fences(self) -> set[int]:
+        return {member_id for _, member_id in self.alarms if is_hand_back_fence(member_id)}
+
 
 class Undo(NamedTuple):
     url: str
@@ -52,21 +57,29 @@ class Wait(NamedTuple):
     reason: str
 
 
+class Conflict(NamedTuple):
+    """Somebody has acted outside this journal, so its usual remedies could discard writes."""
+
+    reason: str
+
+
 def decide(
     record: Record, endpoints: Sequence[Endpoint], *, prefers_undo: bool
-) -> Undo | Release | Released | Wait:
+) -> Undo | Release | Released | Wait | Conflict:
     """Without `prefers_undo`, an old cluster that serves is expected to stop."""
     old = [each for each in endpoints if each.side in (Side.OLD, Side.UNKNOWN)]
     serving = [each for each in old if each.side is Side.OLD and not each.error]
     etcd = [each for each in endpoints if each.side is Side.ETCD and not each.error]
     evidence = Evidence(responding_urls=[each.url for each in old], has_quorum=bool(serving))
     liveness = judge(evidence).liveness
+    if any(each.fences and record.fence not in each.fences for each in serving):
+        return Conflict(
+            "a later hand-back has superseded this one: delete this FILE and its journal"
+        )
     for each in etcd:
         if each.accepts_writes and each.cluster_id != record.etcd_id:
-            return Wait(
-                f"{each.url} accepts writes, so it was not restored from the snapshot, or was"
-                " disarmed by hand: stop it, which loses what it has accepted"
-            )
+            reason = _describe_unfenced(record, each.url)
+            return Conflict(reason) if prefers_undo else Wait(reason)
     must_undo = record.step in (Step.SAVING, Step.UNDOING)
     may_undo = must_undo or (prefers_undo and record.step is Step.SWITCHING)
     if may_undo and liveness is Liveness.SERVING:
@@ -91,6 +104,19 @@ def decide(
     return _decide_for_etcd(record, etcd)
 
 
+def _describe_unfenced(record: Record, url: str) -> str:
+    reason = (
+        f"{url} accepts writes, so it was not restored from the snapshot, or was disarmed by hand."
+        " Stop it, which loses what it has accepted, and repeat this command."
+    )
+    if record.step is Step.SWITCHING:
+        reason += (
+            " But if it was restored from the cluster's last snapshot, keep it: leave the old"
+            " cluster stopped or fenced, and delete the journal."
+        )
+    return reason
+
+
 def _may_keep_running(record: Record, old: Sequence[Endpoint]) -> bool:
     fence = (AlarmType.CORRUPT, record.fence)
     return record.is_isolated and all(fence in each.alarms for each in old)
@@ -108,6 +134,8 @@ def _decide_for_etcd(record: Record, etcd: Sequence[Endpoint]) -> Release | Rele
     if all(each.accepts_writes for each in etcd):
         return Released(first.url)
     for each in etcd:
+        if each.fences - {record.fence}:
+            return Wait(f"{each.url} has another hand-back's snapshot, which may be outdated")
         if fence not in each.alarms:
             return Wait(f"{each.url} was not restored from this snapshot: check its --data-dir")
         if each.alarms != {fence}:

@@ -3,7 +3,7 @@
 import fcntl
 import os
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from enum import StrEnum
 from pathlib import Path
 
@@ -85,6 +85,16 @@ class Journal:
             return None
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
             raise Refused(f"{self.path} is not the journal of a hand-back: {error}") from None
+
+    def find_unfinished(self, old_id: int) -> Path | None:
+        """Returns the snapshot of an unfinished hand-back of that cluster in the same directory."""
+        for path in sorted(self.path.parent.glob("*.journal")):
+            with suppress(OSError, Refused):  # It may be another program's.
+                other = Journal(path.with_suffix(""))
+                record = other.read()
+                if record and record.old_id == old_id and record.step is not Step.DONE:
+                    return other.snapshot
+        return None
 
     def write(self, record: Record) -> None:
         with atomic_write(self.path, inherits_owner=False) as file:

@@ -12,6 +12,7 @@ from msgspec.structs import asdict, replace
 
 from vard_http.pb.messages import AlarmAction, AlarmType
 from vard_http.standby._hand_back.decision import (
+    Conflict,
     Endpoint,
     Release,
     Released,
@@ -37,6 +38,10 @@ _QUIET_SECONDS: Final = 2.0
 """A wait is reported only if it is longer than an election."""
 
 
+class Conflicting(Refused):
+    """Its text has all the advice that is safe."""
+
+
 class Move:
     """Its methods raise Refused, CALL_ERRORS and OSError. `conclude` continues after each."""
 
@@ -44,6 +49,8 @@ class Move:
         self, source: Source, journal: Journal, record: Record, report: Callable[[str], None]
     ) -> None:
         self.record = record
+        self.has_switched = False
+        """Whether this run has seen the operator's command succeed."""
         self._journal = journal
         self._scratch = journal.snapshot.parent
         self._report = report
@@ -129,6 +136,8 @@ class Move:
         match decide(self.record, found, prefers_undo=prefers_undo):
             case Wait(reason):
                 return reason
+            case Conflict(reason):
+                raise Conflicting(reason)
             case Undo(url):
                 await self._undo(url)
             case Release(members):

@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from vard_http.pb import administration as admin
-from vard_http.pb._fences import NONCE_BITS, hand_back_fence, is_hand_back_fence
+from vard_http.pb._fences import NONCE_BITS, hand_back_fence
 from vard_http.standby._hand_back.decision import Endpoint, Side
-from vard_http.standby._hand_back.journal import Record
+from vard_http.standby._hand_back.journal import Journal, Record
 from vard_http.standby._hand_back.members import Members, read_auth, save_with_fingerprint
 from vard_http.standby.errors import Refused
 from vard_http.standby.source import Source, SourceConnection
@@ -44,6 +44,12 @@ async def prepare(source: Source, etcd_urls: Sequence[str], snapshot: Path) -> P
     found = await Members(source).survey()
     first = _find_cluster(found)
     _check_alarms(first)
+    if outdated := Journal(snapshot).find_unfinished(first.cluster_id):
+        # Once the cluster has stopped, a repetition of that one would release etcd on old data.
+        raise Refused(
+            f"{outdated} is outdated, because its fence was removed: delete it, its journal, and"
+            " all that was copied or restored from it"
+        )
     members = Members(source, first.cluster_id)
     # Those that serve come first, and of those the members' own URLs: the fence fails /health.
     advertised = {url for member in first.members for url in member.client_urls}
@@ -78,6 +84,13 @@ def _find_cluster(found: Sequence[Endpoint]) -> Endpoint:
     for each in found:
         if each.side is Side.OLD and not each.error:
             return each
+    for each in found:
+        if each.fences:
+            raise Refused(
+                f"etcd at {each.url} has the fence of a hand-back, but this FILE has no journal."
+                " Do not disarm it: if that hand-back was undone, its data is outdated. Give the"
+                " right FILE, or stop etcd and start the old cluster"
+            )
     reasons = (
         f"{each.url}: {'it is not vard_http' if each.side is Side.ETCD else each.error}"
         for each in found
@@ -89,7 +102,7 @@ def _find_cluster(found: Sequence[Endpoint]) -> Endpoint:
 
 
 def _check_alarms(member: Endpoint) -> None:
-    if any(is_hand_back_fence(member_id) for _, member_id in member.alarms):
+    if member.fences:
         raise Refused(
             "another hand-back has fenced the cluster: repeat it with its FILE; if its journal is"
             " lost and etcd has accepted no write, stop etcd and run `vardctl alarm disarm`"

@@ -19,7 +19,7 @@ from vard_http.ctl.session import Session
 from vard_http.dial.tls import Tls
 from vard_http.standby._hand_back.journal import Journal, Record, Step
 from vard_http.standby._hand_back.members import CALL_ERRORS
-from vard_http.standby._hand_back.move import POLL_SECONDS, Move
+from vard_http.standby._hand_back.move import POLL_SECONDS, Conflicting, Move
 from vard_http.standby._hand_back.preparation import estimate, prepare, require_no_vard
 from vard_http.standby.errors import Refused
 from vard_http.standby.messages import DEFAULT_WAIT_SECONDS
@@ -42,6 +42,10 @@ _ADVICE: Final = {
     Step.UNDOING: f"The snapshot may be outdated. To undo it, {_TO_UNDO}.",
     Step.RELEASING: "etcd may have accepted writes. Start it, and keep the old cluster stopped.",
 }
+
+
+class _Signalled(Refused):
+    pass
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -104,7 +108,7 @@ def _resume(source: Source, journal: Journal, record: Record, arguments: Argumen
     """Never repeats --switch, whose first run may have moved directories."""
     if record.step is Step.DONE:
         asyncio.run(require_no_vard(source, journal.snapshot))
-        echo("the cluster has already been handed back")
+        echo("the cluster has already been handed back; whether etcd still serves is not checked")
         return
     echo(f"a hand-back is in progress, at the step '{record.step}'")
     if arguments.is_dry_run:
@@ -123,6 +127,9 @@ async def _move_or_recover(move: Move, command: StopCommand, arguments: Argument
     try:
         await first_of(_fail_on_signal(), _move(move, command, arguments))
     except _ERRORS as error:
+        if isinstance(error, _Signalled) and move.has_switched:
+            # A kubelet, say, may still stop the old cluster, so an undo would not last.
+            raise _unfinished(move) from error
         command.end()  # It must not stop a cluster that accepts writes again.
         _tell(str(error))
         await _recover(move, min(_RECOVERY_SECONDS, arguments.wait_seconds or math.inf))
@@ -146,16 +153,23 @@ async def _switch(move: Move, command: StopCommand, deadline: float) -> None:
     if code:
         raise Refused(f"--switch failed with exit status {code}")
     command.release()  # etcd may be one of its background processes.
+    move.has_switched = True
     await move.conclude(deadline - now(), prefers_undo=False)
 
 
 async def _recover(move: Move, seconds: float) -> None:
     try:
         await move.conclude(seconds, prefers_undo=True)
+    except Conflicting:
+        raise
     except _ERRORS as error:
         _tell(str(error))
-        advice = _ADVICE.get(move.record.step, "")
-        raise Refused(f"the hand-back is unfinished. {advice} Then repeat this command.") from error
+        raise _unfinished(move) from error
+
+
+def _unfinished(move: Move) -> Refused:
+    advice = _ADVICE.get(move.record.step, "")
+    return Refused(f"the hand-back is unfinished. {advice} Then repeat this command.")
 
 
 async def _fail_on_signal() -> None:
@@ -169,7 +183,7 @@ async def _fail_on_signal() -> None:
                 if signal.getsignal(number) != signal.SIG_IGN:  # as it is under nohup
                     loop.add_signal_handler(number, received.set)
         await received.wait()
-    raise Refused("interrupted")
+    raise _Signalled("interrupted")
 
 
 def _report_outcome(move: Move) -> None:
