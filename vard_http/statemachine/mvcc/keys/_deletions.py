@@ -63,9 +63,9 @@ class DeletedRow(msgspec.Struct, order=True, gc=False):
 class ProtectedRows:
     """Holds the rows of recently deleted keys. Beyond the limits, *replaced* keys go first.
 
-    Each deleted key replaces the oldest of its directory, if that was gone before it was written.
-    So nearly all keys of a queue are replaced. Those of an accident existed together, and do not
-    replace each other, whether one request has deleted them or many.
+    Each deleted key replaces its own size of the oldest in its directory, among those that were
+    gone before it was written. So nearly all keys of a queue are replaced. Those of an accident
+    existed together, and do not replace each other, whether one request has deleted them or many.
     """
 
     def __init__(self) -> None:
@@ -100,9 +100,12 @@ class ProtectedRows:
             heappush(self._buckets, (row.deleted_at, bucket))
         rows = self._by_bucket[bucket]
         heappush(rows, row)
-        if not row.stamp & DELETION and rows[0].deleted_at <= revision_of(row.stamp):
-            heappush(self._replaced, heappop(rows))
         self._move_lone_deletion(rows)
+        size = 0 if row.stamp & DELETION else size_of(row.stamp)
+        while size > 0 and rows and rows[0].deleted_at <= revision_of(row.stamp):
+            size -= size_of(rows[0].stamp)
+            heappush(self._replaced, heappop(rows))
+            self._move_lone_deletion(rows)
 
     def take_excess(self, limits: DeletionLimits, unprotected: int) -> DeletedRow | None:
         """Removes a row beyond the limits, or one deleted up to the revision `unprotected`."""

@@ -191,9 +191,9 @@ def test_a_queue_pushes_out_only_its_own_keys(job, backlog, keys_per_deletion):
     rules = HistoryRules(1, 10**18, deletions=DeletionLimits(70_000, 10**6))
     numbers = itertools.count(backlog)
 
-    def write(puts=(), deletes=()):
+    def write(puts=(), deletes=(), size=1000):
         for key in puts:
-            revisions.put(key, bytes(1000), 0)
+            revisions.put(key, bytes(size), 0)
         revisions.delete([item for key in deletes if (item := revisions.get_live(key))])
         if revisions.commit():
             revisions.compact(revisions.revision)
@@ -205,6 +205,9 @@ def test_a_queue_pushes_out_only_its_own_keys(job, backlog, keys_per_deletion):
             write(deletes=[job % (number - backlog)])
 
     keys = [b"/app/%02d" % number for number in range(50)]
+    small_jobs = [job % number for number in range(1000, 1100)]
+    write(puts=small_jobs, size=1)
+    write(deletes=small_jobs)
     run_queue(100)
     write(puts=keys)
     for start in range(0, len(keys), keys_per_deletion):
