@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import itertools
 import re
+from unittest import mock
 
 import pytest
 
@@ -15,6 +16,7 @@ from tests.simulation.run import play
 from tests.simulation.schedule import Schedule
 from vard_http.pb import administration as admin
 from vard_http.pb import messages as pb
+from vard_http.statemachine.mvcc.keys.obsolete import ObsoleteRows
 
 QUOTA_BYTES = 1_000_000
 CALM = (
@@ -176,21 +178,47 @@ def test_small_keys_are_stopped_by_the_memory_limit():
     simulate(scenario, "size=1", memory_limit_bytes=3_000_000)
 
 
-def test_new_keys_wait_for_a_sweep_that_lags_while_updates_go_on():
+def test_new_keys_wait_for_a_sweep_that_lags():
     async def scenario(world):
-        assert await put(world, b"/other/key", 1)
-        await fill(world, b"/a/%d", 1, clients=10)
-        with world.site.any_host().replica.v3.pause_sweeping():
+        for number in range(100):
+            assert await put(world, b"/a/%d" % number, 1)
+        assert await level(world, "memory") > 0.8
+        with mock.patch.object(ObsoleteRows, "take_droppable", return_value=([], False)):
             await world.site.call("KV/DeleteRange", pb.DeleteRangeRequest(b"/a/", b"/a0"))
             await asyncio.sleep(2)
             refill = asyncio.create_task(fill(world, b"/b/%d", 1, clients=10))
             await asyncio.sleep(3)
-            assert 0.1 < await level(world, "memory") < 0.45
-            assert await put(world, b"/other/key", 1)
+            assert 0.1 < await level(world, "memory") < 0.5
         await refill
         assert await level(world, "memory") > 0.84
 
     simulate(scenario, "size=1", memory_limit_bytes=500_000)
+
+
+def test_a_snapshot_that_pauses_the_sweep_stops_no_other_prefix():
+    async def scenario(world):
+        for number in range(100):
+            assert await put(world, b"/a/%d" % number, 1)
+        assert await level(world, "memory") > 0.8
+        with world.site.any_host().replica.v3.pause_sweeping():
+            for _ in range(100):
+                assert await put(world, b"/a/0", 1)
+            assert await put(world, b"/other/key", 1)
+            await world.site.call("Lease/LeaseGrant", pb.LeaseGrantRequest(TTL=600))
+
+    simulate(scenario, "size=1", memory_limit_bytes=500_000)
+
+
+def test_a_stalled_read_is_aborted_before_it_holds_all_memory():
+    async def scenario(world):
+        reader = world.site.any_host().replica.mvcc.revisions.readers.open(1)
+        for number in range(400):
+            await asyncio.sleep(0.02)
+            assert await put(world, b"hot", 1)
+            assert reader.is_open or number > 200
+        assert not reader.is_open
+
+    simulate(scenario, "size=1", memory_limit_bytes=250_000)
 
 
 def test_keys_from_before_the_memory_limit_stop_nobody():

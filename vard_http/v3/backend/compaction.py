@@ -33,8 +33,10 @@ REST_SECONDS: Final = 0.001
 
 _WARNING_INTERVAL_SECONDS: Final = 600
 
-_URGENT_MEMORY_DIVISOR: Final = 32
-"""While unswept rows take more than this part of a memory limit, slices have their full size."""
+# Once unswept rows take these shares of a memory limit, slices have their full size, and the reads
+# that hold the rows are aborted. No single deletion reaches the second.
+_URGENT_SHARE: Final = 1 / 32
+_MAX_HELD_SHARE: Final = 1 / 2
 
 MIN_SLICE_ROWS: Final = 200
 SWEPT_ROWS_PER_NEW_ROW: Final = 8
@@ -108,14 +110,18 @@ class Compactor:
         next_row = self._applier.store.revisions.next_number
         limit = max(MIN_SLICE_ROWS, SWEPT_ROWS_PER_NEW_ROW * (next_row - self._next_row))
         self._next_row = next_row
-        unswept = self._applier.store.revisions.obsolete.unswept_memory_bytes
-        is_urgent = 0 < replica.settings.memory_limit_bytes < unswept * _URGENT_MEMORY_DIVISOR
+        is_urgent = self._unswept_share > _URGENT_SHARE
         if self._applier.sweep(now, SWEEP_SLICE_ROWS if is_urgent else limit):
             self._loop.call_later(REST_SECONDS, self._work)
             return
         self._notify()
         if not start_cleanup(replica, self._on_cleaned_up, is_urgent=is_urgent):
             self._scheduled = False
+
+    @property
+    def _unswept_share(self) -> float:
+        limit = self._replica.settings.memory_limit_bytes
+        return self._applier.store.revisions.obsolete.unswept_memory_bytes / limit if limit else 0
 
     def _on_cleaned_up(self, outcome: object) -> None:
         if isinstance(outcome, StorageError):
@@ -136,13 +142,15 @@ class Compactor:
                 self._waiting.append((revision, done))
 
     def _end_slow_readers(self) -> None:
-        """Aborts the reads that have blocked a compaction for --compacted-read-timeout."""
+        """Aborts the reads that have blocked a compaction for too long, or hold too much memory."""
         revisions = self._applier.store.revisions
         now = self._replica.clock.monotonic()
+        settings = self._replica.settings
+        is_short = settings.recovers_from_quota and self._unswept_share > _MAX_HELD_SHARE
         revision, since = self._held_back or (revisions.compacted, now)
         if revisions.readers.oldest(revision) == revision:  # No reader needs an older revision.
             self._held_back = None
-        elif now - since >= self._replica.settings.compacted_read_timeout:
+        elif is_short or now - since >= settings.compacted_read_timeout:
             revisions.readers.close_before(revision)
         else:
             self._held_back = revision, since

@@ -27,6 +27,18 @@ def test_an_update_goes_on_after_the_compaction_that_it_causes(live, old, added,
     assert policy.decide(usage, demand, 0, can_compact=True) is Verdict.PROPOSE
 
 
+@given(st.integers(0, 940_000), st.sampled_from([0, 1]))
+def test_large_txns_wait_for_the_sweep_before_a_new_key_does(live, old_size):
+    def verdict(unswept, puts):
+        demand = policy.demand_of(puts, Resource.MEMORY, set())
+        return policy.decide(Usage(CAPACITY, live, 0, unswept), demand, 0, can_compact=True)
+
+    txn = [Put(b"k", old_size, 1)] * 10
+    backlogs = range(0, 4 * CAPACITY, 50_000)
+    unswept = next(each for each in backlogs if verdict(each, txn) is Verdict.AWAIT_SWEEP)
+    assert verdict(unswept, [Put(b"new", 0, 1)]) is Verdict.PROPOSE
+
+
 @given(st.integers(64 << 20, 64 << 30), st.integers(1, 1000))
 def test_the_history_has_memory_for_all_keys_that_a_limit_admits(limit, name_bytes):
     keys = index_capacity(limit) // (policy.KEY_MEMORY_BYTES + name_bytes)

@@ -4,6 +4,7 @@ Only live data can make a write fail, and only old revisions can make it wait. A
 data's share of a capacity.
 """
 
+import math
 from collections.abc import Iterable, Sequence, Set
 from enum import IntEnum, StrEnum
 from typing import Final, NamedTuple
@@ -51,6 +52,9 @@ LEASE_MEMORY_BYTES: Final = 500
 
 _DELETION_FACTOR: Final = 3
 """Deleting a key takes this many times its memory, which the capacity allows for."""
+
+_FEW_KEYS_BYTES: Final = 4 * KEY_MEMORY_BYTES
+_BACKLOG_MARGIN: Final = 0.05
 
 _TOLERATED_BACKLOG_LEVEL: Final = 0.02
 """The small compactions of a nearly full store must not make its updates wait."""
@@ -162,14 +166,15 @@ def _max_level(put: Put, filling: Set[bytes] | None) -> float:
     return FULL_LEVEL + SLIGHT_GROWTH_MARGIN * (put.is_slight or put.may_be_lock)
 
 
-def decide(usage: Usage, demand: Demand, in_flight: int, *, can_compact: bool) -> Verdict:
+def decide(
+    usage: Usage, demand: Demand, in_flight: int, *, can_compact: bool, can_sweep: bool = True
+) -> Verdict:
     """`in_flight` is what this member's proposed writes may still add."""
     spare = usage.free - _needed(usage, demand.added)
     spare_live = demand.max_level * usage.capacity - usage.live - demand.growth
     if demand.growth and spare_live < 0:
         return Verdict.REJECT
-    # The lower level of a filling prefix would begin suddenly, and make one write wait for long.
-    max_backlog = max(spare_live, FULL_LEVEL * usage.capacity - usage.live - demand.growth, 0)
+    max_backlog = _max_backlog(usage, demand, can_sweep=can_sweep)
     if usage.backlog > max_backlog:
         return Verdict.AWAIT_SWEEP
     if spare < 0 and can_compact:
@@ -180,6 +185,17 @@ def decide(usage: Usage, demand: Demand, in_flight: int, *, can_compact: bool) -
     if in_flight * _IN_FLIGHT_FACTOR > max(0, spare):
         return Verdict.AWAIT_WRITES
     return Verdict.PROPOSE
+
+
+def _max_backlog(usage: Usage, demand: Demand, *, can_sweep: bool) -> float:
+    """Writes of a few keys get a margin, so that large Txns wait first.
+
+    A snapshot can pause the sweep for minutes, during which only a filling prefix waits.
+    """
+    if not can_sweep and demand.max_level >= FULL_LEVEL:
+        return math.inf
+    margin = _BACKLOG_MARGIN if demand.added <= _FEW_KEYS_BYTES else 0
+    return (max(0, FULL_LEVEL - usage.level) + margin) * usage.capacity
 
 
 def _needed(usage: Usage, added: int) -> float:

@@ -175,6 +175,7 @@ class RecoveringQuota(SpaceQuota):
     def _judge(self, write: _Write) -> Verdict:
         revisions = self._replica.mvcc.revisions
         can_compact = self._may_compact and revisions.obsolete.has_readable(revisions.revision)
+        can_sweep = not self._replica.v3.is_sweep_blocked
         in_flight = self._in_flight_bytes
         is_disk_short = in_flight and (
             (in_flight + self._max_growth(write.request)) * IN_FLIGHT_DIVISOR
@@ -182,7 +183,11 @@ class RecoveringQuota(SpaceQuota):
         )
         verdicts = [Verdict.AWAIT_WRITES if is_disk_short else Verdict.PROPOSE]
         for monitor, usage, demand in self._demands(write):
-            verdicts.append(policy.decide(usage, demand, in_flight, can_compact=can_compact))
+            verdicts.append(
+                policy.decide(
+                    usage, demand, in_flight, can_compact=can_compact, can_sweep=can_sweep
+                )
+            )
             if verdicts[-1] is Verdict.REJECT and self._may_reject(write):
                 monitor.note_rejection()
         return max(verdicts)
