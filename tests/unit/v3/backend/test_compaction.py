@@ -27,8 +27,10 @@ def idle_replica(rows, clock=None):
     return SimpleNamespace(
         clock=clock or AdjustableClock(),
         is_writing=False,
-        settings=SimpleNamespace(compacted_read_timeout=500),
-        storage=SimpleNamespace(has_cleanup=rows.pending_drops > 0, clean_up=None),
+        settings=SimpleNamespace(
+            compacted_read_timeout=500, memory_limit_bytes=0, recovers_from_quota=False
+        ),
+        storage=SimpleNamespace(has_cleanup=rows.pending_drops > 0, clean_up=lambda **_: None),
         submit_storage_job=lambda _, done: jobs.append(done),
         jobs=jobs,
     )
