@@ -140,6 +140,7 @@ class Repair:
         flags = self._flags
         query = Query(confirm=True)
         is_dialed = None
+        previous = None
         while True:
             needs_peers = flags.auto_rejoin or port.report.waits_for_backups
             peers = sorted(self._peers) if needs_peers else []
@@ -174,10 +175,15 @@ class Repair:
                     await asyncio.sleep(QUIET_SECONDS)
                     is_dialed = bool(port.raft_connections)
                     continue
+                case Wait(Cause.QUORUM_LOST) if outcome != previous:
+                    # Reports are of different moments. A peer that had no data yet in its own may
+                    # have taken part in a later one, which looks like a loss. So ask again.
+                    pass
                 case Wait(cause):
                     await self._wait(cause, explain(outcome, local, flags, reports))
                 case Exit():
                     raise exit_error(outcome, local, flags, reports)
+            previous = outcome
             await asyncio.sleep(RETRY_SECONDS)
 
     async def _wait(self, cause: Cause, reason: str) -> None:
