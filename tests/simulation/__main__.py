@@ -36,26 +36,31 @@ def main() -> int:
         "--steps", type=int, default=1000, help="events (cores) or units of 10 ms (members)"
     )
     parser.add_argument("--no-shrink", action="store_true", help="do not minimize failing runs")
+    parser.add_argument("--seconds", type=int, help="processor time for each profile's seeds")
     options = parser.parse_args()
     if options.profile and options.profile.partition(":")[0] not in PROFILES:
         parser.error(f"unknown profile {options.profile}")
     if options.seeds is None:
         first = random.randrange(1 << 31)
-        options.seeds = range(first, first + 100)
-        print(f"seeds {first}:{first + 100}", flush=True)
+        options.seeds = range(first, 1 << 32 if options.seconds else first + 100)
+        print(f"seeds from {first} on", flush=True)
     gc.freeze()  # Each run ends with a collection, which need not scan the modules.
     failures = 0
     for profile in [options.profile] if options.profile else PROFILES:
-        started = time.perf_counter()
+        started = time.process_time()
         results = []
+        count = 0
         for seed in options.seeds:
+            if options.seconds and time.process_time() - started > options.seconds:
+                break
+            count += 1
             try:
                 results.append(play(profile, seed, options.steps))
             except SimulationFailed as failure:
                 failures += 1
                 skip = options.no_shrink or failures > 1
                 report(profile, seed, options.steps, failure, skip_shrinking=skip)
-        print(summary(profile, results, len(options.seeds), time.perf_counter() - started))
+        print(summary(profile, results, count, time.process_time() - started))
         is_batch = profile == NAME and len(results) >= 10 * rare_states.BATCH_SEEDS
         if is_batch and (missing := rare_states.unreached(results)):
             failures += 1

@@ -11,46 +11,49 @@ import re
 import sys
 from random import Random
 
-import vard_http
+from tests.simulation.system.releases import CURRENT
 from vard_http.net.fairness import costs
 from vard_http.net.fairness.scheduler import QUEUE_SECONDS
-from vard_http.storage import revisions
 
-PACKAGES = ("raft", "replica", "statemachine", "storage", "v3.backend", "v3.leases")
+PACKAGES = ("raft", "replica", "statemachine", "storage", "v3", "standby")
 
 _BUDGET = re.compile(
     r"SLICE|BUDGET|THRESHOLD|BATCH|CHUNK|SEGMENT|STEP|BUFFERED|CACHE_BYTES|LOG_BYTES|STARTUP|FREED"
     r"|S_PER_|PRELOAD|INFLIGHT|LAG_ENTRIES|RECENT_ROWS|LARGE_(VALUE|REQUEST|TXN)|PART_OPERATIONS"
     r"|MAX_(WRITES|BYTES|PROBE_BYTES|PENDING_DROPS|IMMEDIATE_BYTES|FETCH_BYTES|GROUP_BYTES)"
+    r"|(SMALL|LARGE|SHARED)_RESPONSE|PART_BYTES|PIECE_KEYS|CHECKPOINT_PAGES|LARGE_MESSAGE_BYTES"
+    r"|SHORT_RANGES|SMALL_LEASE|REMEMBERED"
 )
 
 _FIXED = re.compile(
     r"_BITS|PER_(MILLI)?SECOND|FIELDS_PER_|TOKENS_PER_USER|MAX_CACHE_BYTES|TIMEOUTS"
-    r"|DIVISOR|FACTOR"
+    r"|DIVISOR|FACTOR|COMMAS|PER_OPERATION|PER_COLLECTION"
 )
 """These look like budgets, but are units, layouts, or limits that clients would notice."""
 
 _MINIMUM = {
     "WORK_BUDGET_KEYS": 0,
     "RECENT_ROWS": 0,
+    "PART_BYTES": 200,
+    "MAX_CHECKPOINT_PAGES": 30,
     "SEGMENT_ROWS": 8,  # Each segment takes a write.
     "MAX_CHUNK_KEYS": 4,
-    "METADATA_CHUNK_BYTES": 256,  # A lease and the store's state must each fit into one.
+    "METADATA_CHUNK_BYTES": 600,  # The states of the store and of a standby must fit into one.
     "_CHUNK_BYTES": 500,  # Each snapshot would otherwise take hundreds of writes.
 }
 
 
 @functools.cache
-def find_budgets():
+def find_budgets(release):
     """Maps each budget's name and default to the modules that define or import it."""
     keys = set()
     for package in PACKAGES:
-        root = importlib.import_module(f"vard_http.{package}")
+        root = release.module(package)
         for found in pkgutil.walk_packages(root.__path__, f"{root.__name__}."):
             for name, value in vars(importlib.import_module(found.name)).items():
                 if type(value) is int and _BUDGET.search(name) and not _FIXED.search(name):
                     keys.add((name, value))
-    prefixes = tuple(f"{vard_http.__name__}.{package}." for package in PACKAGES)
+    prefixes = tuple(f"{release.package}.{package}." for package in PACKAGES)
     modules = [module for name, module in sys.modules.items() if name.startswith(prefixes)]
     return {
         (name, value): [module for module in modules if vars(module).get(name) == value]
@@ -58,9 +61,9 @@ def find_budgets():
     }
 
 
-def choose_budgets(patch, seed, share):
+def choose_budgets(patch, seed, share, release=CURRENT):
     """Changes about this `share` of the budgets."""
-    for (name, default), modules in find_budgets().items():
+    for (name, default), modules in find_budgets(release).items():
         # With a generator for each, a new budget does not change what a seed gives the others.
         rng = Random(f"{seed} {name} {default}")
         if rng.random() < share:
@@ -69,6 +72,7 @@ def choose_budgets(patch, seed, share):
             value = min(default, rng.choice((smallest, smallest + 2, between)))
             for module in modules:
                 patch.setattr(module, name, value)
-    if Random(f"{seed} window").random() < share / 2:
+    if Random(f"{seed} window").random() < share / 2 and release is CURRENT:
         patch.setattr(costs, "REQUEST", QUEUE_SECONDS)  # Even a few clients then have to wait.
+    revisions = release.module("storage.revisions")
     patch.setattr(revisions, "DELETE_SLICE_SECONDS", math.inf)  # a seed must repeat exactly

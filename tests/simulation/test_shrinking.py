@@ -19,7 +19,7 @@ from tests.verification.mutation.faults.replication import commit_by_counting
 from vard_http.replica.requests.waiting import WaitingRequests
 
 ALL_FEATURES = "members:size=3,standby_size=1,backup_minutes=1,budget_percent=10,request_ms=100"
-STALE_READS = "members:size=3,fault_ms=500,partition,Revisions"
+STALE_READS = "members:size=3,fault_ms=500,partition,v3_keys,compactions"
 PRINT_TRACE = (
     "from tests.simulation.run import play; print(play('{}', 7, {}, full_trace=True).trace)"
 )

@@ -4,15 +4,16 @@ Clients and the operator reach it only through its ports, its log and its data d
 
 | module | role |
 | --- | --- |
-| `choices` | what a seed decides about a run |
+| `choices`, `focus` | what a seed decides about a run |
 | `host`, `site` | a machine with its service manager, and a cluster of them |
-| `api` | sends requests by gRPC and HTTP |
-| `ledger`, `clients` | clients that check what they are told |
-| `nemesis` | injects the faults of machines and networks |
-| `operator`, `remedies` | makes mistakes, and follows the advice in the logs |
-| `backups`, `takeover` | a bucket with restore drills, and the steps of a standby's takeover |
+| `api`, `unary`, `checked_api` | send requests by gRPC and HTTP |
+| `clients`, `ledger` | choose the requests |
+| `oracle` | compares responses and stored states with tests/simulation/model |
+| `nemesis`, `moments` | inject the faults of machines and networks, and choose when |
+| `operator`, `forks`, `remedies` | makes mistakes, and follows the advice in the logs |
+| `backups`, `copies`, `drills` | a bucket, the kinds of backup, and their restores |
+| `takeover` | the steps of a standby's takeover |
 | `invariants` | checks the members from within, in every history |
 | `monitor`, `durable_log`, `theorems` | check each step of the first history |
-| `reference` | computes what clients must see from the committed log |
 | `world`, `run` | assemble all of these, and run one seed |
 """

@@ -6,37 +6,71 @@ queues short, and a large budget keeps work from being sliced.
 
 from random import Random
 
-from tests.simulation.members import backups, nemesis, operator
-from tests.simulation.members.clients import workloads
-from tests.simulation.members.clients.lease_holders import LeaseHolders
-from tests.simulation.members.clients.registers import Registers
-from tests.simulation.members.clients.revisions import Revisions
-from tests.simulation.members.clients.vard import VardClient
-from tests.simulation.members.clients.watchers import V2Watcher, V3Watcher
+from tests.simulation.members import drills, forks, nemesis, operator
+from tests.simulation.members.clients import accounts, history, v2, v3, vard, watchers, workloads
+from tests.simulation.members.clients.v2_accounts import v2_accounts
+from tests.simulation.members.focus import ANYTHING, TURNS
+from tests.simulation.system.releases import CURRENT, last_release
 
-EXACT_CLIENTS = (Registers, Revisions, V2Watcher, V3Watcher, LeaseHolders, VardClient)
-WORKLOADS = (*EXACT_CLIENTS, *workloads.WORKLOADS)
+WORKLOADS = (
+    v3.v3_keys,
+    v3.leases,
+    v3.lease_holders,
+    v3.locks,
+    v3.compactions,
+    v3.range_streams,
+    v2.v2_keys,
+    v2_accounts,
+    watchers.json_watches,
+    watchers.v2_watches,
+    watchers.v3_watches,
+    accounts.accounts,
+    history.key_history,
+    vard.vard_requests,
+    workloads.bulk_writes,
+    workloads.maintenance,
+    drills.copy_drill,
+)
 
 NUMBERS = {
-    "size": (1, 1, 2, 3, 3, 3, 3, 3, 3, 5),
+    "size": (1, 1, 1, 1, 2, 3, 3, 3, 3, 3, 3, 5),
     "standby_size": (0, 0, 0, 0, 1, 3),
     "backup_minutes": (0, 0, 0, 1, 60),
+    "continuous": (0, 1, 1, 1),
+    "duration_percent": (100,),
+    "early_faults": (0, 0, 0, 0, 1),  # before the cluster has formed
+    "calm": (0,),
+    "mixed_releases": (0,),
+    "old_reports": (0, 1, 1),  # only if calm
+    "flags_stay": (0, 1, 1),
+    "auto_resize": (0, 1),  # only with auto_rejoin
     "auto_rejoin": (0, 1, 1),
     "election_ms": (500, 1000),
     "pre_vote": (0, 1, 1, 1),
     "snapshot_count": (10, 30, 100, 100_000),
     "catch_up_entries": (1, 10, 5000),
     "append_bytes": (100, 1000, 80_000, 1 << 20),
-    "history_bytes": (0, 20_000, 1 << 20),
+    "history_bytes": (0, 20_000, 1 << 26),
+    "quota_bytes": (0, 0, 0, 0, 0, 300_000),
+    "quota_alarm": (0, 1),
+    "v2_events": (10, 1000),
     "counts_as_large": (0, 1),  # to the standby and the backup
-    "budget_percent": (10, 30, 30, 90),
+    "budget_percent": (10, 10, 30, 30, 60),
     "skew_percent": (0, 2, 2, 20),
     "slice_ms": (0, 2, 4),
+    # What clients send.
+    "burst": (8, 16, 32),
+    "keys": (3, 8, 20, 60),
+    "value_bytes": (10, 10, 300, 3000, 20_000),
+    "json_percent": (0, 0, 20),
     # The average times between two events.
     "fault_ms": (300, 1000, 2000, 5000),
-    "action_ms": (700, 2500),
+    "action_ms": (400, 1000, 2500),
+    "routine_ms": (60, 150, 1000),
+    "downtime_ms": (200, 500, 2000),
+    "drill_ms": (3000,),
     "remedy_ms": (1000, 1000, 6000),
-    "request_ms": (25, 80, 200),
+    "request_ms": (20, 40, 80),
     # Checks that take much time.
     "checked_commits": (0, 0, 20),
     "theorems": (0,),
@@ -45,7 +79,7 @@ NUMBERS = {
 
 class Choices:
     def __init__(self, profile, seed):
-        """A profile such as `members:size=3,kill,Registers` follows up a suspicion.
+        """A profile such as `members:size=3,kill,v2_keys` follows up a suspicion.
 
         It fixes some NUMBERS. If it names faults, actions or clients, the run has no others, and
         no standby or backup unless it asks for one. `quota_bytes=N` adds --quota-mode=recover, and
@@ -54,47 +88,75 @@ class Choices:
         words = [word.partition("=") for word in profile.partition(":")[2].split(",") if word]
         named = {name for name, _, value in words if not value}
         fixed = {name: int(value) for name, _, value in words if value}
-        quota_bytes = fixed.pop("quota_bytes", 0)
         _reject_unknown(named, fixed)
         if named:
             fixed = {"standby_size": 0, "backup_minutes": 0, "checked_commits": 0} | fixed
+        if words:
+            fixed = {"auto_resize": 0, "quota_bytes": 0, "quota_alarm": 0, "continuous": 1} | fixed
         rng = Random(f"{seed} choices")
-        for name, values in NUMBERS.items():
+        focus = ANYTHING if words else TURNS[seed % len(TURNS)]
+        for name, values in (NUMBERS | focus.numbers).items():
             setattr(self, name, fixed.get(name, rng.choice(values)))
 
-        def some(items):
-            if named:
-                return [item for item in items if item.__name__ in named]
-            share = rng.choice((0.15, 0.3, 0.6))
-            return [item for item in items if rng.random() < share]
-
+        self.old_reports &= self.calm and not (self.standby_size or self.backup_minutes)
+        self.auto_resize &= self.auto_rejoin
+        self.releases = (CURRENT, last_release()) if self.mixed_releases else (CURRENT,)
+        if self.calm or self.mixed_releases or (self.standby_size and not words):
+            self.quota_bytes = 0
+        if self.calm:
+            self.skew_percent = self.slice_ms = self.budget_percent = 0
+            self.append_bytes = 1 << 20
+            self.catch_up_entries = 5000
         self.skew = self.skew_percent / 100
         self.turn_times = rng.choice(((20, 100), (20, 100, 2000)))
         self.flags = self._choose_flags(rng)
-        self.faults = some(nemesis.FAULTS)
-        self.actions = some(operator.ACTIONS)
-        if named or rng.random() < 0.5:  # These end the monitor, and so the exact clients.
-            self.actions += some(operator.FORKS)
-        self.workloads = some(EXACT_CLIENTS) + some(workloads.WORKLOADS)
-        if self.backup_minutes:
-            self.faults.append(nemesis.failing_bucket)
-            self.workloads.append(backups.restore_drill)
-        if self.standby_size:
-            self.actions += operator.STANDBY_ACTIONS
-        if quota_bytes:
-            self.flags["quota-mode"] = "recover"
-            self.flags["quota-backend-bytes"] = quota_bytes
+        self.keeps_history = (
+            self.history_bytes > 1 << 20 and self.flags["history-retention"] == "1h"
+        )
+        self._choose_events(rng, named, focus)
+        self.has_power_cuts = nemesis.power_cut in self.faults
+        if self.quota_bytes:
+            self.flags["quota-mode"] = "alarm" if self.quota_alarm else "recover"
+            self.flags["auto-disarm-nospace"] = self.quota_alarm
+            self.flags["quota-backend-bytes"] = self.quota_bytes
             self.flags["memory-limit-bytes"] = -1  # The machine's own would change the run.
             self.workloads.append(workloads.runaway)
+
+    def _choose_events(self, rng, named, focus):
+        def some(items, shares):
+            share = 0 if named else rng.choice(shares)
+            always = named or focus.always.split()
+            return [item for item in items if rng.random() < share or item.__name__ in always]
+
+        self.faults = some(nemesis.FAULTS, focus.fault_shares)
+        self.routine = some(operator.ROUTINE, (0.3, 0.6))
+        self.actions = some(operator.ACTIONS, focus.action_shares)
+        self.workloads = some(WORKLOADS, focus.client_shares)
+        if self.mixed_releases:  # Forks would find the known faults of the last release.
+            self.actions += [operator.Operator.change_release] * 2
+        else:
+            self.actions += some(forks.FORKS, focus.fork_shares)
+        if self.backup_minutes:
+            self.workloads.append(drills.restore_drill)
+            self.faults.append(nemesis.failing_bucket)
+        if self.standby_size:
+            self.workloads.append(workloads.standby_reads)
+            self.actions += [*operator.STANDBY_ACTIONS, *some([forks.revert_source], (0.3,))]
+        if self.calm:
+            self.faults = [nemesis.changing_latency]
+            self.routine = [operator.Operator.compact, operator.Operator.defragment]
+            self.actions = []
 
     def _choose_flags(self, rng):
         return {
             "auto-rejoin": self.auto_rejoin,
+            "auto-resize": self.auto_resize,
+            "watch-progress-notify-interval": "300ms",
             "election-timeout": self.election_ms,
             "pre-vote": self.pre_vote,
             "snapshot-count": self.snapshot_count,
             "history-bytes": self.history_bytes,
-            "experimental-enable-lease-checkpoint": rng.choice(("true", "false")),
+            "experimental-enable-lease-checkpoint": rng.choice(("true", "true", "false")),
             "auto-compaction-retention": rng.choice(("0", "0", "5s")),
             "history-retention": rng.choice(("1h", "1h", "5s")),
             "claim-version": rng.choice(("3.4.23", "3.5.30")),
@@ -103,7 +165,7 @@ class Choices:
 
 
 def _reject_unknown(named, fixed):
-    items = (*nemesis.FAULTS, *operator.ACTIONS, *operator.FORKS, *WORKLOADS)
+    items = (*nemesis.FAULTS, *operator.ACTIONS, *operator.ROUTINE, *forks.FORKS, *WORKLOADS)
     unknown = (named - {item.__name__ for item in items}) | (fixed.keys() - NUMBERS.keys())
     if unknown:
         raise ValueError(f"the profile has unknown choices: {', '.join(sorted(unknown))}")

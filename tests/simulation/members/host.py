@@ -1,18 +1,23 @@
 """A member's machine, with a service manager that restarts the member as systemd does."""
 
 import asyncio
+import math
 import sys
+from functools import partial
 
+from tests.simulation.durability import Violation
 from tests.simulation.system import disk
 from tests.simulation.system.clock import SECOND
+from tests.simulation.system.page_cache import PageCache
 from tests.simulation.system.process import EPOCH, Machine, Process, System
-from vard_http.cli import _FATAL_ERRORS
-from vard_http.config import load
-from vard_http.server.member import Member
+from tests.simulation.system.releases import CURRENT
 
 VARD_PORT = 8000
 
 REMOVED = "the member has been permanently removed"
+
+TRUE_WARNINGS = ("incorrect password", "slow request")
+"""A calm run has causes for these."""
 
 COUNTED_EVENTS = (
     "snapshot taken",
@@ -32,7 +37,7 @@ def log_event(logger, level, event, fields):
     text = " ".join([event, *(f"{key}={value}" for key, value in fields.items())])
     process.system.trace(process.machine.name, text)
     if isinstance(process.machine, Host):
-        process.machine.on_log(event, fields)
+        process.machine.on_log(level, event, fields)
 
 
 class Host(Machine):
@@ -57,6 +62,12 @@ class Host(Machine):
         }
         if "standby-of" in flags:
             self.flags["takeover-client-urls"] = f"http://{address}:2479"
+        self.release = CURRENT
+        """The next start runs this."""
+        self.reverts = site.reverts
+        self.tokens = set()
+        """Those that the member has seen issued, and so must accept."""
+        self._loaded_index = math.inf
         self.process = None
         self.member = None
         self.has_real_time_clock = True
@@ -73,10 +84,19 @@ class Host(Machine):
         """While the directory is an earlier image: "unnoticed" or "detected"."""
         self.volume = object()
         """Changes when the operator replaces the directory."""
-        self._site = site
+        self.site = site
         self._task = None
         self._is_stopping = False
         self._rng = world.system.stream(f"service of {address}")
+        world.machines.append(self)
+
+    @property
+    def branch(self):
+        """Is the same for all members that must agree."""
+        if self.world.choices.old_reports:
+            return self.site
+        history = self.replica and self.replica.history_id
+        return (history, self.reverts) if history and not self.is_copy else self.member
 
     @property
     def replica(self):
@@ -87,22 +107,29 @@ class Host(Machine):
         self._start_if_enabled()
 
     def _start_if_enabled(self):
-        if self.is_enabled and self.process is None and not self._site.is_retired:
+        if self.is_enabled and self.process is None and not self.site.is_retired:
             if not self.has_real_time_clock:
                 self.clock.date += EPOCH - self.clock.time_ns(self.system.scheduler.now)
             self.process = process = Process(self)
             process.after_turn = self._after_turn
+            process.on_write = partial(self.world.moments.reach, self)
+            if self.world.choices.has_power_cuts:
+                process.page_cache = PageCache(self.directory)
+                process.files.append(process.page_cache.close)
             self._is_stopping = False
             self._task = process.create_task(self._main())
             self._task.add_done_callback(lambda _: self.kill_soon(process, "exits"))
 
     def _after_turn(self):
-        self.world.invariants.check(self)
         replica = self.replica
-        if replica and replica._handler.is_inside_command and not replica.is_writing:
+        if replica is None:
+            return
+        self.world.invariants.check(self, replica)
+        if replica._handler.is_inside_command and not replica.is_writing:
             # Unless a slice takes time, nothing can happen between two.
             self.process.pause(self.world.choices.slice_ms * SECOND // 1000)
             self.world.count("entry applied in slices")
+            self.world.moments.reach(self, "a slice")
             if replica.applied < replica.raft.state.log.configuration_index <= replica.commit_index:
                 self.world.count("change behind a sliced entry")
 
@@ -121,7 +148,7 @@ class Host(Machine):
         """Is for code that runs within `process`."""
         self.system.scheduler.after(0, lambda: self.process is process and self.kill(how))
 
-    def kill(self, how="is killed"):
+    def kill(self, how="is killed", *, loses_power=False):
         process = self.process
         if process is None:
             return
@@ -130,8 +157,10 @@ class Host(Machine):
         self.process = self.member = None
         self.is_serving = False
         process.kill()
-        disk.abandon_files(process, self.directory)
-        downtime = self._rng.randrange(SECOND // 10, 2 * SECOND)
+        disk.abandon_files(process, self.directory, loses_power=loses_power)
+        longest = self.world.choices.downtime_ms * SECOND // 1000
+        # A member that has exited would mostly exit again, which takes long to simulate.
+        downtime = self._rng.randrange(longest // 20, 2 * SECOND if self.advice else longest)
         self.system.scheduler.after(downtime, self._start_if_enabled)
 
     def check_tasks(self):
@@ -142,11 +171,20 @@ class Host(Machine):
 
     def set_disk(self, image):
         self.stop()
+        self.flags.pop("force-new-cluster", None)  # As the manual says for another directory.
         self.old_disk = None
         self.volume = object()
         disk.write_image(self.directory, image)
 
-    def on_log(self, event, fields):
+    def on_login(self, token, index):
+        if index > self._loaded_index:
+            self.tokens.add(token)
+
+    def on_log(self, level, event, fields):
+        self.world.moments.reach(self, event)
+        is_false = level != "info" and event not in TRUE_WARNINGS and self.world.is_calm
+        if is_false and self.site in self.world.sites:
+            self.system.fail(Violation(f"no_false_warning: {self.name}: {event} {fields}"))
         if event in COUNTED_EVENTS:
             self.system.counts[event] += 1
         if event == "this member has no usable data and is waiting":
@@ -157,16 +195,18 @@ class Host(Machine):
             self.advice = ""
             self.old_disk = None
         elif event.startswith("forcing a new cluster"):
-            del self.flags["force-new-cluster"]
+            self.world.operator.on_forced(self)
 
     async def _main(self):
         """Is `server.standalone.run_member`, without what would affect the real process."""
-        self.member = Member(load([f"--{name}={value}" for name, value in self.flags.items()], {}))
+        module = self.release.module
+        arguments = [f"--{name}={value}" for name, value in self.flags.items()]
+        self.member = module("server.member").Member(module("config").load(arguments, {}))
         while True:
             try:
                 await self._run(self.member)
-            except _FATAL_ERRORS as error:
-                self.world.invariants.check_exit(self, error)
+            except module("cli")._FATAL_ERRORS as error:
+                self.world.invariants.check_exit(self, error, module)
                 self.member = self.member.successor(error)
                 if self.member is not None:
                     continue
@@ -178,11 +218,15 @@ class Host(Machine):
             return
 
     async def _run(self, member):
+        self.tokens = set()
+        self._loaded_index = math.inf
         try:
             member.bind()
             await member.answer_probes()
             await member.discover()
             await member.load_in_thread()
+            if hasattr(member.replica, "log_end"):  # 0.9 forgets some tokens.
+                self._loaded_index, _ = member.replica.log_end
             self.world.monitor.attach(self)
             if await member.serve():
                 self.is_serving = True

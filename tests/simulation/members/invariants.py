@@ -1,9 +1,6 @@
 """Checks each member from within, after every iteration of its event loop."""
 
 from tests.simulation.durability import Violation, require
-from vard_http.replica.errors import DataLost, OtherHistory
-from vard_http.storage import StorageError
-from vard_http.storage.errors import is_damage
 
 
 class Undetectable(Exception):
@@ -17,24 +14,30 @@ class Invariants:
         self.entries = {}
         self.leaders = {}
 
-    def check(self, host):
-        replica = host.replica
-        if replica is None or host.is_copy:
+    def check(self, host, replica):
+        site = host.site
+        if host.is_copy:
             return
         if host.old_disk and replica.transport.peers:
             require(host.old_disk != "detected", "verdicts_hold", f"{host.name} takes part again")
             raise Undetectable("no member that knows of the loss has responded")
-        checked = self._checked.get(replica, 0)
-        if replica.applied == checked or replica.applied < replica.raft.snapshot_index:
+        position = (replica.applied, host.is_serving)
+        before = self._checked.get(replica, (0, False))
+        if position == before or replica.applied < replica.raft.snapshot_index:
             return
-        self._checked[replica] = replica.applied
+        self._checked[replica] = position
+        if host.is_serving or replica.is_leader:
+            host.reverts = site.reverts
+            site.branch = host.branch
+            for order in self._world.orders:
+                order.observe(host)
         if len(replica.cluster.members) < replica.applied:  # All founders are listed by then.
             self._check_roles(replica)
         standby = self._world.standby
         if standby and host in standby.hosts and not replica.is_standby:
             require(self._world.site.is_retired, "one_cluster_serves", f"{host.name} is promoted")
-        if history := replica.history_id:
-            self._check_log(host, history, checked)
+        if replica.history_id and host.reverts == site.reverts:
+            self._check_log(host, host.branch, before[0])
 
     def took_part_without_its_data(self, host):
         """Without --auto-rejoin, a member has etcd's risk if its peers are down when it starts."""
@@ -60,18 +63,23 @@ class Invariants:
         log = replica.raft.state.log
         for entry in log.slice(max(checked, log.offset) + 1, replica.applied + 1):
             known = self.entries.setdefault((history, entry.index), entry)
-            require(known == entry, "state_machine_safety", f"{host.name} at {entry.index}")
+            is_same = (known.term, known.data) == (entry.term, entry.data)
+            require(is_same, "state_machine_safety", f"{host.name} at {entry.index}")
         if replica.is_leader:
             leader = self.leaders.setdefault((history, replica.term), replica.me)
             require(leader == replica.me, "one_leader_per_term", replica.term)
 
-    def check_exit(self, host, error):
+    def check_exit(self, host, error, module):
         """A member gives up its data only for a cause that the simulator has injected."""
         self._world.count(f"exit with {type(error).__name__}")
-        if isinstance(error, DataLost) or is_damage(error):
+        require(not self._world.choices.calm, "no_guard_acts", f"{host.name}: {error}")
+        errors = module("replica.errors")
+        storage = module("storage.errors")
+        if isinstance(error, errors.DataLost) or storage.is_damage(error):
             require(host.has_lost_data, "intact_data_is_kept", f"{host.name}: {error}")
             host.old_disk = host.old_disk and "detected"
-        elif isinstance(error, OtherHistory):
+        elif isinstance(error, errors.OtherHistory):
             require(self._world.operator.has_forked, "one_history_is_accepted", error)
-        elif isinstance(error, StorageError):
-            require("simulated disk" in str(error), "intact_data_is_kept", f"{host.name}: {error}")
+        elif isinstance(error, storage.StorageError):
+            is_injected = "simulated disk" in str(error) or host.has_lost_data
+            require(is_injected, "intact_data_is_kept", f"{host.name}: {error}")

@@ -21,7 +21,7 @@ class Ledger:
 
     def __init__(self, world):
         self.acknowledged = defaultdict(set)
-        """By the ID of the history that must have them."""
+        """By the `Host.branch` that must have them."""
         self._world = world
         self._numbers = count(step=2 if world.choices.standby_size else 1)  # It copies only v3.
         self._times = {}
@@ -32,7 +32,7 @@ class Ledger:
     async def write(self, host):
         api = self._world.api
         number = next(self._numbers)
-        history = host.replica.history_id
+        history = host.branch
         if number % 2:
             await api.request(host, "PUT", f"/v2/keys/ledger/{number}", "value=")
         else:
@@ -45,7 +45,7 @@ class Ledger:
         """Reads linearizably, and returns the numbers."""
         api = self._world.api
         member = host.member
-        expected = self.acknowledged[host.replica.history_id] | also
+        expected = self.acknowledged[host.branch] | also
         found = numbers_in(await api.call(host, "KV/Range", ALL_KEYS, pb.RangeResponse))
         if self._world.choices.standby_size:
             listing = b"{}"

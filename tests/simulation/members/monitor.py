@@ -1,7 +1,7 @@
 """Feeds every step, write and message of the first cluster to the checker of Raft's properties.
 
 These assume one log and disks that keep their data. So the monitor ends when the operator begins a
-second history, and `invariants` goes on alone.
+second history, and `invariants` goes on alone. It does not know the last release's classes.
 """
 
 import functools
@@ -9,30 +9,40 @@ import functools
 from tests.simulation.checker import Checker
 from tests.simulation.durability import require
 from tests.simulation.members.durable_log import DurableLog
-from tests.simulation.members.reference import Reference, V3Summary, summarize_v2
 from tests.simulation.members.theorems import Theorems
-from tests.simulation.system.process import System
-from tests.unit.statemachine.mvcc.outcomes import finished
 from tests.unit.storage.in_memory import MemoryDatabase
-from vard_http.pb.messages import RangeRequest
 from vard_http.raft import AppendEntriesReply, Recovered
 from vard_http.raft.messages import RequestVoteReply
 from vard_http.replica.start import EMPTY_SNAPSHOT
 from vard_http.statemachine.mvcc.store import MvccStore
+from vard_http.statemachine.v2 import digest_in_slices
 from vard_http.storage import Storage, StorageFailed
 from vard_http.storage.revisions import SqliteRevisions
 
 _FORMAT_VERSIONS = slice(18, 20)
 _ROLLBACK_JOURNAL = b"\1\1"  # In these bytes of the header. A database in memory has no WAL.
 
+DIGEST_INTERVAL = 16
+"""A difference lasts, so it is enough to compare all of v2 at every so many indexes."""
+
+
+class _Position:
+    """Stands in for the checker's state machine, because the oracle checks the states."""
+
+    index = 0
+    digest = None
+
+    def apply(self, entry):
+        self.index = entry.index
+
 
 class Monitor:
     def __init__(self, world, patch):
-        self.is_active = True
+        self.is_active = not world.choices.mixed_releases
         self.world = world
-        self.reference = Reference()
+        self.digests = {}
         self.logs = {}
-        self.checker = Checker(self.logs, self.reference)
+        self.checker = Checker(self.logs, _Position())
         self.theorems = Theorems(patch) if world.choices.theorems else None
         self._recovered = {}
         self._commits_left = world.choices.checked_commits
@@ -66,7 +76,7 @@ class Monitor:
     def samples_commit(self, replica):
         """Prefers those during a compaction, which writes and deletes rows in many steps."""
         share = 0.5 if replica.storage.has_cleanup else 0.05
-        if not self._commits_left or self._rng.random() > share:
+        if not self._commits_left or not self.world.orders or self._rng.random() > share:
             return False
         self._commits_left -= 1
         return True
@@ -95,11 +105,8 @@ def _check(method):
 
     @functools.wraps(method)
     def guarded(probe, *arguments):
-        try:
-            if probe.monitor.is_active and not System.running.is_dead:
-                method(probe, *arguments)
-        except Exception as error:
-            probe.monitor.world.system.fail(error)
+        if probe.monitor.is_active:
+            probe.monitor.world.system.check(method, probe, *arguments)
 
     return guarded
 
@@ -116,6 +123,7 @@ class _Probe:
         self._configuration = replica.raft.configuration
         self._applied = replica.applied
         self._has_failed = False
+        self._position = None
 
     def install(self):
         replica = self._replica
@@ -147,23 +155,30 @@ class _Probe:
         self._host.process.after_callback = self._after_callback
         self._host.process.after_transaction = self._check_stored_rows
 
-    @_check
     def _after_callback(self):
+        """Most callbacks change nothing that the checker looks at."""
+        state = self._replica.raft.state
+        position = (state.current_term, state.commit_index, state.is_leader, self._replica.applied)
+        if position != self._position:
+            self._position = position
+            self._observe()
+        self._configuration = self._replica.raft.configuration
+
+    @_check
+    def _observe(self):
         replica = self._replica
         if self._host.replica is not replica:
             return
         self._checker.observe(replica.me, replica.raft, self._configuration)
-        self._configuration = replica.raft.configuration
         # A disk error can halt a member within an entry.
         if replica.applied != self._applied and not replica.is_halted:
             self._applied = index = replica.applied
-            self._checker.reached(replica.me, index, summarize_v2(replica.machine, index))
-            if not replica._handler.is_inside_command:
-                self._compare_v3(replica.mvcc, "v3_state_safety")
-
-    def _compare_v3(self, store, name):
-        expected = self.monitor.reference.v3.summaries[store.applied]
-        require(V3Summary.of(store) == expected, name, f"{self._host.name} at {store.applied}")
+            self._checker.reached(replica.me, index, None)
+            machine = replica.machine
+            digest = "" if index % DIGEST_INTERVAL else "".join(digest_in_slices(machine.image()))
+            summary = (machine.store.index, machine.clients.size, digest)
+            known = self.monitor.digests.setdefault(index, summary)
+            require(summary == known, "state_machine_safety", f"{self._host.name} at {index}")
 
     @_check
     def _before_append(self, entries):
@@ -197,7 +212,4 @@ class _Probe:
         image = bytearray(connection.serialize())
         image[_FORMAT_VERSIONS] = _ROLLBACK_JOURNAL
         store = MvccStore(SqliteRevisions(MemoryDatabase(image), 0))
-        self._compare_v3(store, "v3_crash_consistency")
-        stored = finished(store.range(RangeRequest(b" ", b"~"))).kvs
-        expected = self.monitor.reference.v3.range(store.revisions.revision, b" ", b"~")
-        require(list(stored) == expected, "v3_crash_consistency", self._host.name)
+        self.monitor.world.v3.check_values(store)

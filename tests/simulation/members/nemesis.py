@@ -26,7 +26,7 @@ async def kill_all(world, host, rng):
 async def kill_at_a_commit(world, host, rng):
     if process := host.process:
         die = partial(host.kill_soon, process, "is killed at a commit")
-        with _setting(process, "on_commit", lambda: rng.random() < 0.3 and die()):
+        with _setting(process, "on_write", lambda _: rng.random() < 0.3 and die()):
             await asyncio.sleep(2)
 
 
@@ -40,12 +40,16 @@ async def pause(world, host, rng):
 
 
 async def power_cut(world, host, rng):
-    """Unlike after a kill, unsent bytes are lost, and nobody is told until the machine is back."""
-    for connection in list(world.system.network.connections):
-        if connection.process is host.process:
-            connection.reset()
-    host.kill("loses its power")
-    await _block(world, _links([host], world.hosts), rng.uniform(0, 2))
+    """Unlike after a kill, unsynced writes and unsent bytes are lost, and nobody is told."""
+    hosts = rng.choice(([host], [host], world.hosts))
+    with _setting(host, "is_losing_power", value=True):
+        await asyncio.sleep(rng.choice((0, 0.0005, 0.003)))
+    for each in hosts:
+        for connection in list(world.system.network.connections):
+            if connection.process is each.process:
+                connection.reset()
+        each.kill("loses its power", loses_power=True)
+    await _block(world, _links(hosts, world.hosts), rng.random() * world.choices.downtime_ms / 1000)
 
 
 async def pause_leader(world, host, rng):
@@ -94,6 +98,11 @@ async def slow_disk(world, host, rng):
         await asyncio.sleep(rng.uniform(0, 3))
 
 
+async def changing_latency(world, host, rng):
+    """Is no fault, and lasts. A commit takes up to 20 ms, as on a busy network disk."""
+    host.write_times = rng.choice(((150, 400), (500, 1500), (1000, 10_000)))
+
+
 async def full_disk(world, host, rng):
     with _setting(host, "disk_error", sqlite3.SQLITE_FULL):
         await asyncio.sleep(rng.uniform(0, 4))
@@ -117,6 +126,14 @@ async def narrow_network(world, host, rng):
 async def partition(world, host, rng):
     others = rng.sample(world.hosts, rng.choice((1, len(world.hosts))))
     await _block(world, _links([host], others), rng.uniform(0, 7))
+
+
+async def brief_partition(world, host, rng):
+    """The member falls behind, but its connections to clients stay."""
+    for connection in list(world.system.network.connections):
+        if connection.process is host.process and connection.other.process.machine in world.hosts:
+            connection.reset()
+    await _block(world, _links([host], world.hosts), rng.uniform(0, 0.7))
 
 
 async def split(world, host, rng):
@@ -188,11 +205,13 @@ FAULTS = (
     boot_without_a_date,
     small_quota,
     slow_disk,
+    changing_latency,
     full_disk,
     failing_disk,
     slow_network,
     narrow_network,
     partition,
+    brief_partition,
     split,
     isolate_leader,
     one_way,

@@ -10,13 +10,15 @@ import contextlib
 from base64 import b64encode
 from pathlib import Path
 
+from tests.simulation.durability import Violation
 from tests.simulation.members import takeover
 from tests.simulation.members.api import PASSWORD, Failed
 from tests.simulation.system.disk import read_image
-from vard_http.backup.archive import read_backup
-from vard_http.backup.new_cluster import make_data_directory, plan_cluster
+from tests.simulation.system.releases import CURRENT, last_release
 from vard_http.pb import administration as admin
 from vard_http.pb import messages as pb
+from vard_http.resize import decision, messages
+from vard_http.resize.broadcast import broadcast
 
 MAX_HOSTS = 5
 UNUSED_ADDRESS = "127.0.8.1"
@@ -32,11 +34,13 @@ class Operator:
         """The one that must serve in the end, or 0 if it does not exist yet."""
         self.inherited = set()
         """The writes of earlier histories that it must have."""
-        self._world = world
+        self.world = world
         self._is_changing_members = False
-        self._is_taking_over = False
-        self._backup = None
+        self.is_taking_over = False
+        self.backup = None
+        self.has_purged = False
         self._has_forced = False
+        self._forcing = None
 
     def _can_spare(self, site, host):
         """Counts a learner against the majority, because it may be promoted meanwhile."""
@@ -81,7 +85,7 @@ class Operator:
     async def start_duplicate(self, site, rng):
         """Starts another machine with a member's settings."""
         real = site.any_host()
-        if not self._world.choices.auto_rejoin:
+        if not self.world.choices.auto_rejoin:
             raise Failed("it would exit at once")
         copy = site.new_host()
         for name in ("name", "initial-cluster", "initial-advertise-peer-urls"):
@@ -98,6 +102,8 @@ class Operator:
         copy.set_disk(read_image(real.directory))
         for name in ("name", "initial-cluster", "initial-advertise-peer-urls"):
             copy.flags[name] = real.flags[name]
+        for name in ("backup-dir", "backup-interval", "backup-continuous"):
+            copy.flags.pop(name, None)  # The manual gives a clone another place.
         copy.has_lost_data = copy.is_copy = True
         await asyncio.sleep(rng.uniform(0, 3))
         copy.start()
@@ -126,15 +132,16 @@ class Operator:
             site.hosts.append(host)
             site.configure("existing")
             try:
-                await site.add(host, learner=rng.random() < 0.6)
-                await asyncio.sleep(rng.uniform(0, 2))
+                if not self.world.choices.auto_resize:
+                    await site.add(host, learner=rng.random() < 0.6)
+                    await asyncio.sleep(rng.uniform(0, 2))
             finally:
                 host.start()
 
     def _awaits_settings(self, site):
         """Without --auto-rejoin, a joining member needs the exact list of the members."""
         is_joining = any(host.has_lost_data for host in site.hosts)
-        return is_joining and not self._world.choices.auto_rejoin
+        return is_joining and not self.world.choices.auto_rejoin
 
     async def remove_member(self, site, rng):
         """The machine stays, so a remedy has to add it again."""
@@ -147,6 +154,23 @@ class Operator:
                 await site.call("Cluster/MemberRemove", request)
             finally:
                 host.has_lost_data = True
+
+    async def shrink(self, site, rng):
+        """Runs `vard-http resize` until it succeeds, and then stops the last machine for good."""
+        *kept, last = site.hosts
+        is_whole = all(host.is_serving and not host.has_lost_data for host in site.hosts)
+        if not (self.world.choices.auto_resize and kept and is_whole):
+            raise Failed("the cluster cannot shrink now")
+        with self._changing_members():
+            urls = [host.peer_url for host in site.hosts]
+            leaving = frozenset([last.peer_url])
+            query = messages.Query(messages.Remove(leaving))
+            last.has_lost_data = True
+            while decision.objection(await broadcast(urls, query, None), leaving):  # noqa: ASYNC110
+                await asyncio.sleep(0.3)
+            last.stop()
+            site.hosts.remove(last)
+            site.configure("existing")
 
     async def add_absent_learners(self, site, rng):
         """Like a script with a wrong address. A remedy removes the one that a failure leaves."""
@@ -163,9 +187,11 @@ class Operator:
     # The whole cluster
 
     @contextlib.asynccontextmanager
-    async def _forking(self, site):
+    async def forking(self, site):
         """Yields the writes so far. Two copies of a broken cluster would be two mistakes."""
-        world = self._world
+        world = self.world
+        if self.is_busy:
+            raise Failed("the operator does one of these at a time")
         written = await world.ledger.check(site.any_host(), self.inherited)
         is_whole = all(host.is_serving and not host.has_lost_data for host in site.hosts)
         if self.is_busy or self._is_changing_members or not is_whole or world.standby:
@@ -177,94 +203,47 @@ class Operator:
         finally:
             self.is_busy = False
 
-    def _begin_history(self, inherited):
+    def begin_history(self, inherited):
         self.wanted_history = 0
         self.inherited = inherited
-
-    async def boot_without_disks(self, site, rng):
-        """An empty cluster forms. The volumes then return, one machine at a time."""
-        async with self._forking(site):
-            self.wanted_history = site.any_host().replica.history_id
-            site.stop()
-            volumes = {host: read_image(host.directory) for host in site.hosts}
-            site.configure("new")
-            for host in site.hosts:
-                host.set_disk({})
-            site.start()
-            await asyncio.sleep(rng.uniform(0, 8))
-            for host in site.hosts:
-                host.has_lost_data = True  # The empty cluster's members may be found out.
-            for returned, host in enumerate(rng.sample(site.hosts, len(site.hosts))):
-                host.set_disk(volumes[host])
-                # Once a majority is back, it may have replaced this member.
-                host.has_lost_data = 2 * returned > len(site.hosts)
-                host.start()
-                await asyncio.sleep(rng.uniform(0, 3))
-            for host in site.hosts:
-                host.advice = ""
-
-    async def lose_most_disks(self, site, rng):
-        async with self._forking(site):
-            survivor = site.any_host()
-            if len(site.hosts) == 1 or not self._world.choices.auto_rejoin:
-                raise Failed("no member would name the survivor")
-            self._begin_history(await self._world.ledger.check(survivor))
-            site.may_force = True
-            for host in site.hosts:
-                if host is not survivor:
-                    host.set_disk({})
-                    host.has_lost_data = True
-            site.start()
-
-    async def force_new_cluster(self, site, rng):
-        """The other machines return later with their data."""
-        async with self._forking(site):
-            survivor = site.any_host()
-            self._begin_history(await self._world.ledger.check(survivor))
-            site.stop()
-            await self.force(site, survivor)
-            for host in site.hosts:
-                host.start()
-                while host is not survivor and not host.advice:  # noqa: ASYNC110
-                    await asyncio.sleep(0.2)
 
     async def force(self, site, survivor):
         for host in site.hosts:
             host.has_lost_data = host is not survivor
         survivor.stop()
         if self._has_forced:
+            survivor.flags.pop("force-new-cluster", None)
             survivor.start()  # The flag acts again only after a start without it.
             while not (survivor.replica and survivor.replica.has_started):  # noqa: ASYNC110
                 await asyncio.sleep(0.05)
             survivor.stop()
         self._has_forced = True
+        self._forcing = survivor
         survivor.flags["force-new-cluster"] = "true"
         survivor.start()
         await site.until_serving([survivor])
         self.wanted_history = survivor.replica.history_id
+        self._forcing = None
+        if not self.world.choices.flags_stay:
+            del survivor.flags["force-new-cluster"]
 
-    async def restore(self, site, rng):
-        """Always restores the same backup, and may miss a machine that is off."""
-        world = self._world
-        path = world.root / "manual.backup"
-        async with self._forking(site) as written:
-            if self._backup is None:
-                path.write_bytes(await world.api.request(site.any_host(), "GET", "/vard/backup"))
-                self._backup = written
+    def on_forced(self, host):
+        if host is not self._forcing:
+            self.world.system.fail(Violation(f"one_time_flags_act_once: {host.name} is forced"))
+
+    async def restart_all(self, site, rng):
+        """One machine comes back well before the others."""
+        with self._changing_members():
             site.stop()
-            site.configure("existing")
-            self._begin_history(self._backup)
-            restored = list(site.hosts)
-            if len(restored) > 2 and rng.random() < 0.5:
-                restored.pop(rng.randrange(len(restored))).has_lost_data = True
-            for host in restored:
-                host.set_disk({})
-                content = read_backup(path)
-                plan = plan_cluster(host.name, site.initial_cluster, "", content)
-                make_data_directory(host.directory, plan, content)
+            rng.choice(site.hosts).start()
+            await asyncio.sleep(rng.uniform(0, 2))
             site.start()
-            await site.until_serving(restored)
-            self.wanted_history = restored[0].replica.history_id
+
+    async def change_release(self, site, rng):
+        """Upgrades one member, or rolls it back."""
+        host = site.any_host()
+        host.release = last_release() if host.release is CURRENT else CURRENT
+        rng.choice((host.terminate, host.kill))()
 
     # The standby
 
@@ -275,28 +254,28 @@ class Operator:
         await self._switch_over(takeover.promote_by_force, rng)
 
     async def tend_standby(self, site, rng):
-        standby = self._world.standby or site
+        standby = self.world.standby or site
         for action in rng.choice((["check"], ["verify"], ["hash"], ["pause", "resume"])):
-            await takeover.ask(self._world, standby, action)
-            await self._world.api.request(standby.any_host(), "GET", "/metrics")
+            await takeover.ask(self.world, standby, action)
+            await self.world.api.request(standby.any_host(), "GET", "/metrics")
             await asyncio.sleep(rng.uniform(0, 3))
 
     async def outrun_standby(self, site, rng):
         """The source compacts what a paused standby has not copied, which then needs a snapshot."""
-        standby = self._world.standby or site
-        await takeover.ask(self._world, standby, "pause")
+        standby = self.world.standby or site
+        await takeover.ask(self.world, standby, "pause")
         await asyncio.sleep(rng.uniform(1, 3))
-        await self.compact(self._world.site, rng)
-        await takeover.ask(self._world, standby, "resume")
+        await self.compact(self.world.site, rng)
+        await takeover.ask(self.world, standby, "resume")
 
     async def _switch_over(self, procedure, rng):
-        if self._world.standby is None or self._is_taking_over:
+        if self.world.standby is None or self.is_taking_over:
             raise Failed("that has been done, or is being done")
-        self._is_taking_over = True
+        self.is_taking_over = True
         try:
-            await procedure(self._world, rng)
+            await procedure(self.world, rng)
         finally:
-            self._is_taking_over = False
+            self.is_taking_over = False
 
     # Administration
 
@@ -310,27 +289,33 @@ class Operator:
         await site.call("Auth/AuthDisable", admin.AuthDisableRequest())
 
     async def raise_alarm(self, site, rng):
-        """A remedy disarms it."""
+        """If this fails in between, a remedy disarms it."""
         member = site.any_host().replica.me
         request = pb.AlarmRequest(pb.AlarmAction.ACTIVATE, member, pb.AlarmType.NOSPACE)
         await site.call("Maintenance/Alarm", request)
+        await asyncio.sleep(rng.uniform(0, 0.1))
+        await site.disarm(pb.AlarmType.NOSPACE)
 
     async def disarm_alarms(self, site, rng):
         """That includes the fence of a takeover."""
         await site.disarm(*pb.AlarmType)
 
     async def purge_history(self, site, rng):
-        query = {"prefix": b64encode(rng.choice((b"/tree", b"bulk/", b"k/a"))).decode()}
-        await self._world.api.request(site.any_host(), "POST", "/vard/history/purge", query)
+        self.has_purged = True
+        query = {"prefix": b64encode(rng.choice((b"/tree", b"bulk/", b"w/a"))).decode()}
+        await self.world.api.request(site.any_host(), "POST", "/vard/history/purge", query)
 
     async def compact(self, site, rng):
         revision = (await site.call("KV/Range", pb.RangeRequest(b"k"))).header.revision
         await site.call("KV/Compact", pb.CompactionRequest(revision, physical=rng.random() < 0.5))
+
+    async def defragment(self, site, rng):
         await site.call("Maintenance/Defragment", admin.DefragmentRequest())
 
     async def move_leader(self, site, rng):
         request = admin.MoveLeaderRequest(site.any_host().replica.me)
-        await site.call("Maintenance/MoveLeader", request)
+        leader = rng.choice(site.leaders or site.hosts)
+        await self.world.api.call(leader, "Maintenance/MoveLeader", request)
 
 
 ACTIONS = (
@@ -342,22 +327,21 @@ ACTIONS = (
     Operator.add_member,
     Operator.add_absent_learners,
     Operator.remove_member,
+    Operator.shrink,
+    Operator.restart_all,
+    Operator.move_leader,
+)
+
+ROUTINE = (
     Operator.enable_auth,
     Operator.disable_auth,
     Operator.raise_alarm,
     Operator.disarm_alarms,
     Operator.purge_history,
     Operator.compact,
-    Operator.move_leader,
+    Operator.defragment,
 )
-
-FORKS = (
-    Operator.boot_without_disks,
-    Operator.lose_most_disks,
-    Operator.force_new_cluster,
-    Operator.restore,
-)
-"""These begin another history."""
+"""These leave the members alone, so they can come more often."""
 
 STANDBY_ACTIONS = (
     Operator.take_over,

@@ -33,7 +33,7 @@ async def _follow_advice(world, site, host):
         for each in site.hosts:
             each.advice = ""
         world.count("remedy: force")
-    elif "cannot be merged" in advice or advice == REMOVED:
+    elif "move this directory away" in advice or "cannot be merged" in advice or advice == REMOVED:
         if advice == REMOVED or host.has_lost_data:
             _start_empty(host)
             world.count("remedy: move the directory away")

@@ -16,31 +16,38 @@ from tests.simulation.members.invariants import Undetectable
 from tests.simulation.members.world import World
 from tests.simulation.result import RunResult
 from tests.simulation.system.process import Machine, Process, System
+from tests.simulation.system.releases import CURRENT
 from tests.simulation.system.seams import simulated_system
-from vard_http import raft
 from vard_http.backup.continuous import backlog, shipper
-from vard_http.replica import start
+from vard_http.rejoin.report import ListedMember
 from vard_http.standby import local, verification
-from vard_http.util.logger import Logger
+from vard_http.statemachine import history_id, members
 
 NAME = "members"
 
 SECONDS_PER_STEP = 0.01
 """The default of 1,000 steps is long enough for several repairs."""
 
+EVENTS_PER_STEP = 3000
+"""A run with more has a member that spins. Most need under a fiftieth of that."""
+
 TRACE_LINES = 150
 
-_MEMORY_DISK = "/dev/shm" if os.path.isdir("/dev/shm") else None
+SCRATCH = "/dev/shm" if os.path.isdir("/dev/shm") else None
 
 
-def _choose_settings(patch, choices):
+def _choose_settings(patch, choices, release):
     """No flag sets these."""
+    raft = release.module("raft")
+    start = release.module("replica.start")
     size = choices.append_bytes
     settings = partial(raft.Settings, max_append_bytes=size, max_inflight_bytes=4 * size)
     patch.setattr(raft, "Settings", settings)
     settings = partial(start.ReplicaSettings, catch_up_entries=choices.catch_up_entries)
     patch.setattr(start, "ReplicaSettings", settings)
-    if choices.counts_as_large:
+    events = release.module("statemachine.v2.event_history")
+    patch.setattr(events, "MAX_HISTORY_EVENTS", choices.v2_events)
+    if choices.counts_as_large and release is CURRENT:
         patch.setattr(verification, "MAX_HASHED_BYTES", 0)
         patch.setattr(verification, "_PAGE_KEYS", 5)
         patch.setattr(verification, "COMPARISON_INTERVAL_SECONDS", 0)
@@ -50,17 +57,34 @@ def _choose_settings(patch, choices):
         patch.setattr(backlog, "MAX_BACKLOG_BYTES", 100_000)
 
 
+def _report_like_older_members(patch):
+    """0.8 lacks the seams that the simulator needs. It has no `first_run` and no history ID."""
+    attributes = members.attributes
+
+    def old_attributes(name, urls, kinds, *others):
+        return attributes(name, urls, set(kinds) - {history_id.KIND}, *others)
+
+    def listed_member(*fields, first_run, **others):
+        return ListedMember(*fields, **others)
+
+    patch.setattr("vard_http.rejoin._reading.ListedMember", listed_member)
+    patch.setattr(members, "attributes", old_attributes)
+
+
 @contextlib.contextmanager
 def simulated_world(profile, seed, schedule):
     """Yields the world, and a function that runs a coroutine on the clients' machine."""
     choices = Choices(profile, seed)
     with contextlib.ExitStack() as stack:
-        root = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=_MEMORY_DISK)))
+        root = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=SCRATCH)))
         patch = stack.enter_context(pytest.MonkeyPatch.context())
-        patch.setattr(Logger, "_log", log_event)
-        system = stack.enter_context(simulated_system(seed))
-        choose_budgets(patch, seed, choices.budget_percent / 100)
-        _choose_settings(patch, choices)
+        system = stack.enter_context(simulated_system(seed, choices.releases))
+        for release in choices.releases:
+            patch.setattr(release.module("util.logger").Logger, "_log", log_event)
+            choose_budgets(patch, seed, choices.budget_percent / 100, release)
+            _choose_settings(patch, choices, release)
+        if choices.old_reports:
+            _report_like_older_members(patch)
         System.running = clients = Process(Machine(system, "clients", "127.0.9.1"))
         world = World(system, choices, schedule, root, patch)
         yield world, lambda job: system.run(clients.create_task(job))
@@ -70,6 +94,7 @@ def run_members(profile, seed, steps, schedule, *, full_trace=False):
     """Raises SimulationFailed with the end of the trace, or with all of it."""
     with simulated_world(profile, seed, schedule) as (world, run):
         system = world.system
+        system.max_steps = EVENTS_PER_STEP * max(steps, 1000)
 
         def trace():
             lines = system.lines if full_trace else system.lines[-TRACE_LINES:]
@@ -82,7 +107,6 @@ def run_members(profile, seed, steps, schedule, *, full_trace=False):
         except Exception as error:
             raise build_failure(trace(), error, profile, seed, steps) from error
         counts = system.counts
-        counts["key expired"] = world.monitor.reference.expired
         return RunResult(
             system.scheduler.steps,
             system.scheduler.now // 1000,

@@ -5,6 +5,7 @@ from itertools import count
 
 from tests.simulation.members.api import Failed
 from tests.simulation.members.host import Host
+from vard_http.backup.new_cluster import make_data_directory, plan_cluster
 from vard_http.pb import administration as admin
 from vard_http.pb import messages as pb
 
@@ -12,6 +13,12 @@ from vard_http.pb import messages as pb
 class Site:
     def __init__(self, world, name, subnet, size, flags):
         self.hosts = []
+        self.branch = None
+        """That of the member which has last applied an entry."""
+        self.tokens = {}
+        """Clients send a user's token to all members."""
+        self.reverts = 0
+        """How often its disks have gone back. That begins another history under the same ID."""
         self.may_force = False
         """True if the operator has destroyed a quorum. Otherwise forcing is bad advice."""
         self.is_retired = False
@@ -27,9 +34,11 @@ class Site:
 
     def new_host(self):
         number = next(self._numbers)
-        return Host(
+        host = Host(
             self._world, self, f"{self._name}{number}", f"{self._subnet}.{number}", self._flags
         )
+        host.release = self._rng.choice(self._world.choices.releases)
+        return host
 
     @property
     def initial_cluster(self):
@@ -38,6 +47,11 @@ class Site:
     def configure(self, state):
         for host in self.hosts:
             host.flags |= {"initial-cluster": self.initial_cluster, "initial-cluster-state": state}
+
+    def restore(self, host, content):
+        host.set_disk({})
+        plan = plan_cluster(host.name, self.initial_cluster, "", content)
+        make_data_directory(host.directory, plan, content)
 
     def start(self):
         for host in self.hosts:
@@ -59,7 +73,7 @@ class Site:
             raise Failed("no member serves")
         return self._rng.choice(serving)
 
-    async def call(self, method, request, response_type=pb.Headed):
+    async def call(self, method, request, response_type=None):
         return await self._world.api.call(self.any_host(), method, request, response_type)
 
     async def members(self):
@@ -96,4 +110,4 @@ class Site:
 
     async def until_serving(self, hosts=None):
         while not all(host.is_serving for host in hosts or self.hosts):  # noqa: ASYNC110
-            await asyncio.sleep(0.2)
+            await asyncio.sleep(0.05)

@@ -25,6 +25,7 @@ async def take_over(world, rng):
     standby = world.standby
     for action in rng.choice(((), ("check", "prepare"))):
         await ask(world, standby, action)
+    world.fenced_at = world.v3.source
     wait_seconds = rng.choice((0, 0, 0, 1))
     state = (await ask(world, standby, "fence", wait_seconds=wait_seconds))["state"]
     if wait_seconds:
@@ -32,10 +33,14 @@ async def take_over(world, rng):
     while state == "fencing" and rng.random() < 0.97:
         await asyncio.sleep(0.1)
         state = (await ask(world, standby, "progress"))["state"]
+    await asyncio.sleep(rng.choice((0, 0.4)))
     if state != "drained" or rng.random() < 0.3:
         await ask(world, standby, "abort")
         world.count("takeover aborted")
         return
+    world.is_forcing_standby = False
+    if rng.random() < 0.7 and not world.choices.faults:  # A fault could stop the last member.
+        await _finish_too_early(world, rng)
     _retire(source)
     while state == "drained":
         await asyncio.sleep(0.3)
@@ -44,13 +49,26 @@ async def take_over(world, rng):
     _conclude(world, state, world.ledger.acknowledged_before(float("inf")))
 
 
+async def _finish_too_early(world, rng):
+    """Nothing may be promoted while one member of the source runs."""
+    spared = world.site.any_host()
+    for host in world.site.hosts:
+        if host is not spared:
+            host.kill()
+    with contextlib.suppress(Failed):
+        await ask(world, world.standby, "finish")
+    await asyncio.sleep(rng.uniform(0, 0.2))
+
+
 async def promote_by_force(world, rng):
     """May lose the writes that the standby does not have yet, but no others."""
     standby = world.standby
     if rng.random() < 0.5:
-        await ask(world, standby, "check-force")
+        is_running = not world.choices.faults and world.site.any_host()
+        await ask(world, standby, "force" if is_running else "check-force")
         return
     copied = numbers_in(await standby.call("KV/Range", _STALE_READ, RangeResponse))
+    world.is_forcing_standby = True
     _retire(world.site)
     state = None
     while state is None:

@@ -9,7 +9,7 @@ from unittest import mock
 import pytest
 
 from tests.simulation.members.api import Failed
-from tests.simulation.members.backups import restore_drill
+from tests.simulation.members.drills import restore_drill
 from tests.simulation.members.run import simulated_world
 from tests.simulation.members.takeover import check_standby
 from tests.simulation.run import play
@@ -27,7 +27,10 @@ CALM = (
 
 def simulate(scenario, choices="size=3", **flags):
     async def main(world):
+        if world.choices.backup_minutes:
+            world.start_oracle()
         for host in world.hosts:
+            host.turn_times = (20, 100, 2000)
             host.flags["auto-compaction-retention"] = "0"
             host.flags |= {name.replace("_", "-"): value for name, value in flags.items()}
             host.start()
@@ -102,7 +105,9 @@ def test_rewrites_wait_while_others_and_watchers_and_copies_notice_nothing():
             assert all(host.replica.mvcc.size <= QUOTA_BYTES for host in world.site.hosts)
             await asyncio.sleep(0.1)
         await clients
-        await restore_drill(world, None, world.system.stream("drill"))
+        await asyncio.sleep(5)
+        await restore_drill(world, world.site.any_host(), world.system.stream("drill"))
+        assert world.system.counts["backup restored"]
         await check_standby(world)
         assert not any("the source has compacted" in line for line in world.system.lines)
 
@@ -252,6 +257,6 @@ def test_the_flag_that_the_alarm_names_ends_the_outage():
 def test_the_properties_hold_in_a_full_store_with_faults(seed):
     profile = (
         "members:size=3,standby_size=1,backup_minutes=1,quota_bytes=200000,request_ms=25,"
-        "fault_ms=2000,budget_percent=10,kill,split,V3Watcher,LeaseHolders"
+        "fault_ms=2000,budget_percent=10,kill,split,v3_watches,lease_holders"
     )
     assert play(profile, seed, 1000).committed

@@ -1,10 +1,13 @@
 """Runs fixed seeds of the real member. tests/verification/mutation shows that they can fail."""
 
+import asyncio
+
 import pytest
 
 from tests.simulation.members import rare_states
 from tests.simulation.members.run import NAME
-from tests.simulation.run import play
+from tests.simulation.run import SimulationFailed, play
+from vard_http.replica.requests.waiting import WaitingRequests
 
 STEPS = 1000
 SHORT_STEPS = 200
@@ -17,7 +20,9 @@ SLICED_CHANGES = (
 @pytest.mark.smoke
 @pytest.mark.parametrize("seed", range(3))
 def test_the_properties_hold(seed):
-    assert play("members:size=3,budget_percent=10,request_ms=100", seed, SHORT_STEPS).committed
+    assert play(
+        "members:size=3,budget_percent=10,request_ms=100,burst=4", seed, SHORT_STEPS
+    ).committed
 
 
 def test_a_batch_of_seeds_holds_and_reaches_every_rare_state():
@@ -29,17 +34,38 @@ def test_a_batch_of_seeds_holds_and_reaches_every_rare_state():
 
 
 def test_leases_hold_through_faults_that_outlast_them():
-    profile = "members:size=3,fault_ms=2000,pause_leader,hang_leader_disk,LeaseHolders"
+    profile = "members:size=3,fault_ms=2000,pause_leader,hang_leader_disk,lease_holders"
     runs = [play(profile, seed, STEPS) for seed in range(4)]
     assert any(run.event_counts["lease renewed"] for run in runs)
 
 
 def test_verdi_theorems_hold_at_each_step():
-    profile = "members:size=3,fault_ms=500,kill,kill_at_a_commit,split,add_member,Registers"
+    profile = "members:size=3,fault_ms=500,kill,kill_at_a_commit,split,add_member,v2_keys,burst=1"
     runs = [play(f"{profile},theorems=1", seed, SHORT_STEPS) for seed in range(5)]
     assert sum(run.elections for run in runs) >= len(runs)
     # Checking the theorems does not change the run.
     assert runs[0].steps == play(profile, 0, SHORT_STEPS).steps
+
+
+def test_a_member_that_spins_fails_the_run(monkeypatch):
+    def spin(*arguments, **options):
+        asyncio.get_running_loop().call_soon(spin)
+
+    monkeypatch.setattr(WaitingRequests, "read", spin)
+    monkeypatch.setattr("tests.simulation.members.run.EVENTS_PER_STEP", 20)
+    with pytest.raises(SimulationFailed, match="bounded_work: over 20000 steps"):
+        play("members:size=1,v3_keys", 0, SHORT_STEPS)
+
+
+def test_a_member_that_never_yields_fails_the_run(monkeypatch):
+    def spin(*arguments, **options):
+        while True:
+            abs(0)
+
+    monkeypatch.setattr(WaitingRequests, "read", spin)
+    monkeypatch.setattr("tests.simulation.system.process.MAX_STEP_SECONDS", 1)
+    with pytest.raises(SimulationFailed, match=r"bounded_work: .* does not return"):
+        play("members:size=1,v3_keys", 0, SHORT_STEPS)
 
 
 def test_a_misspelt_profile_is_rejected():

@@ -1,22 +1,36 @@
 """Runs one seed: a period with faults and mistakes, the remedies, and the final checks."""
 
 import asyncio
+import contextlib
 
 from tests.simulation.durability import require
-from tests.simulation.members.api import PASSWORD, Api, Failed
+from tests.simulation.members.api import PASSWORD, TIMEOUT_SECONDS, Api, Failed
 from tests.simulation.members.backups import Bucket
+from tests.simulation.members.checked_api import CheckedApi
 from tests.simulation.members.clients.driver import Clients
+from tests.simulation.members.clients.v3 import read_everything
+from tests.simulation.members.clients.workloads import probes
+from tests.simulation.members.copies import offline_backup
+from tests.simulation.members.drills import check_copy
 from tests.simulation.members.invariants import Invariants
 from tests.simulation.members.ledger import Ledger
+from tests.simulation.members.moments import Moments
 from tests.simulation.members.monitor import Monitor
+from tests.simulation.members.nemesis import full_disk, small_quota
 from tests.simulation.members.operator import Operator
+from tests.simulation.members.oracle.v2_order import V2Order
+from tests.simulation.members.oracle.v3_order import V3Order
 from tests.simulation.members.remedies import apply_remedies
 from tests.simulation.members.site import Site
 from tests.simulation.members.takeover import check_standby
+from tests.simulation.model.state import NO_END
+from tests.simulation.system.process import EPOCH
 from vard_http.pb import messages as pb
 
 FOUNDING_SECONDS = 4
 RECOVERY_SECONDS = 120
+IDLE_SECONDS = 24
+"""Every ten seconds, a guard looks whether the log has stood still."""
 
 
 class World:
@@ -24,28 +38,48 @@ class World:
         self.system = system
         self.root = root
         self.choices = choices
+        self.machines = []
+        self.moments = Moments(system.stream("moments"))
+        self.v2 = V2Order(self)
+        self.v3 = V3Order(self)
+        self.orders = ()
+        """Is empty until `start_oracle`, as that would be slow with the data of some tests."""
+        self.client = CheckedApi(self, timeout_seconds=None)
+        """It has no timeout, so a missing response fails the run."""
+        self.vard_clients = {}
+        self.is_calm = False
+        self.is_ending = False
+        self.may_lack_space = "quota-mode" in choices.flags or any(
+            fault in choices.faults for fault in (small_quota, full_disk)
+        )
+        self.is_forcing_standby = False
+        self.fenced_at = None
+        """The source's step when the last takeover began."""
+        self._patch = patch
         self.monitor = Monitor(self, patch)
         self.invariants = Invariants(self)
         self.api = Api()
         self.ledger = Ledger(self)
         self.operator = Operator(self)
         self.bucket = Bucket(patch, root / "bucket")
-        self.site = self._make_site()
-        """The cluster that clients use."""
+        self.site = self.source = self._make_site()
+        """The cluster that clients use, and the one that they have used first."""
         self.standby = self._make_standby() if self.choices.standby_size else None
         self._schedule = schedule
         self._unfinished = []
         self._remedy_seconds = choices.remedy_ms / 1000
         workloads = (_write_ledger, _check_ledger, *choices.workloads)
         permitted = [each for each in workloads if schedule.permits(("client", each.__name__))]
-        self._clients = Clients(self, permitted)
+        self._clients = Clients(self, permitted, choices.request_ms / 1000 * len(workloads))
 
     def _make_site(self):
         flags = dict(self.choices.flags)
         if self.choices.backup_minutes:
             flags["backup-interval"] = f"{self.choices.backup_minutes}m"
+            if self.choices.backup_minutes < 1:
+                flags["backup-keep"] = 2
             flags["backup-dir"] = self.bucket.directory
-            flags["backup-continuous"] = "true"
+            flags["backup-continuous"] = self.choices.continuous
         return Site(self, "n", "127.0.1", self.choices.size, flags)
 
     def _make_standby(self):
@@ -63,37 +97,66 @@ class World:
         return [host for site in self.sites for host in site.hosts]
 
     @property
-    def has_good_clocks(self):
+    def has_clock_jumps(self):
         jumps = ("wall_clock_jump", "monotonic_jump", "boot_without_a_date")
-        return self.choices.skew_percent <= 2 and not any(map(self.system.counts.get, jumps))
+        return any(map(self.system.counts.get, jumps))
+
+    def date_at(self, time):
+        return EPOCH + time * 1000
 
     def end_monitoring(self):
         self.monitor.is_active = False
-        self._clients.cancel_exact()
 
     def count(self, event):
         self.system.counts[event] += 1
 
     async def run(self, seconds):
         choices = self.choices
+        self.start_oracle()
         for site in self.sites:
             site.start()
         remedies = self.spawn(self._apply_remedies())
         self._clients.start()
+        if not choices.early_faults:
+            await self._in_time(self.site.until_serving())
         actors = [self.spawn(self._repeat("nemesis", choices.faults, choices.fault_ms))]
         # With many faults, the cluster may not form before they end.
         await asyncio.wait([self.spawn(self.site.until_serving())], timeout=FOUNDING_SECONDS)
+        if choices.calm:
+            await self._in_time(self._begin_calm())
+        actors.append(self.spawn(self._repeat("routine", choices.routine, choices.routine_ms)))
         actors.append(self.spawn(self._repeat("operator", choices.actions, choices.action_ms)))
-        await asyncio.sleep(seconds)
+        await asyncio.sleep(seconds * choices.duration_percent / 100)
         for actor in actors:
             actor.cancel()
         self._clients.stop()
+        self.is_ending = True
+        if choices.calm:
+            await asyncio.sleep(IDLE_SECONDS)
         self._remedy_seconds = 1
         self.system.trace("all", "faults end")
-        _, pending = await asyncio.wait([self.spawn(self._recover())], timeout=RECOVERY_SECONDS)
+        await self._in_time(self._recover())
+        remedies.cancel()
+
+    async def _in_time(self, job):
+        _, pending = await asyncio.wait([self.spawn(job)], timeout=RECOVERY_SECONDS)
         states = {host.name: host.is_serving or host.advice for host in self.hosts}
         require(not pending, "liveness", states)
-        remedies.cancel()
+
+    def start_oracle(self):
+        self.orders = (self.v2, self.v3)
+        self.api = CheckedApi(self, TIMEOUT_SECONDS)
+        for order in self.orders:
+            for release in self.choices.releases:
+                order.install(self._patch, release)
+
+    async def _begin_calm(self):
+        """Until a cluster has formed, members rightly warn of absent peers."""
+        for site in self.sites:
+            await site.until_serving()
+        await asyncio.sleep(1)
+        self.is_calm = True
+        Clients(self, [probes], pause_seconds=0.7).start()
 
     def spawn(self, job):
         def check(task):
@@ -118,16 +181,23 @@ class World:
         name = action.__name__
         try:
             if actor == "nemesis":
-                host = rng.choice(self.hosts)
-                self.system.trace(actor, f"{name} at {host.name}")
+                host, moment = await self._aim(rng)
+                self.system.trace(actor, f"{name} at {host.name}, at {moment}")
                 await action(self, host, rng)
             else:
                 self.system.trace(actor, name)
                 await action(self.operator, rng.choice(self.sites), rng)
+                self.count("operator's action")
         except Failed as error:
             self.system.trace(actor, f"abandons {name}: {error}")
         else:
             self.count(name)
+
+    async def _aim(self, rng):
+        reached = rng.random() < 0.5 and await self.moments.wait()
+        if reached and reached[0] in self.hosts:
+            return reached
+        return rng.choice(self.hosts), "any moment"
 
     async def _apply_remedies(self):
         while True:
@@ -141,11 +211,33 @@ class World:
             try:
                 if self.standby:
                     await check_standby(self)
-                await self._check_site(self.site)
-                return await self._clients.finish()
+                await self._clients.finish()
+                await self._free_space()
+                await self._until_expired()
+                return await self._check_site(self.site)
             except Failed as error:
                 self.system.trace("all", f"not recovered yet: {error}")
-            await asyncio.sleep(1)
+            await asyncio.sleep(0.5)
+
+    async def _free_space(self):
+        if self.choices.quota_bytes:
+            for first, end in ((b"runaway/", NO_END), (b"bulk/", b"bulk0")):
+                deleted = await self.site.call("KV/DeleteRange", pb.DeleteRangeRequest(first, end))
+            with contextlib.suppress(Failed):  # It may be compacted already.
+                await self.site.call("KV/Compact", pb.CompactionRequest(deleted.header.revision))
+
+    async def _until_expired(self):
+        """Nothing is renewed any more. After a jump of the date, a TTL may last for long."""
+        self.system.trace("all", "waiting for leases and keys to expire")
+        while True:
+            replica = self.site.any_host().replica
+            if replica.is_standby:
+                raise Failed("a member has yet to apply the promotion")
+            leases = self.v3.step_of(replica).state.leases.values()
+            nodes = () if self.has_clock_jumps else self.v2.step_of(replica).state.nodes.values()
+            if all(each.ttl > 3 for each in leases) and not any(each.expires for each in nodes):
+                return
+            await asyncio.sleep(0.3)
 
     async def _check_site(self, site):
         """Raises Failed while the cluster is still recovering."""
@@ -154,6 +246,8 @@ class World:
             await self.ledger.write(host)
             _require_serving([host])
             await self.ledger.check(host, self.operator.inherited)
+            _require_serving([host])
+            await read_everything(self, host)
         alarms = await site.call("Maintenance/Alarm", pb.AlarmRequest(), pb.AlarmResponse)
         if any(each.alarm == pb.AlarmType.NOSPACE for each in alarms.alarms):
             raise Failed("the operator has yet to disarm NOSPACE")
@@ -162,7 +256,9 @@ class World:
         _require_serving(site.hosts)
         replicas = [host.replica for host in site.hosts]
         histories = {replica.history_id for replica in replicas} | {self.operator.wanted_history}
-        require(len(histories - {0}) == 1, "histories_never_mix", histories)
+        require(
+            len(histories - {0}) == 1 - self.choices.old_reports, "histories_never_mix", histories
+        )
         if len({each.applied for each in replicas}) > 1 or any(
             each.is_writing for each in replicas
         ):
@@ -173,6 +269,7 @@ class World:
         require(len(digests) == 1, "state_machine_safety", "the members' states differ")
         for host in site.hosts:
             host.check_tasks()
+        await check_copy(self, site.any_host(), offline_backup, None)
 
 
 def _require_serving(hosts):

@@ -8,5 +8,7 @@ Nothing here knows about Raft. Times are in microseconds unless stated.
 | `threads` | threads, and the ways in which they wait |
 | `tcp` | sockets |
 | `disk` | the timing and the failures of SQLite's real files |
+| `page_cache` | fsync, and what a power cut loses |
+| `releases` | the installed package, so that two versions can share the process |
 | `seams` | puts all of these in the place of the real ones |
 """

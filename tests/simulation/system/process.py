@@ -1,14 +1,22 @@
 """A simulated process: an event loop with its machine's clocks, threads and connections."""
 
 import asyncio
+import math
+import signal
+import socket
 from collections import Counter, deque
+from contextlib import contextmanager
 from itertools import count
 from random import Random
 
+from tests.simulation.durability import Violation
 from tests.simulation.scheduler import Scheduler
 from tests.simulation.system.clock import SECOND, LocalClock
 
 EPOCH = 1_750_000_000 * 10**9  # Unix time in nanoseconds
+
+MAX_STEP_SECONDS = 5
+"""Code that takes this much processor time without yielding is in an endless loop."""
 
 
 class System:
@@ -26,6 +34,7 @@ class System:
         self.counts = Counter()
         self.lines = []
         self.failure = None
+        self.max_steps = math.inf
         self.serials = count()
 
     def stream(self, name):
@@ -37,13 +46,43 @@ class System:
     def fail(self, error):
         self.failure = self.failure or error
 
+    def check(self, function, *arguments):
+        """Is for a check within the server's code, which would handle the error as its own."""
+        try:
+            return None if System.running.is_dead else function(*arguments)
+        except Exception as error:
+            return self.fail(error)
+
     def run(self, task):
         """Returns the task's result, or raises the first failure of any process."""
-        while not task.done() and self.failure is None:
-            assert self.scheduler.step(), "nothing is left to run"
+        scheduler = self.scheduler
+        with self._watchdog():
+            while not task.done() and self.failure is None:
+                assert scheduler.step(), "nothing is left to run"
+                if scheduler.steps > self.max_steps:
+                    self.fail(Violation(f"bounded_work: over {self.max_steps} steps"))
         if self.failure is not None:
             raise self.failure
         return task.result()
+
+    @contextmanager
+    def _watchdog(self):
+        seen = None
+
+        def interrupt_if_stuck(signal_number, frame):
+            nonlocal seen
+            if seen == self.scheduler.steps:
+                self.fail(Violation(f"bounded_work: {frame.f_code.co_qualname} does not return"))
+                raise self.failure
+            seen = self.scheduler.steps
+
+        previous = signal.signal(signal.SIGVTALRM, interrupt_if_stuck)
+        signal.setitimer(signal.ITIMER_VIRTUAL, MAX_STEP_SECONDS, MAX_STEP_SECONDS)
+        try:
+            yield
+        finally:
+            signal.setitimer(signal.ITIMER_VIRTUAL, 0)
+            signal.signal(signal.SIGVTALRM, previous)
 
 
 class Machine:
@@ -57,6 +96,7 @@ class Machine:
         self.turn_times = (20, 100)
         """One iteration of an event loop takes one of these times."""
         self.write_times = (150, 400)
+        self.is_losing_power = False
         self.disk_error = 0
         """The SQLite result code with which every commit fails, or 0."""
 
@@ -83,14 +123,21 @@ class Process(asyncio.AbstractEventLoop):
         self.files = []
         """Functions that close what the process has open."""
         self.tasks = []
+        """Finished ones are removed now and then."""
+        self._task_limit = 100
         self.after_turn = lambda: None
         self.after_callback = lambda: None
         self.after_transaction = lambda connection: None
-        self.on_commit = lambda: None
+        self.on_write = lambda name: None
+        self.page_cache = None
         self._scheduler = system.scheduler
         self._ready = deque()
         self._has_turn = False
         system.processes.append(self)
+
+    def choose(self, values):
+        """Is several times as fast as `Random.choice`."""
+        return values[int(self.rng.random() * len(values))]
 
     def kill(self):
         self.is_dead = True
@@ -126,12 +173,12 @@ class Process(asyncio.AbstractEventLoop):
         """The handle stays in the scheduler, and is skipped."""
 
     def _enqueue(self, handle):
-        if handle.cancelled():
+        if handle._cancelled or self.is_dead:
             return
         self._ready.append(handle)
         if not self._has_turn:
             self._has_turn = True
-            self._scheduler.after(self.rng.choice(self.machine.turn_times), self._turn)
+            self._scheduler.after(self.choose(self.machine.turn_times), self._turn)
 
     def _turn(self):
         if self.is_dead:
@@ -145,7 +192,7 @@ class Process(asyncio.AbstractEventLoop):
         try:
             for _ in range(len(self._ready)):
                 handle = self._ready.popleft()
-                if not handle.cancelled():
+                if not handle._cancelled:
                     handle._run()
                     self.after_callback()
             self.after_turn()
@@ -157,6 +204,9 @@ class Process(asyncio.AbstractEventLoop):
         return asyncio.Future(loop=self)
 
     def create_task(self, coro, **options):
+        if len(self.tasks) > self._task_limit:
+            self.tasks = [task for task in self.tasks if not task.done()]
+            self._task_limit = 2 * len(self.tasks) + 100
         self.tasks.append(Task(coro, loop=self, **options))
         return self.tasks[-1]
 
@@ -172,6 +222,9 @@ class Process(asyncio.AbstractEventLoop):
         protocol = make_protocol()
         sock.attach(protocol)
         return sock, protocol
+
+    async def getaddrinfo(self, host, port):
+        return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (host, port))]
 
     def call_exception_handler(self, context):
         """A real loop would log the exception of a callback, and continue."""

@@ -3,26 +3,21 @@
 import asyncio
 import functools
 import gc
+import os
 import sqlite3
 import sys
 import warnings
 from contextlib import contextmanager, suppress
 from types import SimpleNamespace
 
+import bcrypt
 import greenlet
 import pytest
 
 from tests.simulation.system import disk, threads
 from tests.simulation.system.process import System
+from tests.simulation.system.releases import CURRENT
 from tests.simulation.system.tcp import Network
-from vard_http.dial import dialing
-from vard_http.net import listeners
-from vard_http.server.stalls import StallMonitor
-from vard_http.storage import sql
-from vard_http.storage.lock import DirectoryLock
-from vard_http.util import clocks
-from vard_http.util import threads as real_threads
-from vard_http.util.randomness import rng, secure_rng
 
 
 def _number_protocols(patch):
@@ -35,61 +30,77 @@ def _number_protocols(patch):
     patch.setattr(asyncio.BaseProtocol, "__hash__", serial_of)
 
 
-def _replace_clocks(patch):
+def _replace_clocks(patch, release):
+    clocks = release.module("util.clocks")
     patch.setattr(clocks, "monotonic", lambda: System.running.time())
     patch.setattr(clocks, "perf_counter", lambda: System.running.time())
-    patch.setattr(clocks, "process_time", lambda: 0.0)  # Code takes no virtual time.
-    patch.setattr("vard_http.net.fairness.scheduler._MAX_SPEED", 1.0)
+    if hasattr(clocks, "process_time"):
+        patch.setattr(clocks, "process_time", lambda: 0.0)  # Code takes no virtual time.
+        patch.setattr(release.module("net.fairness.scheduler"), "_MAX_SPEED", 1.0)
     patch.setattr(clocks, "time", lambda: System.running.time_ns() / 1e9)
     patch.setattr(clocks, "time_ns", lambda: System.running.time_ns())
     patch.setattr(clocks, "sleep", lambda seconds: threads.sleep(int(seconds * 1e6)))
 
 
-def _replace_randomness(patch, system):
-    rng.seed(system.seed)
-    entropy = system.stream("entropy")
+def _replace_randomness(patch, release, system):
+    randomness = release.module("util.randomness")
+    entropy = system.stream(f"entropy of {release.package}")
+    randomness.rng.seed(entropy.random())
     for method in ("getrandbits", "randbytes", "random"):  # All others call these.
-        patch.setitem(vars(secure_rng), method, getattr(entropy, method))
-    _number_protocols(patch)
+        patch.setitem(vars(randomness.secure_rng), method, getattr(entropy, method))
+    patch.setattr(bcrypt, "gensalt", functools.partial(_salt, entropy))
 
 
-def _replace_threads(patch):
+def _salt(entropy, rounds, prefix=b"2b"):
+    """Has bcrypt's version, its cost and 22 characters, of which the last has only two bits.
+
+    The cost is always the lowest, because no flag sets that of v2.
+    """
+    return b"$%b$04$%021x." % (prefix, entropy.getrandbits(84))
+
+
+def _replace_threads(patch, release):
     """A pool stays as it is, because the simulator's `run_in_executor` does not use it."""
+    real_threads = release.module("util.threads")
     patch.setattr(real_threads, "Thread", threads.Thread)
     patch.setattr(real_threads, "Condition", threads.Condition)
     patch.setattr(real_threads, "SimpleQueue", threads.SimpleQueue)
     patch.setattr(real_threads, "current_thread", greenlet.getcurrent)
     patch.setattr(real_threads, "run_blocking", threads.run_blocking)
     # It samples the stack of a real thread.
-    patch.setattr(StallMonitor, "watch", lambda monitor: asyncio.sleep(0))
+    patch.setattr(release.module("server.stalls").StallMonitor, "watch", lambda _: asyncio.sleep(0))
 
 
-def _replace_connections(patch, network):
-    patch.setattr(listeners, "open_tcp", network.bind)
-    patch.setattr(dialing, "open_tcp", network.connect)
+def _replace_connections(patch, release, network):
+    patch.setattr(release.module("net.listeners"), "open_tcp", network.bind)
+    patch.setattr(release.module("dial.dialing"), "open_tcp", network.connect)
 
 
-def _replace_disk(patch):
+def _replace_disk(patch, release):
+    sql = release.module("storage.sql")
     connect = functools.partial(sqlite3.connect, factory=disk.Connection)
     patch.setattr(sql, "sqlite3", SimpleNamespace(**vars(sqlite3) | {"connect": connect}))
-    patch.setattr("vard_http.replica.disk.disk.free_bytes", disk.free_bytes)
-    disk.track_locks(patch, DirectoryLock)
+    patch.setattr(release.module("replica.disk.disk"), "free_bytes", disk.free_bytes)
+    disk.track_locks(patch, release.module("storage.lock").DirectoryLock)
 
 
-def _install(patch, system):
-    _replace_clocks(patch)
-    _replace_randomness(patch, system)
-    _replace_threads(patch)
-    _replace_connections(patch, system.network)
-    _replace_disk(patch)
+def _install(patch, system, releases):
+    _number_protocols(patch)
+    patch.setattr(os, "fsync", disk.fsync)
+    for release in releases:
+        _replace_clocks(patch, release)
+        _replace_randomness(patch, release, system)
+        _replace_threads(patch, release)
+        _replace_connections(patch, release, system.network)
+        _replace_disk(patch, release)
 
 
 @contextmanager
-def simulated_system(seed):
+def simulated_system(seed, releases=(CURRENT,)):
     system = System(seed)
     system.network = Network(system)
     with pytest.MonkeyPatch.context() as patch:
-        _install(patch, system)
+        _install(patch, system, releases)
         # Finalizers and weak references would run at moments that depend on earlier runs.
         gc.disable()
         try:

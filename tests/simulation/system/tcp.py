@@ -181,7 +181,7 @@ class Connection(asyncio.Transport):
 
     def _send(self, item):
         if not self._in_flight:
-            delay = self.process.rng.choice(self._network.delays)
+            delay = self.process.choose(self._network.delays)
             delay += max(0, self._busy_until - self._scheduler.now)
             self._scheduler.after(delay, self._arrive, self._scheduler.now + GIVE_UP_TIME)
         self._in_flight.append(item)

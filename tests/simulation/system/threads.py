@@ -22,7 +22,7 @@ class Thread(greenlet.greenlet):
         if not self.is_runnable:
             self.is_runnable = True
             process = self.process
-            delay = delay or process.rng.choice(process.machine.turn_times)
+            delay = delay or process.choose(process.machine.turn_times)
             process.system.scheduler.after(delay, self.resume)
 
     def resume(self):

@@ -15,6 +15,7 @@ MEMBER_STEPS = 400
 LONG_MEMBER_STEPS = 1000
 
 _BUSY_CLUSTER = "size=3,election_ms=500,fault_ms=700,action_ms=1000,request_ms=20,budget_percent=0"
+_SMALL_LOAD = "burst=2,value_bytes=10,early_faults=0"
 
 
 def caught(broken: InjectBug, *checks: Check) -> Mutant:
@@ -22,29 +23,24 @@ def caught(broken: InjectBug, *checks: Check) -> Mutant:
     return Mutant(broken, checks)
 
 
-def core(profile: str, *names: str, first: int = 0) -> Check:
+def core(profile: str, *names: str) -> Check:
     """Returns a check that simulates Raft cores."""
-    return SimulationCheck(profile, names, first)
+    return SimulationCheck(profile, names)
 
 
-def members(choices: str, *names: str, first: int = 0, steps: int = MEMBER_STEPS) -> Check:
+def members(choices: str, *names: str, steps: int = MEMBER_STEPS) -> Check:
     """Simulates three real members under a narrow profile, which needs few seeds."""
-    return SimulationCheck(f"members:{_BUSY_CLUSTER},{choices}", names, first, steps)
+    return SimulationCheck(f"members:{_BUSY_CLUSTER},{_SMALL_LOAD},{choices}", names, steps)
 
 
-def mistakes(choices: str, *names: str, first: int = 0) -> Check:
+def mistakes(choices: str, *names: str) -> Check:
     """Works like `members`, with few requests and time for a repair."""
-    return members(f"request_ms=200,{choices}", *names, first=first, steps=LONG_MEMBER_STEPS)
-
-
-def random_seeds(*names: str, first: int = 0) -> Check:
-    """Simulates real members as `make simulate` does, with every choice left to the seed."""
-    return SimulationCheck("members", names, first, LONG_MEMBER_STEPS)
+    return members(f"request_ms=200,{choices}", *names, steps=LONG_MEMBER_STEPS)
 
 
 def lease_faults(fault: str, *names: str) -> Check:
     """Is long enough for a fault, an election and a lease."""
-    return members(f"fault_ms=2000,{fault},LeaseHolders", *names, steps=LONG_MEMBER_STEPS)
+    return members(f"fault_ms=2000,{fault},lease_holders", *names, steps=LONG_MEMBER_STEPS)
 
 
 def campaign(broken: InjectBug, fault: str) -> Check:

@@ -44,19 +44,18 @@ class Check(Protocol):
 
 
 class SimulationCheck(msgspec.Struct, frozen=True):
-    """Simulates a profile, starting at the seed `first`."""
+    """Simulates a profile, from the seed 0 on."""
 
     profile: str
     names: tuple[str, ...]
-    first: int = 0
     steps: int = CORE_STEPS
 
     def run(self) -> Catch | None:
-        for count, seed in enumerate(range(self.first, self.first + SEEDS), 1):
+        for count, seed in enumerate(range(SEEDS), 1):
             try:
                 play(self.profile, seed, self.steps)
             except SimulationFailed as failure:
-                after = f"{count} seed{'s' if count > 1 else ''} from {self.first} on"
+                after = f"{count} seed{'s' if count > 1 else ''}"
                 name = failure.name.rstrip(":")
                 return Catch(f"simulation, {self.profile}", name, after)
         return None

@@ -26,7 +26,7 @@ ELECTIONS = (
         core("partition", "leader_completeness"),
         model("election", "leader_completeness"),
     ),
-    caught(elections.vote_by_length, core("crashy", "leader_completeness", first=20)),
+    caught(elections.vote_by_length, core("crashy", "leader_completeness")),
     caught(
         elections.forget_vote, model("election", "durability"), core("calm", "durability_order")
     ),
@@ -54,7 +54,7 @@ ELECTIONS = (
     caught(
         elections.count_pre_votes,
         model("pre-vote", "one_leader_per_term"),
-        core("calm", "one_leader_per_term", first=25),
+        core("calm", "one_leader_per_term"),
     ),
     caught(elections.pre_vote_takes_the_vote, core("calm", "votes_correct")),
     caught(elections.pre_vote_raises_the_term, core("lossy", "liveness")),
@@ -109,7 +109,7 @@ REPLICATION = (
     ),
     caught(
         replication.count_itself_before_the_write,
-        core("membership", "committed_by_quorum", first=8),
+        core("membership", "committed_by_quorum"),
     ),
     caught(
         replication.count_what_was_sent,
@@ -129,7 +129,7 @@ REPLICATION = (
     caught(replication.truncate_always, core("lossy", "durability_order", "committed_by_quorum")),
     caught(
         replication.heartbeats_truncate,
-        core("lossy", "durability_order", "leader_completeness", "liveness", first=1),
+        core("lossy", "durability_order", "leader_completeness", "liveness"),
     ),
     caught(
         replication.replace_committed_entries,
@@ -195,12 +195,12 @@ MEMBERSHIP_CHANGES = (
     ),
     caught(
         membership.change_at_any_time,
-        core("membership", "liveness", "leader_completeness", first=12),
+        core("membership", "liveness", "leader_completeness"),
     ),
     caught(membership.change_before_own_commit, model("two-changes", "leader_completeness")),
     caught(
         membership.change_several_servers,
-        core("membership", "leader_completeness", "state_machine_safety", first=15),
+        core("membership", "leader_completeness", "state_machine_safety"),
     ),
     caught(
         membership.change_when_committed,
@@ -210,14 +210,14 @@ MEMBERSHIP_CHANGES = (
     caught(
         membership.commit_with_the_old_configuration,
         model("removal", "committed_by_quorum"),
-        core("chaos", "committed_by_quorum", first=12),
+        core("chaos", "committed_by_quorum"),
     ),
     caught(
         membership.keep_a_change_that_was_cut_off,
         unit("raft/test_log.py::test_truncating_a_configuration_entry_restores_the_previous_one"),
     ),
     caught(membership.removed_leader_never_campaigns, core("membership", "liveness")),
-    caught(membership.removed_leader_leads_on, core("membership", "liveness", first=12)),
+    caught(membership.removed_leader_leads_on, core("membership", "liveness")),
     caught(
         membership.transfer_without_the_lock,
         unit(f"{MEMBERSHIP}::test_a_transfer_blocks_proposals_until_it_times_out"),
@@ -245,7 +245,7 @@ SNAPSHOTS = (
         unit("raft/test_snapshots.py::test_a_snapshot_has_the_configuration_of_its_position"),
     ),
     caught(snapshots.install_without_truncating, model("snapshot", "commit_index_in_log")),
-    caught(snapshots.install_what_is_old, core("snapshot", "commit_index_monotonic", first=20)),
+    caught(snapshots.install_what_is_old, core("snapshot", "commit_index_monotonic")),
     caught(
         snapshots.forget_more_than_the_snapshot_holds,
         core("snapshot", "applied_entries_monotonic", "liveness"),

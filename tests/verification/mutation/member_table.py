@@ -1,7 +1,7 @@
 """Lists the mutants of the storage, the replica, the v2 store, the lessor and self-repair.
 
 A mutant is a deliberate bug. `caught(bug, *checks)` names the checks that must detect it, the
-fastest first: `unit` runs a unit test, `members`, `lease_faults` and `random_seeds` simulate whole
+fastest first: `unit` runs a unit test, `members`, `lease_faults` and `mistakes` simulate whole
 members and name the properties that may fail, and `campaign` injects a fault into real processes.
 """
 
@@ -13,20 +13,23 @@ from tests.verification.mutation.builders import (
     lease_faults,
     members,
     mistakes,
-    random_seeds,
     unit,
 )
-from tests.verification.mutation.faults import leases, member, node, repair, storage, store
+from tests.verification.mutation.faults import leases, member, node, repair, starts, storage, store
 
 LOG = "storage/test_log.py"
 REPLAY = "storage/test_crash_consistency.py::test_the_log_can_be_replayed_after_every_transaction"
 WAITING = "replica/test_waiting.py"
 
-_COMPACTIONS = "size=1,budget_percent=50,history_bytes=0,checked_commits=200,request_ms=8,Revisions"
+_COMPACTIONS = (
+    "size=1,budget_percent=50,history_bytes=0,checked_commits=200,request_ms=8,v3_keys,compactions"
+)
 
 STORAGE = (
     caught(
-        storage.commit_without_sync, unit("storage/test_database.py::test_settings_are_in_force")
+        storage.commit_without_sync,
+        unit("storage/test_database.py::test_settings_are_in_force"),
+        members("size=1,power_cut,v3_keys", "intact_data_is_kept", "state_machine_safety"),
     ),
     caught(
         storage.commit_at_the_next_write,
@@ -102,17 +105,17 @@ STORAGE = (
     caught(
         storage.delete_a_tombstone_first,
         unit(REPLAY),
-        members(_COMPACTIONS, "v3_crash_consistency"),
+        members(_COMPACTIONS, "stored_state_is_exact"),
     ),
 )
 
 NODE = (
     caught(
         node.respond_before_the_write,
-        members("Registers", "durability_order"),
-        members("size=1,Registers", "committed_by_quorum"),
+        members("v2_keys", "durability_order"),
+        members("size=1,v2_keys", "committed_by_quorum"),
     ),
-    caught(node.send_before_the_write, members("Registers", "durability_order")),
+    caught(node.send_before_the_write, members("v2_keys", "durability_order")),
     caught(
         node.ignore_storage_errors,
         members("failing_disk", "committed_by_quorum", "write_errors_are_final"),
@@ -120,7 +123,7 @@ NODE = (
     ),
     caught(
         node.apply_what_is_only_written,
-        members("isolate_leader,Registers", "state_machine_safety", "liveness"),
+        members("isolate_leader,v2_keys", "state_machine_safety", "liveness"),
     ),
     caught(
         node.report_a_rejected_command_as_success,
@@ -132,12 +135,12 @@ NODE = (
     ),
     caught(
         node.read_before_it_is_applied,
-        members("slow_disk,partition,Revisions", "linearizable"),
+        members("slow_disk,partition,v3_keys,compactions", "linearizable"),
         unit(f"{WAITING}::test_a_batch_is_served_once_its_index_is_applied"),
     ),
     caught(
         node.read_with_an_older_confirmation,
-        members("slow_network,request_ms=5,Revisions", "linearizable"),
+        members("slow_network,request_ms=5,v3_keys,compactions", "linearizable"),
     ),
     caught(
         node.restart_read_ids_at_zero,
@@ -145,16 +148,17 @@ NODE = (
     ),
     caught(
         node.restart_request_ids_at_zero,
-        members("kill,Registers", "output_correct", "state_machine_safety"),
+        members("kill,v2_keys", "output_correct", "state_machine_safety"),
         unit(f"{WAITING}::test_request_numbers_differ_between_members_and_runs"),
     ),
     caught(
         node.respond_to_the_oldest_request,
         members(
-            "fault_ms=1500,isolate_leader,Registers",
+            "fault_ms=1500,isolate_leader,v2_keys",
             "linearizable",
             "output_correct",
             "acknowledged_writes_kept",
+            "TypeError",  # The request has got the outcome of the other API.
         ),
     ),
     caught(
@@ -180,7 +184,7 @@ NODE = (
 STORE = (
     caught(
         store.find_events_after_the_index_only,
-        members("V2Watcher", "watch_complete"),
+        members("v2_watches,v2_keys", "watch_complete"),
         unit(
             "statemachine/v2/test_watch_history.py"
             "::test_the_removal_of_a_directory_matches_any_path_with_that_prefix"
@@ -243,12 +247,12 @@ STORE = (
     ),
     caught(
         store.execute_duplicate_requests,
-        members("slow_network,VardClient", "vard_once"),
+        members("slow_network,vard_requests", "vard_once"),
         unit("statemachine/test_vard_sessions.py::test_a_repeated_request_is_applied_once"),
     ),
     caught(
         store.keep_no_clients_in_a_snapshot,
-        members("snapshot_count=8,kill,VardClient", "state_machine_safety"),
+        members("snapshot_count=8,kill,vard_requests", "state_machine_safety"),
         unit("statemachine/test_vard_sessions.py::test_the_client_cache_survives_a_snapshot"),
     ),
     caught(
@@ -299,24 +303,32 @@ MEMBER = (
     ),
     caught(
         member.read_without_confirmation,
-        members("Revisions", "linearizable", "acknowledged_writes_kept"),
+        members("v3_keys,compactions", "linearizable", "acknowledged_writes_kept"),
     ),
     caught(
         member.snapshot_later_than_its_index,
-        members(f"{_SNAPSHOTS},slow_disk,kill,Registers", "state_machine_safety"),
+        members(f"{_SNAPSHOTS},slow_disk,kill,v2_keys", "state_machine_safety"),
     ),
     caught(
         member.skip_v2_watchers_after_a_snapshot,
-        members(f"{_SNAPSHOTS},full_disk,V2Watcher", "watch_complete", "liveness"),
+        members(f"{_SNAPSHOTS},full_disk,v2_watches,v2_keys", "watch_complete", "liveness"),
     ),
     caught(
         member.skip_v3_watchers_after_a_snapshot,
-        members(f"{_SNAPSHOTS},full_disk,V3Watcher,transfers", "watch_complete", "liveness"),
+        members(
+            f"{_SNAPSHOTS},full_disk,v3_watches,v3_keys",
+            "watch_complete",
+            "bounded_work",
+            "liveness",
+        ),
     ),
-    caught(member.expire_a_second_early, members("v2_keys", "nothing_expires_early")),
+    caught(
+        member.expire_a_second_early,
+        members("v2_keys", "nothing_expires_early", "state_machine_safety"),
+    ),
     caught(member.expire_depending_on_member_id, members("v2_keys", "state_machine_safety")),
     caught(member.respond_twice, unit(f"{WAITING}::test_pop_removes_a_pending_proposal")),
-    caught(member.never_time_out, members("isolate_leader,Registers", "liveness")),
+    caught(member.never_time_out, members("isolate_leader,v2_keys", "liveness")),
     caught(
         member.number_requests_by_the_date,
         unit(
@@ -347,30 +359,57 @@ REPAIR = (
             "size=1,budget_percent=100,slice_ms=4,add_absent_learners,bulk_writes",
             *_PROMOTED,
         ),
-        random_seeds(*_PROMOTED, first=39360),
     ),
     caught(
         repair.accept_any_history,
         mistakes("boot_without_disks", *_MIXED),
-        random_seeds(*_MIXED, first=82),
     ),
     caught(
         repair.join_only_under_a_leader,
         mistakes("auto_rejoin=1,lose_most_disks", "liveness"),
-        random_seeds("liveness", first=305),
     ),
     caught(
         repair.forget_the_verdict,
         mistakes(
             "auto_rejoin=0,remedy_ms=6000,fault_ms=2000,return_old_disk,kill_all", "verdicts_hold"
         ),
-        random_seeds("verdicts_hold", first=15073),
     ),
     caught(
         repair.replace_a_member_for_any_sender,
         mistakes("auto_rejoin=1,start_duplicate,kill", "intact_data_is_kept"),
-        random_seeds("intact_data_is_kept", first=5216),
     ),
 )
 
-MEMBER_MUTANTS = (*STORAGE, *NODE, *STORE, *LEASES, *MEMBER, *REPAIR)
+STARTS = (
+    caught(
+        starts.take_a_missing_first_run_for_another,
+        mistakes("calm=1,old_reports=1,v3_keys", "no_guard_acts", "no_false_warning"),
+    ),
+    caught(
+        starts.assume_that_committed_entries_match,
+        mistakes(
+            "catch_up_entries=5000,revert_disks",
+            "writes_apply_at_most_once",
+            "state_machine_safety",
+            "liveness",
+        ),
+    ),
+    caught(
+        starts.force_at_every_start,
+        mistakes("size=1,flags_stay=1,force_new_cluster,kill", "one_time_flags_act_once"),
+    ),
+    caught(
+        starts.found_a_cluster_beside_backups,
+        mistakes("backup_minutes=1,lose_all_disks", "no_empty_start_beside_backups"),
+    ),
+    caught(
+        starts.write_to_deleted_files,
+        mistakes("size=1,delete_open_files", "acknowledged_writes_kept"),
+    ),
+    caught(
+        starts.ignore_logins_while_catching_up,
+        mistakes("kill,accounts,v3_keys", "output_correct"),
+    ),
+)
+
+MEMBER_MUTANTS = (*STORAGE, *NODE, *STORE, *LEASES, *MEMBER, *REPAIR, *STARTS)

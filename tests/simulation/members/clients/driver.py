@@ -1,65 +1,70 @@
-"""Starts the steps of a run's clients at random times."""
+"""Starts the rounds of a run's clients at random times.
+
+They come in bursts. Requests then share log entries and overlap, and each costs less to simulate.
+"""
 
 import asyncio
-import contextlib
-import inspect
-from functools import partial
 
+from tests.simulation.durability import require
 from tests.simulation.members.api import Failed
 
 
+def bursts(workload):
+    """Marks a client of which many rounds may be unfinished. Of any other, only one is."""
+    workload.comes_in_bursts = True
+    return workload
+
+
+def rarely(workload):
+    """Marks a client whose rounds take long to simulate."""
+    workload.is_rare = True
+    return workload
+
+
 class Clients:
-    def __init__(self, world, workloads):
-        """Each of `workloads` is an ExactClient's class, or a function for one step."""
+    def __init__(self, world, workloads, pause_seconds):
+        """Each of `workloads` is a function for one round."""
         self._world = world
-        self._workloads = workloads
-        self._pause = world.choices.request_ms / 1000 * len(workloads)
-        self._starters = {}
-        self._steps = {workload: [] for workload in workloads}
-        self._exact = {each: each(world) for each in workloads if inspect.isclass(each)}
+        self._pause = pause_seconds
+        self._starters = []
+        self._rounds = {workload: [] for workload in workloads}
 
     def start(self):
-        for workload in self._workloads:
-            self._starters[workload] = self._world.spawn(self._start_steps(workload))
+        self._starters = [self._world.spawn(self._start_rounds(each)) for each in self._rounds]
 
-    async def _start_steps(self, workload):
+    async def _start_rounds(self, workload):
         world = self._world
-        name = workload.__name__
-        rng = world.system.stream(name)
-        client = self._exact.get(workload)
-        step = client.step if client else partial(workload, world)
-        unfinished = self._steps[workload]
-
-        async def run_step():
-            with contextlib.suppress(Failed):
-                await step(world.site.any_host(), rng)
-                world.count(name)
-
+        rng = world.system.stream(workload.__name__)
+        unfinished = self._rounds[workload]
+        burst = world.choices.burst if hasattr(workload, "comes_in_bursts") else 1
+        pause = world.choices.drill_ms / 1000 if hasattr(workload, "is_rare") else self._pause
         while True:
-            await asyncio.sleep(rng.uniform(0, 2 * self._pause))
-            if len(unfinished) < (client.concurrency if client else 1):
-                unfinished.append(world.spawn(run_step()))
-                unfinished[-1].add_done_callback(unfinished.remove)
+            await asyncio.sleep(rng.uniform(0, 2 * pause))
+            if len(unfinished) < 2 * burst - 1:
+                for _ in range(rng.randint(1, burst)):
+                    unfinished.append(world.spawn(self._run_round(workload, rng)))
+                    unfinished[-1].add_done_callback(unfinished.remove)
 
-    def _cancel(self, workload):
-        for task in (self._starters[workload], *self._steps[workload]):
-            task.cancel()
-
-    def cancel_exact(self):
-        for workload in self._exact:
-            self._cancel(workload)
+    async def _run_round(self, workload, rng):
+        world = self._world
+        try:
+            host = world.site.any_host()
+            if host.replica.is_standby:
+                return  # It has yet to apply the promotion.
+            await workload(world, host, rng)
+        except Failed as error:
+            is_expected = error.is_rejection or not world.is_calm
+            require(is_expected, "calm_requests_succeed", f"{workload.__name__}: {error}")
+        else:
+            world.count(workload.__name__)
 
     def stop(self):
-        """An exact client keeps waiting for its responses."""
-        for workload, starter in self._starters.items():
-            if workload in self._exact:
-                starter.cancel()
-            else:
-                self._cancel(workload)
+        for starter in self._starters:
+            starter.cancel()
 
     async def finish(self):
-        for workload, client in self._exact.items():
-            if self._world.monitor.is_active:
+        """A request that never gets a response makes the run fail here."""
+        for workload, unfinished in self._rounds.items():
+            if unfinished:
                 self._world.system.trace("all", f"waiting for {workload.__name__}")
-                await client.finish(self._steps[workload])
-            client.check_history()
+                await asyncio.wait(unfinished)

@@ -7,27 +7,41 @@ once, in the order of their numbers.
 """
 
 import asyncio
+import contextlib
 
 from tests.simulation.durability import require
 from tests.simulation.members.api import Failed
-from tests.simulation.members.clients.base import ExactClient
 from tests.simulation.members.host import VARD_PORT
 from vard_http.dial.dialing import create_connection
 
-CLIENT_ID = "00000000000040008000000000000001"  # A version 4 UUID
-KEY = "vard"
+UUID_PREFIX = "00000000000040008000"  # of version 4
 ABSENT = "-"
 LENGTH_BYTES = 4
 
 
-class VardClient(ExactClient):
-    _value = ABSENT
-    _number = 0
-    _unanswered = None
+async def vard_requests(world, host, rng):
+    """Each history gets a client of its own, because a restore takes the requests back."""
+    leaders = [each for each in world.site.leaders if each.is_serving]
+    if rng.random() < 0.7:
+        host = rng.choice(leaders or [host])
+    clients = world.vard_clients
+    if host.branch not in clients:
+        clients[host.branch] = _Client(world, len(clients))
+    with contextlib.suppress(Failed):  # It gives up on some requests by itself.
+        await clients[host.branch].step(host, rng)
+
+
+class _Client:
+    def __init__(self, world, number):
+        self.world = world
+        self._id = f"{UUID_PREFIX}{number:012}"
+        self._key = f"vard{number}"
+        self._value = ABSENT
+        self._number = 0
+        self._unanswered = None
 
     async def step(self, host, rng):
-        if rng.random() < 0.7:
-            host = rng.choice(self.world.site.leaders or [host])
+        member = host.member
         is_only_copy = self._unanswered is None
         if is_only_copy:
             self._number += 1
@@ -35,9 +49,12 @@ class VardClient(ExactClient):
         else:
             self.world.count("vard request repeated")
         request, value = self._unanswered
-        response = await _exchange(host, f"{self._number} {request}", rng.choice((0.003, 3, 3)))
+        frames = (self._id, f"{self._number} {request}")
+        response = await _exchange(host, frames, rng.choice((0.003, 3, 3)))
+        if host.member is not member:
+            return
         if response.startswith("Response"):
-            expected = f"Response {self._number} {KEY} {value} {self._value}"
+            expected = f"Response {self._number} {self._key} {value} {self._value}"
             require(response == expected, "vard_once", f"{response}, not {expected}")
             self._value = value
             self._unanswered = None
@@ -51,23 +68,23 @@ class VardClient(ExactClient):
         new = f"v{self._number}"
         return rng.choice(
             (
-                (f"GET {KEY} - -", old),
-                (f"PUT {KEY} {new} -", new),
-                (f"DEL {KEY} - -", ABSENT),
-                (f"CAS {KEY} {old} {new}", new),
-                (f"CAS {KEY} other {new}", old),
-                (f"CAD {KEY} {old} -", ABSENT),
+                (f"GET {self._key} - -", old),
+                (f"PUT {self._key} {new} -", new),
+                (f"DEL {self._key} - -", ABSENT),
+                (f"CAS {self._key} {old} {new}", new),
+                (f"CAS {self._key} other {new}", old),
+                (f"CAD {self._key} {old} -", ABSENT),
             )
         )
 
 
-async def _exchange(host, request, timeout_seconds):
+async def _exchange(host, frames, timeout_seconds):
     reader = asyncio.StreamReader()
     protocol = asyncio.StreamReaderProtocol(reader)
     try:
         transport, _ = await create_connection(lambda: protocol, host.address, VARD_PORT, None)
         try:
-            for frame in (CLIENT_ID, request):
+            for frame in frames:
                 transport.write(len(frame).to_bytes(LENGTH_BYTES, "little") + frame.encode())
             async with asyncio.timeout(timeout_seconds):
                 length = int.from_bytes(await reader.readexactly(LENGTH_BYTES), "little")

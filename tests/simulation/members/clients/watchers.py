@@ -1,109 +1,154 @@
-"""Watchers of all keys. Each must get every event once and in order, also across reconnects."""
+"""Watchers. Each ends only when it has what is due, because leaving would hide that it is stuck."""
 
 import asyncio
 import contextlib
 import json
 
+import msgspec
+
 from tests.simulation.durability import require
 from tests.simulation.members.api import Failed
-from tests.simulation.members.clients.base import ExactClient
-from tests.simulation.members.clients.workloads import ALL
+from tests.simulation.members.clients.accounts import choose_user
+from tests.simulation.members.clients.requests import Requests
+from tests.simulation.members.clients.v2 import choose_path
+from tests.simulation.members.oracle.plain import watch_response_from_json
+from tests.simulation.members.oracle.v2_responses import V2Watch, parse
+from tests.simulation.members.oracle.watches import WatchStream
 from vard_http.pb import messages as pb
 
-
-class _Watcher(ExactClient):
-    """A step lasts as long as its connection."""
-
-    seen = 1
-
-    @property
-    def latest(self):
-        """Each API's watcher supplies the position of the last committed event."""
-        raise NotImplementedError
-
-    async def finish(self, steps):
-        """Keeps the open connection, because a new one would hide that it is stuck."""
-        watching = self.world.spawn(self._continue_after(steps))
-        while self.seen < self.latest:  # noqa: ASYNC110
-            await asyncio.sleep(0.1)
-        watching.cancel()
-
-    async def _continue_after(self, steps):
-        await super().finish(steps)
-        rng = self.world.system.stream("last watch")
-        while True:
-            with contextlib.suppress(Failed):
-                await self.step(self.world.site.any_host(), rng)
-            await asyncio.sleep(0.1)
+_HISTORY_CLEARED = 401
 
 
-class V2Watcher(_Watcher):
-    @property
-    def latest(self):
-        return next(reversed(self.reference.v2_events), 0)
-
-    async def step(self, host, rng):
-        while True:
-            # A stream that is served from the history is silent after one event (v2 contract 10.3).
-            if self.seen >= self.latest and rng.random() < 0.05:
-                await self._stream(host)
-            await asyncio.sleep(rng.choice((0, 0, 0, 0.05)))
-            query = f"wait=true&recursive=true&waitIndex={self.seen + 1}"
-            body = await self.api.request(host, "GET", f"/v2/keys/?{query}", allow=[400])
-            if not body:
-                raise Failed("the member has ended the watch")
-            if "errorCode" in (response := json.loads(body)):  # The history has been cleared.
-                self.seen = response["index"]
-            else:
-                self._check_event(body)
-
-    async def _stream(self, host):
-        target = "/v2/keys/?wait=true&recursive=true&stream=true"
-        async with self.api.open(host, "GET", target) as response:
-            if response.status != 200:
-                raise Failed(f"status {response.status}")
-            self.seen = int(response.headers["x-etcd-index"])
-            rest = b""
-            while data := await response.read_some():
-                *lines, rest = (rest + data).split(b"\n")
-                for line in lines:
-                    self._check_event(line + b"\n")
-
-    def _check_event(self, body):
-        events = self.reference.v2_events
-        self.seen = next((index for index in events if index > self.seen), None)
-        expected = events.get(self.seen)
-        require(body == expected, "watch_complete", f"{body[:300]}, but the next is {expected}")
-        self.world.count("watched event")
+@contextlib.contextmanager
+def _receiving(job):
+    task = asyncio.create_task(job)
+    try:
+        yield task
+    finally:
+        if not task.cancel():
+            task.result()
 
 
-class V3Watcher(_Watcher):
-    @property
-    def latest(self):
-        return self.reference.v3.revision
+async def _wait_until(is_done, receiver):
+    while not (is_done() or receiver.done()):
+        await asyncio.wait([receiver], timeout=0.1)
 
-    async def step(self, host, rng):
-        create = pb.WatchCreateRequest(ALL, ALL, self.seen + 1)
-        async with self.api.stream(host, "Watch/Watch", pb.WatchResponse) as watch:
-            await watch.send(pb.WatchRequest(create_request=create))
-            async for response in watch:
-                self._check_response(response)
-                if response.canceled:
-                    break
-                if rng.random() < 0.02:
-                    await asyncio.sleep(1)
-        await self.api.call(host, "KV/Range", pb.RangeRequest(b"k"))  # This logs in if necessary.
 
-    def _check_response(self, response):
-        if response.compact_revision:
-            require(self.seen < response.compact_revision, "watch_complete", response)
-            self.seen = response.compact_revision
-            self.world.count("watch compacted")
-        events = list(response.events)
-        while events:
-            self.seen += 1
-            expected = self.reference.v3.events.get(self.seen, [])
-            is_next = bool(expected) and events[: len(expected)] == expected
-            require(is_next, "watch_complete", f"revision {self.seen} is {expected}, not {events}")
-            del events[: len(expected)]
-            self.world.count("watched revision")
+async def _on_two_members(watch, world, host, rng):
+    """They may be the same, whose streams then share responses."""
+    hosts = (host, world.site.any_host())
+    rounds = [watch(world, each, rng) for each in hosts]
+    outcomes = await asyncio.gather(*rounds, return_exceptions=True)
+    if errors := [each for each in outcomes if each]:
+        raise min(errors, key=lambda error: isinstance(error, Failed))
+
+
+async def v3_watches(world, host, rng):
+    await _on_two_members(_watch_v3, world, host, rng)
+
+
+async def _watch_v3(world, host, rng):
+    async def receive():
+        async for response in call:
+            stream.received(response)
+            if rng.random() < 0.01:
+                await asyncio.sleep(1)
+        raise Failed("the member has ended the watch")
+
+    if not host.is_serving or host.replica.is_standby:
+        return
+    member = host.member
+    token = host.site.tokens.get(choose_user(world, rng))
+    stream = WatchStream(world.v3, host, token)
+    async with world.client.stream(host, "Watch/Watch", pb.WatchResponse, token) as call:
+        with _receiving(receive()) as receiver:
+            for _ in range(rng.choice((10, 30))):
+                if host.member is member and not world.is_ending:
+                    await call.send(_choose_request(stream, Requests(world, host, rng), rng))
+                    await asyncio.sleep(rng.choice((0, 0, 0, 0.005, 0.1, 0.5)))
+            latest = stream.state.latest
+            await _wait_until(lambda: stream.has_delivered(latest), receiver)
+
+
+def _choose_request(stream, requests, rng):
+    if rng.random() < 0.25:
+        return pb.WatchRequest(progress_request=pb.WatchProgressRequest())
+    if len(stream.watchers) > rng.randrange(8):
+        watch_id = rng.choice(list(stream.watchers))
+        stream.watchers[watch_id].is_cancelled = True
+        return pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id))
+    create = requests.watch()
+    create.watch_id = rng.choice((0, rng.getrandbits(40)))
+    stream.creating(create)
+    return pb.WatchRequest(create_request=create)
+
+
+async def json_watches(world, host, rng):
+    async def receive():
+        async with world.client.open(host, "POST", "/v3/watch", body, token) as response:
+            async for line in _lines(response):
+                if "result" not in (fields := json.loads(line)):
+                    raise Failed(f"{fields}")
+                stream.received(watch_response_from_json(fields["result"]))
+
+    token = host.site.tokens.get(choose_user(world, rng))
+    stream = WatchStream(world.v3, host, token)
+    create = Requests(world, host, rng).watch()
+    stream.creating(create)
+    body = {"create_request": msgspec.to_builtins(create)}
+    with _receiving(receive()) as receiver:
+        await asyncio.sleep(rng.uniform(0, 1))
+        latest = stream.state.latest
+        await _wait_until(lambda: stream.has_delivered(latest), receiver)
+
+
+async def _lines(response):
+    if response.status != 200:
+        raise Failed(f"status {response.status}")
+    rest = b""
+    while data := await response.read_some():
+        *lines, rest = (rest + data).split(b"\n")
+        for line in lines:
+            yield line
+
+
+async def v2_watches(world, host, rng):
+    await _on_two_members(_watch_v2, world, host, rng)
+
+
+async def _watch_v2(world, host, rng):
+    if not host.is_serving or host.replica.is_standby:
+        return
+    path = choose_path(rng, (0, 0, 1, 2))
+    recursive = rng.random() < 0.7
+    watch = V2Watch(world.v2, host, path, recursive=recursive)
+    watch.seen = max(0, host.replica.machine.store.index - rng.randrange(-2, 20))
+    target = f"/v2/keys{path}?wait=true&recursive={recursive}"
+    receive = rng.choice((_poll, _stream))
+    with _receiving(receive(world, host, host.member, target, watch)) as receiver:
+        end = asyncio.get_running_loop().time() + rng.uniform(0, 6)
+        clock = asyncio.get_running_loop().time
+        await _wait_until(lambda: (clock() > end or world.is_ending) and not watch.is_due, receiver)
+
+
+async def _poll(world, host, member, target, watch):
+    while host.member is member:
+        query = f"{target}&waitIndex={watch.seen + 1}"
+        body = await world.client.request(host, "GET", query, allow=[400])
+        if not body:
+            raise Failed("the member has ended the watch")
+        if (event := parse(body)) == _HISTORY_CLEARED:
+            behind = member.replica.machine.store.index - watch.seen
+            has_reason = behind > world.choices.v2_events or world.operator.has_purged
+            require(has_reason, "watch_complete", body)
+            return
+        watch.received(event)
+
+
+async def _stream(world, host, member, target, watch):
+    if host.member is not member:
+        return
+    async with world.client.open(host, "GET", f"{target}&stream=true") as response:
+        watch.seen = int(response.headers.get("x-etcd-index", 0))
+        async for line in _lines(response):
+            watch.received(parse(line))

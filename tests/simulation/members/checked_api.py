@@ -1,0 +1,79 @@
+"""An Api whose every v3 response goes to the oracle."""
+
+import json
+
+import msgspec
+
+from tests.simulation.members.api import Api, Failed
+from tests.simulation.members.oracle import plain
+from tests.simulation.members.oracle.v3_responses import V3Call
+from vard_http.pb import messages as pb
+from vard_http.pb.administration import LeaderResponse
+
+
+class CheckedApi(Api):
+    def __init__(self, world, timeout_seconds):
+        super().__init__(timeout_seconds)
+        self._world = world
+
+    async def _send(self, host, method, request, response_type, token):
+        send = super()._send
+        return await self._checked(
+            host, request, token, lambda: send(host, method, request, response_type, token)
+        )
+
+    async def call_by_json(self, host, route, request, user):
+        token = host.site.tokens.get(user)
+
+        async def send():
+            body = msgspec.to_builtins(request)
+            errors = range(400, 600)
+            content = await self.request(host, "POST", route, body, allow=errors, token=token)
+            if not content.startswith(b"{"):
+                raise Failed(f"{content!r}")
+            fields = json.loads(content)
+            if "code" in fields:
+                raise Failed(fields["message"], fields["code"])
+            return fields
+
+        await self._checked(host, request, token, send, plain.from_json)
+
+    async def range_stream(self, host, request, user):
+        """Its pieces add up to Range's response."""
+        token = host.site.tokens.get(user)
+
+        async def send():
+            async with self.stream(host, "KV/RangeStream", pb.RangeStreamResponse, token) as call:
+                await call.send(request, last=True)
+                pieces = [each.range_response async for each in call]
+            pieces[-1].kvs = [kv for each in pieces for kv in each.kvs]
+            return pieces[-1]
+
+        await self._checked(host, request, token, send)
+
+    async def observe(self, host, request):
+        """Its first response is that of Leader."""
+        token = host.site.tokens.get("root")
+
+        async def send():
+            method = "v3electionpb.Election/Observe"
+            async with self.stream(host, method, LeaderResponse, token) as call:
+                await call.send(request, last=True)
+                if response := await call.receive():
+                    return response
+            raise Failed("the stream has ended", is_rejection=True)
+
+        await self._checked(host, request, token, send)
+
+    async def _checked(self, host, request, token, send, convert=plain.from_message):
+        if host.replica is None:
+            raise Failed("the member has stopped")
+        call = V3Call(self._world.v3, host, request, token)
+        try:
+            response = await send()
+        except Failed as error:
+            if error.is_rejection:
+                call.rejected(str(error))
+            raise
+        call.responded(convert(response))
+        return response

@@ -1,0 +1,56 @@
+"""Changes users and roles while the other clients act as those users."""
+
+from tests.simulation.members.api import PASSWORD
+from tests.simulation.members.clients.driver import bursts
+from tests.simulation.model.state import NO_END, kind_of
+from vard_http.pb import administration as admin
+
+USERS = ("ann", "bob")
+ROLES = ("red", "blue")
+
+_RANGES = ((b"w", NO_END), (b"w/", b"w/b"), (b"w/b", b"w0"), (b"w/a", b""), (b"w/c", NO_END))
+"""Some adjoin. No two begin alike, because etcd's result would then depend on their order."""
+
+
+def choose_user(world, rng):
+    """An empty name is an anonymous client."""
+    if accounts not in world.choices.workloads:
+        return "root"
+    return rng.choices(("root", *USERS, ""), (10, 5, 5, 1))[0]
+
+
+@bursts
+async def accounts(world, host, rng):
+    user = rng.choice(USERS)
+    role = rng.choice(ROLES)
+    key, end = rng.choice(_RANGES)
+    permission = admin.Permission(rng.choice((0, 1, 2, 2)), key, end)
+    password = rng.choice((PASSWORD, PASSWORD, PASSWORD, "other"))
+    known = world.v3.step_of(host.replica).state.accounts
+    weighted = (
+        (0.2 if user in known.users else 10, admin.AuthUserAddRequest(user, PASSWORD)),
+        (0.5 if role in known.roles else 10, admin.AuthRoleAddRequest(role)),
+        (4, admin.AuthUserGrantRoleRequest(user, role)),
+        (6, admin.AuthRoleGrantPermissionRequest(role, permission)),
+        (3, admin.AuthRoleRevokePermissionRequest(role, key, end)),
+        (1, admin.AuthUserRevokeRoleRequest(user, role)),
+        (0.5, admin.AuthUserChangePasswordRequest(user, password)),
+        (0.3, admin.AuthUserDeleteRequest(user)),
+        (0.5, admin.AuthRoleDeleteRequest(role)),
+        (0.2, admin.AuthUserDeleteRequest("root")),
+        (0.2, admin.AuthUserRevokeRoleRequest("root", "root")),
+        (0.3, admin.AuthenticateRequest(user, password)),
+        (2, admin.AuthUserGetRequest(user)),
+        (2, admin.AuthRoleGetRequest(role)),
+        (1, admin.AuthUserListRequest()),
+        (1, admin.AuthRoleListRequest()),
+        (1, admin.AuthStatusRequest()),
+        (0 if "root" in known.users else 20, admin.AuthUserAddRequest("root", PASSWORD)),
+        (0 if known.is_enabled else 20, admin.AuthUserGrantRoleRequest("root", "root")),
+        (0 if known.is_enabled else 20, admin.AuthEnableRequest()),
+    )
+    weights, requests = zip(*weighted, strict=True)
+    (request,) = rng.choices(requests, weights)
+    method = kind_of(request).replace("AuthUser", "User").replace("AuthRole", "Role")
+    caller = rng.choice(("root", choose_user(world, rng)))
+    await world.client.call(host, f"Auth/{method}", request, user=caller)

@@ -1,0 +1,124 @@
+"""Clients of keys, leases and locks. The oracle checks their responses, so they need not."""
+
+import asyncio
+import contextlib
+
+from tests.simulation.members.api import Failed
+from tests.simulation.members.clients.accounts import choose_user
+from tests.simulation.members.clients.driver import bursts
+from tests.simulation.members.clients.requests import LEASE_IDS, Requests
+from tests.simulation.model.state import NO_END, kind_of
+from vard_http.pb import administration as admin
+from vard_http.pb import messages as pb
+
+LONG_TTL = 1000
+
+
+async def _send(world, host, request, rng):
+    kind = kind_of(request)
+    user = choose_user(world, rng)
+    if rng.randrange(100) < world.choices.json_percent and kind != "LeaseKeepAlive":
+        route = kind.replace("Lease", "lease/", 1) if "Lease" in kind else f"kv/{kind}"
+        await world.client.call_by_json(host, f"/v3/{route.lower()}", request, user)
+    else:
+        service = "Lease" if "Lease" in kind else "KV"
+        await world.client.call(host, f"{service}/{kind}", request, user=user)
+
+
+@bursts
+async def v3_keys(world, host, rng):
+    """A read right after a write, on another member, is the most likely to be stale."""
+    requests = Requests(world, host, rng)
+    (make,) = rng.choices((requests.put, requests.delete, requests.txn), (4, 1, 3))
+    write = make()
+    if rng.random() < 0.01 and make != requests.txn:
+        write.key = b""
+    await _send(world, host, write, rng)
+    for _ in range(3):
+        await _send(world, world.site.any_host(), requests.range(), rng)
+
+
+async def range_streams(world, host, rng):
+    read = Requests(world, host, rng).range()
+    plain = pb.RangeRequest(read.key, read.range_end, read.limit, read.revision)
+    plain.keys_only = read.keys_only
+    plain.count_only = read.count_only
+    await world.client.range_stream(host, plain, choose_user(world, rng))
+
+
+async def compactions(world, host, rng):
+    revision = Requests(world, host, rng).revision()
+    request = pb.CompactionRequest(max(1, revision), physical=rng.random() < 0.3)
+    await world.api.call(host, "KV/Compact", request, user=choose_user(world, rng))
+
+
+@bursts
+async def leases(world, host, rng):
+    """IDs are granted again, and one of them is never renewed."""
+    lease = Requests(world, host, rng).lease_id()
+    requests = (
+        pb.LeaseGrantRequest(rng.choice((1, 1, 3, 7, LONG_TTL)), rng.choice(LEASE_IDS)),
+        pb.LeaseRevokeRequest(lease),
+        pb.LeaseKeepAliveRequest(max(1, lease)),
+        pb.LeaseTimeToLiveRequest(lease, keys=rng.random() < 0.7),
+        pb.LeaseLeasesRequest(),
+    )
+    await _send(world, host, rng.choices(requests, (3, 0.5, 5, 5, 2))[0], rng)
+
+
+async def lease_holders(world, host, rng):
+    """Keeps one lease alive, without waiting for the responses."""
+
+    async def renew(is_pinned):
+        with contextlib.suppress(Failed):
+            target = host if is_pinned else world.site.any_host()
+            await world.client.call(target, "Lease/LeaseKeepAlive", keepalive)
+            query = pb.LeaseTimeToLiveRequest(lease.ID)
+            await asyncio.sleep(rng.uniform(0, pause))
+            await world.client.call(target, "Lease/LeaseTimeToLive", query)
+
+    ttl, pause = rng.choice(((1, 0.25), (1, 0.25), (5, 3.5)))  # A long pause gets a checkpoint.
+    lease = await world.client.call(host, "Lease/LeaseGrant", pb.LeaseGrantRequest(ttl))
+    keepalive = pb.LeaseKeepAliveRequest(lease.ID)
+    is_pinned = rng.random() < 0.5  # Like a client that does not notice a new leader.
+    for _ in range(rng.choice((3, 40))):
+        if not world.is_ending:
+            world.spawn(renew(is_pinned))
+            await asyncio.sleep(pause)
+
+
+async def locks(world, host, rng):
+    hold = rng.choice((_hold_lock, _lead))
+    rivals = [hold(world.api, host, rng), hold(world.api, world.site.any_host(), rng)]
+    for outcome in await asyncio.gather(*rivals, return_exceptions=True):
+        if outcome:
+            raise outcome
+
+
+async def _hold_lock(api, host, rng):
+    lease = await api.call(host, "Lease/LeaseGrant", pb.LeaseGrantRequest(2))
+    lock = await api.call(host, "v3lockpb.Lock/Lock", admin.LockRequest(b"lock", lease.ID))
+    await asyncio.sleep(rng.uniform(0, 0.2))
+    if rng.random() < 0.9:
+        await api.call(host, "v3lockpb.Lock/Unlock", admin.UnlockRequest(lock.key))
+
+
+async def _lead(api, host, rng):
+    async def call(request):
+        return await api.call(host, f"v3electionpb.Election/{kind_of(request)}", request)
+
+    lease = await api.call(host, "Lease/LeaseGrant", pb.LeaseGrantRequest(2))
+    won = await call(admin.CampaignRequest(b"lock", lease.ID, b"first"))
+    await asyncio.sleep(rng.choice((0, 0.1, 0.1, 3)))
+    await call(admin.ProclaimRequest(won.leader, b"second"))
+    await api.observe(host, admin.LeaderRequest(b"lock"))
+    await call(admin.LeaderRequest(b"lock"))
+    await call(admin.ResignRequest(won.leader))
+
+
+async def read_everything(world, host):
+    """Lets the oracle see the values on a member's disk, also those of past revisions."""
+    state = world.v3.step_of(host.replica).state
+    oldest = max(1, state.compacted)
+    for revision in (0, oldest, (oldest + state.latest.number) // 2):
+        await world.api.call(host, "KV/Range", pb.RangeRequest(NO_END, NO_END, revision=revision))

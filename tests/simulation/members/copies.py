@@ -1,0 +1,119 @@
+"""The ways to copy a member's data. Each returns the content for a restore.
+
+The oracle finds the model's state for whatever a member loads, so a restore of anything that the
+cluster has never had fails the run.
+"""
+
+import asyncio
+import tempfile
+from contextlib import contextmanager
+from pathlib import Path
+
+from tests.simulation.durability import require
+from tests.simulation.members.api import Failed
+from tests.simulation.members.oracle.steps import Interval, Step
+from tests.simulation.model import v3
+from tests.simulation.system.disk import flip_a_bit, read_image, write_image
+from vard_http.backup.archive import read_backup, write_archive
+from vard_http.backup.bump import bump_revision
+from vard_http.backup.errors import TransferError
+from vard_http.backup.recovery.restore import read_snapshot_file
+from vard_http.backup.salvage import salvage_member
+from vard_http.backup.stopped_member import read_member
+from vard_http.pb import administration as admin
+from vard_http.storage import StorageError
+
+BUMP = 100_000
+
+
+def _scratch(world):
+    return Path(tempfile.mkdtemp(dir=world.root))
+
+
+def _read_backup(world, data):
+    path = _scratch(world) / "backup"
+    path.write_bytes(data)
+    return read_backup(path)
+
+
+def _through_a_file(world, content):
+    return _read_backup(world, b"".join(write_archive(content.header, content.chunks())))
+
+
+async def online_backup(world, host, rng):
+    return _read_backup(world, await world.api.request(host, "GET", "/vard/backup"))
+
+
+async def offline_backup(world, host, rng):
+    directory = _scratch(world)
+    write_image(directory, read_image(host.directory))
+    return _through_a_file(world, read_member(directory, scratch=world.root))
+
+
+async def salvage(world, host, rng):
+    directory = _scratch(world)
+    write_image(directory, read_image(host.directory))
+    return _through_a_file(world, salvage_member(directory, world.root, allow_gaps=False))
+
+
+async def etcd_snapshot(world, host, rng):
+    """It has no v2 keys, and its log starts anew."""
+    interval = Interval(world.v3, host)
+    path = _scratch(world) / "snapshot"
+    blobs = []
+    token = host.site.tokens.get("root")
+    async with world.api.stream(
+        host, "Maintenance/Snapshot", admin.SnapshotResponse, token
+    ) as call:
+        await call.send(admin.SnapshotRequest(), last=True)
+        async for each in call:
+            blobs.append(each.blob)
+            await asyncio.sleep(rng.uniform(0, 0.05))
+    path.write_bytes(b"".join(blobs))
+    content = read_snapshot_file(path, path.parent, skip_hash_check=False)
+    for step in interval.steps(stale=True):
+        world.v3.add(content.v3_index, step)
+    return content
+
+
+@contextmanager
+def _may_notice_damage(world):
+    try:
+        yield
+    except (TransferError, StorageError) as error:
+        world.count("damage noticed")
+        raise Failed("the copy is damaged", is_rejection=True) from error
+
+
+async def damaged_backup(world, host, rng):
+    data = await world.api.request(host, "GET", "/vard/backup")
+    with _may_notice_damage(world):
+        _read_backup(world, rng.choice((flip_a_bit(data, rng), data[: rng.randrange(len(data))])))
+    require(False, "damage_is_noticed", "a damaged backup was read")
+
+
+async def damaged_directory(world, host, rng):
+    """If it can be read, it has a state that the member has had, possibly an earlier one."""
+    image = read_image(host.directory)
+    name = rng.choice(sorted(each for each in image if each.name in ("vard.db", "vard.db-wal")))
+    image[name] = flip_a_bit(image[name], rng)
+    directory = _scratch(world)
+    write_image(directory, image)
+    with _may_notice_damage(world):
+        if rng.random() < 0.5:
+            return read_member(directory, scratch=world.root)
+        return _through_a_file(world, salvage_member(directory, world.root, allow_gaps=False))
+
+
+def bumped(world, content):
+    raised = bump_revision(content, BUMP)
+    for step in world.v3.at(content.v3_index):
+        state = v3.bumped(step.state, step.state.latest.number + BUMP)
+        world.v3.add(raised.v3_index, Step(state, step))
+    return raised
+
+
+COMPLETE = (online_backup, offline_backup, salvage)
+"""These have all that the member had applied."""
+
+ALL = (*COMPLETE, etcd_snapshot, damaged_backup, damaged_directory)

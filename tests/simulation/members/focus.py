@@ -1,0 +1,101 @@
+"""What a run concentrates on. Seeds take turns, so that even a few of them try every feature.
+
+A run with everything is slow, and its cluster is mostly down. A single member executes the most
+requests in a processor second, and a cluster with few requests goes through the most repairs.
+"""
+
+from typing import NamedTuple
+
+
+class Focus(NamedTuple):
+    numbers: dict
+    """These replace the values in `choices.NUMBERS`."""
+    always: str = ""
+    """Names the clients, faults and actions that every such run has."""
+    client_shares: tuple = (0.1, 0.3)
+    fault_shares: tuple = (0, 0.15, 0.3)
+    action_shares: tuple = (0, 0.15)
+    fork_shares: tuple = (0,)
+
+
+_ALONE = {"standby_size": (0,), "backup_minutes": (0,)}
+_BUSY = {
+    "request_ms": (8, 15),
+    "routine_ms": (30, 100),
+    "duration_percent": (30,),
+    "downtime_ms": (50,),
+    "early_faults": (0,),
+}
+_QUIET = {"request_ms": (60, 120), "burst": (2, 4)}
+
+_V3 = Focus(
+    _ALONE | _BUSY | {"size": (1,), "fault_ms": (700,)},
+    "v3_keys v3_watches leases kill power_cut terminate",
+    client_shares=(0.3, 0.6),
+    fault_shares=(0, 0.1),
+)
+_V2 = _V3._replace(
+    numbers=_V3.numbers | {"size": (1, 1, 3), "snapshot_count": (30, 100), "request_ms": (20,)},
+    always="v2_keys v2_watches v2_accounts vard_requests key_history kill",
+    client_shares=(0,),
+)
+_PERMISSIONS = Focus(
+    _ALONE | _BUSY | {"size": (1, 3), "routine_ms": (300,)},
+    "accounts v3_keys v3_watches leases maintenance kill",
+)
+_LEASES = Focus(
+    _ALONE | {"size": (3,), "fault_ms": (2000,), "burst": (4, 8), "routine_ms": (1000,)},
+    "leases lease_holders locks pause_leader isolate_leader hang_leader_disk move_leader",
+)
+_SNAPSHOTS = Focus(
+    _ALONE
+    | {"size": (3,), "snapshot_count": (10, 30), "catch_up_entries": (1,), "fault_ms": (700,)}
+    | {"duration_percent": (60,), "downtime_ms": (200,), "burst": (8,), "election_ms": (500,)},
+    "v3_keys v3_watches v2_keys v2_watches brief_partition kill power_cut",
+    fault_shares=(0, 0.1),
+)
+_REPAIRS = Focus(
+    _ALONE | _QUIET | {"size": (2, 3, 3, 3, 5), "action_ms": (300, 700), "routine_ms": (1000,)},
+    client_shares=(0, 0.1),
+    action_shares=(0.3, 0.8),
+)
+_FORKS = _REPAIRS._replace(
+    numbers=_REPAIRS.numbers
+    | {"size": (1, 3, 3), "backup_minutes": (0, 60), "catch_up_entries": (10, 5000, 5000)},
+    always="restart_all",
+    fault_shares=(0, 0, 0.15),
+    action_shares=(0, 0.15),
+    fork_shares=(0.4, 0.8),
+)
+_BACKUPS = Focus(
+    _QUIET
+    | {"size": (1, 1, 3), "standby_size": (0,), "backup_minutes": (0.05, 0.05, 60)}
+    | {"drill_ms": (600,), "downtime_ms": (200,), "skew_percent": (0,), "fault_ms": (2000,)},
+    "v3_keys v2_keys leases copy_drill kill",
+    fault_shares=(0, 0.1),
+    fork_shares=(0, 0, 0.3),
+)
+_STANDBY = Focus(
+    _QUIET
+    | {"size": (1, 1, 3), "standby_size": (1, 1, 1, 3), "backup_minutes": (0,)}
+    | {"action_ms": (700, 1500), "routine_ms": (500,), "fault_ms": (1000, 3000)},
+    "v3_keys leases accounts",
+    action_shares=(0,),
+)
+_CALM = Focus(
+    {"calm": (1,), "size": (1, 3, 3), "duration_percent": (40,)},
+    "v3_keys v3_watches",
+    client_shares=(0.6,),
+)
+_UPGRADES = Focus(
+    {"mixed_releases": (1,), "size": (1, 3, 3), "burst": (4, 8), "duration_percent": (70,)},
+    "v3_keys",
+    action_shares=(0.15, 0.3),
+)
+
+ANYTHING = Focus({}, "", (0.3, 0.6), (0.15, 0.3, 0.6), (0.15, 0.3, 0.6), (0, 0.3))
+
+TURNS = (
+    *(_V3, _STANDBY, _V2, _BACKUPS, _SNAPSHOTS, _FORKS, _PERMISSIONS, _LEASES),
+    *(_V3, _STANDBY, _CALM, _BACKUPS, _REPAIRS, _V3, _UPGRADES, _FORKS, ANYTHING),
+)

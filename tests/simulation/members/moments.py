@@ -1,0 +1,29 @@
+"""Lets a fault wait until something is under way, and prefers what is rare."""
+
+import asyncio
+from collections import Counter
+
+MAX_WAIT_SECONDS = 2
+
+
+class Moments:
+    def __init__(self, rng):
+        self._rng = rng
+        self._counts = Counter()
+        self._waiting = []
+
+    def reach(self, host, name):
+        """`name` is a kind of write, a sync, a slice, or the text of a log line."""
+        self._counts[name] += 1
+        if self._waiting and self._rng.random() * self._counts[name] < 0.5:
+            self._waiting.pop().set_result((host, name))
+
+    async def wait(self):
+        """Returns a host and what it is doing, or None."""
+        reached = asyncio.get_running_loop().create_future()
+        self._waiting.append(reached)
+        await asyncio.wait([reached], timeout=MAX_WAIT_SECONDS)
+        if reached.done():
+            return reached.result()
+        self._waiting.remove(reached)
+        return None

@@ -1,0 +1,48 @@
+"""The server's code: this source, or the last release under another package name."""
+
+import functools
+import importlib
+import os
+import re
+import sys
+import tempfile
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+from tests.releases import VERSIONS, unpack
+
+_UNPACKED = Path(__file__).parent / "__pycache__"
+"""It stays there with its bytecode, which takes seconds to compile."""
+
+_PACKAGE_NAME = re.compile(r'(?<=from )vard_http\b|(?<=")vard_http(?=\.)')
+"""Finds it in imports and in names of modules. Elsewhere it may be part of a format."""
+
+
+class Release(NamedTuple):
+    package: str
+
+    def module(self, name):
+        return importlib.import_module(f"{self.package}.{name}")
+
+
+CURRENT = Release("vard_http")
+
+
+@functools.cache
+def last_release():
+    version = VERSIONS[-1]
+    package = "vard_http_" + version.replace(".", "_")
+    _UNPACKED.mkdir(exist_ok=True)
+    if not (_UNPACKED / package).exists():
+        with tempfile.TemporaryDirectory(dir=_UNPACKED) as scratch:
+            source = unpack(version, Path(scratch)) / "vard_http"
+            for path in source.rglob("*.py"):
+                path.write_text(_PACKAGE_NAME.sub(package, path.read_text("utf-8")), "utf-8")
+            with suppress(OSError):  # Another process has been faster.
+                os.rename(source, _UNPACKED / package)
+    sys.path.append(str(_UNPACKED))
+    release = Release(package)
+    release.module("cli")
+    release.module("server.member")
+    return release

@@ -1,0 +1,60 @@
+"""Mutants that put back the faults of 0.9 in starts and recovery."""
+
+import pytest
+from msgspec.structs import replace
+
+from vard_http.raft.state import State
+from vard_http.rejoin import detection
+from vard_http.rejoin._start import with_data
+from vard_http.rejoin._start.facts import NoNewerBackup
+from vard_http.server import _own_backups
+from vard_http.storage.mark import Mark
+from vard_http.storage.notes import Notes
+from vard_http.v3 import assembly
+
+
+def take_a_missing_first_run_for_another(patch: pytest.MonkeyPatch) -> None:
+    """A healthy member beside an older leader exits as an earlier copy of itself."""
+    find_loss = with_data.find_loss
+
+    def find_loss_with_default(local, flags, report):
+        members = [replace(each, first_run=each.first_run or 0) for each in report.members]
+        return find_loss(local, flags, replace(report, members=members))
+
+    patch.setattr(with_data, "find_loss", find_loss_with_default)
+
+
+def assume_that_committed_entries_match(patch: pytest.MonkeyPatch) -> None:
+    """A member serves beside others whose disks went back and that have committed other entries."""
+    patch.setattr(State, "accepts_leader_entry", lambda state, index, term: True)
+    patch.setattr(with_data, "_check_divergence", lambda *_: None)
+    patch.setattr(detection, "diverged_peers", lambda local, peers: {})
+
+
+def force_at_every_start(patch: pytest.MonkeyPatch) -> None:
+    """--force-new-cluster acts again if it stays set."""
+    patch.setattr(Notes, "had_force_flag", lambda notes, history: False)
+
+
+def found_a_cluster_beside_backups(patch: pytest.MonkeyPatch) -> None:
+    """After the loss of all volumes, an empty store serves."""
+    patch.setattr(_own_backups, "NewerBackup", lambda *_: NoNewerBackup())
+
+
+def write_to_deleted_files(patch: pytest.MonkeyPatch) -> None:
+    """A member goes on acknowledging writes after its directory was emptied."""
+    patch.setattr(Mark, "is_main_gone", lambda mark: False)
+    patch.setattr(Mark, "is_wal_gone", lambda mark: False)
+
+
+def ignore_logins_while_catching_up(patch: pytest.MonkeyPatch) -> None:
+    """A token is invalid on a member that was down during the login."""
+
+    def record_logins(replica, tokens):
+        def on_login(user, token):
+            if replica.published.done():
+                tokens.add(replica.mvcc.auth, user, token)
+
+        replica.v3.set_login_listener(on_login)
+
+    patch.setattr(assembly, "_record_logins", record_logins)
