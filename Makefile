@@ -27,7 +27,7 @@ define unpack
 endef
 
 .PHONY: help run cluster dev-cluster lint unit test test-slow test-all test-pythons coverage etcd \
-    system-deps dist docs screenshots patroni kubernetes simulate faults fuzz inputs bench-vard \
+    system-deps dist docs screenshots patroni kubernetes simulate mutation-score faults fuzz inputs bench-vard \
     bench-etcd bench-compare bench-cost bench-locust bench-sizing upgrade clean test-simulation test-verification test-clusters \
     test-conformance test-e2e images check-release check-upgrade
 # The groups of tests must not overlap, even under `make -j`.
@@ -48,6 +48,7 @@ help:
 	@echo
 	@echo "make simulate      simulate clusters in virtual time; SEEDS=0:1000 FLAGS='--profile members';"
 	@echo "                   STATEMENTS=1 prints the share of the statements that were executed"
+	@echo "make mutation-score  count the random faults that the simulator finds; FLAGS='--count 30'"
 	@echo "make faults        inject kills, partitions, disk faults and clock jumps into real members;"
 	@echo "                   FLAGS='--nodes 5 --seconds 60 --seed 1 --faults kill,partition'"
 	@echo "make fuzz          fuzz each parser for a minute; FLAGS='--seconds 600 --target http'"
@@ -250,6 +251,9 @@ kubernetes: etcd seaweedfs helm
 
 simulate: $(VENV)/.dev
 	@$(BIN)/python -m tests.simulation$(if $(STATEMENTS),.statements) $(if $(SEEDS),--seeds $(SEEDS)) $(FLAGS)
+
+mutation-score: $(VENV)/.dev
+	@$(BIN)/python -m tests.verification.mutation.score $(FLAGS)
 
 faults: $(VENV)/.dev
 	@$(BIN)/python -m tests.faults $(FLAGS)

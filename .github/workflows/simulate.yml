@@ -1,0 +1,34 @@
+name: New seeds
+
+# CI repeats fixed seeds. A failure here prints the command that reproduces it.
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  simulate:
+    runs-on: ubuntu-latest
+    timeout-minutes: 120
+    strategy:
+      fail-fast: false
+      matrix:
+        flags:
+          - --seconds 300
+          - --seconds 3600 --profile members
+          - --seconds 900 --profile members:calm=1
+          - --seconds 900 --profile members:size=3,mixed_releases=1
+          - --seconds 900 --profile members:size=3,wipe_disk,return_old_disk,start_duplicate,kill,kill_all
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - run: make simulate FLAGS="$SIMULATE --no-shrink"
+        env:
+          SIMULATE: ${{ matrix.flags }}

@@ -1,0 +1,100 @@
+"""Runs mutants on the simulator, each run in a process of its own."""
+
+import gc
+import multiprocessing
+import resource
+import shutil
+import tempfile
+import time
+from typing import NamedTuple
+
+from tests.simulation.budgets import find_budgets
+from tests.simulation.members import run as members
+from tests.simulation.run import SimulationFailed, play
+from tests.simulation.system.releases import CURRENT, last_release
+from tests.verification.mutation.score.draw import compile_mutant
+
+STEPS = 1000
+MAX_RUN_SECONDS = 60
+MAX_MEMORY_BYTES = 4 << 30
+
+
+class Outcome(NamedTuple):
+    failure: str
+    seconds: float
+    """Of processor time."""
+
+
+class Trial:
+    def __init__(self, mutants):
+        self.seeds = {}
+        """The time of each without a mutant."""
+        self._code = {mutant: compile_mutant(mutant) for mutant in mutants}
+        for release in (CURRENT, last_release()):
+            find_budgets(release)
+        gc.freeze()
+
+    def fill_budget(self, seed, seconds):
+        """Takes the seeds from this one on. Returns the failures without a mutant, by seed."""
+        failures = {}
+        while sum(self.seeds.values()) < seconds:
+            outcome = self._run(seed, [])
+            if outcome.failure:
+                failures[seed] = outcome.failure
+            else:
+                self.seeds[seed] = outcome.seconds
+            seed += 1
+        return failures
+
+    def find(self, group):
+        """Yields each mutant that a seed finds, with the outcome of all seeds up to that.
+
+        The group's mutants run together until a seed fails. One can hide another, which lowers the
+        score. None is counted unless it fails alone.
+        """
+        survivors = list(group)
+        spent = 0
+        for seed, seconds in self.seeds.items():
+            for mutant, outcome in self._failing(seed, list(survivors)):
+                survivors.remove(mutant)
+                yield mutant, outcome._replace(seconds=spent + outcome.seconds)
+            spent += seconds
+
+    def _failing(self, seed, group):
+        if not group or not (outcome := self._run(seed, group)).failure:
+            return
+        if len(group) == 1:
+            yield group[0], outcome
+        else:
+            yield from self._failing(seed, group[::2])
+            yield from self._failing(seed, group[1::2])
+
+    def _run(self, seed, mutants):
+        """A run that its limits end has reported nothing, and so has found nothing."""
+        context = multiprocessing.get_context("fork")
+        receiver, sender = context.Pipe(duplex=False)
+        scratch = tempfile.mkdtemp(dir=members.SCRATCH)
+        child = context.Process(target=self._play, args=(seed, mutants, scratch, sender))
+        child.start()
+        sender.close()
+        try:
+            return receiver.recv()
+        except EOFError:
+            return Outcome("" if len(mutants) == 1 else "no result", MAX_RUN_SECONDS)
+        finally:
+            child.kill()
+            child.join()
+            shutil.rmtree(scratch, ignore_errors=True)
+
+    def _play(self, seed, mutants, scratch, sender):
+        resource.setrlimit(resource.RLIMIT_CPU, (MAX_RUN_SECONDS, MAX_RUN_SECONDS))
+        resource.setrlimit(resource.RLIMIT_AS, (MAX_MEMORY_BYTES, MAX_MEMORY_BYTES))
+        members.SCRATCH = scratch
+        for function, code in map(self._code.get, mutants):
+            function.__code__ = code
+        try:
+            play(members.NAME, seed, STEPS)
+        except SimulationFailed as failure:
+            sender.send(Outcome(failure.name, time.process_time()))
+        else:
+            sender.send(Outcome("", time.process_time()))
