@@ -26,7 +26,7 @@ class Member:
     async def status(self):
         return pb.StatusResponse(header=pb.ResponseHeader(member_id=1))
 
-    async def quota_bytes(self):
+    async def alarm_bytes(self):
         return 1 << 30
 
     async def header(self):
