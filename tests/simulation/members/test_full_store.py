@@ -30,7 +30,6 @@ def simulate(scenario, choices="size=3", **flags):
         if world.choices.backup_minutes:
             world.start_oracle()
         for host in world.hosts:
-            host.turn_times = (20, 100, 2000)
             host.flags["auto-compaction-retention"] = "0"
             host.flags |= {name.replace("_", "-"): value for name, value in flags.items()}
             host.start()

@@ -35,7 +35,8 @@ _MAX_COMPACTED_ROWS: Final = 50_000
 """Finding the revision for more rows would stall the event loop. The next tick continues."""
 
 _UNCHECKED_LEVEL: Final = 0.75
-"""Below this, memory is looked at only once a tick, so it leaves room for the writes of one."""
+_MEMORY_BYTES_PER_TICK: Final = 8 << 20
+"""Below that level, memory is looked at only once a tick, in which Txns can add this much."""
 
 _LOG_INTERVAL_SECONDS: Final = 600
 
@@ -136,7 +137,10 @@ class RecoveringQuota(SpaceQuota):
         """Returns a size of the store up to which the policy would let every write pass."""
         for monitor in self.monitors:
             usage = monitor.usage()
-            if usage.live + usage.old + usage.backlog > _UNCHECKED_LEVEL * usage.capacity:
+            limit = _UNCHECKED_LEVEL * usage.capacity
+            if monitor.resource is Resource.MEMORY:
+                limit = min(limit, policy.FILLING_LEVEL * usage.capacity - _MEMORY_BYTES_PER_TICK)
+            if usage.live + usage.old + usage.backlog > limit:
                 return 0
         return int(policy.FILLING_LEVEL * self._quota_bytes)
 
