@@ -290,13 +290,26 @@ def test_without_its_journal_a_fence_is_left_to_the_operator(site):
     assert accepts_writes(site.old)
 
 
+def test_a_hangup_after_the_switch_does_not_keep_etcd_fenced(site):
+    program = [sys.executable, "-m", "vard_http.ctl", "--endpoints", url_of(site.old)]
+    command = [*program, *site.command(site.restore)]
+    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:
+        assert any("waiting:" in line for line in process.stderr)
+        process.stderr.close()
+        process.send_signal(signal.SIGHUP)
+        site.old.kill()
+        site.etcd.spawn()
+    assert accepts_writes(site.etcd)
+
+
 def test_a_signal_does_not_undo_a_switch_that_may_still_take_effect(site):
     program = [sys.executable, "-m", "vard_http.ctl", "--endpoints", url_of(site.old)]
     command = [*program, *site.command(site.restore)]
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:
         assert any("waiting:" in line for line in process.stderr)
         process.terminate()
-        assert "unfinished" in process.stderr.read()
+        assert any("goes on" in line for line in process.stderr)
+        process.kill()
     assert not accepts_writes(site.old)
     site.old.kill()
     site.etcd.spawn()
@@ -323,8 +336,20 @@ def test_an_etcd_that_was_disarmed_by_hand_may_be_kept(site):
     subprocess.run(site.restore, shell=True, check=True)
     site.etcd.spawn()
     subprocess.run(when_serving(site.etcd, "alarm disarm"), shell=True, check=True)
+    written = post_v3(site.etcd, "kv/put", key="aw==")
     error = fails(site.old, *site.command())
-    assert ("keep it" in error, "stop etcd" in error) == (True, False)
+    assert ("keep it" in error, "stop " in error) == (True, False)
+    post_v3(site.etcd, "kv/compaction", revision=written["header"]["revision"])
+    assert "cannot be compared" in fails(site.old, *site.command())
+
+
+def test_an_etcd_on_another_directory_is_not_to_be_kept_at_any_revision(site):
+    fails(site.old, *site.command(site.stop), "--wait=1")
+    site.etcd.start()
+    for _ in range(3):
+        error = fails(site.old, *site.command())
+        assert ("keep it" in error, "stop it" in error) == (False, True)
+        etcdctl(site.etcd, "put", "other", "v")
 
 
 def test_mistakes_are_found_before_the_fence(site):

@@ -63,9 +63,22 @@ class Conflict(NamedTuple):
     reason: str
 
 
+class Unfenced(NamedTuple):
+    """An etcd accepts writes without a release. Only its data shows which side to keep."""
+
+    url: str
+
+    @property
+    def reason(self) -> str:
+        return (
+            f"{self.url} accepts writes, so it was not restored from the snapshot (check its"
+            " --data-dir), or was disarmed by hand"
+        )
+
+
 def decide(
     record: Record, endpoints: Sequence[Endpoint], *, prefers_undo: bool
-) -> Undo | Release | Released | Wait | Conflict:
+) -> Undo | Release | Released | Wait | Conflict | Unfenced:
     """Without `prefers_undo`, an old cluster that serves is expected to stop."""
     old = [each for each in endpoints if each.side in (Side.OLD, Side.UNKNOWN)]
     serving = [each for each in old if each.side is Side.OLD and not each.error]
@@ -78,8 +91,8 @@ def decide(
         )
     for each in etcd:
         if each.accepts_writes and each.cluster_id != record.etcd_id:
-            reason = _describe_unfenced(record, each.url)
-            return Conflict(reason) if prefers_undo else Wait(reason)
+            unfenced = Unfenced(each.url)
+            return unfenced if prefers_undo else Wait(unfenced.reason)
     must_undo = record.step in (Step.SAVING, Step.UNDOING)
     may_undo = must_undo or (prefers_undo and record.step is Step.SWITCHING)
     if may_undo and liveness is Liveness.SERVING:
@@ -102,19 +115,6 @@ def decide(
         if each.side is Side.ETCD and each.error and not any(one.accepts_writes for one in etcd):
             return Wait(f"{each.url} does not serve yet: {each.error}")
     return _decide_for_etcd(record, etcd)
-
-
-def _describe_unfenced(record: Record, url: str) -> str:
-    reason = (
-        f"{url} accepts writes, so it was not restored from the snapshot, or was disarmed by hand."
-        " Stop it, which loses what it has accepted, and repeat this command."
-    )
-    if record.step is Step.SWITCHING:
-        reason += (
-            " But if it was restored from the cluster's last snapshot, keep it: leave the old"
-            " cluster stopped or fenced, and delete the journal."
-        )
-    return reason
 
 
 def _may_keep_running(record: Record, old: Sequence[Endpoint]) -> bool:

@@ -126,10 +126,25 @@ async def read_auth(connection: SourceConnection, scratch: Path) -> AuthState:
         return await save_snapshot(connection, file)
 
 
-async def read_fingerprint(connection: SourceConnection, scratch: Path) -> Fingerprint:
+async def _read_hash(connection: SourceConnection, revision: int = 0) -> admin.HashKVResponse:
     timeout = await connection.scan_seconds()
-    request = admin.HashKVRequest()
-    hashed = await connection.call("Maintenance/HashKV", request, admin.HashKVResponse, timeout)
+    request = admin.HashKVRequest(revision=revision)
+    return await connection.call("Maintenance/HashKV", request, admin.HashKVResponse, timeout)
+
+
+async def has_history(connection: SourceConnection, saved: Fingerprint) -> bool | None:
+    """Returns whether it has the revisions up to `saved`, or None if a compaction may hide that."""
+    if (await connection.header()).revision < saved.revision:
+        return False
+    try:
+        hashed = await _read_hash(connection, saved.revision)
+    except CallFailed:
+        return None
+    return None if hashed.compact_revision > saved.compact_revision else hashed.hash == saved.hash
+
+
+async def read_fingerprint(connection: SourceConnection, scratch: Path) -> Fingerprint:
+    hashed = await _read_hash(connection)
     return Fingerprint(
         revision=header_of(hashed).revision,
         compact_revision=hashed.compact_revision,

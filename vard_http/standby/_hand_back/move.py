@@ -18,6 +18,7 @@ from vard_http.standby._hand_back.decision import (
     Released,
     Side,
     Undo,
+    Unfenced,
     Wait,
     decide,
 )
@@ -25,6 +26,7 @@ from vard_http.standby._hand_back.journal import Fingerprint, Journal, Record, S
 from vard_http.standby._hand_back.members import (
     CALL_ERRORS,
     Members,
+    has_history,
     read_auth,
     read_fingerprint,
     save_with_fingerprint,
@@ -36,6 +38,9 @@ from vard_http.standby.tasks import all_of, now
 POLL_SECONDS: Final = 0.1
 _QUIET_SECONDS: Final = 2.0
 """A wait is reported only if it is longer than an election."""
+
+_STOP_ETCD: Final = "stop it, which loses what it has accepted, and repeat this command"
+_KEEP_ETCD: Final = "keep it, leave the old cluster stopped or fenced, and delete the journal"
 
 
 class Conflicting(Refused):
@@ -138,6 +143,8 @@ class Move:
                 return reason
             case Conflict(reason):
                 raise Conflicting(reason)
+            case Unfenced(url) as unfenced:
+                raise Conflicting(f"{unfenced.reason}. {await self._advise_on_unfenced(url)}.")
             case Undo(url):
                 await self._undo(url)
             case Release(members):
@@ -146,6 +153,21 @@ class Move:
                 async with self._members.connect(url, Side.ETCD) as connection:
                     await self._finish(connection)
         return ""
+
+    async def _advise_on_unfenced(self, url: str) -> str:
+        """The operator cannot tell: a restore also succeeds if etcd then uses another directory."""
+        if self.record.step is not Step.SWITCHING:
+            return _STOP_ETCD.capitalize()
+        async with self._members.connect(url, Side.ETCD) as connection:
+            is_restored = await has_history(connection, self.saved)
+        if is_restored is None:
+            return (
+                "It cannot be compared with the snapshot, so look there for the last writes before"
+                f" the fence. If it has them, {_KEEP_ETCD}. Otherwise {_STOP_ETCD}"
+            )
+        if is_restored:
+            return f"It has the snapshot's keys: {_KEEP_ETCD}"
+        return f"It lacks the snapshot's keys: {_STOP_ETCD}"
 
     async def _undo(self, url: str) -> None:
         async with self._members.connect(url, Side.OLD) as connection:

@@ -44,10 +44,6 @@ _ADVICE: Final = {
 }
 
 
-class _Signalled(Refused):
-    pass
-
-
 @dataclass(frozen=True, kw_only=True)
 class Arguments:
     file: Path
@@ -125,11 +121,8 @@ def _resume(source: Source, journal: Journal, record: Record, arguments: Argumen
 
 async def _move_or_recover(move: Move, command: StopCommand, arguments: Arguments) -> None:
     try:
-        await first_of(_fail_on_signal(), _move(move, command, arguments))
+        await first_of(_handle_signal(move), _move(move, command, arguments))
     except _ERRORS as error:
-        if isinstance(error, _Signalled) and move.has_switched:
-            # A kubelet, say, may still stop the old cluster, so an undo would not last.
-            raise _unfinished(move) from error
         command.end()  # It must not stop a cluster that accepts writes again.
         _tell(str(error))
         await _recover(move, min(_RECOVERY_SECONDS, arguments.wait_seconds or math.inf))
@@ -164,15 +157,24 @@ async def _recover(move: Move, seconds: float) -> None:
         raise
     except _ERRORS as error:
         _tell(str(error))
-        raise _unfinished(move) from error
+        advice = _ADVICE.get(move.record.step, "")
+        raise Refused(f"the hand-back is unfinished. {advice} Then repeat this command.") from error
 
 
-def _unfinished(move: Move) -> Refused:
-    advice = _ADVICE.get(move.record.step, "")
-    return Refused(f"the hand-back is unfinished. {advice} Then repeat this command.")
+async def _handle_signal(move: Move) -> None:
+    await _wait_for_signal()
+    if not move.has_switched:
+        raise Refused("interrupted")
+    # An undo would not last if a kubelet has yet to stop the old cluster. After an exit, neither
+    # side would accept writes, and the terminal that would say so may have been closed.
+    _tell(
+        "--switch has succeeded, so this goes on until --wait ends. Another Ctrl-C leaves both"
+        " sides fenced until you repeat the command."
+    )
+    await asyncio.Event().wait()
 
 
-async def _fail_on_signal() -> None:
+async def _wait_for_signal() -> None:
     """Later signals are ignored, except for Ctrl-C: a closing terminal sends several."""
     loop = asyncio.get_running_loop()
     received = asyncio.Event()
@@ -183,7 +185,6 @@ async def _fail_on_signal() -> None:
                 if signal.getsignal(number) != signal.SIG_IGN:  # as it is under nohup
                     loop.add_signal_handler(number, received.set)
         await received.wait()
-    raise _Signalled("interrupted")
 
 
 def _report_outcome(move: Move) -> None:
